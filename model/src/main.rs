@@ -147,32 +147,17 @@ fn run(command: Command) -> io::Result<Outcome> {
     let out = &mut io::stdout().lock();
     match command {
         Command::List => program::list(out).map(|()| Outcome::AsClaimed),
-        Command::Check {
-            claim,
-            size,
-            skip_above,
-            engine,
-            save,
-        } => {
+        Command::Check { claim, size, skip_above, engine, save } => {
             let claims = find_claims(&claim)?;
-            let is_title = claims
-                .iter()
-                .flat_map(|claim| &claim.sizes)
-                .any(|candidate| candidate.title() == size);
+            let is_title = claims.iter().flat_map(|claim| &claim.sizes).any(|candidate| candidate.title() == size);
             let is_named = |candidate: &Size| {
-                if is_title {
-                    candidate.title() == size
-                } else {
-                    matches_size(candidate, &size)
-                }
+                if is_title { candidate.title() == size } else { matches_size(candidate, &size) }
             };
             first_selected_size(&claims, is_named)?;
             let is_selected =
                 |candidate: &Size| is_named(candidate) && skip_above.is_none_or(|limit| is_within(candidate, limit));
             if !claims.iter().flat_map(|claim| &claim.sizes).any(is_selected) {
-                return Err(io::Error::other(
-                    "--skip-above skips every selected size; raise the limit",
-                ));
+                return Err(io::Error::other("--skip-above skips every selected size; raise the limit"));
             }
             let mut outcome = Outcome::AsClaimed;
             for claim in claims.iter().filter(|claim| claim.sizes.iter().any(is_selected)) {
@@ -192,9 +177,7 @@ fn run(command: Command) -> io::Result<Outcome> {
         }
         Command::Replay { path, mermaid, svg } if path.is_dir() => match (mermaid, svg) {
             (None, None) => program::replay_traces(out, &path),
-            (_, _) => Err(io::Error::other(
-                "--mermaid and --svg require a scenario file, not a directory of traces",
-            )),
+            (_, _) => Err(io::Error::other("--mermaid and --svg require a scenario file, not a directory of traces")),
         },
         Command::Replay { path, mermaid, svg } => program::replay(out, &path, mermaid.as_deref(), svg.as_deref()),
         Command::Compare { delays } => {
@@ -211,13 +194,7 @@ fn find_claims(name: &str) -> io::Result<Vec<Claim>> {
     if name == "all" {
         return Ok(claim::all());
     }
-    let names = || {
-        claim::all()
-            .iter()
-            .map(|claim| claim.name)
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
+    let names = || claim::all().iter().map(|claim| claim.name).collect::<Vec<_>>().join(", ");
     let claim = claim::find(name)
         .ok_or_else(|| io::Error::other(format!("unknown claim {name}; expected one of {}, or all", names())))?;
     Ok(vec![claim])

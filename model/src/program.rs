@@ -41,13 +41,7 @@ pub fn list(out: &mut impl Write) -> io::Result<()> {
     for claim in claim::all() {
         writeln!(out, "{}: {}\n    ({})", claim.name, claim.sentence, claim.source)?;
         for size in &claim.sizes {
-            writeln!(
-                out,
-                "    {:<6} {:<62} {}",
-                effort_label(size.effort),
-                size.title(),
-                describe_size(size)
-            )?;
+            writeln!(out, "    {:<6} {:<62} {}", effort_label(size.effort), size.title(), describe_size(size))?;
         }
         let mutants: Vec<&str> = claim.mutants.iter().map(|mutant| mutant.name).collect();
         writeln!(out, "    detects {}", mutants.join(", "))?;
@@ -76,12 +70,7 @@ pub fn check(
             (true, Verdict::Broken) => "violated, as expected:",
             (false, _) => "FAILS",
         };
-        writeln!(
-            out,
-            "    {status}  {:<62} {}",
-            size.title(),
-            describe_search(&report, duration)
-        )?;
+        writeln!(out, "    {status}  {:<62} {}", size.title(), describe_search(&report, duration))?;
         if let Some(explanation) = explain_difference(size, &report) {
             writeln!(out, "    {explanation}")?;
         }
@@ -92,11 +81,7 @@ pub fn check(
         } else if !report.never.is_empty() {
             writeln!(out, "    never reached: {}", report.never.join(", "))?;
         }
-        outcome = outcome.and(if as_recorded {
-            Outcome::AsClaimed
-        } else {
-            Outcome::Otherwise
-        });
+        outcome = outcome.and(if as_recorded { Outcome::AsClaimed } else { Outcome::Otherwise });
     }
     Ok(outcome)
 }
@@ -135,10 +120,7 @@ fn explain_difference<W>(size: &Size, report: &check::Report<W>) -> Option<Strin
     match size.verdict() {
         _ if report.failure.is_some() => None,
         Verdict::Broken => Some("a violation was expected, but none was found".to_owned()),
-        Verdict::Kept => Some(format!(
-            "no violation was found, but the recorded number of states is {}",
-            unique?
-        )),
+        Verdict::Kept => Some(format!("no violation was found, but the recorded number of states is {}", unique?)),
     }
 }
 
@@ -149,9 +131,7 @@ pub fn mutants(out: &mut impl Write, only_name: Option<&str>, save: Option<&Path
     let names = || claims.iter().flat_map(|claim| &claim.mutants).map(|mutant| mutant.name);
     if let Some(only_name) = only_name.filter(|only_name| !names().any(|name| name == *only_name)) {
         let names = names().collect::<Vec<_>>().join(", ");
-        return Err(io::Error::other(format!(
-            "unknown mutant {only_name}; expected one of {names}"
-        )));
+        return Err(io::Error::other(format!("unknown mutant {only_name}; expected one of {names}")));
     }
     for claim in &claims {
         let is_selected = |mutant: &&Mutant| only_name.is_none_or(|only_name| mutant.name == only_name);
@@ -160,12 +140,7 @@ pub fn mutants(out: &mut impl Write, only_name: Option<&str>, save: Option<&Path
             let (report, duration) = timed(|| world.search(mutant.size.search));
             let status = if report.failure.is_some() { "caught" } else { "SURVIVED" };
             let heading = format!("{} | {} | {}", mutant.name, mutant.guard, claim.name);
-            writeln!(
-                out,
-                "{heading} | {} | {} | {status}",
-                mutant.size.title(),
-                describe_search(&report, duration)
-            )?;
+            writeln!(out, "{heading} | {} | {} | {status}", mutant.size.title(), describe_search(&report, duration))?;
             total += 1;
             caught += usize::from(report.failure.is_some());
             if let (Some(_), Some(failure)) = (only_name, report.failure) {
@@ -174,11 +149,7 @@ pub fn mutants(out: &mut impl Write, only_name: Option<&str>, save: Option<&Path
         }
     }
     writeln!(out, "{caught} of {total} caught")?;
-    Ok(if caught == total {
-        Outcome::AsClaimed
-    } else {
-        Outcome::Otherwise
-    })
+    Ok(if caught == total { Outcome::AsClaimed } else { Outcome::Otherwise })
 }
 
 /// Replays a saved scenario, and optionally writes it as a Mermaid diagram and as an SVG image.
@@ -189,10 +160,7 @@ pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Op
         with_path(file, &io::Error::other(error))
     })?;
     let replay = |scenario: &Scenario<Value>| scenario.subject()?.replay(scenario);
-    let start = Scenario {
-        steps: Vec::new(),
-        ..scenario.clone()
-    };
+    let start = Scenario { steps: Vec::new(), ..scenario.clone() };
     let (initial, walk) = match (replay(&start), replay(&scenario)) {
         (Ok(initial), Ok(walk)) => (initial.state, walk),
         (Err(error), _) | (_, Err(error)) => {
@@ -203,10 +171,8 @@ pub fn replay(out: &mut impl Write, file: &Path, mermaid: Option<&Path>, svg: Op
     writeln!(out, "{} | {}", scenario.claim, scenario.world)?;
     // Some worlds start after operations that are not steps of the scenario.
     writeln!(out, "\ninitial state\n{initial}\n{}", walk.text)?;
-    let pictures = [
-        mermaid.map(|file| (file, walk.diagram.to_string())),
-        svg.map(|file| (file, Picture::of(&walk).to_string())),
-    ];
+    let pictures =
+        [mermaid.map(|file| (file, walk.diagram.to_string())), svg.map(|file| (file, Picture::of(&walk).to_string()))];
     for (file, picture) in pictures.into_iter().flatten() {
         write_file(file, picture.as_bytes())?;
         writeln!(out, "drawn as {}", file.display())?;
@@ -232,11 +198,7 @@ pub fn replay_traces(out: &mut impl Write, directory: &Path) -> io::Result<Outco
         return Err(error);
     }
     writeln!(out, "{report}")?;
-    Ok(if report.is_good() {
-        Outcome::AsClaimed
-    } else {
-        Outcome::Otherwise
-    })
+    Ok(if report.is_good() { Outcome::AsClaimed } else { Outcome::Otherwise })
 }
 
 /// Serves stateright's explorer until it is interrupted.
@@ -273,10 +235,7 @@ pub(crate) fn print_trail(
     Ok(())
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the duration of a search is only reported; no state depends on it"
-)]
+#[expect(clippy::disallowed_methods, reason = "the duration of a search is only reported; no state depends on it")]
 fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let start = Instant::now();
     let result = work();
@@ -285,12 +244,7 @@ fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
 
 fn describe_search<W>(report: &check::Report<W>, duration: Duration) -> String {
     let extent = if report.complete { "all" } else { "up to" };
-    format!(
-        "{extent} {} states, depth {}, {:.1} s",
-        report.unique,
-        report.depth,
-        duration.as_secs_f64()
-    )
+    format!("{extent} {} states, depth {}, {:.1} s", report.unique, report.depth, duration.as_secs_f64())
 }
 
 fn effort_label(effort: Effort) -> &'static str {

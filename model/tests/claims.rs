@@ -330,11 +330,9 @@ fn counterexample_of_proposal_kept_across_views_is_saved() {
 /// No size uses the worlds of these mutants, so a violation there could have a cause other than the flaw.
 #[test]
 fn worlds_used_only_by_mutants_pass_without_the_flaw() {
-    for (claim, name) in [
-        ("C11", "page-of-oldest-layout"),
-        ("C11", "new-owner-not-repaired"),
-        ("progress", "gateways-elect"),
-    ] {
+    for (claim, name) in
+        [("C11", "page-of-oldest-layout"), ("C11", "new-owner-not-repaired"), ("progress", "gateways-elect")]
+    {
         let claim = claim::find(claim).expect("the claim exists");
         let mutant = claim.mutants.iter().find(|mutant| mutant.name == name);
         let report = mutant.expect("the mutant exists").size.search();
@@ -364,12 +362,6 @@ fn every_flaw_of_the_specification_is_a_mutant_of_some_claim() {
     let listed: Vec<usize> = FLAWS.iter().copied().map(number).collect();
     assert_eq!(listed, (0..FLAWS.len()).collect::<Vec<_>>());
     let claims = claim::all();
-    let covered = claims
-        .iter()
-        .flat_map(|claim| &claim.mutants)
-        .filter_map(|mutant| mutant.flaw);
-    assert_eq!(
-        covered.map(number).collect::<BTreeSet<_>>(),
-        listed.into_iter().collect()
-    );
+    let covered = claims.iter().flat_map(|claim| &claim.mutants).filter_map(|mutant| mutant.flaw);
+    assert_eq!(covered.map(number).collect::<BTreeSet<_>>(), listed.into_iter().collect());
 }

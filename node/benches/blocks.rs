@@ -5,11 +5,7 @@
 //! throughput, CPU time per block, and bytes on disk per byte. The cost of a sync depends on the disk and its other
 //! load, so compare rates only within one run.
 
-#![expect(
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "a benchmark reports to its user, and may stop"
-)]
+#![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a benchmark reports to its user, and may stop")]
 #![expect(clippy::disallowed_methods, reason = "it measures real time")]
 
 use std::fs;
@@ -32,25 +28,14 @@ const ROUNDS: usize = 3;
 
 fn main() {
     let argument = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let home = argument
-        .map_or_else(std::env::temp_dir, PathBuf::from)
-        .join(format!("bench-{}", std::process::id()));
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .build()
-        .unwrap();
+    let home = argument.map_or_else(std::env::temp_dir, PathBuf::from).join(format!("bench-{}", std::process::id()));
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
     println!("| blocks | encoding | PUT/s | CPU ms | GET/s | CPU ms | bytes on disk per byte |");
     println!("|---|---|---|---|---|---|---|");
     for round in 0..ROUNDS {
         for (label, blocks) in [("log lines", log_lines()), ("random", noise())] {
             for level in [None, Some(1), Some(3)] {
-                measure(
-                    &runtime,
-                    &home.join(format!("{round}-{label}-{level:?}")),
-                    level,
-                    label,
-                    &blocks,
-                );
+                measure(&runtime, &home.join(format!("{round}-{label}-{level:?}")), level, label, &blocks);
             }
         }
     }
@@ -82,10 +67,7 @@ fn log_lines() -> Vec<Block> {
         })
         .for_each(drop);
     let (blocks, _) = text.as_chunks::<BLOCK_BYTES>();
-    blocks
-        .iter()
-        .map(|data| Block::from_data(data.to_vec().into()))
-        .collect()
+    blocks.iter().map(|data| Block::from_data(data.to_vec().into())).collect()
 }
 
 fn noise() -> Vec<Block> {
@@ -102,15 +84,9 @@ fn measure(runtime: &Runtime, home: &Path, level: Option<u64>, label: &str, inpu
     let dir = DataDirectory::open(home).unwrap();
     let config = match level {
         None => BlocksConfig::default(),
-        Some(compression_level) => BlocksConfig {
-            compression: Compression::Zstd,
-            compression_level,
-        },
+        Some(compression_level) => BlocksConfig { compression: Compression::Zstd, compression_level },
     };
-    let setup = BlockSetup {
-        config,
-        ..BlockSetup::default()
-    };
+    let setup = BlockSetup { config, ..BlockSetup::default() };
     let blocks = Arc::new(BlockFiles::open(&dir, &setup, &Counter(AtomicU8::new(0))).unwrap());
     let puts = timed(|| {
         runtime.block_on(async {

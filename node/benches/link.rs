@@ -5,10 +5,7 @@
 //! A [`Mesh`] is a node's set of peer connections. Each peer has a control [`Lane`] for small messages and a bulk lane
 //! for blocks.
 #![expect(clippy::print_stdout, reason = "a benchmark prints what it measured")]
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a benchmark reads the real clock and runs outside a node"
-)]
+#![expect(clippy::disallowed_methods, reason = "a benchmark reads the real clock and runs outside a node")]
 
 use std::future::Future;
 use std::sync::Arc;
@@ -33,25 +30,16 @@ const BLOCK_BYTES: usize = 1 << 20;
 async fn main() {
     let meshes = connected_meshes().await;
     let (mesh, peer) = (&meshes[0], meshes[1].me());
-    println!(
-        "{:<52} {:>12} {:>12}",
-        "on loopback, both ends in this process", "bare TCP", "link"
-    );
+    println!("{:<52} {:>12} {:>12}", "on loopback, both ends in this process", "bare TCP", "link");
     for callers in [1, 64] {
         let bare = calls_per_second(bare_callers(callers, ROW_BYTES, ROW_BYTES).await).await;
         let over_mesh = calls_per_second(link_callers(callers, mesh, peer, Lane::Control, &row())).await;
-        println!(
-            "{:<52} {bare:>12.0} {over_mesh:>12.0}",
-            format!("rows of 1 KiB and back, c={callers}, calls/s")
-        );
+        println!("{:<52} {bare:>12.0} {over_mesh:>12.0}", format!("rows of 1 KiB and back, c={callers}, calls/s"));
     }
     for callers in [1, 8] {
         let bare = calls_per_second(bare_callers(callers, BLOCK_BYTES, 1).await).await;
         let over_mesh = calls_per_second(link_callers(callers, mesh, peer, Lane::Bulk, &block())).await;
-        println!(
-            "{:<52} {bare:>12.0} {over_mesh:>12.0}",
-            format!("blocks of 1 MiB one way, c={callers}, MiB/s")
-        );
+        println!("{:<52} {bare:>12.0} {over_mesh:>12.0}", format!("blocks of 1 MiB one way, c={callers}, MiB/s"));
     }
     let bulk = tokio::spawn(calls_per_second(link_callers(8, mesh, peer, Lane::Bulk, &block())));
     let rows = calls_per_second(link_callers(1, mesh, peer, Lane::Control, &row())).await;
@@ -60,17 +48,11 @@ async fn main() {
 }
 
 fn row() -> Message {
-    Message {
-        head: Bytes::from(vec![1; ROW_BYTES]),
-        body: Bytes::new(),
-    }
+    Message { head: Bytes::from(vec![1; ROW_BYTES]), body: Bytes::new() }
 }
 
 fn block() -> Message {
-    Message {
-        head: Bytes::from_static(b"block"),
-        body: Bytes::from(vec![2; BLOCK_BYTES]),
-    }
+    Message { head: Bytes::from_static(b"block"), body: Bytes::from(vec![2; BLOCK_BYTES]) }
 }
 
 /// Echoes the header of each message, and discards its body.
@@ -78,12 +60,7 @@ struct EchoService;
 
 impl Service for EchoService {
     fn serve(&self, _from: PeerId, message: Message) -> Boxed<'static, Message> {
-        Box::pin(async move {
-            Message {
-                head: message.head,
-                body: Bytes::new(),
-            }
-        })
+        Box::pin(async move { Message { head: message.head, body: Bytes::new() } })
     }
 }
 
@@ -154,21 +131,13 @@ struct LinkCaller {
 }
 
 fn link_callers(number: usize, mesh: &Arc<Mesh>, peer: PeerId, lane: Lane, message: &Message) -> Vec<LinkCaller> {
-    let caller = || LinkCaller {
-        mesh: Arc::clone(mesh),
-        peer,
-        lane,
-        message: message.clone(),
-    };
+    let caller = || LinkCaller { mesh: Arc::clone(mesh), peer, lane, message: message.clone() };
     std::iter::repeat_with(caller).take(number).collect()
 }
 
 impl Caller for LinkCaller {
     async fn call(&mut self) {
-        self.mesh
-            .call(self.peer, self.lane, self.message.clone())
-            .await
-            .expect("the link stays up");
+        self.mesh.call(self.peer, self.lane, self.message.clone()).await.expect("the link stays up");
     }
 }
 
@@ -187,11 +156,7 @@ async fn bare_callers(number: usize, request_bytes: usize, reply_bytes: usize) -
         tokio::spawn(bare_echo(listener, request_bytes, reply_bytes));
         let socket = TcpStream::connect(address).await.expect("loopback is reachable");
         socket.set_nodelay(true).expect("TCP supports this option");
-        callers.push(BareCaller {
-            socket,
-            request: vec![0; request_bytes],
-            reply: vec![0; reply_bytes],
-        });
+        callers.push(BareCaller { socket, request: vec![0; request_bytes], reply: vec![0; reply_bytes] });
     }
     callers
 }

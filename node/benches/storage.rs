@@ -5,11 +5,7 @@
 //! the time to open the store after a clean shutdown and after a crash. The cost of a sync depends on the disk and its
 //! other load, so compare rates only within one run.
 
-#![expect(
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "a benchmark reports to its user, and may stop"
-)]
+#![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a benchmark reports to its user, and may stop")]
 #![expect(clippy::disallowed_methods, reason = "it measures real time")]
 
 use std::fs::{self, File};
@@ -31,9 +27,7 @@ const READS: u64 = 100_000;
 
 fn main() {
     let argument = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let home = argument
-        .map_or_else(std::env::temp_dir, PathBuf::from)
-        .join(format!("bench-{}", std::process::id()));
+    let home = argument.map_or_else(std::env::temp_dir, PathBuf::from).join(format!("bench-{}", std::process::id()));
     let dir = DataDirectory::open(&home).unwrap();
     measure_raw_sync(&home);
     let rows = Arc::new(open(&dir).0);
@@ -52,10 +46,7 @@ fn main() {
     drop(rows);
     let rows = reopen(&dir, "after a clean shutdown");
     drop(rows);
-    drop(reopen(
-        &dir,
-        &format!("after a crash, {written} rows of {ROW_BYTES} bytes"),
-    ));
+    drop(reopen(&dir, &format!("after a crash, {written} rows of {ROW_BYTES} bytes")));
     fs::remove_dir_all(home).unwrap();
 }
 
@@ -68,11 +59,7 @@ impl Random for Counter {
 }
 
 fn open(dir: &DataDirectory) -> (DiskRows, OpenReport) {
-    let config = RowsConfig {
-        min_free_bytes: 0,
-        reserve_bytes: 0,
-        ..RowsConfig::default()
-    };
+    let config = RowsConfig { min_free_bytes: 0, reserve_bytes: 0, ..RowsConfig::default() };
     DiskRows::open(dir, config, Arc::new(Counter(Default::default()))).unwrap()
 }
 
@@ -84,18 +71,13 @@ fn measure_raw_sync(home: &Path) {
         file.write_all(&[7; ROW_BYTES]).unwrap();
         file.sync_data().unwrap();
     }
-    println!(
-        "bare append and fdatasync of {ROW_BYTES} bytes: {:.0?} each",
-        start.elapsed() / rounds
-    );
+    println!("bare append and fdatasync of {ROW_BYTES} bytes: {:.0?} each", start.elapsed() / rounds);
 }
 
 /// The bytes that this process has written to disk so far.
 fn written_to_disk() -> u64 {
     let io = fs::read_to_string("/proc/self/io").unwrap();
-    io.lines()
-        .find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok())
-        .unwrap()
+    io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).unwrap()
 }
 
 fn key(number: u64) -> Bytes {
@@ -106,10 +88,7 @@ fn key(number: u64) -> Bytes {
 
 /// Writes rows for a fixed time, and returns their number. Each writer waits until its row is durable.
 fn measure_writes(rows: &Arc<DiskRows>, writers: usize, first: u64) -> u64 {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
     let next = Arc::new(AtomicU64::new(first));
     let disk_bytes_before = written_to_disk();
     let start = Instant::now();
@@ -144,10 +123,7 @@ fn measure_writes(rows: &Arc<DiskRows>, writers: usize, first: u64) -> u64 {
 /// Reads from concurrent tasks. `read` reads either directly on the runtime's threads, as replicas do, or in a blocking
 /// section.
 fn measure_concurrent_reads(rows: &Arc<DiskRows>, written: u64, tasks: u64, read: fn(&DiskRows, u64), label: &str) {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .build()
-        .unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
     let start = Instant::now();
     let reader = |rows: Arc<DiskRows>, task: u64| async move {
         for number in (task..READS).step_by(usize::try_from(tasks).unwrap()) {
@@ -159,10 +135,7 @@ fn measure_concurrent_reads(rows: &Arc<DiskRows>, written: u64, tasks: u64, read
         let readers: JoinSet<_> = (0..tasks).map(|task| reader(rows.clone(), task)).collect();
         readers.join_all().await;
     });
-    println!(
-        "get by {tasks} tasks, {label}: {:.0} per s",
-        READS as f64 / start.elapsed().as_secs_f64()
-    );
+    println!("get by {tasks} tasks, {label}: {:.0} per s", READS as f64 / start.elapsed().as_secs_f64());
 }
 
 fn look_up(rows: &DiskRows, number: u64) {
@@ -185,20 +158,12 @@ fn measure_reads(rows: &DiskRows, written: u64) {
 fn reopen(dir: &DataDirectory, label: &str) -> DiskRows {
     let start = Instant::now();
     let (rows, report) = open(dir);
-    println!(
-        "open {label}: {:.0?} ({:?}); {}",
-        start.elapsed(),
-        report.index,
-        memory()
-    );
+    println!("open {label}: {:.0?} ({:?}); {}", start.elapsed(), report.index, memory());
     rows
 }
 
 fn memory() -> String {
     let status = fs::read_to_string("/proc/self/status").unwrap();
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
-        .unwrap_or_default();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
     format!("{} resident", line.trim())
 }

@@ -6,11 +6,7 @@
 //!
 //! A *trace* records the inputs and outputs of a node's protocol code; see `docs/development/verification/traces.md`.
 
-#![expect(
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "a benchmark reports to its user, and may stop"
-)]
+#![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a benchmark reports to its user, and may stop")]
 
 use std::process::Command;
 use std::sync::Arc;
@@ -40,11 +36,7 @@ const WAITING_MAX_BYTES: usize = 1 << 20;
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
     if let [_, operation, percent, objects] = &arguments[..] {
-        return run_workload(
-            Operation::parse(operation),
-            percent.parse().unwrap(),
-            objects.parse().unwrap(),
-        );
+        return run_workload(Operation::parse(operation), percent.parse().unwrap(), objects.parse().unwrap());
     }
     println!("operation | no trace | 3 % of rows | all rows (thousands of instructions)");
     for operation in ["put", "get"] {
@@ -89,9 +81,7 @@ fn run_workload(operation: Operation, percent: u8, objects: u64) {
     Simulation::run(1, |simulation| async move {
         let recorders: Vec<Arc<Recorder>> = match percent {
             0 => Vec::new(),
-            _ => (1..=3)
-                .map(|number| Recorder::new(member(number).id, 1, WAITING_MAX_BYTES, percent))
-                .collect(),
+            _ => (1..=3).map(|number| Recorder::new(member(number).id, 1, WAITING_MAX_BYTES, percent)).collect(),
         };
         let stores = three_nodes(&simulation, &recorders);
         let origin = Origin::new(AccessKey("caller".to_owned()));
@@ -99,11 +89,7 @@ fn run_workload(operation: Operation, percent: u8, objects: u64) {
         let bucket = stores[0].create_bucket(&origin, &bucket, None).await.unwrap();
         let key = |number: u64| ObjectKey::parse(format!("object-{number:05}")).unwrap();
         // All read benchmarks store the same objects first.
-        let stored = if operation == Operation::Put {
-            objects
-        } else {
-            OBJECTS[0]
-        };
+        let stored = if operation == Operation::Put { objects } else { OBJECTS[0] };
         for number in 0..stored {
             let (key, body) = (key(number), Body::from_bytes(vec![7_u8; OBJECT_BYTES]));
             let put = stores[0].put_object(&origin, &bucket, &key, PutObject::default(), body);
@@ -112,11 +98,7 @@ fn run_workload(operation: Operation, percent: u8, objects: u64) {
         }
         let read = if operation == Operation::Get { objects } else { 0 };
         for number in 0..read {
-            let reader = stores[0]
-                .get_object(GetObject::current(&bucket, &key(number % stored)))
-                .await
-                .result
-                .unwrap();
+            let reader = stores[0].get_object(GetObject::current(&bucket, &key(number % stored))).await.result.unwrap();
             let size = reader.info().size;
             let mut chunks = reader.read(0..size);
             while let Some(chunk) = chunks.next().await {
@@ -156,16 +138,10 @@ fn start(
     recorder: Option<Arc<Recorder>>,
 ) -> ClusterStore {
     let (env, limits) = (node.env(), Limits::default());
-    let flush = Flush::After {
-        least: Duration::from_micros(100),
-        most: Duration::from_micros(200),
-    };
+    let flush = Flush::After { least: Duration::from_micros(100), most: Duration::from_micros(200) };
     let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
     let blocks = MemoryBlocks::open(&MemoryBlockDisk::new(), env.clone(), Duration::from_millis(2));
-    let peer = Peer {
-        me: member.id,
-        knowledge: Knowledge::of(layout.clone()),
-    };
+    let peer = Peer { me: member.id, knowledge: Knowledge::of(layout.clone()) };
     let replica = Replica::new(env.clone(), peer, Arc::new(rows), Arc::new(blocks), limits.clone()).unwrap();
     let replica = Arc::new(replica.with_recorder(recorder));
     let service = Arc::new(ReplicaService::new(replica.clone(), None));

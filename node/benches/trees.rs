@@ -5,11 +5,7 @@
 //! a tree and partitions that have none because their digest was never requested. It then requests a root for the first
 //! time, which reads the partition, and again from the maintained tree. It prints the CPU time of each.
 
-#![expect(
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "a benchmark reports to its user, and may stop"
-)]
+#![expect(clippy::print_stdout, clippy::unwrap_used, reason = "a benchmark reports to its user, and may stop")]
 
 use std::fs;
 use std::path::PathBuf;
@@ -40,14 +36,8 @@ const ROOTS: u32 = 2_000;
 
 fn main() {
     let argument = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let home = argument
-        .map_or_else(std::env::temp_dir, PathBuf::from)
-        .join(format!("bench-{}", std::process::id()));
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_time()
-        .build()
-        .unwrap();
+    let home = argument.map_or_else(std::env::temp_dir, PathBuf::from).join(format!("bench-{}", std::process::id()));
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap();
     runtime.block_on(async {
         let node = Arc::new(Node::open(&home));
         let (mut times_without, mut times_with) = (Vec::new(), Vec::new());
@@ -57,11 +47,7 @@ fn main() {
             times_without.push(write_all(&node, without_tree).await);
             times_with.push(write_all(&node, with_tree).await);
         }
-        println!(
-            "a write without a tree: {:.1} µs; with one: {:.1} µs",
-            median(times_without),
-            median(times_with)
-        );
+        println!("a write without a tree: {:.1} µs; with one: {:.1} µs", median(times_without), median(times_with));
         let (mut first_root_times, mut later_root_times) = (Vec::new(), Vec::new());
         for round in 0..ROUNDS {
             let partition = Partition(2 * round);
@@ -98,13 +84,7 @@ impl Node {
         let me = member.id;
         let layout = initial(vec![member], 1, PARTITIONS).unwrap();
         let knowledge = Knowledge::of(layout.clone());
-        let replica = Replica::new(
-            env,
-            Peer { me, knowledge },
-            Arc::new(rows),
-            Arc::new(blocks),
-            Limits::default(),
-        );
+        let replica = Replica::new(env, Peer { me, knowledge }, Arc::new(rows), Arc::new(blocks), Limits::default());
         let service = ReplicaService::new(Arc::new(replica.unwrap()), None);
         Node { service, layout }
     }
@@ -128,20 +108,14 @@ impl Node {
 
     async fn write(&self, partition: Partition, number: u64) {
         let key = format!("o objects of some bucket/{number:08}").into_bytes();
-        let row = Row::Name(BucketName {
-            bucket: BucketId([7; 16]),
-        });
+        let row = Row::Name(BucketName { bucket: BucketId([7; 16]) });
         let request = Request::Write(Accepted {
             ballot: Stamp::new(number + 1, 1),
             op: OpId([7; 16]),
             base: None,
             content: Content::Value(row),
         });
-        let call = Call::Row {
-            key,
-            gate: None,
-            request,
-        };
+        let call = Call::Row { key, gate: None, request };
         let reply = self.call(partition, call).await;
         assert!(matches!(reply, CallReply::Row { .. }), "{reply:?}");
     }

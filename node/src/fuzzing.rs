@@ -117,10 +117,7 @@ pub fn log(data: &[u8]) {
         let mut round_trip = Vec::new();
         encode_batch(&batch, &mut round_trip);
         let read = decode_payload(&round_trip.into(), 1).expect("a freshly encoded batch decodes");
-        assert_eq!(
-            batch,
-            read.into_iter().map(|row| (row.key, row.change)).collect::<Vec<_>>()
-        );
+        assert_eq!(batch, read.into_iter().map(|row| (row.key, row.change)).collect::<Vec<_>>());
     }
 }
 
@@ -178,19 +175,9 @@ pub fn layout_reply(choices: &mut Choices) -> Vec<u8> {
 /// Valid parts of a commit log, as seed inputs for [`log()`].
 pub fn log_samples() -> Vec<Vec<u8>> {
     let salt = [7; 16];
-    let header = SegmentHeader {
-        segment: 3,
-        salt,
-        starts: 2,
-        first: 9,
-        previous_bytes: 0,
-    };
+    let header = SegmentHeader { segment: 3, salt, starts: 2, first: 9, previous_bytes: 0 };
     let put = |key: &'static [u8], value: Vec<u8>| (Bytes::from_static(key), Change::Put(value.into()));
-    let batch = vec![
-        put(b"a", vec![1; 3]),
-        (Bytes::from_static(b"b"), Change::Remove),
-        put(b"", vec![2; 300]),
-    ];
+    let batch = vec![put(b"a", vec![1; 3]), (Bytes::from_static(b"b"), Change::Remove), put(b"", vec![2; 300])];
     let mut payload = Vec::new();
     encode_batch(&batch, &mut payload);
     let group = GroupHeader {

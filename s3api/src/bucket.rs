@@ -189,20 +189,14 @@ impl BucketName {
         let is_lower_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
         let bytes = name.as_bytes();
         let is_valid = (3..=63).contains(&bytes.len())
-            && bytes
-                .iter()
-                .all(|&byte| is_lower_alphanumeric(byte) || byte == b'.' || byte == b'-')
+            && bytes.iter().all(|&byte| is_lower_alphanumeric(byte) || byte == b'.' || byte == b'-')
             && bytes.first().is_some_and(|&byte| is_lower_alphanumeric(byte))
             && bytes.last().is_some_and(|&byte| is_lower_alphanumeric(byte))
             && !name.contains("..")
             && name.parse::<std::net::Ipv4Addr>().is_err()
             && !RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
             && !RESERVED_SUFFIXES.iter().any(|suffix| name.ends_with(suffix));
-        if is_valid {
-            Ok(BucketName(name.to_owned()))
-        } else {
-            Err(InvalidBucketName)
-        }
+        if is_valid { Ok(BucketName(name.to_owned())) } else { Err(InvalidBucketName) }
     }
 
     /// The name as text.
@@ -260,10 +254,7 @@ impl Rate {
     pub(crate) fn or(self, default: Rate) -> Rate {
         let limit =
             |limit_of_key: Option<u64>, default: Option<u64>| limit_of_key.or(default).filter(|limit| *limit > 0);
-        Rate {
-            requests: limit(self.requests, default.requests),
-            bytes: limit(self.bytes, default.bytes),
-        }
+        Rate { requests: limit(self.requests, default.requests), bytes: limit(self.bytes, default.bytes) }
     }
 }
 
@@ -273,13 +264,7 @@ mod tests {
 
     #[test]
     fn join_is_the_union_of_permissions_in_any_order() {
-        const ALL: [Access; 5] = [
-            Access::None,
-            Access::Read,
-            Access::Write,
-            Access::ReadWrite,
-            Access::Full,
-        ];
+        const ALL: [Access; 5] = [Access::None, Access::Read, Access::Write, Access::ReadWrite, Access::Full];
         for first in ALL {
             assert_eq!(first.join(first), first);
             for second in ALL {

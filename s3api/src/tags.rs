@@ -66,10 +66,7 @@ impl Tags {
     /// Parses the format of `x-amz-tagging`, which is that of a URL query. Returns `None` if the tags are not UTF-8.
     pub fn decode(text: &str) -> Option<Tags> {
         let query = Query::parse(text).ok()?;
-        let tag = |(key, value): (&str, &str)| Tag {
-            key: key.to_owned(),
-            value: value.to_owned(),
-        };
+        let tag = |(key, value): (&str, &str)| Tag { key: key.to_owned(), value: value.to_owned() };
         Some(Tags(query.iter().map(tag).collect()))
     }
 
@@ -85,9 +82,7 @@ impl Tags {
     /// Formats the tags for `x-amz-tagging`; the inverse of [`Tags::decode`].
     pub fn encode(&self) -> String {
         let encoded = |text: &str| encode(text.as_bytes(), b"");
-        let pairs = self
-            .iter()
-            .map(|tag| format!("{}={}", encoded(&tag.key), encoded(&tag.value)));
+        let pairs = self.iter().map(|tag| format!("{}={}", encoded(&tag.key), encoded(&tag.value)));
         pairs.collect::<Vec<_>>().join("&")
     }
 
@@ -152,10 +147,7 @@ mod tests {
     use super::*;
 
     fn tags(pairs: &[(&str, &str)]) -> Tags {
-        let tag = |(key, value): &(&str, &str)| Tag {
-            key: (*key).to_owned(),
-            value: (*value).to_owned(),
-        };
+        let tag = |(key, value): &(&str, &str)| Tag { key: (*key).to_owned(), value: (*value).to_owned() };
         pairs.iter().map(tag).collect()
     }
 
@@ -192,10 +184,7 @@ mod tests {
         }
         assert_eq!(check(&[("a", "<")]), Some(InvalidTags::Value("<".to_owned())));
         assert_eq!(check(&[("aws:a", "")]), Some(InvalidTags::Reserved("aws:a".to_owned())));
-        assert_eq!(
-            check(&[("a", "1"), ("a", "2")]),
-            Some(InvalidTags::Twice("a".to_owned()))
-        );
+        assert_eq!(check(&[("a", "1"), ("a", "2")]), Some(InvalidTags::Twice("a".to_owned())));
         let names: Vec<String> = (0..11).map(|number| number.to_string()).collect();
         let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "")).collect();
         assert_eq!(check(&many), Some(InvalidTags::TooMany(OBJECT_TAGS_MAX)));

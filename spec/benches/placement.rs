@@ -32,39 +32,22 @@ fn node(id: u64) -> NodeSpec {
     NodeSpec {
         node: NodeId(id.wrapping_mul(0x9E37_79B9_7F4A_7C15)),
         zone: ZONES[(id % 7 % 5) as usize].to_owned(),
-        role: Role::Storage {
-            capacity_bytes: (1 + id * 5 % 8) * TIB,
-        },
+        role: Role::Storage { capacity_bytes: (1 + id * 5 % 8) * TIB },
         tags: Vec::new(),
     }
 }
 
 fn requirements(nodes: Vec<NodeSpec>, partitions: u32) -> Requirements {
-    Requirements {
-        nodes,
-        partitions,
-        replication_factor: 3,
-        redundancy: ZoneRedundancy::AtLeast(2),
-    }
+    Requirements { nodes, partitions, replication_factor: 3, redundancy: ZoneRedundancy::AtLeast(2) }
 }
 
 /// The changes to a cluster of `nodes` nodes that are measured: a name, and the requirements after the change.
 fn changes(nodes: u64) -> [(&'static str, Requirements); 5] {
     let all = cluster(nodes).nodes;
-    let without = |dropped: u64| {
-        requirements(
-            all.iter()
-                .filter(|spec| spec.node != node(dropped).node)
-                .cloned()
-                .collect(),
-            256,
-        )
-    };
+    let without =
+        |dropped: u64| requirements(all.iter().filter(|spec| spec.node != node(dropped).node).cloned().collect(), 256);
     let mut replaced = without(2);
-    replaced.nodes.push(NodeSpec {
-        zone: node(2).zone,
-        ..node(nodes + 1)
-    });
+    replaced.nodes.push(NodeSpec { zone: node(2).zone, ..node(nodes + 1) });
     let without_zone = all.iter().filter(|spec| spec.zone != "b").cloned().collect();
     let doubled = (1..=2 * nodes).map(node).collect();
     [
@@ -77,24 +60,11 @@ fn changes(nodes: u64) -> [(&'static str, Requirements); 5] {
 }
 
 fn time_changes(partitions: u32, nodes: u64) {
-    let first = Requirements {
-        partitions,
-        ..cluster(nodes)
-    };
+    let first = Requirements { partitions, ..cluster(nodes) };
     let before = time("first", &first, &History::default());
-    let history = History {
-        previous: before.replicas,
-        ..History::default()
-    };
+    let history = History { previous: before.replicas, ..History::default() };
     for (name, requirements) in changes(nodes) {
-        time(
-            name,
-            &Requirements {
-                partitions,
-                ..requirements
-            },
-            &history,
-        );
+        time(name, &Requirements { partitions, ..requirements }, &history);
     }
 }
 

@@ -74,9 +74,7 @@ impl<Id: Copy + Ord, R: Rules> Records<Id, R> {
 
     /// The newest checkpoint, unless a snapshot is newer.
     pub fn checkpoint(&self) -> Option<(Id, Kind)> {
-        let newest = self
-            .select(|run, kind| kind != Kind::Start && self.is_valid(run, kind))
-            .pop();
+        let newest = self.select(|run, kind| kind != Kind::Start && self.is_valid(run, kind)).pop();
         newest.filter(|(_, kind)| *kind != Kind::Snapshot)
     }
 

@@ -54,11 +54,7 @@ pub fn serve_query<R: Rules>(
         PendingChange::Unsettled(number) => number <= sequence_limit && !R::has_flaw(Flaw::ToldBeforeUnsettled),
         PendingChange::Made(stamp) => stamp < query.made && !R::has_flaw(Flaw::ToldBeforeOlder),
     };
-    if pending.into_iter().any(is_older) {
-        OrderReply::Waits(sequence_limit)
-    } else {
-        OrderReply::Clear
-    }
+    if pending.into_iter().any(is_older) { OrderReply::Waits(sequence_limit) } else { OrderReply::Clear }
 }
 
 /// Holds back the event of a change until no node has an older pending change to the same row.
@@ -76,23 +72,14 @@ impl DeliveryBarrier {
     pub fn new<R: Rules>(commit_stamp: Stamp, me: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let is_queried = |node: &NodeId| *node == me || !R::has_flaw(Flaw::ToldUnasked);
         let nodes = nodes.into_iter().filter(is_queried);
-        DeliveryBarrier {
-            commit_stamp,
-            waits_for: nodes.map(|node| (node, None)).collect(),
-        }
+        DeliveryBarrier { commit_stamp, waits_for: nodes.map(|node| (node, None)).collect() }
     }
 
     /// The nodes that have not reported [`OrderReply::Clear`] yet, each with the query to send to it.
     pub fn queries(&self) -> impl Iterator<Item = (NodeId, OrderQuery)> {
         let commit_stamp = self.commit_stamp;
         let query = move |(node, sequence_limit): (&NodeId, &Option<u64>)| {
-            (
-                *node,
-                OrderQuery {
-                    made: commit_stamp,
-                    noted_by: *sequence_limit,
-                },
-            )
+            (*node, OrderQuery { made: commit_stamp, noted_by: *sequence_limit })
         };
         self.waits_for.iter().map(query)
     }
@@ -123,27 +110,12 @@ mod tests {
         let mut barrier = DeliveryBarrier::new::<Sound>(Stamp::new(5, 0), me, [other]);
         let poll = |barrier: &mut DeliveryBarrier, last_sequence, pending: &[PendingChange]| {
             let (node, query) = barrier.queries().next().expect("a node has not reported yet");
-            barrier.on_reply(
-                node,
-                serve_query::<Sound>(query, last_sequence, pending.iter().copied()),
-            );
+            barrier.on_reply(node, serve_query::<Sound>(query, last_sequence, pending.iter().copied()));
             barrier.is_clear()
         };
         assert!(!poll(&mut barrier, 7, &[PendingChange::Unsettled(7)]));
-        assert!(!poll(
-            &mut barrier,
-            8,
-            &[PendingChange::Unsettled(7), PendingChange::Unsettled(8)]
-        ));
-        assert!(!poll(
-            &mut barrier,
-            9,
-            &[PendingChange::Made(Stamp::new(4, 0)), PendingChange::Unsettled(8)]
-        ));
-        assert!(poll(
-            &mut barrier,
-            9,
-            &[PendingChange::Unsettled(8), PendingChange::Made(Stamp::new(6, 0))]
-        ));
+        assert!(!poll(&mut barrier, 8, &[PendingChange::Unsettled(7), PendingChange::Unsettled(8)]));
+        assert!(!poll(&mut barrier, 9, &[PendingChange::Made(Stamp::new(4, 0)), PendingChange::Unsettled(8)]));
+        assert!(poll(&mut barrier, 9, &[PendingChange::Unsettled(8), PendingChange::Made(Stamp::new(6, 0))]));
     }
 }

@@ -110,11 +110,7 @@ impl Holds {
         }
         let position = self.placed;
         self.placed += 1;
-        self.by_key.entry(key.to_vec()).or_default().push(Hold {
-            id,
-            position,
-            expires_ms,
-        });
+        self.by_key.entry(key.to_vec()).or_default().push(Hold { id, position, expires_ms });
     }
 
     /// Removes the holds of an operation that has finished.
@@ -202,11 +198,7 @@ pub fn new_ballot_of(call: &Call) -> Option<Stamp> {
     if let Call::Row { request, .. } = call {
         return new_ballot(request);
     }
-    let Call::Key {
-        request: version::Request::Row(_, request),
-        ..
-    } = call
-    else {
+    let Call::Key { request: version::Request::Row(_, request), .. } = call else {
         return None;
     };
     // The write that makes a proposed null version live is not a new ballot: it completes a proposal that was already
@@ -228,11 +220,9 @@ pub fn rejection(call: &Call, ballot: Stamp) -> CallReply {
     let reply = Reply::Nack { seen: ballot };
     let response = match request {
         version::Request::Row(RowId::Version(_), _) => Response::Version { reply, clock_ms: 0 },
-        version::Request::Row(RowId::Current, _) | version::Request::Scan(_) => Response::Current {
-            reply,
-            agrees: true,
-            null: None,
-        },
+        version::Request::Row(RowId::Current, _) | version::Request::Scan(_) => {
+            Response::Current { reply, agrees: true, null: None }
+        }
     };
     CallReply::Key { response, gate }
 }
@@ -260,10 +250,7 @@ pub enum Retry {
 impl Escalation {
     /// The state of an operation that has not sent a request yet.
     pub fn new(is_holding: bool) -> Self {
-        Escalation {
-            is_holding,
-            ..Escalation::default()
-        }
+        Escalation { is_holding, ..Escalation::default() }
     }
 
     /// Whether the operation's requests hold its key.
@@ -327,19 +314,10 @@ mod tests {
     fn only_the_oldest_holder_may_prepare() {
         let mut holds = Holds::default();
         [2, 1].into_iter().for_each(|time| holds.place(b"key", id(time), 100));
-        assert_eq!(
-            holds.admit::<Sound>(b"key", Some(id(1)), Arrival::Plain),
-            Admission::Serve
-        );
-        assert_eq!(
-            holds.admit::<Sound>(b"key", Some(id(2)), Arrival::Plain),
-            Admission::Reject
-        );
+        assert_eq!(holds.admit::<Sound>(b"key", Some(id(1)), Arrival::Plain), Admission::Serve);
+        assert_eq!(holds.admit::<Sound>(b"key", Some(id(2)), Arrival::Plain), Admission::Reject);
         holds.release(id(1));
-        assert_eq!(
-            holds.admit::<Sound>(b"key", Some(id(2)), Arrival::Plain),
-            Admission::Serve
-        );
+        assert_eq!(holds.admit::<Sound>(b"key", Some(id(2)), Arrival::Plain), Admission::Serve);
     }
 
     #[test]
@@ -363,11 +341,7 @@ mod tests {
     fn all_rows_of_an_object_key_are_held_together() {
         let (bucket, key) = (BucketId([7; 16]), b"key".to_vec());
         let key = VersionedKey { bucket, shard: 0, key };
-        let read = |row| Call::Row {
-            key: key.row(row).key,
-            gate: None,
-            request: Request::Read(Fetch::Metadata),
-        };
+        let read = |row| Call::Row { key: key.row(row).key, gate: None, request: Request::Read(Fetch::Metadata) };
         let scan = Call::Key {
             key: key.clone(),
             gate: Default::default(),

@@ -207,10 +207,7 @@ pub fn updated_position(stored: Option<Position>, reported: Position, opened_at:
         Some(stored) if stored.commits > opened_at => return Err(stored.commits),
         Some(_) | None => opened_at,
     };
-    Ok(Position {
-        commits: reported.commits.max(known_commits),
-        ..reported
-    })
+    Ok(Position { commits: reported.commits.max(known_commits), ..reported })
 }
 
 #[cfg(test)]
@@ -220,11 +217,7 @@ mod tests {
 
     /// A history of starts, each given as its number and position. The number is also the nonce.
     fn history(starts: &[(u32, u64)]) -> History {
-        let start = |&(nonce, opened_at): &(u32, u64)| Start {
-            nonce,
-            number: nonce.into(),
-            opened_at,
-        };
+        let start = |&(nonce, opened_at): &(u32, u64)| Start { nonce, number: nonce.into(), opened_at };
         History::new(starts.iter().map(start).collect(), None)
     }
 
@@ -268,11 +261,7 @@ mod tests {
     #[test]
     fn log_that_was_rolled_back_without_its_history_is_detected() {
         let mut history = history(&[(1, 1), (2, 30)]);
-        history.record_start::<Sound>(Start {
-            nonce: 7,
-            number: 2,
-            opened_at: 11,
-        });
+        history.record_start::<Sound>(Start { nonce: 7, number: 2, opened_at: 11 });
         assert_eq!(last_accepted(&history, RECORDED_TAG << 32 | 1), Some(10));
         assert_eq!(last_accepted(&history, RECORDED_TAG << 32 | 2), Some(10));
     }

@@ -75,19 +75,12 @@ impl History {
             true => self.objects + self.markers,
             false => self.objects,
         };
-        *(if is_marker {
-            &mut self.markers
-        } else {
-            &mut self.objects
-        }) += 1;
+        *(if is_marker { &mut self.markers } else { &mut self.objects }) += 1;
         let since_ms = match R::has_flaw(Flaw::NoncurrentAgeFromCreation) {
             true => self.last_created_ms,
             false => successor_ms,
         };
-        Position::Noncurrent {
-            since_ms,
-            newer_noncurrent,
-        }
+        Position::Noncurrent { since_ms, newer_noncurrent }
     }
 
     /// After all versions have been visited: the delete marker that is the key's only version, with the action that is
@@ -254,20 +247,12 @@ mod tests {
 
     fn object() -> Version<Object> {
         let stamp = Stamp::new(5, 1);
-        Version {
-            id: VersionId::Stamped(stamp),
-            stamp,
-            ..Version::legacy(Object::test())
-        }
+        Version { id: VersionId::Stamped(stamp), stamp, ..Version::legacy(Object::test()) }
     }
 
     /// The clause of the change that follows a listing of one version, if there is a change.
     fn clause_after(version: &Version<Object>, current: Stamp, is_only_version: bool) -> Option<Clause> {
-        let listed = Listed {
-            versions: vec![version.clone()],
-            current: Some(current),
-            bound: None,
-        };
+        let listed = Listed { versions: vec![version.clone()], current: Some(current), bound: None };
         let mut scan = KeyScan::new(8);
         scan.on_listed::<_, Sound>(&listed, &Rule(Position::Current { is_only_version }));
         let Step::Apply(change) = scan.step::<Sound>() else {
@@ -290,10 +275,7 @@ mod tests {
     fn only_a_delete_marker_expires_as_the_only_version_of_its_key() {
         let body = Body::DeleteMarker;
         let marker = Version { body, ..object() };
-        assert_eq!(
-            clause_after(&marker, marker.stamp, true),
-            Some(Clause::if_unchanged(&marker))
-        );
+        assert_eq!(clause_after(&marker, marker.stamp, true), Some(Clause::if_unchanged(&marker)));
         assert_eq!(clause_after(&object(), object().stamp, true), None);
     }
 }

@@ -101,10 +101,7 @@ impl ReplicaSet {
     pub(crate) fn survivors_of<R: Rules>(mut nodes: Vec<NodeId>, is_lost: impl Fn(NodeId) -> bool) -> Option<Self> {
         let original_majority = majority(nodes.len());
         if R::has_flaw(Flaw::ForcedWaitsForLost) {
-            return Some(ReplicaSet {
-                nodes,
-                needed: original_majority,
-            });
+            return Some(ReplicaSet { nodes, needed: original_majority });
         }
         let replicas = nodes.len();
         nodes.retain(|node| !is_lost(*node));
@@ -137,10 +134,7 @@ impl ReplicaSet {
 
     /// The same set and quorum size, with each node ID mapped by `map_id`.
     pub(crate) fn with_mapped_ids(&self, map_id: impl Fn(NodeId) -> NodeId) -> Self {
-        ReplicaSet {
-            nodes: self.nodes.iter().copied().map(map_id).collect(),
-            needed: self.needed,
-        }
+        ReplicaSet { nodes: self.nodes.iter().copied().map(map_id).collect(), needed: self.needed }
     }
 
     fn verdict(&self, quorum_reduction: usize, vote: &impl Fn(NodeId) -> Vote) -> Verdict {
@@ -208,11 +202,7 @@ impl ReplicaSets {
     /// Like [`verdict`](Self::verdict), but each quorum is smaller by `quorum_reduction`, which is zero except in
     /// flawed rules.
     pub(crate) fn verdict_short_of(&self, quorum_reduction: usize, vote: impl Fn(NodeId) -> Vote) -> Verdict {
-        self.0
-            .iter()
-            .map(|set| set.verdict(quorum_reduction, &vote))
-            .max()
-            .unwrap_or(Verdict::Impossible)
+        self.0.iter().map(|set| set.verdict(quorum_reduction, &vote)).max().unwrap_or(Verdict::Impossible)
     }
 }
 
@@ -230,11 +220,7 @@ mod tests {
     use crate::flaw::Sound;
 
     fn sets(sets: &[&[u64]]) -> ReplicaSets {
-        ReplicaSets::new(
-            sets.iter()
-                .map(|set| set.iter().map(|id| NodeId(*id)).collect())
-                .collect(),
-        )
+        ReplicaSets::new(sets.iter().map(|set| set.iter().map(|id| NodeId(*id)).collect()).collect())
     }
 
     fn votes(yes: &'static [u64], no: &'static [u64]) -> impl Fn(NodeId) -> Vote {
@@ -261,10 +247,7 @@ mod tests {
         assert_eq!(in_transition.verdict(votes(&[1, 2, 3], &[])), Verdict::Pending);
         assert_eq!(in_transition.verdict(votes(&[2, 3, 4], &[])), Verdict::Reached);
         assert_eq!(in_transition.verdict(votes(&[1, 2, 3], &[4, 5])), Verdict::Impossible);
-        assert_eq!(
-            in_transition.members(),
-            vec![NodeId(1), NodeId(2), NodeId(3), NodeId(4), NodeId(5)]
-        );
+        assert_eq!(in_transition.members(), vec![NodeId(1), NodeId(2), NodeId(3), NodeId(4), NodeId(5)]);
     }
 
     fn survivors_of(replicas: u64, lost: &'static [u64]) -> Option<ReplicaSet> {
@@ -277,11 +260,7 @@ mod tests {
         let five_replicas: ReplicaSets = survivors_of(5, &[4, 5]).into_iter().collect();
         assert_eq!(five_replicas.verdict(votes(&[1, 2], &[])), Verdict::Pending);
         assert_eq!(five_replicas.verdict(votes(&[1, 2, 3], &[])), Verdict::Reached);
-        assert_eq!(
-            five_replicas.verdict(votes(&[1, 2, 4, 5], &[])),
-            Verdict::Pending,
-            "lost replicas do not count"
-        );
+        assert_eq!(five_replicas.verdict(votes(&[1, 2, 4, 5], &[])), Verdict::Pending, "lost replicas do not count");
         assert_eq!(five_replicas.verdict(votes(&[1, 2], &[3])), Verdict::Impossible);
         let three_replicas: ReplicaSets = survivors_of(3, &[2]).into_iter().collect();
         assert_eq!(three_replicas.members(), vec![NodeId(1), NodeId(3)]);

@@ -103,9 +103,7 @@ pub fn last_metadata_loss(knowledge: &Knowledge) -> LayoutVersion {
 
 /// The partitions that the forced layouts after `reconciled` may have rolled back or lost.
 pub fn damaged_partitions(knowledge: &Knowledge, reconciled: LayoutVersion) -> BTreeSet<Partition> {
-    let layouts = knowledge
-        .newest_first()
-        .take_while(|layout| layout.version > reconciled);
+    let layouts = knowledge.newest_first().take_while(|layout| layout.version > reconciled);
     let forces = layouts.filter_map(|layout| layout.forced.as_ref());
     forces.flat_map(|forced| &forced.doubtful | &forced.gone).collect()
 }
@@ -220,10 +218,7 @@ impl BucketRecord {
     /// never replaced.
     pub fn reconciled<R: Rules>(self, survivors: &Survivors) -> Option<BucketRecord> {
         let mut next = self;
-        let gates = survivors
-            .gates
-            .iter()
-            .filter(|_| !R::has_flaw(Flaw::SurvivingGatesIgnored));
+        let gates = survivors.gates.iter().filter(|_| !R::has_flaw(Flaw::SurvivingGatesIgnored));
         next.gate.ballot = gates.clone().map(|gate| gate.ballot).fold(self.gate.ballot, Stamp::max);
         let versioned = gates.filter(|gate| gate.gate.is_versioned());
         if let Some(newest) = versioned.max_by_key(|gate| gate.ballot)
@@ -253,10 +248,7 @@ mod tests {
 
     fn record(gate: Gate) -> BucketRecord {
         let ballot = Stamp::new(5, 1);
-        BucketRecord {
-            gate: GateState { gate, ballot },
-            ..BucketRecord::default()
-        }
+        BucketRecord { gate: GateState { gate, ballot }, ..BucketRecord::default() }
     }
 
     #[test]
@@ -269,10 +261,8 @@ mod tests {
 
     #[test]
     fn gates_are_trusted_only_without_a_pending_or_newer_force() {
-        let recovery = |forced, reconciled| Recovery {
-            forced: LayoutVersion(forced),
-            reconciled: LayoutVersion(reconciled),
-        };
+        let recovery =
+            |forced, reconciled| Recovery { forced: LayoutVersion(forced), reconciled: LayoutVersion(reconciled) };
         assert!(recovery(2, 2).trusts_gates::<Sound>() && !recovery(3, 2).trusts_gates::<Sound>());
         assert!(recovery(2, 0).gates_persist::<Sound>(recovery(2, 2)));
         assert!(!recovery(2, 2).gates_persist::<Sound>(recovery(3, 3)));
@@ -281,11 +271,7 @@ mod tests {
     #[test]
     fn only_the_gates_of_an_inactive_bucket_are_repaired() {
         let (by, since_ms) = (Default::default(), 0);
-        let states = [
-            BucketState::Active,
-            BucketState::Deleting { by, since_ms },
-            BucketState::Deleted,
-        ];
+        let states = [BucketState::Active, BucketState::Deleting { by, since_ms }, BucketState::Deleted];
         let expected = [None, Some(GateRepair::AbortDeletion), Some(GateRepair::Close)];
         assert_eq!(states.map(|state| GateRepair::of::<Sound>(&state)), expected);
     }
@@ -293,10 +279,7 @@ mod tests {
     #[test]
     fn record_is_replaced_only_if_the_survivors_contradict_it() {
         let versioned = record(Gate::Enabled);
-        let survivors = Survivors {
-            gates: alloc::vec![versioned.gate],
-            ..Survivors::default()
-        };
+        let survivors = Survivors { gates: alloc::vec![versioned.gate], ..Survivors::default() };
         assert_eq!(versioned.reconciled::<Sound>(&survivors), None);
         assert_eq!(record(Gate::Open).reconciled::<Sound>(&survivors), Some(versioned));
     }

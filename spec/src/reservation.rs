@@ -47,10 +47,9 @@ impl Effect {
     pub fn of<V, R: Rules>(request: &Request<V>) -> Option<Effect> {
         Some(match request {
             Request::Read(_) => return None,
-            &Request::Prepare {
-                ballot: stamp,
-                purpose: Purpose::Reserve { is_alone, .. },
-            } => Effect::Reserves { stamp, is_alone },
+            &Request::Prepare { ballot: stamp, purpose: Purpose::Reserve { is_alone, .. } } => {
+                Effect::Reserves { stamp, is_alone }
+            }
             Request::Prepare { ballot, .. } => Effect::Raises(*ballot),
             Request::Write(new) => Effect::Writes(new.ballot),
             // After a write-back of the reserved value, a higher ballot could otherwise replace it before the writer
@@ -65,11 +64,7 @@ impl Effect {
         if let Call::Row { request, .. } = call {
             return Effect::of::<_, R>(request);
         }
-        let Call::Key {
-            request: version::Request::Row(_, request),
-            ..
-        } = call
-        else {
+        let Call::Key { request: version::Request::Row(_, request), .. } = call else {
             return None;
         };
         Effect::of::<_, R>(request)
@@ -120,12 +115,7 @@ impl Reservations {
             return Err(delayed);
         }
         if !self.ended.contains(&stamp) {
-            let reservation = Reservation {
-                key: key.to_vec(),
-                stamp,
-                expires_ms,
-                delayed: Stamp::ZERO,
-            };
+            let reservation = Reservation { key: key.to_vec(), stamp, expires_ms, delayed: Stamp::ZERO };
             self.active.insert(index, reservation);
         }
         Ok(())

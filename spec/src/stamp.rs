@@ -26,17 +26,11 @@ pub struct Stamp {
 
 impl Stamp {
     /// A stamp below every issued stamp.
-    pub const ZERO: Stamp = Stamp {
-        time: 0,
-        by: Incarnation(0),
-    };
+    pub const ZERO: Stamp = Stamp { time: 0, by: Incarnation(0) };
 
     /// The stamp with this time and issuer.
     pub const fn new(time: u64, by: u64) -> Self {
-        Stamp {
-            time,
-            by: Incarnation(by),
-        }
+        Stamp { time, by: Incarnation(by) }
     }
 }
 
@@ -57,10 +51,7 @@ impl Issuer {
     pub fn issue(&mut self, clock_us: u64, above: Stamp) -> Stamp {
         self.observe(above);
         self.last = self.last.max(clock_us).saturating_add(1);
-        Stamp {
-            time: self.last,
-            by: self.incarnation,
-        }
+        Stamp { time: self.last, by: self.incarnation }
     }
 
     /// The process for which the stamps are issued.

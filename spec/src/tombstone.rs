@@ -79,9 +79,7 @@ impl Periods {
     /// The periods for tombstones that are purged at the age `age_us`.
     pub fn of_age(age_us: u64) -> Self {
         const PERIODS_PER_AGE: u64 = 4;
-        Periods {
-            length_us: (age_us / PERIODS_PER_AGE).max(1),
-        }
+        Periods { length_us: (age_us / PERIODS_PER_AGE).max(1) }
     }
 
     /// The start of the period that contains `time_us`.
@@ -105,21 +103,14 @@ impl SyncActivity {
     /// The state of a node that is synced for the layout `synced`, and whose newest layout is `newest`. A pending sync
     /// is retried until it completes, so it counts as pulling even between two tries.
     pub fn of(in_progress: SyncActivity, synced: LayoutVersion, newest: LayoutVersion) -> Self {
-        if synced < newest {
-            SyncActivity::Pulling
-        } else {
-            in_progress
-        }
+        if synced < newest { SyncActivity::Pulling } else { in_progress }
     }
 }
 
 impl Reports {
     /// Starts to collect reports from `sets`, the replicas of every layout in a view.
     pub fn new(sets: ReplicaSets) -> Self {
-        Reports {
-            sets,
-            reported: BTreeMap::new(),
-        }
+        Reports { sets, reported: BTreeMap::new() }
     }
 
     /// The nodes that must report.
@@ -146,11 +137,7 @@ impl Reports {
             return self.sets.verdict(vote) == Verdict::Reached;
         }
         let sets = self.sets.clone();
-        let required = if R::has_flaw(Flaw::ForgetsAskingNewest) {
-            sets.newest_only()
-        } else {
-            sets
-        };
+        let required = if R::has_flaw(Flaw::ForgetsAskingNewest) { sets.newest_only() } else { sets };
         let members = required.members();
         !members.is_empty() && members.iter().all(holds)
     }
@@ -190,10 +177,7 @@ pub fn tombstone_ballot<V: Value>(cell: &Cell<V>) -> Option<Stamp> {
 /// Whether the row must be settled before it can be purged, because it holds only a promise, or a tombstone below a
 /// promise. The coordinator that obtained the promise has failed or is slow, and settling supersedes its ballot.
 pub fn is_unsettled<V: Value>(cell: &Cell<V>) -> bool {
-    let has_no_value = cell
-        .accepted
-        .as_ref()
-        .is_none_or(|accepted| accepted.content == Content::Tombstone);
+    let has_no_value = cell.accepted.as_ref().is_none_or(|accepted| accepted.content == Content::Tombstone);
     has_no_value && cell.has_open_promise()
 }
 
@@ -212,10 +196,7 @@ mod tests {
 
     fn cell(promised: u64, ballot: u64, content: Content<Text>) -> Cell<Text> {
         let accepted = Accepted::anonymous(stamp(ballot), content);
-        Cell {
-            promised: stamp(promised),
-            accepted: Some(accepted),
-        }
+        Cell { promised: stamp(promised), accepted: Some(accepted) }
     }
 
     #[test]
@@ -261,15 +242,9 @@ mod tests {
         assert_eq!(watermark(&tombstone(5), 4), None, "different tombstone");
         assert_eq!(watermark(&tombstone(6), 5), None, "promise above the tombstone");
         assert_eq!(watermark(&cell(5, 5, Content::Value(Text("a"))), 5), None, "live row");
-        assert_eq!(
-            watermark_after_purge::<Text, Sound>(&tombstone(5), stamp(9), stamp(5)),
-            Some(stamp(9))
-        );
+        assert_eq!(watermark_after_purge::<Text, Sound>(&tombstone(5), stamp(9), stamp(5)), Some(stamp(9)));
         assert!(is_unsettled(&tombstone(6)) && !is_unsettled(&tombstone(5)));
-        let promise = Cell::<Text> {
-            promised: stamp(1),
-            accepted: None,
-        };
+        let promise = Cell::<Text> { promised: stamp(1), accepted: None };
         assert!(is_unsettled(&promise) && !is_unsettled(&Cell::<Text>::default()));
     }
 
@@ -278,11 +253,7 @@ mod tests {
         let has_no_value = Cell::<Text>::default();
         let late = cell(0, 5, Content::Value(Text("a"))).accepted.unwrap();
         let rejection = Reply::Nack { seen: stamp(5) };
-        for request in [
-            Request::Write(late.clone()),
-            Request::WriteBack(late.clone()),
-            Request::Accept(late.clone()),
-        ] {
+        for request in [Request::Write(late.clone()), Request::WriteBack(late.clone()), Request::Accept(late.clone())] {
             assert_eq!(has_no_value.serve::<Sound>(stamp(5), &request).reply, rejection);
             assert_eq!(has_no_value.serve::<Sound>(stamp(4), &request).reply, Reply::Accept);
         }

@@ -43,11 +43,7 @@ pub struct Report {
 /// C7).
 pub fn voters<R: Rules>(knowledge: &Knowledge, partition: Partition) -> ReplicaSets {
     let view = knowledge.view(partition);
-    let layout = if R::has_flaw(Flaw::UsageOfNewestLayout) {
-        view.hi
-    } else {
-        view.lo
-    };
+    let layout = if R::has_flaw(Flaw::UsageOfNewestLayout) { view.hi } else { view.lo };
     knowledge.replica_sets::<R>(partition, View { lo: layout, hi: layout })
 }
 
@@ -92,12 +88,7 @@ impl Report {
     }
 
     fn usage(&self, is_exact: bool) -> Usage {
-        Usage {
-            objects: self.objects,
-            bytes: self.bytes,
-            uploads: self.uploads,
-            is_exact,
-        }
+        Usage { objects: self.objects, bytes: self.bytes, uploads: self.uploads, is_exact }
     }
 }
 
@@ -135,12 +126,7 @@ mod tests {
 
     #[test]
     fn sum_of_shards_is_inexact_if_one_shard_is() {
-        let shard = |count, is_exact| Usage {
-            objects: count,
-            bytes: 10 * count,
-            uploads: 2 * count,
-            is_exact,
-        };
+        let shard = |count, is_exact| Usage { objects: count, bytes: 10 * count, uploads: 2 * count, is_exact };
         assert_eq!(shard(1, true).plus(shard(2, true)), shard(3, true));
         assert_eq!(shard(1, true).plus(shard(2, false)), shard(3, false));
     }

@@ -92,10 +92,7 @@ mod tests {
         for name in names.chain(SEEDED_READ_BUGS.iter().map(|(name, _)| *name)) {
             parse_bug(name.to_owned()).unwrap();
         }
-        assert_eq!(
-            parse_bug("no-write-back".to_owned()).unwrap(),
-            Bug::Protocol(Flaw::NoWriteBack)
-        );
+        assert_eq!(parse_bug("no-write-back".to_owned()).unwrap(), Bug::Protocol(Flaw::NoWriteBack));
     }
 
     /// The model checker detects the flaws of the protocols, but does not run the driver.

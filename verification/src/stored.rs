@@ -84,11 +84,7 @@ fn physical(table: u8, partition: Partition, entered: LayoutVersion, key: &[u8])
 pub(crate) fn parse(physical: &[u8]) -> Option<(Partition, LayoutVersion, Vec<u8>)> {
     let partition = u16::from_be_bytes(physical.get(PARTITION)?.try_into().ok()?);
     let entered = u64::from_be_bytes(physical.get(ENTERED)?.try_into().ok()?);
-    Some((
-        Partition(partition),
-        LayoutVersion(entered),
-        physical[ENTERED.end..].to_vec(),
-    ))
+    Some((Partition(partition), LayoutVersion(entered), physical[ENTERED.end..].to_vec()))
 }
 
 /// The blocks that an object's row lists directly.
@@ -112,12 +108,7 @@ pub(crate) struct ItemValue {
 impl Display for ItemValue {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let kind = if self.is_live { "value" } else { "tombstone" };
-        write!(
-            f,
-            "the K2V {kind} {} of partition {}",
-            self.key.escape_ascii(),
-            self.partition.0
-        )
+        write!(f, "the K2V {kind} {} of partition {}", self.key.escape_ascii(), self.partition.0)
     }
 }
 
@@ -132,11 +123,7 @@ pub(crate) fn item_values(
         let (partition, entered, key) = parse(&physical)?;
         let (_, content): (Entry, Option<Blob>) = decode(&row).ok()?;
         let is_live = content.is_some();
-        (knowledge.entered(node, partition) == Some(entered)).then_some(ItemValue {
-            partition,
-            key,
-            is_live,
-        })
+        (knowledge.entered(node, partition) == Some(entered)).then_some(ItemValue { partition, key, is_live })
     });
     Ok(values.collect())
 }

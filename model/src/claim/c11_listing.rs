@@ -26,13 +26,7 @@ pub(super) fn claim() -> Claim {
             Size::small("W|W@1|LIST", "strict, one row a page", 73_636, paged).took(2),
             Size::small("W;DEL|LIST", "strict, skipping", 18_690, skipping).took(1),
             Size::small("W;DEL|LIST", "strict, abridged pages", 25_701, abridging).took(1),
-            Size::walk(
-                "W;DEL|W@1|LIST;LIST",
-                "strict, skipping, ABC, then BCD",
-                2_000,
-                skipping_abc_then_bcd,
-            )
-            .took(1),
+            Size::walk("W;DEL|W@1|LIST;LIST", "strict, skipping, ABC, then BCD", 2_000, skipping_abc_then_bcd).took(1),
             Size::walk("W;DEL|LIST;LIST", "strict, ABC, then BCD", 2_000, abc_then_bcd).took(1),
             Size::long_walk("W;DEL|W@1|LIST;R", "strict, ABC, then BCD, many walks", abc_then_bcd).took(108),
             Size::large("W;DEL|LIST;LIST", "strict", 629_663, strict),
@@ -41,22 +35,10 @@ pub(super) fn claim() -> Claim {
             Size::large("W|INM|LIST", "strict", 2_222_789, strict),
         ],
         mutants: vec![
-            Mutant::rule(
-                Flaw::FilterBeforeMerge,
-                Size::breadth_first("W;DEL|LIST;LIST", "strict", strict),
-            ),
-            Mutant::rule(
-                Flaw::ListingWithoutRepair,
-                Size::breadth_first("W|LIST;LIST", "strict", strict),
-            ),
-            Mutant::rule(
-                Flaw::RepairLiveRowsOnly,
-                Size::breadth_first("W;DEL|LIST;LIST", "strict", strict),
-            ),
-            Mutant::rule(
-                Flaw::MergeBeyondBound,
-                Size::breadth_first("W;W@1|LIST", "strict, one row a page", paged),
-            ),
+            Mutant::rule(Flaw::FilterBeforeMerge, Size::breadth_first("W;DEL|LIST;LIST", "strict", strict)),
+            Mutant::rule(Flaw::ListingWithoutRepair, Size::breadth_first("W|LIST;LIST", "strict", strict)),
+            Mutant::rule(Flaw::RepairLiveRowsOnly, Size::breadth_first("W;DEL|LIST;LIST", "strict", strict)),
+            Mutant::rule(Flaw::MergeBeyondBound, Size::breadth_first("W;W@1|LIST", "strict, one row a page", paged)),
             Mutant::named(
                 "listing-repair-below-quorum",
                 "a repair needs a majority, not one less",
@@ -64,10 +46,7 @@ pub(super) fn claim() -> Claim {
                 Size::breadth_first("W|LIST;LIST", "strict", strict),
             ),
             Mutant::rule(Flaw::ListingFromOne, Size::breadth_first("W|LIST", "strict", strict)),
-            Mutant::rule(
-                Flaw::SkipWithoutDigest,
-                Size::breadth_first("W;DEL|LIST;LIST", "strict, skipping", skipping),
-            ),
+            Mutant::rule(Flaw::SkipWithoutDigest, Size::breadth_first("W;DEL|LIST;LIST", "strict, skipping", skipping)),
             Mutant::rule(
                 Flaw::OmissionsNotCompared,
                 Size::breadth_first("W;DEL|LIST;LIST", "strict, abridged pages", abridging),
@@ -100,11 +79,7 @@ pub(super) fn claim() -> Claim {
                 "new-owner-hides-tombstone",
                 "a tombstone still applies when a new owner that has no rows yet replies",
                 Flaw::FilterBeforeMerge,
-                Size::deep_walk(
-                    "W;DEL|LIST;LIST",
-                    "strict, A, then ABC, once half deleted",
-                    half_deleted,
-                ),
+                Size::deep_walk("W;DEL|LIST;LIST", "strict, A, then ABC, once half deleted", half_deleted),
             ),
             Mutant::named(
                 "new-owner-repaired-below-quorum",
@@ -133,10 +108,7 @@ const HALF_DELETED: [Action; 9] = [
 fn strict(world: &mut World) {
     world.mode = WriteMode::Strict;
     world.claims = vec![Property::sometimes("a listing returned an object", |_, state| {
-        any_outcome(
-            state,
-            |outcome| matches!(outcome, Outcome::Listed(rows) if !rows.is_empty()),
-        )
+        any_outcome(state, |outcome| matches!(outcome, Outcome::Listed(rows) if !rows.is_empty()))
     })];
 }
 

@@ -33,13 +33,7 @@ pub(super) fn claim() -> Claim {
                 world.write_once("A");
             }),
             Size::small("INM|DROP", "clocks in order", 91_622, ordered).took(1),
-            Size::small(
-                "W|DROP;CDEL",
-                "strict, clocks in order, delays only",
-                6_531,
-                delays_only,
-            )
-            .took(0),
+            Size::small("W|DROP;CDEL", "strict, clocks in order, delays only", 6_531, delays_only).took(0),
             Size::large("W|DROP;CDEL", "strict, clocks in order", 524_839, strict).took(10),
             Size::large("INM|DROP", "every order of clocks", 183_244, available).took(2),
             Size::large("W;DEL|DROP", "strict, clocks in order", 159_392, strict).took(4),
@@ -54,31 +48,18 @@ pub(super) fn claim() -> Claim {
             },
         ],
         mutants: vec![
-            Mutant::rule(
-                Flaw::GateUnchecked,
-                Size::breadth_first("W|DROP", "strict, clocks in order", strict),
-            ),
+            Mutant::rule(Flaw::GateUnchecked, Size::breadth_first("W|DROP", "strict, clocks in order", strict)),
             Mutant::rule(
                 Flaw::ClosedGatePromises,
                 Size::breadth_first("W|DROP;CDEL", "strict, clocks in order, delays only", delays_only),
             ),
-            Mutant::rule(
-                Flaw::ListBeforeGate,
-                Size::breadth_first("W|DROP", "strict, clocks in order", strict),
-            ),
-            Mutant::rule(
-                Flaw::DeletionSkipsSuspects,
-                Size::breadth_first("W|DROP", "strict, clocks in order", strict),
-            ),
+            Mutant::rule(Flaw::ListBeforeGate, Size::breadth_first("W|DROP", "strict, clocks in order", strict)),
+            Mutant::rule(Flaw::DeletionSkipsSuspects, Size::breadth_first("W|DROP", "strict, clocks in order", strict)),
             Mutant::configured(
                 "suspects-read-again",
                 "a deletion evaluates the rows that the counted replicas report, and queries no other replica about \
                  them",
-                Size::breadth_first(
-                    "W|DROP",
-                    "strict, clocks in order, suspects read again",
-                    suspects_read_again,
-                ),
+                Size::breadth_first("W|DROP", "strict, clocks in order, suspects read again", suspects_read_again),
             ),
             Mutant::rule(Flaw::GateSettled, Size::deep_walk("W|DROP", "AB, then BC", ab_then_bc)),
             Mutant::configured(
@@ -89,10 +70,7 @@ pub(super) fn claim() -> Claim {
             Mutant::rule(
                 Flaw::DeletionNotOwned,
                 Size {
-                    search: Search::Walks {
-                        seed: 25,
-                        states: 60_000_000,
-                    },
+                    search: Search::Walks { seed: 25, states: 60_000_000 },
                     ..Size::breadth_first("DROP|W|DROP;DROP", "strict, clocks in order, delays only", delays_only)
                 },
             ),
@@ -134,10 +112,7 @@ fn delays_only(world: &mut World) {
 fn ab_then_bc(world: &mut World) {
     strict(world);
     world.set_layouts(&[&[0, 1], &[1, 2]]);
-    world.claims.push(Property::always(
-        "an open bucket's gate is open",
-        an_open_bucket_has_an_open_gate,
-    ));
+    world.claims.push(Property::always("an open bucket's gate is open", an_open_bucket_has_an_open_gate));
 }
 
 fn abc_then_bcd(world: &mut World) {

@@ -19,10 +19,7 @@ pub(super) fn claim() -> Claim {
         ],
         mutants: vec![
             Mutant::rule(Flaw::ToldUnasked, size("AB", "two changes through two nodes", None)),
-            Mutant::rule(
-                Flaw::ToldBeforeUnsettled,
-                size("AB", "two changes through two nodes", None),
-            ),
+            Mutant::rule(Flaw::ToldBeforeUnsettled, size("AB", "two changes through two nodes", None)),
             Mutant::rule(Flaw::ToldBeforeOlder, size("AB", "two changes through two nodes", None)),
         ],
     }

@@ -29,23 +29,14 @@ pub(super) fn claim() -> Claim {
             Size::walk("W;W@1|DEL|LIST;LIST", "available, one corrupt row", 1_500, paged).took(0),
             Size::walk("W;R|INM;LIST", "ABC, then BCD, one corrupt row", 1_000, abc_then_bcd).took(1),
             Size::walk("W;R|W;R", "ABC, then ADE, one corrupt row", 1_000, abc_then_ade).took(1),
-            Size::walk("W;R|INM;R", "ABC, then BCD, a corrupt row is pulled", 400, |world| {
-                pulled(world, abc_then_bcd)
-            }),
-            Size::walk("W;DEL;R|W", "ABC, then ADE, a corrupt row is pulled", 400, |world| {
-                pulled(world, abc_then_ade)
-            }),
-            Size::walk("W;R|W;R|INM", "once AB-, one corrupt row", 1_500, |world| {
-                once(world, corrupt_and_replaced)
-            }),
+            Size::walk("W;R|INM;R", "ABC, then BCD, a corrupt row is pulled", 400, |world| pulled(world, abc_then_bcd)),
+            Size::walk("W;DEL;R|W", "ABC, then ADE, a corrupt row is pulled", 400, |world| pulled(world, abc_then_ade)),
+            Size::walk("W;R|W;R|INM", "once AB-, one corrupt row", 1_500, |world| once(world, corrupt_and_replaced)),
             Size::large("W;R|INM", "strict, one corrupt row", 886_525, corrupt_and_replaced),
             Size::long_breadth_first("INM|INM|R", "strict, one corrupt row", corrupt),
         ],
         mutants: vec![
-            Mutant::rule(
-                Flaw::CorruptReadAsAbsent,
-                Size::breadth_first("W;R", "strict, one corrupt row", corrupt),
-            ),
+            Mutant::rule(Flaw::CorruptReadAsAbsent, Size::breadth_first("W;R", "strict, one corrupt row", corrupt)),
             Mutant::named(
                 "corrupt-listed-as-absent",
                 "a replica returns no page of a listing that covers a corrupt row",
@@ -67,29 +58,16 @@ pub(super) fn claim() -> Claim {
 fn corrupt(world: &mut World) {
     world.mode = WriteMode::Strict;
     world.disk_loss = DiskLoss::CorruptRow;
-    world.claims = vec![Property::sometimes(
-        "a row is corrupt at the end",
-        |_, state: &State| {
-            state.has_finished()
-                && state
-                    .columns
-                    .iter()
-                    .any(|column| column.layout_state.standing == Disk::CorruptRow)
-        },
-    )];
+    world.claims = vec![Property::sometimes("a row is corrupt at the end", |_, state: &State| {
+        state.has_finished() && state.columns.iter().any(|column| column.layout_state.standing == Disk::CorruptRow)
+    })];
 }
 
 fn corrupt_and_replaced(world: &mut World) {
     corrupt(world);
-    world
-        .claims
-        .push(Property::sometimes("a corrupt row was replaced", |_, state: &State| {
-            state.lost > 0
-                && state
-                    .columns
-                    .iter()
-                    .all(|column| column.layout_state.standing == Disk::Whole)
-        }));
+    world.claims.push(Property::sometimes("a corrupt row was replaced", |_, state: &State| {
+        state.lost > 0 && state.columns.iter().all(|column| column.layout_state.standing == Disk::Whole)
+    }));
 }
 
 fn available(world: &mut World) {
@@ -106,18 +84,15 @@ fn paged(world: &mut World) {
 fn pulled(world: &mut World, configure: fn(&mut World)) {
     configure(world);
     world.pulls_corrupt_rows = true;
-    world.claims.push(Property::sometimes(
-        "a sync has pulled a corrupt row",
-        |_, state: &State| {
-            let mut slots = state.columns.iter().flat_map(|column| &column.slots);
-            slots.any(|slot| {
-                let Slot::Replied(CallReply::Pulled(PullReply::Rows(page))) = slot else {
-                    return false;
-                };
-                page.rows.iter().any(|(_, cell)| cell.promised.time == 0)
-            })
-        },
-    ));
+    world.claims.push(Property::sometimes("a sync has pulled a corrupt row", |_, state: &State| {
+        let mut slots = state.columns.iter().flat_map(|column| &column.slots);
+        slots.any(|slot| {
+            let Slot::Replied(CallReply::Pulled(PullReply::Rows(page))) = slot else {
+                return false;
+            };
+            page.rows.iter().any(|(_, cell)| cell.promised.time == 0)
+        })
+    }));
 }
 
 fn abc_then_bcd(world: &mut World) {

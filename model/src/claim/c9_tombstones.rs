@@ -39,17 +39,11 @@ pub(super) fn claim() -> Claim {
                 c6_transition::available(world, a_then_a)
             })
             .took(0),
-            Size::small("W;DEL;R", "available, A, then B", 73_739, |world| {
-                c6_transition::available(world, a_then_b)
-            })
-            .took(1),
-            Size::walk("INM|R;DEL;R", "available, AB, A, AB", 3_000, |world| {
-                c6_transition::available(world, ab_a_ab)
-            })
-            .took(1),
-            Size::walk("W;R|DEL;R|CDEL;INM", "once AB-", 1_500, |world| {
-                c6_transition::once(world, available)
-            }),
+            Size::small("W;DEL;R", "available, A, then B", 73_739, |world| c6_transition::available(world, a_then_b))
+                .took(1),
+            Size::walk("INM|R;DEL;R", "available, AB, A, AB", 3_000, |world| c6_transition::available(world, ab_a_ab))
+                .took(1),
+            Size::walk("W;R|DEL;R|CDEL;INM", "once AB-", 1_500, |world| c6_transition::once(world, available)),
             Size::walk("W;R|DEL;R|INM", "once AB-, ABC, then BCD", 1_500, |world| {
                 c6_transition::once(world, abc_then_bcd)
             }),
@@ -62,12 +56,7 @@ pub(super) fn claim() -> Claim {
             })
             .took(1),
             Size::large("W;DEL|R|W", "strict, object present", 511_506, object_present),
-            Size::large(
-                "W;DEL;R|W",
-                "available, object present",
-                770_978,
-                object_present_available,
-            ),
+            Size::large("W;DEL;R|W", "available, object present", 770_978, object_present_available),
             Size::large("W|DEL;R", "available", 1_124_688, available).took(10),
             Size::large("W|DEL;R", "available, A, then B", 3_679_260, |world| {
                 c6_transition::available(world, a_then_b)
@@ -150,18 +139,12 @@ const PURGED_WITHOUT_B: [Action; 12] = [
 ];
 
 /// The first write has reached all three replicas.
-const PRESENT: [Action; 3] = [
-    Action::Deliver { op: 0, column: 0 },
-    Action::Deliver { op: 0, column: 0 },
-    Action::Late { column: 0, index: 0 },
-];
+const PRESENT: [Action; 3] =
+    [Action::Deliver { op: 0, column: 0 }, Action::Deliver { op: 0, column: 0 }, Action::Late { column: 0, index: 0 }];
 
 fn mutants() -> Vec<Mutant> {
     vec![
-        Mutant::rule(
-            Flaw::FloorUnchecked,
-            Size::breadth_first("W;DEL;R", "strict, clocks in order", ordered),
-        ),
+        Mutant::rule(Flaw::FloorUnchecked, Size::breadth_first("W;DEL;R", "strict, clocks in order", ordered)),
         Mutant::named(
             "read-ignores-floor",
             "a value that is not on a majority is written back before it is returned, and a purge watermark rejects \
@@ -169,10 +152,7 @@ fn mutants() -> Vec<Mutant> {
             Flaw::NoWriteBack,
             Size::breadth_first("W;DEL;R", "strict, clocks in order", ordered),
         ),
-        Mutant::rule(
-            Flaw::ForgetsAfterMajority,
-            Size::breadth_first("W;DEL;R", "strict, clocks in order", ordered),
-        ),
+        Mutant::rule(Flaw::ForgetsAfterMajority, Size::breadth_first("W;DEL;R", "strict, clocks in order", ordered)),
         Mutant::rule(
             Flaw::NewerTakenForTombstone,
             Size::breadth_first("W;DEL;IM|W", "strict, object present", object_present),
@@ -183,30 +163,12 @@ fn mutants() -> Vec<Mutant> {
             Flaw::NewerTakenForTombstone,
             Size::breadth_first("W;DEL;R|W", "available, object present", object_present_available),
         ),
-        Mutant::rule(
-            Flaw::PromiseForgotten,
-            Size::deep_walk("DEL|INM|W;R", "strict, clocks in order", ordered),
-        ),
-        Mutant::rule(
-            Flaw::ForgottenTakenForNever,
-            Size::deep_walk("INM|R;DEL;R", "strict, clocks in order", ordered),
-        ),
-        Mutant::rule(
-            Flaw::BaseIgnoresFloor,
-            Size::deep_walk("INM|R;DEL;INM", "strict, clocks in order", ordered),
-        ),
-        Mutant::rule(
-            Flaw::ForgetsWhilePulling,
-            Size::breadth_first("W;DEL;R", "A, then A again", a_then_a),
-        ),
-        Mutant::rule(
-            Flaw::ForgetsAskingNewest,
-            Size::deep_walk("W;DEL;R", "ABC, then A", abc_then_a).seeded(2),
-        ),
-        Mutant::rule(
-            Flaw::FloorNotSynced,
-            Size::deep_walk("W|R;DEL;R", "A, then B, once purged", resent_after_purge),
-        ),
+        Mutant::rule(Flaw::PromiseForgotten, Size::deep_walk("DEL|INM|W;R", "strict, clocks in order", ordered)),
+        Mutant::rule(Flaw::ForgottenTakenForNever, Size::deep_walk("INM|R;DEL;R", "strict, clocks in order", ordered)),
+        Mutant::rule(Flaw::BaseIgnoresFloor, Size::deep_walk("INM|R;DEL;INM", "strict, clocks in order", ordered)),
+        Mutant::rule(Flaw::ForgetsWhilePulling, Size::breadth_first("W;DEL;R", "A, then A again", a_then_a)),
+        Mutant::rule(Flaw::ForgetsAskingNewest, Size::deep_walk("W;DEL;R", "ABC, then A", abc_then_a).seeded(2)),
+        Mutant::rule(Flaw::FloorNotSynced, Size::deep_walk("W|R;DEL;R", "A, then B, once purged", resent_after_purge)),
         Mutant::rule(
             Flaw::ServesBeforeFloor,
             Size::deep_walk("W|R;DEL;R", "A, then B, once purged", resent_after_purge),
@@ -261,9 +223,7 @@ fn has_purged(_: &World, state: &State) -> bool {
 fn purging_across(world: &mut World, layouts: &[&[u8]]) {
     configure_layouts(world, layouts);
     world.collection = Collection::On;
-    world
-        .claims
-        .push(Property::sometimes("a tombstone was purged", has_purged));
+    world.claims.push(Property::sometimes("a tombstone was purged", has_purged));
 }
 
 /// A new layout with the same replica, which syncs from itself.

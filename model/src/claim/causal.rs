@@ -29,25 +29,13 @@ const STABLE: Setup = Setup {
     loses_row: false,
     only: None,
 };
-const DEADLINES: Setup = Setup {
-    has_deadlines: true,
-    ..STABLE
-};
-const ONE_SENDER: Setup = Setup {
-    omits_bytes: true,
-    ..STABLE
-};
+const DEADLINES: Setup = Setup { has_deadlines: true, ..STABLE };
+const ONE_SENDER: Setup = Setup { omits_bytes: true, ..STABLE };
 const CRASH: Setup = Setup { crashes: 1, ..STABLE };
 const REPAIR: Setup = Setup { repairs: 1, ..STABLE };
 const PRUNING: Setup = Setup { prunes: true, ..STABLE };
-const ALL_FAULTS: Setup = Setup {
-    has_deadlines: true,
-    omits_bytes: true,
-    crashes: 1,
-    repairs: 3,
-    prunes: true,
-    ..STABLE
-};
+const ALL_FAULTS: Setup =
+    Setup { has_deadlines: true, omits_bytes: true, crashes: 1, repairs: 3, prunes: true, ..STABLE };
 
 const A_B: &[&str] = &["A", "B"];
 const ABC_D: &[&str] = &["ABC", "D"];
@@ -61,10 +49,7 @@ const EARLY_DOT: &str = "B@BC;R@BC;W@AB;R@AB;W@AB;R|R";
 
 pub(super) fn k1() -> Claim {
     let rule = |flaw, script, setup, seed| {
-        Mutant::rule(
-            flaw,
-            violation_search(Guarantee::AcknowledgedIsRead, script, setup, seed),
-        )
+        Mutant::rule(flaw, violation_search(Guarantee::AcknowledgedIsRead, script, setup, seed))
     };
     let named = |name, flaw: Flaw, script, setup, seed| {
         let size = violation_search(Guarantee::AcknowledgedIsRead, script, setup, seed);
@@ -91,41 +76,11 @@ pub(super) fn k1() -> Claim {
             named("item-read-below-quorum", Flaw::ReadBelowQuorum, "B;R", STABLE, 15),
             named("item-page-from-one", Flaw::ListingFromOne, "B;L", STABLE, 15),
             named("item-page-beyond-bound", Flaw::MergeBeyondBound, "B;b;L", STABLE, 0),
-            named(
-                "item-serves-older-view",
-                Flaw::ServesOlderHi,
-                "B;R",
-                with_layouts(A_B, STABLE),
-                3,
-            ),
-            named(
-                "item-quorum-of-newest",
-                Flaw::QuorumOfNewest,
-                "B;R",
-                with_layouts(A_B, STABLE),
-                16,
-            ),
-            named(
-                "item-views-combined",
-                Flaw::AnswersKeptAcrossViews,
-                "B;R",
-                with_layouts(A_B, STABLE),
-                1_451,
-            ),
-            named(
-                "item-pull-unfenced",
-                Flaw::PullDoesNotWedge,
-                "B;R",
-                with_layouts(A_B, STABLE),
-                3,
-            ),
-            named(
-                "item-sync-from-one",
-                Flaw::SyncFromOne,
-                "B;R",
-                with_layouts(ABC_D, STABLE),
-                3,
-            ),
+            named("item-serves-older-view", Flaw::ServesOlderHi, "B;R", with_layouts(A_B, STABLE), 3),
+            named("item-quorum-of-newest", Flaw::QuorumOfNewest, "B;R", with_layouts(A_B, STABLE), 16),
+            named("item-views-combined", Flaw::AnswersKeptAcrossViews, "B;R", with_layouts(A_B, STABLE), 1_451),
+            named("item-pull-unfenced", Flaw::PullDoesNotWedge, "B;R", with_layouts(A_B, STABLE), 3),
+            named("item-sync-from-one", Flaw::SyncFromOne, "B;R", with_layouts(ABC_D, STABLE), 3),
             rule(Flaw::DotReused, "B;B;R", STABLE, 0),
             rule(Flaw::ReplacingValueIgnored, "B|R;W|R", STABLE, 220),
             rule(Flaw::UninformedOfferEndsRead, "B|B|P", STABLE, 6),
@@ -138,10 +93,7 @@ pub(super) fn k1() -> Claim {
 
 pub(super) fn k2() -> Claim {
     let rule = |flaw, script, setup, seed| {
-        Mutant::rule(
-            flaw,
-            violation_search(Guarantee::ReplacedIsNotRead, script, setup, seed),
-        )
+        Mutant::rule(flaw, violation_search(Guarantee::ReplacedIsNotRead, script, setup, seed))
     };
     Claim {
         name: "K2",
@@ -166,31 +118,11 @@ pub(super) fn k2() -> Claim {
             rule(Flaw::DotAppliedTwice, "B|R;W;R", STABLE, 61),
             rule(Flaw::EarlyDotNotRecorded, "B@BC;R@BC;W@AB;R;W;R", STABLE, 3),
             rule(Flaw::VectorPurgedWithItem, "B;R;D;F;R", STABLE, 30),
-            rule(
-                Flaw::SourceVectorAppliesLate,
-                "B@BC;R@BC;W@AB;R@AB;W@AB;R|b",
-                with_layouts(ABC_D, STABLE),
-                65,
-            ),
-            rule(
-                Flaw::SourceVectorNotMerged,
-                "B|R;W;R;W;R",
-                with_layouts(A_B, STABLE),
-                5_882,
-            ),
+            rule(Flaw::SourceVectorAppliesLate, "B@BC;R@BC;W@AB;R@AB;W@AB;R|b", with_layouts(ABC_D, STABLE), 65),
+            rule(Flaw::SourceVectorNotMerged, "B|R;W;R;W;R", with_layouts(A_B, STABLE), 5_882),
             rule(Flaw::EarlyDotsNotExported, EARLY_DOT, with_layouts(ABC_D, STABLE), 3),
-            rule(
-                Flaw::EarlyDotDroppedOnArrival,
-                EARLY_DOT,
-                with_layouts(ABC_D, STABLE),
-                6_677,
-            ),
-            rule(
-                Flaw::SyncIgnoresGeneration,
-                EARLY_DOT,
-                with_layouts(ABC_D, PRUNING),
-                1_228,
-            ),
+            rule(Flaw::EarlyDotDroppedOnArrival, EARLY_DOT, with_layouts(ABC_D, STABLE), 6_677),
+            rule(Flaw::SyncIgnoresGeneration, EARLY_DOT, with_layouts(ABC_D, PRUNING), 1_228),
         ],
     }
 }
@@ -199,12 +131,7 @@ pub(super) fn k3() -> Claim {
     let rule =
         |flaw, script, seed| Mutant::rule(flaw, violation_search(Guarantee::MonotonicReads, script, STABLE, seed));
     let named = |name, flaw: Flaw, script, seed| {
-        Mutant::named(
-            name,
-            flaw.guard(),
-            flaw,
-            violation_search(Guarantee::MonotonicReads, script, STABLE, seed),
-        )
+        Mutant::named(name, flaw.guard(), flaw, violation_search(Guarantee::MonotonicReads, script, STABLE, seed))
     };
     Claim {
         name: "K3",
@@ -234,12 +161,8 @@ pub(super) fn k3() -> Claim {
 }
 
 pub(super) fn k4() -> Claim {
-    let rule = |flaw, script, seed| {
-        Mutant::rule(
-            flaw,
-            violation_search(Guarantee::PollMissesNothing, script, STABLE, seed),
-        )
-    };
+    let rule =
+        |flaw, script, seed| Mutant::rule(flaw, violation_search(Guarantee::PollMissesNothing, script, STABLE, seed));
     let log_rule = |flaw, script, seed| {
         let size = violation_search(Guarantee::PollMissesNothing, script, optimised(STABLE), seed);
         Mutant::rule(flaw, size)
@@ -278,10 +201,7 @@ pub(super) fn k4() -> Claim {
 
 pub(super) fn k5() -> Claim {
     let rule = |flaw, script, setup, seed| {
-        Mutant::rule(
-            flaw,
-            violation_search(Guarantee::OnlySeenIsReplaced, script, setup, seed),
-        )
+        Mutant::rule(flaw, violation_search(Guarantee::OnlySeenIsReplaced, script, setup, seed))
     };
     Claim {
         name: "K5",
@@ -297,10 +217,7 @@ pub(super) fn k5() -> Claim {
             exhaustive("B@AB;R", with_lost_row(REPAIR), 6_066),
             exhaustive("B@AB;b@AB;R@AB;W", optimised(REPAIR), 11_932),
             walks("B;b|R;W;R|B;L", with_lost_row(with_layouts(ABC_BCD, ALL_FAULTS))),
-            walks(
-                "B;b|R;W;R|B;L",
-                optimised(with_lost_row(with_layouts(ABC_BCD, ALL_FAULTS))),
-            ),
+            walks("B;b|R;W;R|B;L", optimised(with_lost_row(with_layouts(ABC_BCD, ALL_FAULTS)))),
         ],
         mutants: vec![
             rule(Flaw::TokenCoversEarlierDots, "B|B;R;W", STABLE, 8),
@@ -314,11 +231,7 @@ pub(super) fn k5() -> Claim {
 
 pub(super) fn k6() -> Claim {
     let mutant = |name, flaw: Flaw, script| {
-        let nearest = Size {
-            search: Search::Nearest(1_000_000),
-            unique: None,
-            ..index_size(script, 0)
-        };
+        let nearest = Size { search: Search::Nearest(1_000_000), unique: None, ..index_size(script, 0) };
         Mutant::named(name, flaw.guard(), flaw, nearest)
     };
     Claim {
@@ -356,19 +269,11 @@ fn with_layouts(layouts: &'static [&'static str], setup: Setup) -> Setup {
 
 /// Range polls and syncs omit unchanged items, as they do on real nodes.
 fn optimised(setup: Setup) -> Setup {
-    Setup {
-        omits_seen: true,
-        omits_identical: true,
-        ..setup
-    }
+    Setup { omits_seen: true, omits_identical: true, ..setup }
 }
 
 fn with_lost_row(setup: Setup) -> Setup {
-    Setup {
-        loses_row: true,
-        only: Some(Guarantee::OnlySeenIsReplaced),
-        ..setup
-    }
+    Setup { loses_row: true, only: Some(Guarantee::OnlySeenIsReplaced), ..setup }
 }
 
 fn size(script: &'static str, setup: Setup, search: Search, unique: Option<usize>) -> Size {

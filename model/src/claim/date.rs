@@ -39,8 +39,5 @@ pub(super) fn claim() -> Claim {
 
 /// A cluster with one node for each letter, searched exhaustively.
 fn size(script: &'static str, description: &'static str, unique: Option<usize>) -> Size {
-    Size {
-        replicas: script.len() as _,
-        ..Size::new(WorldConfig::Date, script, description, unique)
-    }
+    Size { replicas: script.len() as _, ..Size::new(WorldConfig::Date, script, description, unique) }
 }

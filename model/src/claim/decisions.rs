@@ -227,11 +227,7 @@ pub(super) fn version_pages() -> Claim {
 }
 
 pub(super) fn lost_values() -> Claim {
-    let flaws = [
-        Flaw::IntactValueNotAwaited,
-        Flaw::LostValueLeftOut,
-        Flaw::UnknownValueLeftOut,
-    ];
+    let flaws = [Flaw::IntactValueNotAwaited, Flaw::LostValueLeftOut, Flaw::UnknownValueLeftOut];
     Claim {
         name: "lost-values",
         sentence: "A new owner finishes its sync without the content of an acknowledged K2V value only if no remaining \
@@ -250,10 +246,7 @@ pub(super) fn caches() -> Claim {
         sentence: "No response rests on a permission that was revoked a cache lifetime before its request started, or that \
                    the same node had revoked before, even if the request has used an expired entry.",
         source: "own",
-        sizes: vec![
-            size(Topic::Caches, "c:TXRRRV", 12_776),
-            size(Topic::Caches, "c:TERRV", 1_485),
-        ],
+        sizes: vec![size(Topic::Caches, "c:TXRRRV", 12_776), size(Topic::Caches, "c:TERRV", 1_485)],
         mutants: vec![
             mutant(Flaw::RespondsBeforeConfirmation, "c:TXRV"),
             mutant(Flaw::ChangedRowsConfirmValue, "c:TXRV"),
@@ -270,20 +263,14 @@ pub(super) fn full_items() -> Claim {
         sentence: "A replica without free space imports the deletions of K2V items, but no content. It removes a value \
                    only if it stores the replacement, and can still import every value that it has skipped.",
         source: "own",
-        sizes: vec![Size {
-            about: "a full replica",
-            ..size(Topic::FullItems, "f:WWWDI", 3_497)
-        }],
+        sizes: vec![Size { about: "a full replica", ..size(Topic::FullItems, "f:WWWDI", 3_497) }],
         mutants: flaws.map(|flaw| mutant(flaw, Topic::FullItems, "f:WDI")).into(),
     }
 }
 
 pub(super) fn page_settling() -> Claim {
     let about = "concurrent rows";
-    let size = |script, states| Size {
-        about,
-        ..size(Topic::PageSettling, script, states)
-    };
+    let size = |script, states| Size { about, ..size(Topic::PageSettling, script, states) };
     let mutant = |flaw, script| {
         let size = nearest(Topic::PageSettling, script);
         Mutant::rule(flaw, Size { about, ..size })
@@ -308,10 +295,7 @@ pub(super) fn page_settling() -> Claim {
 }
 
 pub(super) fn handover() -> Claim {
-    let size = |topic, script, states| Size {
-        about: "a former owner",
-        ..size(topic, script, states)
-    };
+    let size = |topic, script, states| Size { about: "a former owner", ..size(topic, script, states) };
     let mutant = |flaw, script| mutant(flaw, Topic::Handover, script);
     Claim {
         name: "handover",
@@ -319,10 +303,7 @@ pub(super) fn handover() -> Claim {
                    can name. It keeps a row whose metadata the owners have lost, and no node collects that row's blocks. \
                    It removes a row or a block once the owners need nothing.",
         source: "own",
-        sizes: vec![
-            size(Topic::Handover, "h:WCHGB", 8_756),
-            size(Topic::Handover, "hl:WCH", 892),
-        ],
+        sizes: vec![size(Topic::Handover, "h:WCHGB", 8_756), size(Topic::Handover, "hl:WCH", 892)],
         mutants: vec![
             mutant(Flaw::BlocksDroppedOnAnnouncement, "h:B"),
             mutant(Flaw::RowsDroppedOnAnnouncement, "h:CH"),
@@ -474,11 +455,7 @@ pub(super) fn size(topic: Topic, script: &'static str, states: usize) -> Size {
 
 /// A breadth-first search, which finds the shortest counterexample.
 pub(super) fn nearest(topic: Topic, script: &'static str) -> Size {
-    Size {
-        search: Search::Nearest(1_000_000),
-        unique: None,
-        ..size(topic, script, 0)
-    }
+    Size { search: Search::Nearest(1_000_000), unique: None, ..size(topic, script, 0) }
 }
 
 pub(super) fn mutant(flaw: Flaw, topic: Topic, script: &'static str) -> Mutant {

@@ -32,9 +32,7 @@ pub(super) fn claim() -> Claim {
 fn group_commit(world: &mut World) {
     world.mode = WriteMode::Strict;
     world.disks = Disks::Grouped { crashes: 1 };
-    world.claims = vec![Property::sometimes("a replica crashed", |_, state: &State| {
-        state.crashes > 0
-    })];
+    world.claims = vec![Property::sometimes("a replica crashed", |_, state: &State| state.crashes > 0)];
 }
 
 fn group_commit_ordered(world: &mut World) {

@@ -52,12 +52,7 @@ pub(super) fn claim() -> Claim {
 }
 
 fn size(script: &'static str, states: Option<usize>) -> Size {
-    Size::new(
-        WorldConfig::Holds,
-        script,
-        "a new ballot before every round of a read",
-        states,
-    )
+    Size::new(WorldConfig::Holds, script, "a new ballot before every round of a read", states)
 }
 
 /// A size of [`crate::worlds::reservations`].
@@ -66,10 +61,6 @@ pub(super) fn race(script: &'static str, states: usize) -> Size {
 }
 
 pub(super) fn race_mutant(flaw: Flaw, script: &'static str) -> Mutant {
-    let nearest = Size {
-        search: Search::Nearest(1_000_000),
-        unique: None,
-        ..race(script, 0)
-    };
+    let nearest = Size { search: Search::Nearest(1_000_000), unique: None, ..race(script, 0) };
     Mutant::rule(flaw, nearest)
 }

@@ -15,17 +15,10 @@ pub(super) fn claim() -> Claim {
                    layouts have restored it, unless it was written or confirmed since.",
         source: "own",
         sizes: vec![size(Some(9_494))],
-        mutants: [Flaw::RolledBackLifecycleApplied, Flaw::AnyChangeConfirmsLifecycle]
-            .map(mutant)
-            .into(),
+        mutants: [Flaw::RolledBackLifecycleApplied, Flaw::AnyChangeConfirmsLifecycle].map(mutant).into(),
     }
 }
 
 fn size(states: Option<usize>) -> Size {
-    Size::new(
-        WorldConfig::Lifecycle,
-        "WWRRCSFF",
-        "six requests and two forces in any order",
-        states,
-    )
+    Size::new(WorldConfig::Lifecycle, "WWRRCSFF", "six requests and two forces in any order", states)
 }

@@ -33,36 +33,13 @@ pub(super) fn l1() -> Claim {
         exhaustive(with_local_reads(world("W:IM", Fixed, [3, 0], &[]), 1), 2, 3_873),
         exhaustive(with_local_reads(world("W|INM", Fixed, [3, 0], &[Skew]), 0), 2, 939),
         exhaustive(with_local_reads(world("W|R", Fixed, [3, 0], &[Versioned]), 0), 4, 127),
-        large(exhaustive(
-            with_local_reads(world("W|W", Fixed, [3, 0], &[Skew]), 1),
-            1,
-            233_506,
-        )),
-        large(exhaustive(
-            with_local_reads(world("W|R", Fixed, [3, 0], &[]), 1),
-            1,
-            105_742,
-        )),
-        large(exhaustive(
-            with_local_reads(world("W", Fixed, [3, 0], &[Delays]), 1),
-            1,
-            118_022,
-        )),
-        large(exhaustive(
-            with_local_reads(world("W", Fixed, [3, 0], &[Crashes]), 1),
-            1,
-            30_278,
-        )),
-        large(exhaustive(
-            with_local_reads(world("INM", Fixed, [3, 0], &[Versioned]), 1),
-            4,
-            70_927,
-        )),
+        large(exhaustive(with_local_reads(world("W|W", Fixed, [3, 0], &[Skew]), 1), 1, 233_506)),
+        large(exhaustive(with_local_reads(world("W|R", Fixed, [3, 0], &[]), 1), 1, 105_742)),
+        large(exhaustive(with_local_reads(world("W", Fixed, [3, 0], &[Delays]), 1), 1, 118_022)),
+        large(exhaustive(with_local_reads(world("W", Fixed, [3, 0], &[Crashes]), 1), 1, 30_278)),
+        large(exhaustive(with_local_reads(world("INM", Fixed, [3, 0], &[Versioned]), 1), 4, 70_927)),
     ];
-    sizes.extend(walks(with_local_reads(
-        world("W;DEL|IM|R", Fixed, [3, 0], &[Everything]),
-        WALK_COMPARISONS,
-    )));
+    sizes.extend(walks(with_local_reads(world("W;DEL|IM|R", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS)));
     sizes.extend(walks(with_local_reads(
         world("W;D0|IM0|R;R", Fixed, [3, 0], &[Versioned, Faults, Purges, Repairs]),
         WALK_COMPARISONS,
@@ -83,42 +60,14 @@ pub(super) fn l1() -> Claim {
         source: "own",
         sizes,
         mutants: vec![
-            mutant(
-                Flaw::UnconfirmedRowServed,
-                with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
-                0,
-            ),
-            mutant(
-                Flaw::ConfirmationIgnoresBallot,
-                with_local_reads(world("W:W", Fixed, [3, 0], &[]), 0),
-                0,
-            ),
-            mutant(
-                Flaw::ChangedRowConfirmed,
-                with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
-                0,
-            ),
-            mutant(
-                Flaw::DifferingRowConfirmed,
-                with_local_reads(world("W", Fixed, [3, 0], &[]), 1),
-                588,
-            ),
-            mutant(
-                Flaw::UnconfirmedVersionServed,
-                with_local_reads(world("INM", Fixed, [3, 0], &[Versioned]), 2),
-                153,
-            ),
+            mutant(Flaw::UnconfirmedRowServed, with_local_reads(world("W", Fixed, [3, 0], &[]), 0), 0),
+            mutant(Flaw::ConfirmationIgnoresBallot, with_local_reads(world("W:W", Fixed, [3, 0], &[]), 0), 0),
+            mutant(Flaw::ChangedRowConfirmed, with_local_reads(world("W", Fixed, [3, 0], &[]), 0), 0),
+            mutant(Flaw::DifferingRowConfirmed, with_local_reads(world("W", Fixed, [3, 0], &[]), 1), 588),
+            mutant(Flaw::UnconfirmedVersionServed, with_local_reads(world("INM", Fixed, [3, 0], &[Versioned]), 2), 153),
             mutant(
                 Flaw::PurgedNullVersionTrusted,
-                with_local_reads(
-                    world(
-                        "W;DN",
-                        Fixed,
-                        [3, 0],
-                        &[Legacy, Purges, Delays, Opening(MISSED_PUT_AT_X2)],
-                    ),
-                    0,
-                ),
+                with_local_reads(world("W;DN", Fixed, [3, 0], &[Legacy, Purges, Delays, Opening(MISSED_PUT_AT_X2)]), 0),
                 0,
             ),
             // A 404 with unbounded staleness would be valid, because it could precede the PUT. This mutant is therefore
@@ -137,30 +86,13 @@ pub(super) fn l2() -> Claim {
     let mut sizes = vec![
         exhaustive(with_local_reads(world("W", Split, [1, 1], &[]), 2), 1, 18_530),
         exhaustive(with_local_reads(world("W:DEL", Split, [1, 1], &[Purges]), 1), 1, 13_021),
-        exhaustive(
-            with_local_reads(world("W:D0", Fixed, [3, 0], &[Versioned]), 1),
-            4,
-            4_061,
-        ),
+        exhaustive(with_local_reads(world("W:D0", Fixed, [3, 0], &[Versioned]), 1), 4, 4_061),
         exhaustive(with_local_reads(world("W:DEL|DROP", Fixed, [3, 0], &[]), 0), 1, 472),
-        large(exhaustive(
-            with_local_reads(world("W;DEL", Fixed, [3, 0], &[Purges]), 1),
-            1,
-            109_046,
-        )),
+        large(exhaustive(with_local_reads(world("W;DEL", Fixed, [3, 0], &[Purges]), 1), 1, 109_046)),
     ];
-    sizes.extend(walks(with_local_reads(
-        world("W;DEL|IM|R", Split, [3, 3], &[Everything]),
-        WALK_COMPARISONS,
-    )));
-    sizes.extend(walks(with_local_reads(
-        world("W;W@1:IM|W@1|R;R", Merge, [3, 3], &[Everything]),
-        WALK_COMPARISONS,
-    )));
-    sizes.extend(walks(with_local_reads(
-        world("W;DEL|DROP;W", Split, [3, 3], &[Everything]),
-        WALK_COMPARISONS,
-    )));
+    sizes.extend(walks(with_local_reads(world("W;DEL|IM|R", Split, [3, 3], &[Everything]), WALK_COMPARISONS)));
+    sizes.extend(walks(with_local_reads(world("W;W@1:IM|W@1|R;R", Merge, [3, 3], &[Everything]), WALK_COMPARISONS)));
+    sizes.extend(walks(with_local_reads(world("W;DEL|DROP;W", Split, [3, 3], &[Everything]), WALK_COMPARISONS)));
     sizes.extend(walks(with_local_reads(
         world("W;D0|INM|R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs]),
         WALK_COMPARISONS,
@@ -173,41 +105,17 @@ pub(super) fn l2() -> Claim {
         source: "own",
         sizes,
         mutants: vec![
-            mutant(
-                Flaw::StaleReplicaServes,
-                with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
-                0,
-            ),
-            mutant(
-                Flaw::StalenessFromComparisonEnd,
-                with_local_reads(world("W", Fixed, [3, 0], &[]), 1),
-                59,
-            ),
-            mutant(
-                Flaw::ComparisonOutlivesFence,
-                with_local_reads(world("W", Split, [1, 3], &[]), 3),
-                5,
-            ),
-            mutant(
-                Flaw::MovingRangeServedLocally,
-                with_local_reads(world("W", Split, [1, 1], &[]), 3),
-                144,
-            ),
+            mutant(Flaw::StaleReplicaServes, with_local_reads(world("W", Fixed, [3, 0], &[]), 0), 0),
+            mutant(Flaw::StalenessFromComparisonEnd, with_local_reads(world("W", Fixed, [3, 0], &[]), 1), 59),
+            mutant(Flaw::ComparisonOutlivesFence, with_local_reads(world("W", Split, [1, 3], &[]), 3), 5),
+            mutant(Flaw::MovingRangeServedLocally, with_local_reads(world("W", Split, [1, 1], &[]), 3), 144),
             mutant(
                 Flaw::NewerFenceIgnored,
                 with_local_reads(world("W", Split, [3, 1], &[Opening(MISSED_PUT)]), 3),
                 217,
             ),
-            mutant(
-                Flaw::ClosedGateServedLocally,
-                with_local_reads(world("DROP", Fixed, [3, 0], &[]), 1),
-                3,
-            ),
-            mutant(
-                Flaw::DisagreementServedLocally,
-                with_local_reads(world("W:D0", Fixed, [3, 0], &[Versioned]), 2),
-                1,
-            ),
+            mutant(Flaw::ClosedGateServedLocally, with_local_reads(world("DROP", Fixed, [3, 0], &[]), 1), 3),
+            mutant(Flaw::DisagreementServedLocally, with_local_reads(world("W:D0", Fixed, [3, 0], &[Versioned]), 2), 1),
             tombstones_omitted(
                 "late-write-after-omitted-tombstone",
                 Guarantee::Fresh,
@@ -219,15 +127,8 @@ pub(super) fn l2() -> Claim {
 }
 
 pub(super) fn l3() -> Claim {
-    let mut sizes = vec![exhaustive(
-        with_local_reads(world("INM|INM", Fixed, [3, 0], &[]), 0),
-        1,
-        487,
-    )];
-    sizes.extend(walks(with_local_reads(
-        world("INM|INM;CDEL|W", Fixed, [3, 0], &[Everything]),
-        WALK_COMPARISONS,
-    )));
+    let mut sizes = vec![exhaustive(with_local_reads(world("INM|INM", Fixed, [3, 0], &[]), 0), 1, 487)];
+    sizes.extend(walks(with_local_reads(world("INM|INM;CDEL|W", Fixed, [3, 0], &[Everything]), WALK_COMPARISONS)));
     let mutant = |flaw, world, seed| mutant(Guarantee::Offline, flaw, world, seed);
     Claim {
         name: "L3",
@@ -235,40 +136,20 @@ pub(super) fn l3() -> Claim {
                    outcome.",
         source: "own",
         sizes,
-        mutants: vec![mutant(
-            Flaw::OfflineServesProposal,
-            with_local_reads(world("INM", Fixed, [3, 0], &[]), 0),
-            0,
-        )],
+        mutants: vec![mutant(Flaw::OfflineServesProposal, with_local_reads(world("INM", Fixed, [3, 0], &[]), 0), 0)],
     }
 }
 
 pub(super) fn l4() -> Claim {
     let mut sizes = vec![
         exhaustive(with_local_reads(world("W;DEL;R", Fixed, [3, 0], &[Purges]), 0), 1, 449),
-        exhaustive(
-            with_local_reads(world("W:DEL;R", Fixed, [1, 0], &[Purges, SourceLayout]), 1),
-            1,
-            10_129,
-        ),
+        exhaustive(with_local_reads(world("W:DEL;R", Fixed, [1, 0], &[Purges, SourceLayout]), 1), 1, 10_129),
         exhaustive(with_local_reads(world("W;DEL", Fixed, [3, 0], &[]), 1), 1, 20_938),
-        large(exhaustive(
-            with_local_reads(world("W|DEL;R", Fixed, [3, 0], &[Skew, Purges]), 0),
-            1,
-            136_617,
-        )),
+        large(exhaustive(with_local_reads(world("W|DEL;R", Fixed, [3, 0], &[Skew, Purges]), 0), 1, 136_617)),
     ];
+    sizes.extend(walks(with_local_reads(world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything]), WALK_COMPARISONS)));
     sizes.extend(walks(with_local_reads(
-        world("W:DEL;INM|CDEL|R;R", Chain, [3, 1], &[Everything]),
-        WALK_COMPARISONS,
-    )));
-    sizes.extend(walks(with_local_reads(
-        world(
-            "W;DEL|INM|R;R",
-            Fixed,
-            [3, 0],
-            &[Skew, Crashes, Purges, Repairs, SourceLayout],
-        ),
+        world("W;DEL|INM|R;R", Fixed, [3, 0], &[Skew, Crashes, Purges, Repairs, SourceLayout]),
         WALK_COMPARISONS,
     )));
     sizes.extend(walks(with_local_reads(
@@ -282,16 +163,8 @@ pub(super) fn l4() -> Claim {
         source: "own",
         sizes,
         mutants: vec![
-            mutant(
-                Flaw::TokenBallotIgnored,
-                with_local_reads(world("W:W", Fixed, [3, 0], &[]), 0),
-                0,
-            ),
-            mutant(
-                Flaw::SessionTrustsMissingRow,
-                with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
-                0,
-            ),
+            mutant(Flaw::TokenBallotIgnored, with_local_reads(world("W:W", Fixed, [3, 0], &[]), 0), 0),
+            mutant(Flaw::SessionTrustsMissingRow, with_local_reads(world("W", Fixed, [3, 0], &[]), 0), 0),
             mutant(
                 Flaw::MissingRowResetsToken,
                 with_local_reads(world("W:DEL;R", Fixed, [3, 0], &[Purges, SourceLayout]), 0),
@@ -307,15 +180,8 @@ pub(super) fn l4() -> Claim {
 }
 
 pub(super) fn a2() -> Claim {
-    let mut sizes = vec![exhaustive(
-        with_local_reads(world("W|W", Fixed, [3, 0], &[Skew]), 0),
-        2,
-        286,
-    )];
-    sizes.extend(walks(with_local_reads(
-        world("W|W|R;R", Split, [3, 3], &[Everything]),
-        WALK_COMPARISONS,
-    )));
+    let mut sizes = vec![exhaustive(with_local_reads(world("W|W", Fixed, [3, 0], &[Skew]), 0), 2, 286)];
+    sizes.extend(walks(with_local_reads(world("W|W|R;R", Split, [3, 3], &[Everything]), WALK_COMPARISONS)));
     let mutant = |flaw, world, seed| mutant(Guarantee::Immutable, flaw, world, seed);
     Claim {
         name: "A2",
@@ -323,20 +189,13 @@ pub(super) fn a2() -> Claim {
                    existence of an object.",
         source: "own",
         sizes,
-        mutants: vec![mutant(
-            Flaw::ImmutableMissTrusted,
-            with_local_reads(world("W", Fixed, [3, 0], &[]), 0),
-            0,
-        )],
+        mutants: vec![mutant(Flaw::ImmutableMissTrusted, with_local_reads(world("W", Fixed, [3, 0], &[]), 0), 0)],
     }
 }
 
 /// Adds local reads, and this number of comparisons.
 fn with_local_reads((script, mut setup): ScriptSetup, comparisons: u8) -> ScriptSetup {
-    setup.local = Some(LocalReads {
-        comparisons,
-        only: None,
-    });
+    setup.local = Some(LocalReads { comparisons, only: None });
     (script, setup)
 }
 
@@ -344,13 +203,7 @@ fn with_local_reads((script, mut setup): ScriptSetup, comparisons: u8) -> Script
 fn walks(world: ScriptSetup) -> [Size; 2] {
     let walks = |seed, walks| size(world, Search::Biased { seed, walks }, None);
     let description = "long walks";
-    [
-        walks(0, 150),
-        large(Size {
-            about: description,
-            ..walks(1_000, 2_000)
-        }),
-    ]
+    [walks(0, 150), large(Size { about: description, ..walks(1_000, 2_000) })]
 }
 
 fn mutant(only: Guarantee, flaw: Flaw, (script, mut setup): ScriptSetup, seed: u64) -> Mutant {
@@ -361,8 +214,5 @@ fn mutant(only: Guarantee, flaw: Flaw, (script, mut setup): ScriptSetup, seed: u
 /// A mutant in which a replica counts as up to date after comparing digests that omit tombstones. It needs its own
 /// name, because a mutant of L4 already has the name of the flaw.
 fn tombstones_omitted(name: &'static str, only: Guarantee, world: ScriptSetup, seed: u64) -> Mutant {
-    Mutant {
-        name,
-        ..mutant(only, Flaw::ComparedTombstoneConfirmed, world, seed)
-    }
+    Mutant { name, ..mutant(only, Flaw::ComparedTombstoneConfirmed, world, seed) }
 }

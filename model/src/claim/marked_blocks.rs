@@ -84,11 +84,7 @@ pub(super) fn retention() -> Claim {
         sentence: "A former owner keeps every block that it had at a forced layout which lost the block's row, until an operator \
                    frees it. It retains nothing in a partition that it had emptied before the force.",
         source: "own",
-        sizes: vec![
-            size("bm:CGHFP", 11_430),
-            size("am:CGHFP", 9_001),
-            large(size("b:CGLHFP", 146_845)),
-        ],
+        sizes: vec![size("bm:CGHFP", 11_430), size("am:CGHFP", 9_001), large(size("b:CGLHFP", 146_845))],
         mutants: vec![
             mutant(Flaw::ForceRetainsNothing, "bm:GF"),
             mutant(Flaw::MarkedPartitionCleared, "bm:CGHF"),

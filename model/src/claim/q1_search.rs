@@ -25,41 +25,17 @@ pub(super) fn claim() -> Claim {
             Size::small("W;DEL|LIST", "search", 19_366, search).took(0),
             Size::small("W@1;W|LIST", "search, one row a page", 52_930, paged).took(2),
             Size::walk("W;W;DEL|LIST;LIST", "search", 2_000, search).took(1),
-            Size::walk(
-                "W@2;DEL@2|W@1;W|LIST;LIST",
-                "search, ABC, then BCD",
-                2_000,
-                abc_then_bcd,
-            )
-            .took(3),
+            Size::walk("W@2;DEL@2|W@1;W|LIST;LIST", "search, ABC, then BCD", 2_000, abc_then_bcd).took(3),
             Size::large("W;W|LIST;LIST", "search", None, search),
             Size::large("W;DEL|LIST;LIST", "search", None, search),
         ],
         mutants: vec![
-            Mutant::rule(
-                Flaw::SearchBelowQuorum,
-                Size::breadth_first("W;W;LIST", "search", search),
-            ),
-            Mutant::rule(
-                Flaw::ChunkOmitsMismatches,
-                Size::breadth_first("W;W|LIST;LIST", "search", search),
-            ),
-            Mutant::rule(
-                Flaw::ChunkOmitsTombstones,
-                Size::breadth_first("W;DEL|LIST;LIST", "search", search),
-            ),
-            Mutant::rule(
-                Flaw::ChunkOmitsBallots,
-                Size::breadth_first("W;W;LIST", "search", search),
-            ),
-            Mutant::rule(
-                Flaw::ChunkEndUnchecked,
-                Size::breadth_first("W@1;LIST", "search", search),
-            ),
-            Mutant::rule(
-                Flaw::DisputedChunkSkipped,
-                Size::breadth_first("W;LIST", "search", search),
-            ),
+            Mutant::rule(Flaw::SearchBelowQuorum, Size::breadth_first("W;W;LIST", "search", search)),
+            Mutant::rule(Flaw::ChunkOmitsMismatches, Size::breadth_first("W;W|LIST;LIST", "search", search)),
+            Mutant::rule(Flaw::ChunkOmitsTombstones, Size::breadth_first("W;DEL|LIST;LIST", "search", search)),
+            Mutant::rule(Flaw::ChunkOmitsBallots, Size::breadth_first("W;W;LIST", "search", search)),
+            Mutant::rule(Flaw::ChunkEndUnchecked, Size::breadth_first("W@1;LIST", "search", search)),
+            Mutant::rule(Flaw::DisputedChunkSkipped, Size::breadth_first("W;LIST", "search", search)),
         ],
     }
 }
@@ -68,10 +44,7 @@ fn search(world: &mut World) {
     world.mode = WriteMode::Strict;
     world.matching = Some(OpIndex(0));
     world.claims = vec![Property::sometimes("a search found an object", |_, state| {
-        any_outcome(
-            state,
-            |outcome| matches!(outcome, Outcome::Listed(rows) if !rows.is_empty()),
-        )
+        any_outcome(state, |outcome| matches!(outcome, Outcome::Listed(rows) if !rows.is_empty()))
     })];
 }
 

@@ -8,10 +8,7 @@ use trellis_spec::flaw::Flaw;
 use super::{Claim, Mutant, Size, WorldConfig};
 
 fn size(script: &'static str, unique: impl Into<Option<usize>>) -> Size {
-    Size {
-        replicas: 1,
-        ..Size::new(WorldConfig::ReplicaStep, script, "one key", unique)
-    }
+    Size { replicas: 1, ..Size::new(WorldConfig::ReplicaStep, script, "one key", unique) }
 }
 
 pub(super) fn claim() -> Claim {

@@ -30,10 +30,7 @@ pub(super) fn claim() -> Claim {
             size(("ABT:aB", "a revocation and a rotation"), 740),
             size(("ABT:!ab", "two revocations after a forged decision"), 442),
             size(("ABCT:ab", "a repeated revocation among four nodes"), 1_956),
-            size(
-                ("ABT:abT", "a repeated revocation while the thief rotates the secret"),
-                24_546,
-            ),
+            size(("ABT:abT", "a repeated revocation while the thief rotates the secret"), 24_546),
         ],
         mutants: [
             (Flaw::SecretSentToRevokedNode, ONE_RUN),

@@ -89,11 +89,7 @@ pub(super) fn s1() -> Claim {
             mutant(Flaw::TransferBeyondBound, world("W|W@1", Split, [3, 1], &[]), 63),
             mutant(Flaw::CopyBelowQuorum, world("W", Split, [1, 3], &[]), 1),
             mutant(Flaw::TombstoneNotCopied, world("W:DEL", Split, [1, 1], &[]), 4),
-            mutant(
-                Flaw::MoveIgnoresPromises,
-                world("W:W|R|IM", Split, [3, 3], &[Opening(MINORITY_PROPOSAL)]),
-                541,
-            ),
+            mutant(Flaw::MoveIgnoresPromises, world("W:W|R|IM", Split, [3, 3], &[Opening(MINORITY_PROPOSAL)]), 541),
             mutant(Flaw::UnsettledRowSkipped, world("W", Split, [3, 1], &[]), 3),
             mutant(Flaw::RepairBypassesMap, world("W:R", Split, [1, 3], &[Repairs]), 455),
             mutant(Flaw::DestinationNotFenced, world("W:R", Split, [1, 3], &[Repairs]), 990),
@@ -108,12 +104,7 @@ pub(super) fn s2() -> Claim {
         exhaustive(world("W:DEL", Shift, [1, 1], &[Purges]), 1, 8_755),
         exhaustive(world("W:DEL", Split, [1, 3], &[Purges]), 1, 76_144),
         exhaustive(
-            world(
-                "W:DEL",
-                Split,
-                [1, 1],
-                &[TwoMovers, Purges, DestinationLayout, Opening(STALLED_MOVER)],
-            ),
+            world("W:DEL", Split, [1, 1], &[TwoMovers, Purges, DestinationLayout, Opening(STALLED_MOVER)]),
             2,
             8_914,
         ),
@@ -133,22 +124,12 @@ pub(super) fn s2() -> Claim {
             mutant(Flaw::PurgesWhileMoving, world("W:DEL", Split, [1, 1], &[Purges]), 5),
             mutant(
                 Flaw::PurgeUnderOlderFence,
-                world(
-                    "W:DEL",
-                    Split,
-                    [1, 3],
-                    &[TwoMovers, Purges, Repairs, Opening(UNFENCED_REPLICA)],
-                ),
+                world("W:DEL", Split, [1, 3], &[TwoMovers, Purges, Repairs, Opening(UNFENCED_REPLICA)]),
                 122,
             ),
             mutant(
                 Flaw::CopyBeforeSync,
-                world(
-                    "W:DEL",
-                    Split,
-                    [1, 1],
-                    &[TwoMovers, Purges, DestinationLayout, Opening(STALLED_MOVER)],
-                ),
+                world("W:DEL", Split, [1, 1], &[TwoMovers, Purges, DestinationLayout, Opening(STALLED_MOVER)]),
                 2_465,
             ),
             mutant(Flaw::FloorNotInherited, world("W|GC", Split, [1, 1], &[Purges]), 2),
@@ -169,12 +150,7 @@ pub(super) fn s3() -> Claim {
         walks(world("W;W@1:DEL|DEL@1;W@1|LIST;LIST", Shift, [3, 3], &[Everything])),
         walks(world("W|W@1|DROP|DROP", UpperSplit, [3, 3], &[Everything])),
         walks(world("W;DEL|DROP;W", Chain, [3, 1], &[Everything])),
-        walks(world(
-            "W:DEL|DROP;INM;R;LIST",
-            Fixed,
-            [3, 0],
-            &[SourceLayout, Opening(MINORITY_TOMBSTONE)],
-        )),
+        walks(world("W:DEL|DROP;INM;R;LIST", Fixed, [3, 0], &[SourceLayout, Opening(MINORITY_TOMBSTONE)])),
     ];
     sizes.extend(walked.into_iter().flatten());
     Claim {
@@ -188,12 +164,7 @@ pub(super) fn s3() -> Claim {
             mutant(Flaw::MovesDuringDeletion, world("W|DROP", Split, [1, 1], &[]), 16),
             mutant(
                 Flaw::ClosedGateConditionTrusted,
-                world(
-                    "W:DEL|DROP;INM;R;LIST",
-                    Fixed,
-                    [3, 0],
-                    &[SourceLayout, Opening(MINORITY_TOMBSTONE)],
-                ),
+                world("W:DEL|DROP;INM;R;LIST", Fixed, [3, 0], &[SourceLayout, Opening(MINORITY_TOMBSTONE)]),
                 446,
             ),
         ],
@@ -213,52 +184,20 @@ pub(super) fn s4() -> Claim {
         exhaustive(world("W|V", Split, [1, 1], &[Versioned]), 8, 8_150),
     ];
     let walked = [
-        walks(world(
-            "W;D0|IM0|L;R",
-            Split,
-            [3, 3],
-            &[Versioned, Faults, Purges, Repairs],
-        )),
+        walks(world("W;D0|IM0|L;R", Split, [3, 3], &[Versioned, Faults, Purges, Repairs])),
         walks(world("W:D0;R|IM0|W;L", Split, [1, 1], &[Versioned, Everything])),
-        walks(world(
-            "W;K0;S0|O0;B0|G0;L",
-            Chain,
-            [3, 3],
-            &[Versioned, Faults, Purges, Repairs],
-        )),
-        walks(world(
-            "N:CM0|DN;R|AN;L",
-            Split,
-            [1, 1],
-            &[Versioned, Faults, Purges, Repairs],
-        )),
-        walks(world(
-            "IMN|DN;R|INM;L",
-            Split,
-            [1, 1],
-            &[Legacy, Faults, Purges, Repairs],
-        )),
-        walks(world(
-            "W:D0;R|IM0|W;L",
-            Merge,
-            [3, 1],
-            &[Versioned, Faults, Purges, Repairs],
-        )),
+        walks(world("W;K0;S0|O0;B0|G0;L", Chain, [3, 3], &[Versioned, Faults, Purges, Repairs])),
+        walks(world("N:CM0|DN;R|AN;L", Split, [1, 1], &[Versioned, Faults, Purges, Repairs])),
+        walks(world("IMN|DN;R|INM;L", Split, [1, 1], &[Legacy, Faults, Purges, Repairs])),
+        walks(world("W:D0;R|IM0|W;L", Merge, [3, 1], &[Versioned, Faults, Purges, Repairs])),
         walks(world("V|Q|Z;KN;GN", Split, [3, 3], &[Legacy, Faults, Repairs])),
     ];
     sizes.extend(walked.into_iter().flatten());
     // Even without their guards, these scripts fail only once in thousands of walks. The seeds of the small size
     // include the one that detects its mutant. The sweep also searches the shorter script.
     let deep = |world, seed, walks| size(world, Search::Biased { seed, walks }, None);
-    let long = |world| Size {
-        about: "long walks",
-        ..large(deep(world, 20_000, 100_000))
-    };
-    sizes.extend([
-        long(stale_put),
-        deep(stale_write_back, 0, 5_000),
-        long(stale_write_back),
-    ]);
+    let long = |world| Size { about: "long walks", ..large(deep(world, 20_000, 100_000)) };
+    sizes.extend([long(stale_put), deep(stale_write_back, 0, 5_000), long(stale_write_back)]);
     Claim {
         name: "S4",
         sentence: "V1 to V5 and V7 hold across moves and layout changes.",
@@ -272,10 +211,7 @@ pub(super) fn s4() -> Claim {
                 84,
             ),
             mutant(Flaw::OpensBeforeGates, stale_put, 2_879),
-            Mutant {
-                name: "write-back-follows-layout",
-                ..mutant(Flaw::WriteBackFollowsMove, stale_write_back, 1_210)
-            },
+            Mutant { name: "write-back-follows-layout", ..mutant(Flaw::WriteBackFollowsMove, stale_write_back, 1_210) },
         ],
     }
 }
@@ -293,22 +229,11 @@ pub(super) fn full_replicas() -> (Vec<Size>, Mutant) {
         "W:W|D0|IM0;L",
         Split,
         [3, 1],
-        &[
-            Versioned,
-            Skew,
-            TwoMovers,
-            Purges,
-            SourceLayout,
-            DestinationLayout,
-            Opening(VERSION),
-        ],
+        &[Versioned, Skew, TwoMovers, Purges, SourceLayout, DestinationLayout, Opening(VERSION)],
     );
     let sizes = [walks(proposal), walks(write), walks(version)];
     let unfenced = world("W:IM|W|R", Split, [1, 1], &[Everything, Opening(ALL_UNSTORED)]);
-    let mutant = Mutant {
-        name: "joint-unstored-vote-counts",
-        ..mutant(Flaw::UnstoredVoteCounts, unfenced, 26)
-    };
+    let mutant = Mutant { name: "joint-unstored-vote-counts", ..mutant(Flaw::UnstoredVoteCounts, unfenced, 26) };
     (sizes.into_iter().flatten().collect(), mutant)
 }
 
@@ -322,11 +247,7 @@ pub(super) fn world(script: &'static str, moves: Moves, replicas: [usize; 2], op
     let buckets = [(Versioned, Bucket::Versioned), (Legacy, Bucket::Legacy)];
     let bucket = buckets.into_iter().find(|(option, _)| options.contains(option));
     let opening = |option: &With| {
-        if let Opening(steps) = option {
-            Some(*steps)
-        } else {
-            None
-        }
+        if let Opening(steps) = option { Some(*steps) } else { None }
     };
     let setup = Setup {
         replicas,
@@ -349,11 +270,7 @@ pub(super) fn world(script: &'static str, moves: Moves, replicas: [usize; 2], op
 }
 
 pub(super) fn size((script, setup): ScriptSetup, search: Search, unique: Option<usize>) -> Size {
-    let description = if matches!(search, Search::Biased { .. }) {
-        "walks"
-    } else {
-        "exhaustive"
-    };
+    let description = if matches!(search, Search::Biased { .. }) { "walks" } else { "exhaustive" };
     Size {
         replicas: setup.replicas.into_iter().sum::<usize>() as u8,
         search,
@@ -374,13 +291,7 @@ pub(super) fn exhaustive((script, mut setup): ScriptSetup, bound: u8, states: us
 fn walks(world: ScriptSetup) -> [Size; 2] {
     let walks = |seed, walks| size(world, Search::Biased { seed, walks }, None);
     let description = "long walks";
-    [
-        walks(0, 300),
-        large(Size {
-            about: description,
-            ..walks(1_000, 4_000)
-        }),
-    ]
+    [walks(0, 300), large(Size { about: description, ..walks(1_000, 4_000) })]
 }
 
 pub(super) fn mutant(flaw: Flaw, world: ScriptSetup, seed: u64) -> Mutant {

@@ -24,10 +24,7 @@ const SHARED: Case = ("2+1:ABC has=ccc put-copies", "two buckets share the block
 const CORRUPT: Case = ("2+1:ABC has=cxx drain", "two corrupt copies");
 const CORRUPT_AFTER_CUT: Case = ("2+1:ABC has=cyy drain", "two corrupt copies beside shares");
 const MISCOMPUTED: Case = ("2+1:ABC has=ccm drain", "a faulty encoder");
-const LOST_AND_MOVED: Case = (
-    "2+1:ABC 2+1:DEC-AB 2+1:DEF has=sss drain",
-    "the last owner of a lost block leaves",
-);
+const LOST_AND_MOVED: Case = ("2+1:ABC 2+1:DEC-AB 2+1:DEF has=sss drain", "the last owner of a lost block leaves");
 const DELETED: Case = ("2+1:ABC put delete late drain", "a write and its deletion");
 
 const LOST_DISK: &str = "a lost disk";
@@ -42,25 +39,16 @@ fn exhaustive((script, description): Case, unique: impl Into<Option<usize>>) -> 
 }
 
 fn large(case: Case, unique: usize) -> Size {
-    Size {
-        effort: Effort::Large,
-        ..exhaustive(case, unique)
-    }
+    Size { effort: Effort::Large, ..exhaustive(case, unique) }
 }
 
 fn walked(case: Case) -> Size {
-    Size {
-        search: Search::Biased { seed: 0, walks: 500 },
-        ..exhaustive(case, None)
-    }
+    Size { search: Search::Biased { seed: 0, walks: 500 }, ..exhaustive(case, None) }
 }
 
 /// A mutant whose search finds a shortest counterexample.
 fn mutant(flaw: Flaw, case: Case) -> Mutant {
-    let size = Size {
-        search: Search::Plain(1_000_000),
-        ..exhaustive(case, None)
-    };
+    let size = Size { search: Search::Plain(1_000_000), ..exhaustive(case, None) };
     Mutant::rule(flaw, size)
 }
 
@@ -92,10 +80,7 @@ pub(super) fn e1() -> Claim {
             exhaustive(("2+1:ABC 2+1:DBC 2+1:ABC has=sss", REENTRY), 52_257),
             exhaustive(("witness:ABC witness:DBC witness:ABC has=c-c", REENTRY), 118_088),
             exhaustive(("2+1:ABC 2+1:DBC 2+1:DAC-B has=sss drain", REENTRY), 20_725),
-            walked((
-                "2+1:ABC 2+1:DBC 2+1:ABC put put-copies delete late parallel read drain",
-                REENTRY,
-            )),
+            walked(("2+1:ABC 2+1:DBC 2+1:ABC put put-copies delete late parallel read drain", REENTRY)),
             walked(OVERLAPPING),
             walked((reclaimable, THREE_LAYOUTS)),
             large(("2+1:ABC put put delete late", "two writes"), 1_827_212).took(65),
@@ -136,10 +121,7 @@ pub(super) fn e2() -> Claim {
         sizes: vec![
             exhaustive(SHARED, 1_856),
             exhaustive(("2+1:ABC has=sss put-copies delete", SHARED.1), 89_359),
-            exhaustive(
-                ("witness:ABC 2+1:ABC put-copies", "a code replaces the witness"),
-                28_724,
-            ),
+            exhaustive(("witness:ABC 2+1:ABC put-copies", "a code replaces the witness"), 28_724),
             walked((moving, THREE_LAYOUTS)),
         ],
         mutants: vec![
@@ -201,18 +183,9 @@ pub(super) fn e4() -> Claim {
             exhaustive(DELETED, 5_532),
             exhaustive(("witness:ABC put delete late full=C drain", "a full witness"), 1_132),
             exhaustive(("2+1:ABC has=ccc full=ABC drain", "full disks"), 664),
-            exhaustive(
-                ("copies:ABC 2+1:ABC has=cc- full=ABC drain", "full disks get a code"),
-                4_600,
-            ),
-            large(
-                (
-                    "2+2:ABCD copies:CD-AB 2+2:EFCD has=ssss drain",
-                    "the code returns after a force",
-                ),
-                532_920,
-            )
-            .took(60),
+            exhaustive(("copies:ABC 2+1:ABC has=cc- full=ABC drain", "full disks get a code"), 4_600),
+            large(("2+2:ABCD copies:CD-AB 2+2:EFCD has=ssss drain", "the code returns after a force"), 532_920)
+                .took(60),
             exhaustive(("2+1:ABC put uncode full=C drain", "the return to copies"), 2_732),
             exhaustive(("2+2:ABCD put drain", CONVERSION), 9_454),
             exhaustive(("3+2:ABCDE has=ccc-- drain", CONVERSION), 488),

@@ -35,8 +35,5 @@ pub(super) fn claim() -> Claim {
 
 /// A corrupt version, which has one replica for each letter of the script.
 fn size(script: &'static str, description: &'static str, unique: impl Into<Option<usize>>) -> Size {
-    Size {
-        replicas: script.len() as _,
-        ..Size::new(WorldConfig::SoleReplica, script, description, unique)
-    }
+    Size { replicas: script.len() as _, ..Size::new(WorldConfig::SoleReplica, script, description, unique) }
 }

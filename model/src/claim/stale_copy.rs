@@ -27,18 +27,11 @@ pub(super) fn claim() -> Claim {
             size("WWSSSR", RESTORED, 36_980),
             size("WSSFFR", FAILED_STARTS, 20_935),
             size("WSSOU", NOT_RESTORED, 11_452),
-            size(
-                "WSSFLP",
-                "no snapshot, but the history and a peer's positions are lost",
-                4_256,
-            ),
+            size("WSSFLP", "no snapshot, but the history and a peer's positions are lost", 4_256),
             decisions::size(Topic::Resumed, "wsr:EGN", 10_205),
             decisions::size(Topic::Resumed, "wwsr:EGN", 71_694),
             decisions::size(Topic::Resumed, "wssbr:EGN", 160_177),
-            Size {
-                about: "two adoptions",
-                ..decisions::size(Topic::Adoptions, "a:WWRAANC", 2_095)
-            },
+            Size { about: "two adoptions", ..decisions::size(Topic::Adoptions, "a:WWRAANC", 2_095) },
             size("WSR", RESTORED, None).expects(Exception::UndetectedStaleCopy),
         ],
         mutants: vec![

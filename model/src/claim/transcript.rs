@@ -25,9 +25,7 @@ impl<A> Scenario<A> {
             return sweep::world_named(&self.world).ok_or_else(|| ReplayError::NoWorld(self.world.clone()));
         }
         let claim = super::find(&self.claim).ok_or_else(|| ReplayError::NoClaim(self.claim.clone()))?;
-        claim
-            .subject(&self.world)
-            .ok_or_else(|| ReplayError::NoWorld(self.world.clone()))
+        claim.subject(&self.world).ok_or_else(|| ReplayError::NoWorld(self.world.clone()))
     }
 }
 
@@ -36,11 +34,7 @@ pub fn for_nodes(json: &[u8]) -> io::Result<(String, ReplayPlan)> {
     let header: Scenario<IgnoredAny> = serde_json::from_slice(json)?;
     let (start, title) = (header.start, format!("{} {}", header.claim, header.world));
     let subject = header.subject().map_err(io::Error::other)?;
-    let unsupported = |reason: &str| {
-        Err(io::Error::other(format!(
-            "{reason}; use `trellis-model replay` instead"
-        )))
-    };
+    let unsupported = |reason: &str| Err(io::Error::other(format!("{reason}; use `trellis-model replay` instead")));
     let plan = if let Subject::Rows(world) = &subject {
         world.replay_plan(start, &steps(json)?)
     } else if let Subject::Blocks(world) = &subject {

@@ -14,21 +14,12 @@ pub(super) fn claim() -> Claim {
                    and begins each key with its current version.",
         source: "own",
         sizes: vec![size(Some(3_276))],
-        mutants: [
-            Flaw::SkipPassesNullVersion,
-            Flaw::SkipIgnoresCurrentRows,
-            Flaw::SkipMissesNewVersion,
-        ]
-        .map(mutant)
-        .into(),
+        mutants: [Flaw::SkipPassesNullVersion, Flaw::SkipIgnoresCurrentRows, Flaw::SkipMissesNewVersion]
+            .map(mutant)
+            .into(),
     }
 }
 
 fn size(states: Option<usize>) -> Size {
-    Size::new(
-        WorldConfig::VersionSkips,
-        "ab",
-        "two keys with up to three versions each",
-        states,
-    )
+    Size::new(WorldConfig::VersionSkips, "ab", "two keys with up to three versions each", states)
 }

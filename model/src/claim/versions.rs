@@ -32,60 +32,21 @@ const ORDERED: Setup = Setup {
     legacy_replicas: 0,
     only: None,
 };
-const SKEWED: Setup = Setup {
-    skews_clocks: true,
-    ..ORDERED
-};
-const NEAR: Setup = Setup {
-    has_near_replicas: true,
-    ..SKEWED
-};
+const SKEWED: Setup = Setup { skews_clocks: true, ..ORDERED };
+const NEAR: Setup = Setup { has_near_replicas: true, ..SKEWED };
 /// A PUT whose near replica is late reserves at a majority instead.
-const TIMEOUTS: Setup = Setup {
-    times_out: true,
-    ..NEAR
-};
-const SILENT: Setup = Setup {
-    has_silent_replica: true,
-    ..TIMEOUTS
-};
-const HIDDEN_PROMISE: Setup = Setup {
-    hides_null_promise: true,
-    ..TIMEOUTS
-};
-const PURGES: Setup = Setup {
-    purges: true,
-    ..TIMEOUTS
-};
-const VIEWS: Setup = Setup {
-    changes_view: true,
-    ..TIMEOUTS
-};
+const TIMEOUTS: Setup = Setup { times_out: true, ..NEAR };
+const SILENT: Setup = Setup { has_silent_replica: true, ..TIMEOUTS };
+const HIDDEN_PROMISE: Setup = Setup { hides_null_promise: true, ..TIMEOUTS };
+const PURGES: Setup = Setup { purges: true, ..TIMEOUTS };
+const VIEWS: Setup = Setup { changes_view: true, ..TIMEOUTS };
 const SYNCS: Setup = Setup { syncs: true, ..PURGES };
-const SHORT_SCANS: Setup = Setup {
-    cuts_scans: true,
-    ..PURGES
-};
-const GATES: Setup = Setup {
-    has_gates: true,
-    ..ORDERED
-};
-const STALE: Setup = Setup {
-    has_gates: true,
-    ..TIMEOUTS
-};
-const SUSPENDED: Setup = Setup {
-    suspends_last: true,
-    ..STALE
-};
-const CRASHES: Setup = Setup {
-    crashes: true,
-    ..ORDERED
-};
-const FAST_CLOCK: Setup = Setup {
-    has_fast_clock: true,
-    ..SKEWED
-};
+const SHORT_SCANS: Setup = Setup { cuts_scans: true, ..PURGES };
+const GATES: Setup = Setup { has_gates: true, ..ORDERED };
+const STALE: Setup = Setup { has_gates: true, ..TIMEOUTS };
+const SUSPENDED: Setup = Setup { suspends_last: true, ..STALE };
+const CRASHES: Setup = Setup { crashes: true, ..ORDERED };
+const FAST_CLOCK: Setup = Setup { has_fast_clock: true, ..SKEWED };
 
 pub(super) fn v1() -> Claim {
     let mutant = |flaw, script, setup, seed| mutant(Guarantee::Linearizable, flaw, script, setup, seed);
@@ -129,12 +90,7 @@ pub(super) fn v1() -> Claim {
         ],
         mutants: vec![
             mutant(Flaw::DeletedVersionUnreported, "W;D0;R", ORDERED, 1),
-            mutant(
-                Flaw::NewerPendingUnreported,
-                "W:IM0|W!;D2;D0;L;R",
-                bounded(3, ORDERED),
-                217_134,
-            ),
+            mutant(Flaw::NewerPendingUnreported, "W:IM0|W!;D2;D0;L;R", bounded(3, ORDERED), 217_134),
             mutant(Flaw::CurrentRowAcceptedAlone, "N;DN|N;R", SKEWED, 36),
             mutant(Flaw::VersionRowUnderNewBallot, "W;D0|INM|R;R", SKEWED, 9),
             mutant(Flaw::ConditionIgnoresDisagreement, "W;D0;IM0", ORDERED, 3),
@@ -155,11 +111,7 @@ pub(super) fn v1() -> Claim {
 }
 
 pub(super) fn v2() -> Claim {
-    let syncs = Setup {
-        purges: true,
-        syncs: true,
-        ..ORDERED
-    };
+    let syncs = Setup { purges: true, syncs: true, ..ORDERED };
     let blocks_sync = mutant(Guarantee::Syncable, Flaw::SettleNeedsVersionRow, "W;INM", syncs, 135);
     let mutant = |flaw, script, setup, seed| mutant(Guarantee::Durable, flaw, script, setup, seed);
     Claim {
@@ -176,13 +128,7 @@ pub(super) fn v2() -> Claim {
             walks("W;IM0|D0;L|FC;F1|R", SYNCS),
             exhaustive("N|V", GATES, 2, 10_664),
             walks("N;R;GN|V|R;L", SUSPENDED),
-            walks(
-                "N;R|V;FN|L",
-                Setup {
-                    syncs: true,
-                    ..SUSPENDED
-                },
-            ),
+            walks("N;R|V;FN|L", Setup { syncs: true, ..SUSPENDED }),
             long_walks("W;M|W|L;D0;L", PURGES),
             long_walks("INM|INM|FC;F0|W;L", SYNCS),
             long_walks("CMN;W|A1;R|FN;FC|L", legacy(3, SYNCS)),
@@ -228,18 +174,9 @@ pub(super) fn v3() -> Claim {
 
 pub(super) fn v4() -> Claim {
     let mutant = |flaw, script, setup, seed| mutant(Guarantee::AtomicListing, flaw, script, setup, seed);
-    let purges = Setup {
-        purges: true,
-        ..ORDERED
-    };
-    let timeouts = Setup {
-        times_out: true,
-        ..purges
-    };
-    let short_scans = Setup {
-        cuts_scans: true,
-        ..ORDERED
-    };
+    let purges = Setup { purges: true, ..ORDERED };
+    let timeouts = Setup { times_out: true, ..purges };
+    let short_scans = Setup { cuts_scans: true, ..ORDERED };
     Claim {
         name: "V4",
         sentence: "A page of a key's versions returns the state of that range at one instant during the request.",
@@ -278,10 +215,7 @@ pub(super) fn v4() -> Claim {
 
 pub(super) fn v5() -> Claim {
     let mutant = |flaw, script, setup, seed| mutant(Guarantee::Locked, flaw, script, setup, seed);
-    let faults = Setup {
-        has_fast_clock: true,
-        ..PURGES
-    };
+    let faults = Setup { has_fast_clock: true, ..PURGES };
     Claim {
         name: "V5",
         sentence: "A version whose retention or legal hold was acknowledged is not deleted while the lock applies, even \
@@ -305,11 +239,7 @@ pub(super) fn v5() -> Claim {
 
 pub(super) fn v6() -> Claim {
     let mutant = |flaw, script| {
-        let nearest = Size {
-            search: Search::Nearest(1_000_000),
-            unique: None,
-            ..attempts(script, 0)
-        };
+        let nearest = Size { search: Search::Nearest(1_000_000), unique: None, ..attempts(script, 0) };
         Mutant::rule(flaw, nearest)
     };
     Claim {
@@ -403,17 +333,11 @@ fn bounded(rounds: u32, setup: Setup) -> Setup {
 }
 
 fn legacy(legacy_replicas: usize, setup: Setup) -> Setup {
-    Setup {
-        legacy_replicas,
-        ..setup
-    }
+    Setup { legacy_replicas, ..setup }
 }
 
 fn size(script: &'static str, setup: Setup, search: Search, unique: Option<usize>) -> Size {
-    Size {
-        search,
-        ..Size::new(WorldConfig::Versions(setup), script, "versioned", unique)
-    }
+    Size { search, ..Size::new(WorldConfig::Versions(setup), script, "versioned", unique) }
 }
 
 fn exhaustive(script: &'static str, setup: Setup, rounds: u32, states: usize) -> Size {

@@ -25,10 +25,7 @@ pub(super) fn claim() -> Claim {
             Size::large("W|W|R", "clocks in order, at most five rounds", 406_594, ordered).took(6),
             Size::long_breadth_first("W|INM|R", "clocks in order, at most five rounds", ordered),
         ],
-        mutants: vec![Mutant::rule(
-            Flaw::HeadTakenForWhole,
-            Size::breadth_first("W|R", "at most five rounds", strict),
-        )],
+        mutants: vec![Mutant::rule(Flaw::HeadTakenForWhole, Size::breadth_first("W|R", "at most five rounds", strict))],
     }
 }
 

@@ -281,12 +281,7 @@ pub struct OnRow<A, T> {
 impl<A, T> OnRow<A, T> {
     /// Creates a coordinator that runs `attempt` on the row `key`.
     pub fn new(key: Key, attempt: A, mapper: T) -> Self {
-        OnRow {
-            key,
-            attempt,
-            mapper,
-            evidence: Evidence::None,
-        }
+        OnRow { key, attempt, mapper, evidence: Evidence::None }
     }
 
     fn next_move<O>(&mut self, step: Step<RowValue, O>) -> Move
@@ -296,10 +291,7 @@ impl<A, T> OnRow<A, T> {
         match step {
             Step::Wait => Move::Wait,
             Step::Ask(round_request) => row_request(self.key, round_request),
-            Step::Again { above } => Move::Stamp {
-                above,
-                why: StampReason::Competing,
-            },
+            Step::Again { above } => Move::Stamp { above, why: StampReason::Competing },
             Step::Done(outcome) => {
                 let (outcome, evidence) = self.mapper.map_outcome(outcome);
                 self.evidence = evidence;
@@ -312,10 +304,7 @@ impl<A, T> OnRow<A, T> {
 /// Marks a request for a stamp as caused by a view change, so that it does not count as a retry under contention.
 pub fn uncontested(step: Move) -> Move {
     match step {
-        Move::Stamp { above, .. } => Move::Stamp {
-            above,
-            why: StampReason::NextAttempt,
-        },
+        Move::Stamp { above, .. } => Move::Stamp { above, why: StampReason::NextAttempt },
         Move::Wait | Move::Ask { .. } | Move::Raise(_) | Move::Copy(_) | Move::Gated(_) | Move::Done(_) => step,
     }
 }

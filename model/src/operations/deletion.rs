@@ -94,17 +94,10 @@ impl<R: Rules> DropBucket<R> {
     fn swap(&mut self, decision: Option<DeletionDecision>, stamp: Option<Stamp>) -> Move {
         let Some(stamp) = stamp else {
             self.running = Running::Nothing;
-            return Move::Stamp {
-                above: Stamp::ZERO,
-                why: StampReason::NextAttempt,
-            };
+            return Move::Stamp { above: Stamp::ZERO, why: StampReason::NextAttempt };
         };
         self.attempts += 1;
-        let change = BucketChange {
-            me: op_id(self.op, 0),
-            fate: decision,
-            rules: PhantomData,
-        };
+        let change = BucketChange { me: op_id(self.op, 0), fate: decision, rules: PhantomData };
         let mut swap = Conditional::new(self.sets.clone(), op_id(self.op, self.attempts), change, u64::MAX);
         let step = swap.start(stamp);
         self.running = Running::Swap(swap);
@@ -183,10 +176,7 @@ impl<R: Rules> DropBucket<R> {
                     call: Call::Row(key, round_request.request),
                 }
             }
-            Step::Again { above } => Move::Stamp {
-                above,
-                why: StampReason::Competing,
-            },
+            Step::Again { above } => Move::Stamp { above, why: StampReason::Competing },
             Step::Done(outcome) => return Err(outcome),
         })
     }

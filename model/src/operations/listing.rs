@@ -122,11 +122,7 @@ impl<R: Rules> Pages<R> {
     fn send_scan(&mut self, phase: Phase<R>) -> PagesMove {
         self.round += 1;
         self.phase = phase;
-        PagesMove::Move(Move::Ask {
-            round: self.round,
-            audience: Audience::All,
-            call: Call::Scan(self.from),
-        })
+        PagesMove::Move(Move::Ask { round: self.round, audience: Audience::All, call: Call::Scan(self.from) })
     }
 
     /// The highest round used.
@@ -187,20 +183,14 @@ impl<R: Rules> Pages<R> {
         };
         let mut read = Read::new(self.sets.clone(), Fetch::Full);
         let step = read.start(Stamp::ZERO);
-        self.phase = Phase::Repairing {
-            page,
-            suspect,
-            read,
-            round_offset: self.round,
-        };
+        self.phase = Phase::Repairing { page, suspect, read, round_offset: self.round };
         self.on_read_step(step)
     }
 
     fn finish_page(&mut self, page: Page<Key, RowValue>) -> PagesMove {
         let end = self.end;
         let is_in_range = |key: &Key| end.is_none_or(|end| *key < end);
-        self.rows
-            .extend(page.rows.into_iter().filter(|(key, _)| is_in_range(key)));
+        self.rows.extend(page.rows.into_iter().filter(|(key, _)| is_in_range(key)));
         match page.bound.filter(is_in_range) {
             Some(bound) => {
                 self.from = bound;
@@ -211,13 +201,7 @@ impl<R: Rules> Pages<R> {
     }
 
     fn on_read_step(&mut self, step: Step<RowValue, ReadOutcome<RowValue>>) -> PagesMove {
-        let Phase::Repairing {
-            page,
-            suspect,
-            round_offset,
-            ..
-        } = &mut self.phase
-        else {
+        let Phase::Repairing { page, suspect, round_offset, .. } = &mut self.phase else {
             return PagesMove::Move(Move::Wait);
         };
         match step {
@@ -230,10 +214,7 @@ impl<R: Rules> Pages<R> {
                     call: Call::Row(*suspect, round_request.request),
                 })
             }
-            Step::Again { above } => PagesMove::Move(Move::Stamp {
-                above,
-                why: StampReason::Competing,
-            }),
+            Step::Again { above } => PagesMove::Move(Move::Stamp { above, why: StampReason::Competing }),
             Step::Done(ReadOutcome::Found(found)) => {
                 page.resolve_suspect(suspect, found);
                 let page = page.clone();
@@ -305,15 +286,8 @@ impl<R: Rules> List<R> {
 
     /// Sets whether the listing tries to skip tombstones before each page.
     pub fn skipping(self, skips: bool) -> Self {
-        let first_request = if skips {
-            FirstRequest::Skip
-        } else {
-            FirstRequest::CompletePage
-        };
-        List(Pages {
-            first_request,
-            ..self.0
-        })
+        let first_request = if skips { FirstRequest::Skip } else { FirstRequest::CompletePage };
+        List(Pages { first_request, ..self.0 })
     }
 
     /// Makes the listing request abridged pages first.

@@ -74,10 +74,7 @@ impl Script {
                 return Err(ScriptError("only an earlier operation can be retried".to_owned()));
             }
         }
-        Ok(Script {
-            ops,
-            text: text.to_owned(),
-        })
+        Ok(Script { ops, text: text.to_owned() })
     }
 
     /// Returns the operations, in the order of the script's text.
@@ -92,11 +89,7 @@ impl Script {
 
     /// Returns the operation whose value `op` writes: the original operation for a retry, and otherwise `op` itself.
     pub fn author(&self, op: OpIndex) -> OpIndex {
-        if let Kind::Again(original) = self.ops()[usize::from(op.0)].kind {
-            self.author(original)
-        } else {
-            op
-        }
+        if let Kind::Again(original) = self.ops()[usize::from(op.0)].kind { self.author(original) } else { op }
     }
 
     /// Returns a label for each client, with its index and its operations.
@@ -105,9 +98,8 @@ impl Script {
         let count = self.ops().last().map_or(0, |operation| operation.client + 1);
         let client = |client: u8| {
             let client_ops = ops().filter(|(_, operation)| operation.client == client);
-            let client_ops: Vec<String> = client_ops
-                .map(|(op, operation)| format!("#{op} {}", operation.kind))
-                .collect();
+            let client_ops: Vec<String> =
+                client_ops.map(|(op, operation)| format!("#{op} {}", operation.kind)).collect();
             format!("client {client} ({})", client_ops.join(", "))
         };
         (0..count).map(client).collect()
@@ -115,11 +107,7 @@ impl Script {
 
     /// Returns the number of objects.
     pub fn keys(&self) -> u8 {
-        self.ops()
-            .iter()
-            .map(|operation| operation.key.0 + 1)
-            .max()
-            .unwrap_or(1)
+        self.ops().iter().map(|operation| operation.key.0 + 1).max().unwrap_or(1)
     }
 
     /// Returns whether the script elects a layout.
@@ -168,11 +156,8 @@ fn parse_kinds(name: &str) -> Result<Vec<Kind>, ScriptError> {
 /// Makes each `IM` and `CDEL` expect the value of the first other operation in the script that writes one.
 fn resolve_conditions(ops: &mut [ScriptOp]) {
     let writes = |operation: &ScriptOp| matches!(operation.kind, Kind::Write | Kind::Put(_));
-    let writers: Vec<u8> = (0u8..)
-        .zip(ops.iter())
-        .filter(|(_, operation)| writes(operation))
-        .map(|(op, _)| op)
-        .collect();
+    let writers: Vec<u8> =
+        (0u8..).zip(ops.iter()).filter(|(_, operation)| writes(operation)).map(|(op, _)| op).collect();
     for (op, operation) in (0u8..).zip(ops.iter_mut()) {
         if let Kind::Put(condition @ Condition::WrittenBy(_)) | Kind::Remove(condition @ Condition::WrittenBy(_)) =
             &mut operation.kind

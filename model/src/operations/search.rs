@@ -83,11 +83,7 @@ impl<R: Rules> Find<R> {
         };
         self.round += 1;
         self.phase = Phase::Searching(Search::new(self.sets.clone(), from));
-        Move::Ask {
-            round: self.round,
-            audience: Audience::All,
-            call: Call::Scan(from),
-        }
+        Move::Ask { round: self.round, audience: Audience::All, call: Call::Scan(from) }
     }
 
     /// Passes an event to the pages of the disputed section that is being read.

@@ -32,10 +32,7 @@ pub struct Syncer<R> {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Comparison {
     /// Waiting for the digests of the sources.
-    Comparing {
-        own_digest: Tree,
-        summaries: BTreeMap<NodeId, Summary>,
-    },
+    Comparing { own_digest: Tree, summaries: BTreeMap<NodeId, Summary> },
     /// Raising the local purge watermark to that of the sources.
     Raising(Box<DigestComparison>),
     /// The comparison has finished or was skipped, and these rows remain to be pulled.
@@ -52,19 +49,14 @@ enum Remaining {
 impl<R: Rules> Syncer<R> {
     /// Creates a sync in the given view.
     pub fn new(change: ViewChange) -> Self {
-        Syncer {
-            comparison: Comparison::new(change.own),
-            sync: Sync::new(change.sources),
-        }
+        Syncer { comparison: Comparison::new(change.own), sync: Sync::new(change.sources) }
     }
 
     fn compare_or_pull(&mut self, pull: impl FnOnce(&mut Sync<Key, RowValue, R>) -> SyncStep<Key, RowValue>) -> Move {
         match self.comparison {
-            Comparison::Comparing { .. } => Move::Ask {
-                round: 0,
-                audience: Audience::All,
-                call: Call::Pull(Pull::Summary),
-            },
+            Comparison::Comparing { .. } => {
+                Move::Ask { round: 0, audience: Audience::All, call: Call::Pull(Pull::Summary) }
+            }
             Comparison::Raising(_) | Comparison::Done(_) => to_move(pull(&mut self.sync)),
         }
     }
@@ -98,20 +90,14 @@ impl<R: Rules> Syncer<R> {
             return pulled;
         };
         let rows = pulled.rows.into_iter();
-        Pulled {
-            rows: rows.filter(|(key, _)| leaves.has(Leaf::of(&[key.0]))).collect(),
-            ..pulled
-        }
+        Pulled { rows: rows.filter(|(key, _)| leaves.has(Leaf::of(&[key.0]))).collect(), ..pulled }
     }
 }
 
 impl Comparison {
     fn new(own_digest: Option<Tree>) -> Self {
         match own_digest {
-            Some(own_digest) => Comparison::Comparing {
-                own_digest,
-                summaries: BTreeMap::new(),
-            },
+            Some(own_digest) => Comparison::Comparing { own_digest, summaries: BTreeMap::new() },
             None => Comparison::Done(Remaining::Everything),
         }
     }
@@ -120,18 +106,13 @@ impl Comparison {
 fn to_move(step: SyncStep<Key, RowValue>) -> Move {
     match step {
         SyncStep::Wait => Move::Wait,
-        SyncStep::Pull { round, from } => Move::Ask {
-            round,
-            audience: Audience::All,
-            call: Call::Pull(Pull::Rows(from.unwrap_or_default())),
-        },
+        SyncStep::Pull { round, from } => {
+            Move::Ask { round, audience: Audience::All, call: Call::Pull(Pull::Rows(from.unwrap_or_default())) }
+        }
         SyncStep::Raise(watermark) => Move::Raise(watermark),
         SyncStep::Copy(rows) => Move::Copy(rows),
         SyncStep::Ask(key, round_request) => row_request(key, round_request),
-        SyncStep::Again { above } => Move::Stamp {
-            above,
-            why: StampReason::Competing,
-        },
+        SyncStep::Again { above } => Move::Stamp { above, why: StampReason::Competing },
         SyncStep::Gated(key) => Move::Gated(key),
         SyncStep::Done(_) => Move::Done(Outcome::Synced),
     }

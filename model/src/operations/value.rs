@@ -118,11 +118,7 @@ pub struct ConditionalChange {
 
 impl Change<RowValue> for ConditionalChange {
     fn decide(&self, current: Option<&Accepted<RowValue>>) -> Decision<RowValue> {
-        if self.condition.holds(writer(current)) {
-            Decision::Write(self.content.clone())
-        } else {
-            Decision::Refuse
-        }
+        if self.condition.holds(writer(current)) { Decision::Write(self.content.clone()) } else { Decision::Refuse }
     }
 }
 
@@ -153,8 +149,6 @@ impl<R: Rules> Change<RowValue> for BucketChange<R> {
             }
             (Bucket::Active | Bucket::Deleting(_), Some(_)) | (Bucket::Deleted, _) => None,
         };
-        next.map_or(Decision::Refuse, |next| {
-            Decision::Write(Content::Value(RowValue::Bucket(next)))
-        })
+        next.map_or(Decision::Refuse, |next| Decision::Write(Content::Value(RowValue::Bucket(next))))
     }
 }

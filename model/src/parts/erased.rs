@@ -97,12 +97,7 @@ impl Subject {
 impl Trail<Value> {
     /// Converts this sequence of steps into a scenario for the size or mutant `world` of `claim`.
     pub(crate) fn scenario(&self, claim: &str, world: &str) -> Scenario<Value> {
-        Scenario {
-            claim: claim.to_owned(),
-            world: world.to_owned(),
-            start: self.start,
-            steps: self.steps.clone(),
-        }
+        Scenario { claim: claim.to_owned(), world: world.to_owned(), start: self.start, steps: self.steps.clone() }
     }
 
     /// Replays the trail, and describes its steps and its last state.
@@ -167,20 +162,10 @@ fn decoded<A: DeserializeOwned>(scenario: &Scenario<Value>) -> Result<Scenario<A
         claim: scenario.claim.clone(),
         world: scenario.world.clone(),
         start: scenario.start,
-        steps: scenario
-            .steps
-            .iter()
-            .enumerate()
-            .map(decode)
-            .collect::<Result<_, _>>()?,
+        steps: scenario.steps.iter().enumerate().map(decode).collect::<Result<_, _>>()?,
     })
 }
 
 fn without_verdict<V>(walk: Walk<V>) -> Walk<()> {
-    Walk {
-        text: walk.text,
-        diagram: walk.diagram,
-        state: walk.state,
-        verdict: (),
-    }
+    Walk { text: walk.text, diagram: walk.diagram, state: walk.state, verdict: () }
 }

@@ -319,11 +319,7 @@ impl Size {
             WorldConfig::Shards(setup) => Subject::Shards(ShardWorld::new(self.script, setup, flaw)),
             WorldConfig::Recovery(setup) => Subject::Recovery(RecoveryWorld::new(self.script, setup, flaw)),
             WorldConfig::Usage(layouts) => Subject::Usage(UsageWorld::new(self.script, layouts, flaw)),
-            WorldConfig::Bench(trial) => Subject::Bench(Case {
-                trial,
-                script: self.script,
-                nodes: self.replicas,
-            }),
+            WorldConfig::Bench(trial) => Subject::Bench(Case { trial, script: self.script, nodes: self.replicas }),
         }
     }
 
@@ -364,11 +360,7 @@ impl Size {
         let script = Script::parse(self.script).expect("a claim's script is valid");
         let mut world = World::new(script, self.replicas);
         configure(&mut world);
-        if self.search == Search::Strides {
-            world.with_separate_replies()
-        } else {
-            world
-        }
+        if self.search == Search::Strides { world.with_separate_replies() } else { world }
     }
 
     /// Searches the size with all guards enabled.
@@ -414,11 +406,7 @@ impl Size {
         if let WorldConfig::Recovery(setup) = self.particulars {
             return format!("{} ({}, {setup})", self.script, self.about);
         }
-        let suffix = if self.replicas == 3 {
-            String::new()
-        } else {
-            format!(", {} replicas", self.replicas)
-        };
+        let suffix = if self.replicas == 3 { String::new() } else { format!(", {} replicas", self.replicas) };
         format!("{} ({}{suffix})", self.script, self.about)
     }
 }

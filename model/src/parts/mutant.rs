@@ -17,22 +17,12 @@ impl Mutant {
 
     /// As [`Mutant::rule`], with a custom name and description, for a guard that also protects another property.
     pub(crate) fn named(name: &'static str, guard: &'static str, flaw: Flaw, size: Size) -> Self {
-        Mutant {
-            name,
-            guard,
-            flaw: Some(flaw),
-            size,
-        }
+        Mutant { name, guard, flaw: Some(flaw), size }
     }
 
     /// A mutant that disables no guard in `trellis-spec`. The configuration of its size introduces the defect.
     pub(crate) fn configured(name: &'static str, guard: &'static str, size: Size) -> Self {
-        Mutant {
-            name,
-            guard,
-            flaw: None,
-            size,
-        }
+        Mutant { name, guard, flaw: None, size }
     }
 
     /// The mutant's world, or `None` if it is not a world of rows.

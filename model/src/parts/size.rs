@@ -10,10 +10,7 @@ use crate::worlds::rows::World;
 
 /// Marks a size as large, so that it is checked only on request.
 pub(crate) fn large(size: Size) -> Size {
-    Size {
-        effort: Effort::Large,
-        ..size
-    }
+    Size { effort: Effort::Large, ..size }
 }
 
 impl Size {
@@ -49,20 +46,12 @@ impl Size {
 
     /// Makes this size expect a violation of its claim because of `exception`, whose title becomes its description.
     pub(crate) fn expects(self, exception: Exception) -> Self {
-        Size {
-            about: exception.title(),
-            unique: None,
-            exception: Some(exception),
-            ..self
-        }
+        Size { about: exception.title(), unique: None, exception: Some(exception), ..self }
     }
 
     /// Records the duration of a search of this size.
     pub(crate) fn took(self, seconds: u32) -> Self {
-        Size {
-            took_s: Some(seconds),
-            ..self
-        }
+        Size { took_s: Some(seconds), ..self }
     }
 
     /// As [`Size::small`], for a search that is run manually.
@@ -79,10 +68,7 @@ impl Size {
     pub(crate) fn five_replicas(script: &'static str, description: &'static str, configure: fn(&mut World)) -> Self {
         Size {
             replicas: 5,
-            search: Search::Walks {
-                seed: 5,
-                states: 2_000_000,
-            },
+            search: Search::Walks { seed: 5, states: 2_000_000 },
             unique: None,
             effort: Effort::Large,
             ..Size::small(script, description, 0, configure)
@@ -114,10 +100,7 @@ impl Size {
         unique: usize,
         configure: fn(&mut World),
     ) -> Self {
-        Size {
-            search: Search::Strides,
-            ..Size::small(script, description, unique, configure)
-        }
+        Size { search: Search::Strides, ..Size::small(script, description, unique, configure) }
     }
 
     /// As [`Size::strides`], for a search that is run manually.
@@ -127,10 +110,7 @@ impl Size {
         unique: impl Into<Option<usize>>,
         configure: fn(&mut World),
     ) -> Self {
-        Size {
-            search: Search::Strides,
-            ..Size::large(script, description, unique, configure)
-        }
+        Size { search: Search::Strides, ..Size::large(script, description, unique, configure) }
     }
 
     /// A breadth-first search of a limited number of states, which is run manually.
@@ -140,11 +120,7 @@ impl Size {
         configure: fn(&mut World),
     ) -> Self {
         const STATES_MAX: usize = 2_000_000;
-        Size {
-            search: Search::Nearest(STATES_MAX),
-            unique: None,
-            ..Size::large(script, description, None, configure)
-        }
+        Size { search: Search::Nearest(STATES_MAX), unique: None, ..Size::large(script, description, None, configure) }
     }
 
     /// Random walks, for a mutant whose counterexamples are too deep for a breadth-first search.
@@ -165,10 +141,6 @@ impl Size {
     /// A breadth-first search for a mutant's counterexample.
     pub(crate) fn breadth_first(script: &'static str, description: &'static str, configure: fn(&mut World)) -> Self {
         const STATES_MAX: usize = 60_000_000;
-        Size {
-            search: Search::Nearest(STATES_MAX),
-            unique: None,
-            ..Size::small(script, description, 0, configure)
-        }
+        Size { search: Search::Nearest(STATES_MAX), unique: None, ..Size::small(script, description, 0, configure) }
     }
 }

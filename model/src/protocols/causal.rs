@@ -64,10 +64,7 @@ pub enum Message {
 
 /// The dot (the unique name) of an operation's write. Its number is also the timestamp.
 fn dot(op: u8) -> Dot {
-    Dot {
-        by: Incarnation(1),
-        number: u64::from(op),
-    }
+    Dot { by: Incarnation(1), number: u64::from(op) }
 }
 
 fn writer(dot: &Dot) -> OpIndex {
@@ -181,8 +178,7 @@ impl Protocol for Causal {
         };
         self.select_rules();
         let (mut response, batch) =
-            node.replica
-                .serve::<_, MutantRules>(&0, &node.rows, Gate::Open, &request, &ContentDigests::new());
+            node.replica.serve::<_, MutantRules>(&0, &node.rows, Gate::Open, &request, &ContentDigests::new());
         if !batch.is_empty() {
             node.replica.commit::<_, MutantRules>(&batch);
             batch.items.into_iter().for_each(|(_, change)| node.rows.commit(change));
@@ -190,9 +186,7 @@ impl Protocol for Causal {
         }
         if let Response::Values(values) = &mut response {
             for value in values {
-                value.bytes = value
-                    .bytes
-                    .filter(|_| request.needs_bytes(NodeId(me.into()), value.dot));
+                value.bytes = value.bytes.filter(|_| request.needs_bytes(NodeId(me.into()), value.dot));
             }
         }
         ctx.send(from, Message::Response(round, response));
@@ -250,20 +244,11 @@ impl Protocol for Causal {
     }
 }
 
-const K2V: Causal = Causal {
-    replaces_earlier_writes: false,
-    defect: Defect::None,
-};
-const LAST_WRITER_WINS: Causal = Causal {
-    replaces_earlier_writes: true,
-    ..K2V
-};
+const K2V: Causal = Causal { replaces_earlier_writes: false, defect: Defect::None };
+const LAST_WRITER_WINS: Causal = Causal { replaces_earlier_writes: true, ..K2V };
 
 pub(crate) fn last_writer_wins() -> Claim {
-    const FLAWED: Causal = Causal {
-        defect: Defect::AcceptsReplacedWrite,
-        ..LAST_WRITER_WINS
-    };
+    const FLAWED: Causal = Causal { defect: Defect::AcceptsReplacedWrite, ..LAST_WRITER_WINS };
     Claim {
         name: "lww",
         sentence: "Last-writer-wins converges on the write with the latest timestamp. It discards writes that no client \
@@ -272,10 +257,7 @@ pub(crate) fn last_writer_wins() -> Claim {
         sizes: vec![
             keeps(&LAST_WRITER_WINS, Converges, "W|W", NO_CRASHES, 1_793),
             // A depth-first search finds this violation much sooner.
-            Size {
-                search: Search::Exhaustive,
-                ..breaks(&LAST_WRITER_WINS, ReadAfterWrite, "W;R|W", NO_CRASHES)
-            },
+            Size { search: Search::Exhaustive, ..breaks(&LAST_WRITER_WINS, ReadAfterWrite, "W;R|W", NO_CRASHES) },
             breaks(&LAST_WRITER_WINS, KEEPS_WRITES, "W;W;R", NO_CRASHES),
         ],
         mutants: vec![mutant(
@@ -287,10 +269,7 @@ pub(crate) fn last_writer_wins() -> Claim {
 }
 
 pub(crate) fn k2v() -> Claim {
-    const FLAWED: Causal = Causal {
-        defect: Defect::ReadsMinority,
-        ..K2V
-    };
+    const FLAWED: Causal = Causal { defect: Defect::ReadsMinority, ..K2V };
     Claim {
         name: "k2v",
         sentence: "A K2V item keeps every write that no client has read and replaced. It costs as much as \

@@ -148,11 +148,7 @@ impl Protocol for Chain {
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
         let config = ctx.config;
-        let node = if request.is_read() {
-            config.tail()
-        } else {
-            config.head()
-        };
+        let node = if request.is_read() { config.tail() } else { config.head() };
         ctx.send(Party::Node(node), Message::Request(request));
     }
 
@@ -237,27 +233,17 @@ impl Protocol for Chain {
     /// The paper's update propagation invariant: each node's log is a prefix of its predecessor's.
     fn invariant(&self, state: &State<Self>) -> bool {
         let members: Vec<_> = state.members().collect();
-        members
-            .windows(2)
-            .all(|pair| pair[0].kept.log.extends(&pair[1].kept.log))
+        members.windows(2).all(|pair| pair[0].kept.log.extends(&pair[1].kept.log))
     }
 }
 
 pub(crate) fn claim() -> Claim {
     const PROPAGATES: Guarantee = Guarantee::Invariant("updates propagate");
-    const HEAD_RESPONDS: Chain = Chain {
-        flaw: Flaw::HeadResponds,
-    };
-    const NO_RESEND: Chain = Chain {
-        flaw: Flaw::InFlightIsDropped,
-    };
+    const HEAD_RESPONDS: Chain = Chain { flaw: Flaw::HeadResponds };
+    const NO_RESEND: Chain = Chain { flaw: Flaw::InFlightIsDropped };
     const HEAD_RESETS: Chain = Chain { flaw: Flaw::HeadResets };
-    const EMPTY_TAIL_SERVES: Chain = Chain {
-        flaw: Flaw::NewTailServesAtOnce,
-    };
-    const OLD_TAIL_STAYS: Chain = Chain {
-        flaw: Flaw::OldTailStays,
-    };
+    const EMPTY_TAIL_SERVES: Chain = Chain { flaw: Flaw::NewTailServesAtOnce };
+    const OLD_TAIL_STAYS: Chain = Chain { flaw: Flaw::OldTailStays };
     Claim {
         name: "chain",
         sentence: "A chain whose tail responds is linearizable while failures are detected accurately and while a new tail \

@@ -56,18 +56,10 @@ enum Flaw {
 }
 
 /// Three nodes in the first data centre, of which two store a write before it is acknowledged.
-pub const CHAIN_REACTION: ChainReaction = ChainReaction {
-    first_site: 3,
-    eager: 2,
-    flaw: Flaw::None,
-};
+pub const CHAIN_REACTION: ChainReaction = ChainReaction { first_site: 3, eager: 2, flaw: Flaw::None };
 
 /// Two nodes in the first data centre. The head acknowledges a write.
-pub const SHORT_CHAINS: ChainReaction = ChainReaction {
-    first_site: 2,
-    eager: 1,
-    flaw: Flaw::None,
-};
+pub const SHORT_CHAINS: ChainReaction = ChainReaction { first_site: 2, eager: 1, flaw: Flaw::None };
 
 /// A version of a key. The greatest version wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -201,22 +193,14 @@ impl ChainReaction {
     fn read(&self, node: &Node, key: Key, ctx: &Context<'_, Message>) -> Option<Prefix> {
         let write = node.versions.get(&key)?.op;
         let chain = self.chain(self.site(ctx.me), key, ctx.config);
-        let length = if node.stable.contains(&write) {
-            chain.members.len()
-        } else {
-            position(&chain, ctx.me)
-        };
+        let length = if node.stable.contains(&write) { chain.members.len() } else { position(&chain, ctx.me) };
         Some(Prefix { write, length })
     }
 }
 
 /// A node's position in a chain. The head is at 1.
 fn position(chain: &Config, node: Party) -> usize {
-    1 + chain
-        .members
-        .iter()
-        .take_while(|member| Party::Node(**member) != node)
-        .count()
+    1 + chain.members.iter().take_while(|member| Party::Node(**member) != node).count()
 }
 
 impl Protocol for ChainReaction {
@@ -231,10 +215,7 @@ impl Protocol for ChainReaction {
     const SESSIONS: bool = true;
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Session {
-        let session = Session {
-            site: self.site(Party::Node(ctx.nearest)),
-            ..Session::default()
-        };
+        let session = Session { site: self.site(Party::Node(ctx.nearest)), ..Session::default() };
         self.resume(session, request, ctx)
     }
 
@@ -248,12 +229,7 @@ impl Protocol for ChainReaction {
             let nearest = Some(Party::Node(ctx.nearest)).filter(|node| chain.has(*node));
             ctx.send(nearest.unwrap_or(Party::Node(chain.head())), Message::Get(key));
         } else {
-            let write = Write {
-                op: request.op,
-                key,
-                dependencies: session.dependencies.clone(),
-                remote: None,
-            };
+            let write = Write { op: request.op, key, dependencies: session.dependencies.clone(), remote: None };
             ctx.send(Party::Node(chain.head()), Message::Put(write));
         }
         session
@@ -316,11 +292,7 @@ impl Protocol for ChainReaction {
     }
 
     fn satisfies(&self, invariant: &str, script: &Script, state: &State<Self>) -> bool {
-        if invariant == CAUSAL.name() {
-            causality::holds(script, state)
-        } else {
-            self.invariant(state)
-        }
+        if invariant == CAUSAL.name() { causality::holds(script, state) } else { self.invariant(state) }
     }
 }
 
@@ -357,12 +329,7 @@ pub(crate) fn local() -> Claim {
             mutant(
                 "chainreaction-prefix-never-shrinks",
                 "a newer version resets the prefix to the node that returned it",
-                breaks(
-                    flawed!(CHAIN_REACTION, PrefixNeverShrinks),
-                    CAUSAL,
-                    "W;W|RRR",
-                    NO_CRASHES,
-                ),
+                breaks(flawed!(CHAIN_REACTION, PrefixNeverShrinks), CAUSAL, "W;W|RRR", NO_CRASHES),
             ),
             mutant(
                 "chainreaction-head-acknowledges",
@@ -377,22 +344,12 @@ pub(crate) fn local() -> Claim {
             mutant(
                 "chainreaction-write-does-not-wait",
                 "a write waits until its dependencies are stable",
-                breaks(
-                    flawed!(CHAIN_REACTION, LocalWriteDoesNotWait),
-                    CAUSAL,
-                    TWO_KEYS,
-                    NO_CRASHES,
-                ),
+                breaks(flawed!(CHAIN_REACTION, LocalWriteDoesNotWait), CAUSAL, TWO_KEYS, NO_CRASHES),
             ),
             mutant(
                 "chainreaction-reads-are-not-dependencies",
                 "a write depends on the versions that its client has read",
-                breaks(
-                    flawed!(CHAIN_REACTION, ReadsAreNotDependencies),
-                    CAUSAL,
-                    THREE_CLIENTS,
-                    NO_CRASHES,
-                ),
+                breaks(flawed!(CHAIN_REACTION, ReadsAreNotDependencies), CAUSAL, THREE_CLIENTS, NO_CRASHES),
             ),
         ],
     }
@@ -410,18 +367,9 @@ pub(crate) fn geo_replicated() -> Claim {
         sizes: vec![
             with_nodes(FOUR_NODES, keeps(protocol, CAUSAL, TWO_KEYS, NO_CRASHES, 8_344)),
             with_nodes(FOUR_NODES, keeps(protocol, CONVERGES, "W|W", NO_CRASHES, 2_983)),
-            large(with_nodes(
-                FOUR_NODES,
-                keeps(protocol, CAUSAL, "W;R|W;RR", NO_CRASHES, 55_925),
-            )),
-            large(with_nodes(
-                FOUR_NODES,
-                keeps(protocol, CONVERGES, "W;W@1|W@1", NO_CRASHES, 27_869),
-            )),
-            large(with_nodes(
-                SIX_NODES,
-                keeps(&CHAIN_REACTION, CAUSAL, TWO_KEYS, NO_CRASHES, 51_800),
-            )),
+            large(with_nodes(FOUR_NODES, keeps(protocol, CAUSAL, "W;R|W;RR", NO_CRASHES, 55_925))),
+            large(with_nodes(FOUR_NODES, keeps(protocol, CONVERGES, "W;W@1|W@1", NO_CRASHES, 27_869))),
+            large(with_nodes(SIX_NODES, keeps(&CHAIN_REACTION, CAUSAL, TWO_KEYS, NO_CRASHES, 51_800))),
             with_nodes(FOUR_NODES, breaks(protocol, ReadAfterWrite, "W|R", NO_CRASHES)),
             with_nodes(FOUR_NODES, breaks(protocol, MonotonicReads, "W|R|R", NO_CRASHES)),
         ],
@@ -431,21 +379,13 @@ pub(crate) fn geo_replicated() -> Claim {
                 "a write from the other data centre waits until its dependencies are stable locally",
                 with_nodes(
                     FOUR_NODES,
-                    breaks(
-                        flawed!(SHORT_CHAINS, RemoteWriteDoesNotWait),
-                        CAUSAL,
-                        TWO_KEYS,
-                        NO_CRASHES,
-                    ),
+                    breaks(flawed!(SHORT_CHAINS, RemoteWriteDoesNotWait), CAUSAL, TWO_KEYS, NO_CRASHES),
                 ),
             ),
             mutant(
                 "chainreaction-last-arrival-wins",
                 "both data centres resolve concurrent writes in the same way",
-                with_nodes(
-                    FOUR_NODES,
-                    breaks(flawed!(SHORT_CHAINS, LastArrivalWins), CONVERGES, "W|W", NO_CRASHES),
-                ),
+                with_nodes(FOUR_NODES, breaks(flawed!(SHORT_CHAINS, LastArrivalWins), CONVERGES, "W|W", NO_CRASHES)),
             ),
         ],
     }

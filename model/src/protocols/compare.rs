@@ -33,11 +33,7 @@ impl Row {
     fn of(claim: Claim, zones: &Zones) -> Self {
         let trials: Vec<Trial> = claim.sizes.iter().filter_map(trial).collect();
         let subject = trials.first().expect("every protocol has a size").subject;
-        Row {
-            claim,
-            sheet: subject.sheet(zones),
-            trials,
-        }
+        Row { claim, sheet: subject.sheet(zones), trials }
     }
 
     /// The names of the guarantees that have this verdict in the selected trials.
@@ -124,55 +120,24 @@ fn guarantees(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
         let anywhere = row.guarantee_names(Verdict::Kept, |_| true);
         let cells = [
             (anywhere, row.guarantee_names(Verdict::Broken, no_removals)),
-            (
-                row.guarantee_names(Verdict::Kept, accurate),
-                row.guarantee_names(Verdict::Broken, accurate),
-            ),
-            (
-                row.guarantee_names(Verdict::Kept, inaccurate),
-                row.guarantee_names(Verdict::Broken, inaccurate),
-            ),
-            (
-                row.guarantee_names(Verdict::Kept, joins),
-                row.guarantee_names(Verdict::Broken, joins),
-            ),
+            (row.guarantee_names(Verdict::Kept, accurate), row.guarantee_names(Verdict::Broken, accurate)),
+            (row.guarantee_names(Verdict::Kept, inaccurate), row.guarantee_names(Verdict::Broken, inaccurate)),
+            (row.guarantee_names(Verdict::Kept, joins), row.guarantee_names(Verdict::Broken, joins)),
         ];
-        write_row(
-            out,
-            row.claim.name,
-            &cells.map(|(satisfied, violated)| guarantee_cell(&satisfied, &violated)),
-        )?;
+        write_row(out, row.claim.name, &cells.map(|(satisfied, violated)| guarantee_cell(&satisfied, &violated)))?;
     }
     Ok(())
 }
 
 fn guarantee_cell(satisfied: &[&str], violated: &[&str]) -> String {
     let satisfied = satisfied.iter().map(|name| (*name).to_owned());
-    let all: Vec<String> = satisfied
-        .chain(violated.iter().map(|name| format!("**not** {name}")))
-        .collect();
-    if all.is_empty() {
-        "–".to_owned()
-    } else {
-        all.join(", ")
-    }
+    let all: Vec<String> = satisfied.chain(violated.iter().map(|name| format!("**not** {name}"))).collect();
+    if all.is_empty() { "–".to_owned() } else { all.join(", ") }
 }
 
 fn costs(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
-    let per_operation = [
-        "round trips",
-        "durable writes",
-        "messages",
-        "bytes",
-        "values from one sender",
-    ];
-    let titles = [
-        &["protocol"],
-        &per_operation[..],
-        &per_operation[..],
-        &["conditional write: round trips"],
-    ]
-    .concat();
+    let per_operation = ["round trips", "durable writes", "messages", "bytes", "values from one sender"];
+    let titles = [&["protocol"], &per_operation[..], &per_operation[..], &["conditional write: round trips"]].concat();
     write_header(out, "Cost of a write (left) and of a read (right)", &titles)?;
     for row in rows {
         let cells = |costs: &Costs| {
@@ -189,10 +154,7 @@ fn costs(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
         all.push(conditional.map_or("not offered".to_owned(), |trips| trips.to_string()));
         write_row(out, row.claim.name, &all)?;
     }
-    writeln!(
-        out,
-        "\nA value has {VALUE_BYTES} bytes, the rest of a message {HEADER_BYTES}."
-    )
+    writeln!(out, "\nA value has {VALUE_BYTES} bytes, the rest of a message {HEADER_BYTES}.")
 }
 
 fn latencies(out: &mut impl Write, rows: &[Row], zones: &Zones) -> io::Result<()> {
@@ -240,20 +202,8 @@ fn milliseconds(us: u64) -> String {
 }
 
 fn availability(out: &mut impl Write, rows: &[Row]) -> io::Result<()> {
-    let titles = [
-        "protocol",
-        "1 failed: writes",
-        "reads",
-        "once removed",
-        "2 failed: writes",
-        "reads",
-        "once removed",
-    ];
-    write_header(
-        out,
-        "Failure combinations of three nodes in which operations still finish",
-        &titles,
-    )?;
+    let titles = ["protocol", "1 failed: writes", "reads", "once removed", "2 failed: writes", "reads", "once removed"];
+    write_header(out, "Failure combinations of three nodes in which operations still finish", &titles)?;
     for row in rows {
         let cells = |availability: &Availability| {
             let fraction = |count: usize| format!("{count} of {}", availability.choices);

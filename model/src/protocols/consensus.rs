@@ -155,11 +155,7 @@ impl Protocol for Consensus {
             Message::Prepare(ballot) if ballot > node.promised => {
                 node.promised = ballot;
                 ctx.store();
-                let reported = if self.flaw == Flaw::PromiseOmitsValue {
-                    Accepted::default()
-                } else {
-                    node.accepted
-                };
+                let reported = if self.flaw == Flaw::PromiseOmitsValue { Accepted::default() } else { node.accepted };
                 ctx.send(from, Message::Promise(ballot, reported));
             }
             Message::Accept(new) if new.ballot >= node.promised || self.flaw == Flaw::AcceptIgnoresPromise => {
@@ -219,15 +215,9 @@ impl Protocol for Consensus {
 }
 
 pub(crate) fn claim() -> Claim {
-    const IGNORES_PROMISE: Consensus = Consensus {
-        flaw: Flaw::AcceptIgnoresPromise,
-    };
-    const EMPTY_PROMISE: Consensus = Consensus {
-        flaw: Flaw::PromiseOmitsValue,
-    };
-    const READS_SKIP_ACCEPT: Consensus = Consensus {
-        flaw: Flaw::ReadsProposeNothing,
-    };
+    const IGNORES_PROMISE: Consensus = Consensus { flaw: Flaw::AcceptIgnoresPromise };
+    const EMPTY_PROMISE: Consensus = Consensus { flaw: Flaw::PromiseOmitsValue };
+    const READS_SKIP_ACCEPT: Consensus = Consensus { flaw: Flaw::ReadsProposeNothing };
     Claim {
         name: "caspaxos",
         sentence: "A register that runs a separate consensus for each operation is linearizable, including conditional \

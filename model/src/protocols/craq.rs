@@ -116,11 +116,7 @@ impl Protocol for Craq {
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) {
         let is_member = ctx.config.members.contains(&ctx.nearest);
-        let node = if request.is_read() && is_member {
-            ctx.nearest
-        } else {
-            ctx.config.head()
-        };
+        let node = if request.is_read() && is_member { ctx.nearest } else { ctx.config.head() };
         ctx.send(Party::Node(node), Message::Chain(chain::Message::Request(request)));
     }
 

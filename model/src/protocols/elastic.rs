@@ -49,9 +49,7 @@ pub const ELASTIC: Elastic = Elastic { flaw: Flaw::None };
 /// A mutant in which replicas that know a newer configuration still serve older ones.
 pub(super) const NOT_WEDGED: Elastic = Elastic { flaw: Flaw::NotWedged };
 /// A mutant in which a new configuration starts with an empty history.
-pub(super) const NOT_INHERITED: Elastic = Elastic {
-    flaw: Flaw::NotInherited,
-};
+pub(super) const NOT_INHERITED: Elastic = Elastic { flaw: Flaw::NotInherited };
 /// A mutant in which an operation commits before all replicas have it.
 pub(super) const ALL_BUT_ONE: Elastic = Elastic { flaw: Flaw::AllButOne };
 
@@ -215,9 +213,7 @@ impl Protocol for Elastic {
 }
 
 pub(crate) fn claim() -> Claim {
-    const INHERITS_EMPTY: Elastic = Elastic {
-        flaw: Flaw::PendingIsInherited,
-    };
+    const INHERITS_EMPTY: Elastic = Elastic { flaw: Flaw::PendingIsInherited };
     Claim {
         name: "elastic",
         sentence: "A register whose operations commit when all replicas of a configuration have them, and whose next \

@@ -64,11 +64,7 @@ enum Flaw {
 pub const FAWN: Fawn = joining_at(2, 3);
 
 const fn joining_at(position: usize, replicas: u8) -> Fawn {
-    Fawn {
-        replicas,
-        position,
-        flaw: Flaw::None,
-    }
+    Fawn { replicas, position, flaw: Flaw::None }
 }
 
 /// The progress of the join, as far as a node knows.

@@ -61,11 +61,7 @@ enum Flaw {
 pub const HIBARI: Hibari = chains(3, 1);
 
 const fn chains(source: u8, destination: u8) -> Hibari {
-    Hibari {
-        source,
-        destination,
-        flaw: Flaw::None,
-    }
+    Hibari { source, destination, flaw: Flaw::None }
 }
 
 const HOPS_MAX: u8 = 3;
@@ -91,9 +87,7 @@ pub enum Entry {
 
 /// Whether these entries include the one that ends a source's responsibility, or starts a destination's.
 fn has_handover(entries: &[Entry]) -> bool {
-    entries
-        .iter()
-        .any(|entry| matches!(entry, Entry::Sweep | Entry::Import(_)))
+    entries.iter().any(|entry| matches!(entry, Entry::Sweep | Entry::Import(_)))
 }
 
 /// A brick's state.
@@ -130,11 +124,7 @@ pub enum Message {
 
 impl Hibari {
     fn side(&self, brick: Party) -> Side {
-        if brick < Party::Node(self.source) {
-            Side::Source
-        } else {
-            Side::Destination
-        }
+        if brick < Party::Node(self.source) { Side::Source } else { Side::Destination }
     }
 
     fn chain(&self, side: Side, config: &Config) -> Config {
@@ -334,16 +324,12 @@ impl Protocol for Hibari {
     fn invariant(&self, state: &State<Self>) -> bool {
         let logs = |side| -> Vec<&[Entry]> {
             let bricks = self.chain(side, state.newest()).members.into_iter();
-            bricks
-                .filter_map(|node| Some(state.node(node)?.log.as_slice()))
-                .collect()
+            bricks.filter_map(|node| Some(state.node(node)?.log.as_slice())).collect()
         };
         let (source, destination) = (logs(Side::Source), logs(Side::Destination));
         let has_started = source.iter().any(|log| has_handover(log));
         let has_finished = source.iter().all(|log| log.contains(&Entry::Delete))
-            && destination
-                .iter()
-                .all(|log| has_handover(log) && *log == destination[0]);
+            && destination.iter().all(|log| has_handover(log) && *log == destination[0]);
         !state.is_quiescent() || !has_started || destination.is_empty() || has_finished
     }
 
@@ -361,10 +347,7 @@ impl Protocol for Hibari {
 fn all_writes_are_logged(script: &Script, state: &State<Hibari>) -> bool {
     let ops = (0..).map(OpIndex).zip(&state.ops);
     let started = ops.filter(|(_, progress)| **progress != Progress::Waiting);
-    let requests = started.map(|(op, _)| Request {
-        op,
-        kind: script.kind(op),
-    });
+    let requests = started.map(|(op, _)| Request { op, kind: script.kind(op) });
     requests.filter(|request| !request.is_read()).all(|write| {
         let mut entries = state.members().flat_map(|member| &member.kept.log);
         entries.any(|entry| matches!(entry, Entry::Update(record) if record.op == write.op))
@@ -379,10 +362,7 @@ pub(crate) fn claim() -> Claim {
     const TO_ONE: Hibari = chains(2, 1);
     const TO_TWO: Hibari = chains(2, 2);
     const BOTH_JOIN: FaultProfile = FaultProfile { newcomers: 2, ..JOINED };
-    const BOTH_JOIN_FAILOVER: FaultProfile = FaultProfile {
-        newcomers: 2,
-        ..FAILOVER
-    };
+    const BOTH_JOIN_FAILOVER: FaultProfile = FaultProfile { newcomers: 2, ..FAILOVER };
     let three_to_one = |size| with_nodes((4, "migration from 3 bricks to 1"), size);
     let two_to_one = |size| with_nodes((3, "migration from 2 bricks to 1"), size);
     let two_to_one_failover = |size| with_nodes((3, "migration from 2 bricks to 1, one crashes"), size);
@@ -401,20 +381,8 @@ pub(crate) fn claim() -> Claim {
             two_to_two(keeps(&TO_TWO, Linearizable, "W;R", BOTH_JOIN, 2_113)),
             two_to_two_failover(keeps(&TO_TWO, FINISHES, "W", BOTH_JOIN_FAILOVER, 18_995)),
             two_to_one(keeps(&TO_ONE, NO_LOOPS, "W|R", JOINED, 1_484)),
-            large(two_to_one_failover(keeps(
-                &TO_ONE,
-                Linearizable,
-                "W|R",
-                JOINED_FAILOVER,
-                20_271,
-            ))),
-            large(two_to_two_failover(keeps(
-                &TO_TWO,
-                Linearizable,
-                "W|R",
-                BOTH_JOIN_FAILOVER,
-                236_316,
-            ))),
+            large(two_to_one_failover(keeps(&TO_ONE, Linearizable, "W|R", JOINED_FAILOVER, 20_271))),
+            large(two_to_two_failover(keeps(&TO_TWO, Linearizable, "W|R", BOTH_JOIN_FAILOVER, 236_316))),
             large(two_to_two(keeps(&TO_TWO, Linearizable, "W|INM;R", BOTH_JOIN, 63_372))),
             two_to_one(breaks(&TO_ONE, NO_DROPS, "W", JOINED)),
             breaks(&HIBARI, ReadAfterWrite, "W|R", FALSE_SUSPICION),
@@ -433,22 +401,12 @@ pub(crate) fn claim() -> Claim {
             mutant(
                 "hibari-destination-serves-at-once",
                 "the destination forwards requests until it has the key",
-                two_to_one(breaks(
-                    flawed!(TO_ONE, DestinationServesAtOnce),
-                    Linearizable,
-                    "W;R",
-                    JOINED,
-                )),
+                two_to_one(breaks(flawed!(TO_ONE, DestinationServesAtOnce), Linearizable, "W;R", JOINED)),
             ),
             mutant(
                 "hibari-duplicate-imported",
                 "a resent key does not overwrite later writes",
-                two_to_one_failover(breaks(
-                    flawed!(TO_ONE, DuplicateImported),
-                    Linearizable,
-                    "W;R",
-                    JOINED_FAILOVER,
-                )),
+                two_to_one_failover(breaks(flawed!(TO_ONE, DuplicateImported), Linearizable, "W;R", JOINED_FAILOVER)),
             ),
             mutant(
                 "hibari-deletes-before-confirmation",

@@ -342,9 +342,7 @@ fn searches(state: &State<HyperDex>) -> impl Iterator<Item = FinishedSearch> {
         };
         let observed = log.records_from(0).filter(|(_, record)| is_observed(record.op));
         let committed = observed.last().map_or(0, |(position, _)| position + 1);
-        let concurrent = log
-            .records_from(committed)
-            .take_while(|(_, record)| !follows(record.op, search));
+        let concurrent = log.records_from(committed).take_while(|(_, record)| !follows(record.op, search));
         let mut possible = vec![log.value_at(committed)];
         possible.extend(concurrent.map(|(_, record)| record.value));
         let matches = rows.iter().map(|(_, value)| *value).collect();
@@ -376,10 +374,7 @@ pub(crate) fn claim() -> Claim {
             with_nodes(FIVE_NODES, keeps(protocol, SEARCHES, "W;W|LIST", NO_CRASHES, 515)),
             with_nodes(FIVE_NODES, keeps(protocol, INDEXED, "W;W|DEL|W", NO_CRASHES, 3_884)),
             large(keeps(protocol, SEARCHES, "W|W|W|LIST", NO_CRASHES, 27_944)),
-            large(with_nodes(
-                FIVE_NODES,
-                keeps(protocol, SEARCHES, "W;W|W|LIST", NO_CRASHES, 17_123),
-            )),
+            large(with_nodes(FIVE_NODES, keeps(protocol, SEARCHES, "W;W|W|LIST", NO_CRASHES, 17_123))),
             breaks(protocol, FINDS_MOVING, "W;W|LIST", NO_CRASHES),
             breaks(protocol, ONE_VERSION, "W;W|LIST", NO_CRASHES),
         ],

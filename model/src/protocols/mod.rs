@@ -79,23 +79,13 @@ fn keeps(
     faults: FaultProfile,
     unique: usize,
 ) -> Size {
-    let trial = Trial {
-        subject,
-        harm: faults,
-        guarantee,
-        verdict: Verdict::Kept,
-        reductions: Reductions::All,
-    };
+    let trial = Trial { subject, harm: faults, guarantee, verdict: Verdict::Kept, reductions: Reductions::All };
     Size::new(WorldConfig::Bench(trial), script, faults.description(), unique)
 }
 
 /// The size with another number of nodes, and with a description of their arrangement for its title.
 fn with_nodes((replicas, about): (u8, &'static str), size: Size) -> Size {
-    Size {
-        replicas,
-        about,
-        ..size
-    }
+    Size { replicas, about, ..size }
 }
 
 /// A size in which the guarantee is known to be violated. A breadth-first search finds the shortest counterexample.

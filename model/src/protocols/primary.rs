@@ -91,10 +91,7 @@ impl PrimaryBackup {
     fn release(node: &mut Node, ctx: &mut Context<'_, Message>) {
         let acknowledged_by = |backup: u8| node.backed_up.get(&backup).copied().unwrap_or(0);
         let on_all_backups = ctx.config.others(ctx.me).map(acknowledged_by).min().unwrap_or(u8::MAX);
-        let (ready, waiting) = node
-            .waiting
-            .drain(..)
-            .partition(|(number, ..)| *number <= on_all_backups);
+        let (ready, waiting) = node.waiting.drain(..).partition(|(number, ..)| *number <= on_all_backups);
         node.waiting = waiting;
         for (_, op, outcome) in Vec::from_iter::<Vec<_>>(ready) {
             ctx.send(Party::Client(op), Message::Response(outcome));
@@ -166,15 +163,9 @@ impl Protocol for PrimaryBackup {
 }
 
 pub(crate) fn claim() -> Claim {
-    const RESPONDS_EARLY: PrimaryBackup = PrimaryBackup {
-        flaw: Flaw::RespondsBeforeBackups,
-    };
-    const DIRTY_READS: PrimaryBackup = PrimaryBackup {
-        flaw: Flaw::ReadsDoNotWait,
-    };
-    const SILENT_TAKEOVER: PrimaryBackup = PrimaryBackup {
-        flaw: Flaw::TakesOverSilently,
-    };
+    const RESPONDS_EARLY: PrimaryBackup = PrimaryBackup { flaw: Flaw::RespondsBeforeBackups };
+    const DIRTY_READS: PrimaryBackup = PrimaryBackup { flaw: Flaw::ReadsDoNotWait };
+    const SILENT_TAKEOVER: PrimaryBackup = PrimaryBackup { flaw: Flaw::TakesOverSilently };
     Claim {
         name: "primary-backup",
         sentence: "A primary that responds once all backups are up to date provides a linearizable register while failures \

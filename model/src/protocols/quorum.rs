@@ -123,12 +123,7 @@ impl Protocol for Quorum {
 
     fn begin(&self, request: Request, ctx: &mut Context<'_, Message>) -> Client {
         ctx.send_all(&Message::Query);
-        Client {
-            request,
-            newest: Version::default(),
-            responded: Nodes::default(),
-            phase: Phase::Querying,
-        }
+        Client { request, newest: Version::default(), responded: Nodes::default(), phase: Phase::Querying }
     }
 
     fn serve(&self, node: &mut Version, from: Party, message: Message, ctx: &mut Context<'_, Message>) {

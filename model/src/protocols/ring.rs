@@ -53,11 +53,7 @@ pub(super) const PAIR: Ring = sequenced(2, ELASTIC);
 pub(super) const RING: Ring = sequenced(3, ELASTIC);
 
 const fn sequenced(shards: u8, sequencer: Elastic) -> Ring {
-    Ring {
-        shards,
-        sequencer,
-        inheritance: Inheritance::Finished,
-    }
+    Ring { shards, sequencer, inheritance: Inheritance::Finished }
 }
 
 /// A node's replica of each shard. Only those of the shards that it belongs to are used.
@@ -111,17 +107,11 @@ impl Ring {
         let next = (shard + 1) % self.shards;
         let decided = Elastic::value(&replica.next).map_or(0, |name| name.0);
         let is_trusted = |member: u8| Party::Node(member) == ctx.me || ctx.config.members.contains(&member);
-        let suspects = config(next, decided)
-            .members
-            .into_iter()
-            .filter(|member| !is_trusted(*member));
+        let suspects = config(next, decided).members.into_iter().filter(|member| !is_trusted(*member));
         let removed = decided | suspects.map(|member| 1 << member).sum::<Removed>();
         let leaves_a_member = !config(next, removed).members.is_empty();
         if config(shard, sent_under).is_head(ctx.me) && removed != 0 && leaves_a_member {
-            let request = Request {
-                op: OpIndex(removed),
-                kind: Kind::Write,
-            };
+            let request = Request { op: OpIndex(removed), kind: Kind::Write };
             self.run_on_register(node, Register::Next(shard), sent_under, ctx, |elastic, state, ctx| {
                 elastic.serve(state, ctx.me, elastic::Message::Request(request), ctx);
             });
@@ -167,11 +157,7 @@ impl Ring {
             (Register::Next(shard), Party::Client(name)) => self.announce((shard + 1) % self.shards, name.0, ctx),
             (Register::Next(_), Party::Node(_)) | (Register::Clients(_), _) => {
                 // Only a mutant sends messages under another configuration than its own.
-                let outgoing_config = if sent.epoch == config.epoch {
-                    removed
-                } else {
-                    sent_under
-                };
+                let outgoing_config = if sent.epoch == config.epoch { removed } else { sent_under };
                 send(ctx, sent.to, Message::About(register, outgoing_config, sent.message));
             }
         });
@@ -186,10 +172,7 @@ impl Ring {
 
 fn config(shard: u8, removed: Removed) -> Config {
     let members = [shard, (shard + 1) % NODES].into_iter();
-    Config {
-        epoch: epoch(removed),
-        members: members.filter(|member| removed & (1 << member) == 0).collect(),
-    }
+    Config { epoch: epoch(removed), members: members.filter(|member| removed & (1 << member) == 0).collect() }
 }
 
 fn epoch(removed: Removed) -> u8 {
@@ -208,9 +191,7 @@ fn without(removed: Removed) -> String {
 /// encode.
 fn name_configurations(text: String) -> String {
     let names = 1..1 << NODES;
-    names.fold(text, |text, removed| {
-        text.replace(&format!("#{removed}"), without(removed).trim_start())
-    })
+    names.fold(text, |text, removed| text.replace(&format!("#{removed}"), without(removed).trim_start()))
 }
 
 /// Sends a message under epoch 0, so that it does not spread the sender's suspicions.
@@ -235,11 +216,7 @@ impl Protocol for Ring {
         let trusted = shard.members.iter().find(|member| ctx.config.members.contains(member));
         let orderer = trusted.copied().unwrap_or(shard.tail());
         let message = elastic::Message::Request(request);
-        send(
-            ctx,
-            Party::Node(orderer),
-            Message::About(Register::Clients(0), 0, message),
-        );
+        send(ctx, Party::Node(orderer), Message::About(Register::Clients(0), 0, message));
     }
 
     fn serve(&self, node: &mut Node, from: Party, message: Message, ctx: &mut Context<'_, Message>) {
@@ -287,10 +264,7 @@ impl Protocol for Ring {
         let is_intact = |shard: u8| {
             let removed_sets = alive().map(|node| node.kept.0[usize::from(shard)].removed);
             let removed = removed_sets.max_by_key(|removed| epoch(*removed)).unwrap_or(0);
-            config(shard, removed)
-                .members
-                .iter()
-                .all(|member| newest.members.contains(member))
+            config(shard, removed).members.iter().all(|member| newest.members.contains(member))
         };
         !is_informed || !state.flight.is_empty() || (0..self.shards).all(is_intact)
     }
@@ -301,11 +275,7 @@ impl Protocol for Ring {
                 format!("shard {shard}{}: {}", without(*removed), words(message))
             }
             Message::About(Register::Next(shard), removed, message) => {
-                format!(
-                    "shard {shard}{} for the next: {}",
-                    without(*removed),
-                    name_configurations(words(message))
-                )
+                format!("shard {shard}{} for the next: {}", without(*removed), name_configurations(words(message)))
             }
             Message::Decided(shard, removed) => format!("shard {shard} continues{}", without(*removed)),
         }
@@ -319,10 +289,7 @@ impl Protocol for Ring {
             let cells = clients.chain(next).filter(|(_, words)| !words.is_empty());
             let cells = cells.map(|(name, words)| format!("; {name} {words}"));
             let shown = without(replica.removed) + &cells.collect::<String>();
-            (
-                format!("shard {shard}"),
-                shown.trim_start_matches([';', ' ']).to_owned(),
-            )
+            (format!("shard {shard}"), shown.trim_start_matches([';', ' ']).to_owned())
         });
         shards.collect()
     }
@@ -368,10 +335,7 @@ pub(crate) fn pair() -> Claim {
 }
 
 pub(crate) fn ring() -> Claim {
-    const ABANDONS_DECISION: Ring = Ring {
-        inheritance: Inheritance::Abandoned,
-        ..RING
-    };
+    const ABANDONS_DECISION: Ring = Ring { inheritance: Inheritance::Abandoned, ..RING };
     Claim {
         name: "elastic-ring",
         sentence: "Shards that manage each other's configurations in a ring remove crashed nodes, as long as one shard is \

@@ -85,26 +85,10 @@ pub struct Failure<W> {
 impl<W> Report<W> {
     /// Converts the counterexample, if there is one, to another representation.
     pub fn map<V>(self, convert: impl FnOnce(W) -> V) -> Report<V> {
-        let Report {
-            unique,
-            met,
-            depth,
-            failure,
-            never: unreached,
-            complete,
-        } = self;
-        let failure = failure.map(|failure| Failure {
-            property: failure.property,
-            counterexample: convert(failure.counterexample),
-        });
-        Report {
-            unique,
-            met,
-            depth,
-            failure,
-            never: unreached,
-            complete,
-        }
+        let Report { unique, met, depth, failure, never: unreached, complete } = self;
+        let failure = failure
+            .map(|failure| Failure { property: failure.property, counterexample: convert(failure.counterexample) });
+        Report { unique, met, depth, failure, never: unreached, complete }
     }
 
     fn new<M: Model>(
@@ -154,12 +138,7 @@ where
         }
         Search::Walks { seed, states } | Search::Biased { seed, walks: states } => {
             let walks = builder.target_state_count(states);
-            report_of_checker(
-                &properties,
-                search,
-                &walks.spawn_simulation(seed, UniformChooser).join(),
-                convert,
-            )
+            report_of_checker(&properties, search, &walks.spawn_simulation(seed, UniformChooser).join(), convert)
         }
     }
 }
@@ -174,16 +153,9 @@ where
     M::State: PartialEq,
     M::Action: PartialEq,
 {
-    let to_failure = |Violation {
-                          property,
-                          start,
-                          actions,
-                      }| {
+    let to_failure = |Violation { property, start, actions }| {
         let path = Path::from_actions(model, start, &actions).expect("the engine found this path");
-        Failure {
-            property,
-            counterexample: convert(path),
-        }
+        Failure { property, counterexample: convert(path) }
     };
     Report {
         unique: result.unique,
@@ -246,10 +218,7 @@ where
         let discovery = checker.discovery(property.name);
         match (property.expectation.discovery_is_failure(), discovery) {
             (true, Some(path)) => {
-                failure = failure.or(Some(Failure {
-                    property: property.name,
-                    counterexample: convert(path),
-                }));
+                failure = failure.or(Some(Failure { property: property.name, counterexample: convert(path) }));
             }
             (false, None) => unreached.push(property.name),
             (true, None) | (false, Some(_)) => {}

@@ -132,12 +132,7 @@ struct VisitedState<S, A> {
 
 impl<S, A> Default for Visited<S, A> {
     fn default() -> Self {
-        Visited {
-            states: Vec::new(),
-            by_hash: HashMap::new(),
-            visits: 0,
-            collisions: 0,
-        }
+        Visited { states: Vec::new(), by_hash: HashMap::new(), visits: 0, collisions: 0 }
     }
 }
 
@@ -153,11 +148,7 @@ impl<S: Clone + PartialEq + Hash, A: Clone> Visited<S, A> {
         self.collisions += usize::from(!by_hash.is_empty());
         by_hash.push(self.states.len());
         let parent_depth = parent.as_ref().map_or(0, |(index, _)| self.states[*index].depth);
-        self.states.push(VisitedState {
-            state,
-            depth: parent_depth + 1,
-            parent,
-        });
+        self.states.push(VisitedState { state, depth: parent_depth + 1, parent });
     }
 
     fn expand<M: Model<State = S, Action = A>>(&mut self, model: &M, index: usize) {
@@ -179,10 +170,6 @@ impl<S: Clone + PartialEq + Hash, A: Clone> Visited<S, A> {
             index = *parent;
         }
         actions.reverse();
-        Violation {
-            property,
-            start: self.states[index].state.clone(),
-            actions,
-        }
+        Violation { property, start: self.states[index].state.clone(), actions }
     }
 }

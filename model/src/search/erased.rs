@@ -55,9 +55,7 @@ struct Typed<M: Model> {
 /// The expectation and the name of each property.
 pub(crate) fn expectations<M: Model>(properties: &[Property<M>]) -> Vec<(Expectation, &'static str)> {
     let properties = properties.iter();
-    properties
-        .map(|property| (property.expectation.clone(), property.name))
-        .collect()
+    properties.map(|property| (property.expectation.clone(), property.name)).collect()
 }
 
 /// Builds properties with these expectations and names, whose conditions call [`Indexed::holds`].
@@ -70,11 +68,7 @@ pub(crate) fn indexed_properties<M: Indexed>(expectations: &[(Expectation, &'sta
     }
     let conditions = conditions![0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23];
     assert!(expectations.len() <= conditions.len(), "too many properties");
-    let property = |((expectation, name), condition)| Property {
-        expectation,
-        name,
-        condition,
-    };
+    let property = |((expectation, name), condition)| Property { expectation, name, condition };
     expectations.iter().cloned().zip(conditions).map(property).collect()
 }
 
@@ -175,10 +169,7 @@ where
 }
 
 fn add_steps(enabled: Arc<dyn Any + Send + Sync>, count: usize, steps: &mut Vec<Step>) {
-    steps.extend((0..count).map(|index| Step {
-        enabled: enabled.clone(),
-        index,
-    }));
+    steps.extend((0..count).map(|index| Step { enabled: enabled.clone(), index }));
 }
 
 impl<S: PartialEq + Hash + Send + Sync + 'static> AnyState for S {

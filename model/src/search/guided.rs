@@ -100,25 +100,11 @@ pub(crate) fn search<W: Guided>(
 ) -> Report<Trail<W::Action>> {
     let mut invariants = world.properties();
     invariants.retain(|property| property.expectation.discovery_is_failure());
-    let mut walker = Walker {
-        world,
-        invariants,
-        situations,
-        rng: Rng(seed),
-        checkpoints: Vec::new(),
-        steps: 0,
-        depth: 0,
-    };
+    let mut walker =
+        Walker { world, invariants, situations, rng: Rng(seed), checkpoints: Vec::new(), steps: 0, depth: 0 };
     let starts = world.init_states();
     let failure = (0..walks).find_map(|_| walker.walk_with_branches(&starts));
-    Report {
-        unique: walker.steps,
-        met: walker.steps,
-        depth: walker.depth,
-        failure,
-        never: Vec::new(),
-        complete: false,
-    }
+    Report { unique: walker.steps, met: walker.steps, depth: walker.depth, failure, never: Vec::new(), complete: false }
 }
 
 impl Default for Situations {
@@ -170,11 +156,7 @@ impl<W: Guided> Walker<'_, W> {
     fn walk_with_branches(&mut self, starts: &[W::State]) -> Option<Failure<Trail<W::Action>>> {
         self.situations.walks.fetch_add(1, Ordering::Relaxed);
         let start = self.rng.below(starts.len() as u64) as usize;
-        let mut position = Position {
-            start,
-            steps: Vec::new(),
-            state: starts[start].clone(),
-        };
+        let mut position = Position { start, steps: Vec::new(), state: starts[start].clone() };
         loop {
             if let Some(failure) = self.walk(position) {
                 return Some(failure);
@@ -208,14 +190,7 @@ impl<W: Guided> Walker<'_, W> {
             let is_violated = |invariant: &&Property<W>| !(invariant.condition)(self.world, &position.state);
             if let Some(invariant) = self.invariants.iter().find(is_violated) {
                 let Position { start, steps, .. } = position;
-                return Some(Failure {
-                    property: invariant.name,
-                    counterexample: Trail {
-                        start,
-                        steps,
-                        seed: None,
-                    },
-                });
+                return Some(Failure { property: invariant.name, counterexample: Trail { start, steps, seed: None } });
             }
             current.clear();
             self.world.situations(&position.state, &mut current);
@@ -231,11 +206,7 @@ impl<W: Guided> Walker<'_, W> {
         self.situations.visit(situation);
         let has_checkpoint = || (self.checkpoints.iter()).any(|checkpoint| checkpoint.situation == situation);
         if self.situations.is_rare(situation) && !has_checkpoint() {
-            self.checkpoints.push(Checkpoint {
-                position: position.clone(),
-                situation,
-                branches: 0,
-            });
+            self.checkpoints.push(Checkpoint { position: position.clone(), situation, branches: 0 });
         }
     }
 

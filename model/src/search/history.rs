@@ -40,14 +40,8 @@ pub struct Entry {
 /// Returns whether a history satisfies the specification. `mode` is [`WriteMode::Strict`] for the writes of clients.
 pub fn is_valid(entries: &[Entry], keys: u8, mode: WriteMode) -> bool {
     (0..keys).all(|key| {
-        let events: Vec<Event> = entries
-            .iter()
-            .filter_map(|entry| event_on_key(entry, Key(key), mode))
-            .collect();
-        let order = Linearization {
-            events: &events,
-            applied: vec![0; events.len()],
-        };
+        let events: Vec<Event> = entries.iter().filter_map(|entry| event_on_key(entry, Key(key), mode)).collect();
+        let order = Linearization { events: &events, applied: vec![0; events.len()] };
         order.can_complete(None, Bucket::Active)
     })
 }
@@ -87,11 +81,9 @@ fn event_on_key(entry: &Entry, key: Key, mode: WriteMode) -> Option<Event> {
     let effect = match (entry.kind, &entry.outcome) {
         (_, Some(Outcome::Nothing)) => return None,
         (_, Some(Outcome::Found(found))) => Effect::Find(*found),
-        (_, Some(Outcome::Listed(rows))) => Effect::Find(
-            rows.iter()
-                .find(|(listed, _)| *listed == key)
-                .map(|(_, writer)| *writer),
-        ),
+        (_, Some(Outcome::Listed(rows))) => {
+            Effect::Find(rows.iter().find(|(listed, _)| *listed == key).map(|(_, writer)| *writer))
+        }
         (Kind::Put(condition) | Kind::Remove(condition), Some(Outcome::Refused(found))) => {
             Effect::Refuse(condition, *found)
         }
@@ -132,19 +124,12 @@ impl Linearization<'_> {
         }
         (0..self.events.len()).any(|next| {
             self.may_follow(next)
-                && self
-                    .successors(next, object, bucket)
-                    .into_iter()
-                    .flatten()
-                    .any(|(object, bucket)| {
-                        let mut applied = self.applied.clone();
-                        applied[next] += 1;
-                        let rest = Linearization {
-                            events: self.events,
-                            applied,
-                        };
-                        rest.can_complete(object, bucket)
-                    })
+                && self.successors(next, object, bucket).into_iter().flatten().any(|(object, bucket)| {
+                    let mut applied = self.applied.clone();
+                    applied[next] += 1;
+                    let rest = Linearization { events: self.events, applied };
+                    rest.can_complete(object, bucket)
+                })
         })
     }
 

@@ -38,11 +38,7 @@ pub(crate) struct Walks<A> {
 
 impl<A> Walks<A> {
     pub(crate) fn new() -> Self {
-        Walks {
-            steps: 0,
-            depth: 0,
-            failure: None,
-        }
+        Walks { steps: 0, depth: 0, failure: None }
     }
 
     /// Counts a walk that took these steps.
@@ -53,15 +49,8 @@ impl<A> Walks<A> {
 
     /// Records that the walk with this seed violated `property`. `start` is the index of its initial state.
     pub(crate) fn fail(&mut self, property: &'static str, start: usize, steps: Vec<A>, seed: u64) {
-        let counterexample = Trail {
-            start,
-            steps,
-            seed: Some(seed),
-        };
-        self.failure = Some(Failure {
-            property,
-            counterexample,
-        });
+        let counterexample = Trail { start, steps, seed: Some(seed) };
+        self.failure = Some(Failure { property, counterexample });
     }
 
     /// The report of the search, which saw `unique` states, and none in which a property in `never` held.

@@ -117,11 +117,8 @@ impl Display for Table {
             *widest -= 1;
         }
         for line in lines() {
-            let cells: Vec<Vec<String>> = line
-                .iter()
-                .zip(&widths)
-                .map(|(cell, width)| wrap_words(cell, *width))
-                .collect();
+            let cells: Vec<Vec<String>> =
+                line.iter().zip(&widths).map(|(cell, width)| wrap_words(cell, *width)).collect();
             for line_index in 0..cells.iter().map(Vec::len).max().unwrap_or_default() {
                 let fragments = cells.iter().zip(&widths).map(|(cell, width)| {
                     let fragment = cell.get(line_index).map_or("", String::as_str);

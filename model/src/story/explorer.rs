@@ -57,16 +57,9 @@ where
     W: Replayable<State: Hash + Send + Sync> + Send + Sync + 'static,
 {
     let (properties, world) = (Arc::new(world.properties()), Arc::new(world));
-    let mut explored = Explored {
-        starts: Vec::new(),
-        properties: expectations(&properties),
-    };
+    let mut explored = Explored { starts: Vec::new(), properties: expectations(&properties) };
     for state in world.init_states() {
-        explored.starts.push(State(Arc::new(Typed {
-            world: world.clone(),
-            properties: properties.clone(),
-            state,
-        })));
+        explored.starts.push(State(Arc::new(Typed { world: world.clone(), properties: properties.clone(), state })));
     }
     explored.checker().serve(address);
 }
@@ -140,10 +133,7 @@ impl Model for Explored {
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
-        steps.extend((0..state.0.action_count()).map(|action| Step {
-            last: state.clone(),
-            action,
-        }));
+        steps.extend((0..state.0.action_count()).map(|action| Step { last: state.clone(), action }));
     }
 
     fn next_state(&self, last: &State, step: Step) -> Option<State> {

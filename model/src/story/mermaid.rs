@@ -18,11 +18,7 @@ pub struct Diagram {
 impl Diagram {
     /// Creates an empty diagram with these participants, from left to right.
     pub fn new(title: String, parties: Vec<(Party, String)>) -> Self {
-        Diagram {
-            title,
-            parties,
-            events: Vec::new(),
-        }
+        Diagram { title, parties, events: Vec::new() }
     }
 
     /// Adds the participants that the diagram does not have yet, such as a shard that a step has created.
@@ -58,15 +54,7 @@ impl Diagram {
 
     /// Returns the participants to draw. The one for delayed messages is omitted if there are no such messages.
     pub(crate) fn visible_parties(&self) -> impl Iterator<Item = &(Party, String)> {
-        let is_delayed = |event: &Event| {
-            matches!(
-                event,
-                Event::Message {
-                    from: Party::UnderWay,
-                    ..
-                }
-            )
-        };
+        let is_delayed = |event: &Event| matches!(event, Event::Message { from: Party::UnderWay, .. });
         let any_delayed = self.events.iter().any(is_delayed);
         let is_visible = move |(party, _): &&(Party, String)| any_delayed || *party != Party::UnderWay;
         self.parties.iter().filter(is_visible)

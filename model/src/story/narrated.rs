@@ -55,21 +55,12 @@ pub enum Validity {
 impl Lifeline {
     /// A participant with a short name.
     pub fn new(party: Party, name: impl Into<String>) -> Self {
-        Lifeline {
-            party,
-            name: name.into(),
-            operations: Vec::new(),
-            facts: Vec::new(),
-            activity: Vec::new(),
-        }
+        Lifeline { party, name: name.into(), operations: Vec::new(), facts: Vec::new(), activity: Vec::new() }
     }
 
     /// The client with this index, which runs the operation with this label.
     pub fn client(index: usize, operation: String) -> Self {
-        Lifeline {
-            operations: vec![operation],
-            ..Lifeline::new(Party::client(index), format!("client {index}"))
-        }
+        Lifeline { operations: vec![operation], ..Lifeline::new(Party::client(index), format!("client {index}")) }
     }
 
     /// The node with this index, whose name is the noun followed by a letter.
@@ -137,12 +128,7 @@ impl Party {
     }
 
     fn message(self, to: Party, line: Line, text: String) -> Event {
-        Event::Message {
-            from: self,
-            to,
-            line,
-            text,
-        }
+        Event::Message { from: self, to, line, text }
     }
 }
 

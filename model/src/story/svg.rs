@@ -38,10 +38,7 @@ pub struct Picture<'a> {
 impl<'a> Picture<'a> {
     /// Creates the picture of a replayed scenario and its final state.
     pub fn of<V>(walk: &'a Walk<V>) -> Self {
-        Picture {
-            diagram: &walk.diagram,
-            state: Some(&walk.state),
-        }
+        Picture { diagram: &walk.diagram, state: Some(&walk.state) }
     }
 }
 
@@ -83,12 +80,7 @@ struct Canvas {
 impl Canvas {
     fn new(diagram: &Diagram) -> Self {
         let parties: Vec<(Party, String)> = diagram.visible_parties().cloned().collect();
-        Canvas {
-            width: 2 * MARGIN_PX + parties.len() * COLUMN_PX,
-            parties,
-            markup: String::new(),
-            y: MARGIN_PX,
-        }
+        Canvas { width: 2 * MARGIN_PX + parties.len() * COLUMN_PX, parties, markup: String::new(), y: MARGIN_PX }
     }
 
     fn heading(&mut self, title: &str) {
@@ -182,13 +174,7 @@ impl Canvas {
         self.markup +=
             &format!("<rect class=\"{class}\" x=\"{x}\" y=\"{top}\" width=\"{width}\" height=\"{height}\" rx=\"2\"/>");
         for (index, text_line) in wrapped(text, width - 14).into_iter().enumerate() {
-            self.text(
-                "label",
-                "middle",
-                x + width / 2,
-                top + (index + 1) * LINE_PX,
-                &text_line,
-            );
+            self.text("label", "middle", x + width / 2, top + (index + 1) * LINE_PX, &text_line);
         }
     }
 
@@ -215,15 +201,9 @@ pub fn wrapped(text: &str, width_px: usize) -> Vec<String> {
 
 /// Escapes text for XML, and replaces control characters with spaces.
 pub fn escaped(text: &str) -> String {
-    let printable = text
-        .chars()
-        .map(|character| if character.is_control() { ' ' } else { character });
+    let printable = text.chars().map(|character| if character.is_control() { ' ' } else { character });
     let printable: String = printable.collect();
-    printable
-        .replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
-        .replace('"', "&quot;")
+    printable.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 /// Renders the path to a state as SVG, for the explorer.

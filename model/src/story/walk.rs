@@ -139,12 +139,7 @@ pub fn walk<W: Replayable>(
             false => format!("{verdict}, violated: {violated}"),
         });
     }
-    Ok(Walk {
-        text,
-        diagram,
-        state: table,
-        verdict,
-    })
+    Ok(Walk { text, diagram, state: table, verdict })
 }
 
 /// Lists the `always` properties that the state violates. A violation need not be visible in any client's result.
@@ -159,10 +154,9 @@ impl Display for ReplayError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ReplayError::NoClaim(name) => write!(f, "unknown claim {name}; `trellis-model list` shows the claims"),
-            ReplayError::NoWorld(name) => write!(
-                f,
-                "the claim has no size or mutant named {name}; `trellis-model list` shows them"
-            ),
+            ReplayError::NoWorld(name) => {
+                write!(f, "the claim has no size or mutant named {name}; `trellis-model list` shows them")
+            }
             ReplayError::NoStart(start) => write!(f, "initial state {start} does not exist"),
             ReplayError::Impossible(step) => {
                 write!(f, "step {} is not possible in the state that precedes it", step + 1)

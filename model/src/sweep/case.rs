@@ -76,12 +76,7 @@ impl Case {
                 false => &[WriteMode::Available],
             };
             for initial_state in [InitialState::Empty, InitialState::PartlyReplicated] {
-                cases.extend(modes.iter().map(|&mode| Case {
-                    script: script.clone(),
-                    initial_state,
-                    mode,
-                    clocks,
-                }));
+                cases.extend(modes.iter().map(|&mode| Case { script: script.clone(), initial_state, mode, clocks }));
             }
         }
         cases

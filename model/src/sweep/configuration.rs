@@ -66,11 +66,7 @@ fn scripts_of(world: &SweptWorld) -> Vec<Script> {
     let (preludes, words) = match world.scripts {
         Scripts::Clients { preludes, operations } => (preludes, operations),
         Scripts::Listed(list) => {
-            let script = |text| Script {
-                text,
-                operations: 0,
-                features,
-            };
+            let script = |text| Script { text, operations: 0, features };
             return list().into_iter().map(script).collect();
         }
     };
@@ -165,10 +161,7 @@ impl Configuration {
 
     /// Names the world in a saved scenario.
     pub(super) fn title(&self, removed: Option<RemovedGuard>) -> String {
-        removed.map_or_else(
-            || self.to_string(),
-            |removed| format!("{self}{MUTANT_SEPARATOR}{}", removed.name),
-        )
+        removed.map_or_else(|| self.to_string(), |removed| format!("{self}{MUTANT_SEPARATOR}{}", removed.name))
     }
 }
 

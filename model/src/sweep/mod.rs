@@ -90,21 +90,13 @@ pub fn run(out: &mut impl Write, options: &Options) -> io::Result<Outcome> {
             "slice {index}/{count} is empty, because there are only {total} cases; use fewer slices"
         )));
     }
-    writeln!(
-        out,
-        "searching {} of {total} cases for up to {} s",
-        cases.len(),
-        options.seconds
-    )?;
+    writeln!(out, "searching {} of {total} cases for up to {} s", cases.len(), options.seconds)?;
     let (schedule, mut continues) = (Schedule::new(options, &cases), true);
     while continues {
         continues = schedule.run_for(PROGRESS_INTERVAL);
         let (seconds, totals) = (schedule.elapsed().as_secs(), Totals::of(&schedule.groups()));
         let (started, exhaustive) = (totals.started, totals.exhaustive);
-        writeln!(
-            out,
-            "{seconds:>6} s  {started} cases started, {exhaustive} cases exhausted"
-        )?;
+        writeln!(out, "{seconds:>6} s  {started} cases started, {exhaustive} cases exhausted")?;
     }
     let groups = schedule.groups();
     if options.verbose {

@@ -86,16 +86,10 @@ pub(super) fn pairs(
     all_cases: impl Iterator<Item = Features>,
 ) -> io::Result<()> {
     let searched = cases(groups).filter(|progress| progress.coverage.is_started());
-    let (covered, possible) = (
-        Pairs::of(searched.map(|progress| progress.case.features())),
-        Pairs::of(all_cases),
-    );
+    let (covered, possible) = (Pairs::of(searched.map(|progress| progress.case.features())), Pairs::of(all_cases));
     let mut features = Feature::ALL.to_vec();
     features.retain(|feature| possible.contains(*feature, *feature));
-    writeln!(
-        out,
-        "\npairs of features (x: covered, -: not reached, blank: no case has both)"
-    )?;
+    writeln!(out, "\npairs of features (x: covered, -: not reached, blank: no case has both)")?;
     let (mut covered_count, mut possible_count) = (0, 0);
     for (row, feature) in features.iter().enumerate() {
         let mut cells = String::new();

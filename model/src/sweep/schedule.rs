@@ -111,11 +111,7 @@ impl Group {
             Configuration::Register(case) => Some((case.clocks == Clocks::AnyOrder, Reverse(case.variety()))),
             Configuration::Combined(..) => None,
         });
-        let unstarted = |case| Progress {
-            case,
-            coverage: Coverage::default(),
-            last_duration: Duration::ZERO,
-        };
+        let unstarted = |case| Progress { case, coverage: Coverage::default(), last_duration: Duration::ZERO };
         Group {
             cases: cases.into_iter().map(unstarted).collect(),
             limit: Some(FIRST_LIMIT.min(options.max_states.get())),
@@ -196,12 +192,7 @@ impl<'a> Schedule<'a> {
             let unfinished = groups.iter_mut().enumerate().filter(|(_, group)| group.limit.is_some());
             let (number, group) = unfinished.min_by_key(|(_, group)| group.work)?;
             if let Some((index, limit)) = group.next_search(self.options.max_states.get(), remaining) {
-                return Some(Turn {
-                    group: number,
-                    index,
-                    case: group.cases[index].case.clone(),
-                    limit,
-                });
+                return Some(Turn { group: number, index, case: group.cases[index].case.clone(), limit });
             }
         }
         None
@@ -249,10 +240,7 @@ impl<'a> Schedule<'a> {
     }
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the time limits how much is searched; no state depends on it"
-)]
+#[expect(clippy::disallowed_methods, reason = "the time limits how much is searched; no state depends on it")]
 fn now() -> Instant {
     Instant::now()
 }

@@ -23,10 +23,7 @@ pub(super) fn sequences(operations: &[&str], length: usize) -> Vec<(String, Vec<
         for (text, indices) in std::mem::take(&mut scripts) {
             for separator in separators {
                 for (index, operation) in operations.iter().enumerate() {
-                    scripts.push((
-                        format!("{text}{separator}{operation}"),
-                        [&indices[..], &[index]].concat(),
-                    ));
+                    scripts.push((format!("{text}{separator}{operation}"), [&indices[..], &[index]].concat()));
                 }
             }
         }
@@ -71,10 +68,7 @@ fn canonical_form(text: &str) -> Vec<(&str, Vec<(&str, usize)>)> {
     };
     let describe = |client: u8| {
         let client_ops = ops.iter().filter(|operation| operation.client == client);
-        (
-            clients[usize::from(client)],
-            client_ops.filter_map(expected_write).collect(),
-        )
+        (clients[usize::from(client)], client_ops.filter_map(expected_write).collect())
     };
     let mut form: Vec<_> = (0..).take(clients.len()).map(describe).collect();
     form.sort();

@@ -261,13 +261,7 @@ pub(super) static WORLDS: &[SweptWorld] = &[
                 ("DROP", &[BucketDeletion]),
             ],
         },
-        options: &[
-            Setting::Split,
-            Setting::Moves,
-            Setting::SecondForce,
-            Setting::Crashes,
-            Setting::TwoNodes,
-        ],
+        options: &[Setting::Split, Setting::Moves, Setting::SecondForce, Setting::Crashes, Setting::TwoNodes],
         strategy: Strategy::Walks,
         is_kind_of: |size| matches!(size.particulars, WorldConfig::Recovery(_)),
         build: recovery_world,
@@ -414,11 +408,7 @@ fn version_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, i
 }
 
 fn shard_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, bucket: Bucket) -> Subject {
-    let moves = [
-        (Setting::Split, Moves::Split),
-        (Setting::Merge, Moves::Merge),
-        (Setting::Moves, Moves::Chain),
-    ];
+    let moves = [(Setting::Split, Moves::Split), (Setting::Merge, Moves::Merge), (Setting::Moves, Moves::Chain)];
     let moves = moves.into_iter().find(|(option, _)| settings.has(*option));
     let (has_faults, purges) = (settings.has(Setting::Crashes), settings.has(Setting::Purges));
     let setup = shards::Setup {
@@ -435,10 +425,7 @@ fn shard_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, buc
         has_near_replicas: true,
         duplicates: has_faults,
         purges,
-        local: settings.has(Setting::LocalReads).then_some(LocalReads {
-            comparisons: 8,
-            only: None,
-        }),
+        local: settings.has(Setting::LocalReads).then_some(LocalReads { comparisons: 8, only: None }),
         opening: "",
     };
     let world = ShardWorld::new(script, setup, flaw);

@@ -27,11 +27,7 @@ impl TraceFile {
     pub fn new(name: String, bytes: Vec<u8>) -> Self {
         let stem = name.strip_suffix(".trace").unwrap_or(&name);
         let number = stem.rsplit('-').next().and_then(|number| number.parse().ok());
-        TraceFile {
-            number: number.unwrap_or(0),
-            name,
-            bytes,
-        }
+        TraceFile { number: number.unwrap_or(0), name, bytes }
     }
 }
 
@@ -76,11 +72,7 @@ impl<'a> Frames<'a> {
 
     pub(super) fn next(&mut self) -> Result<Contents, Mismatch> {
         let Some((length, rest)) = self.rest.split_first_chunk() else {
-            return Ok(if self.rest.is_empty() {
-                Contents::End
-            } else {
-                Contents::CutOff
-            });
+            return Ok(if self.rest.is_empty() { Contents::End } else { Contents::CutOff });
         };
         let length = u32::from_le_bytes(*length) as usize;
         let Some((record, rest)) = rest.split_at_checked(length) else {
@@ -90,9 +82,9 @@ impl<'a> Frames<'a> {
         let (contents, rest) = decode_frame(record)?;
         match rest.len() {
             0 => Ok(contents),
-            surplus => Err(Mismatch::malformed(&format!(
-                "a record must fill its frame, and {surplus} bytes are left over"
-            ))),
+            surplus => {
+                Err(Mismatch::malformed(&format!("a record must fill its frame, and {surplus} bytes are left over")))
+            }
         }
     }
 }

@@ -23,10 +23,7 @@ pub(super) enum Certainty {
 impl<S> History<S> {
     /// Starts a history with a state that was written at this log position.
     pub(super) fn new(position: u64, state: S) -> Self {
-        History {
-            states: vec![(position, state)],
-            certainty: Certainty::Exact,
-        }
+        History { states: vec![(position, state)], certainty: Certainty::Exact }
     }
 
     pub(super) fn certainty(&self) -> Certainty {

@@ -82,26 +82,22 @@ impl Node {
     }
 
     fn check_attempt(&self, node: NodeId, run: &AttemptRun) -> Result<MachineCounts, Mismatch> {
-        self.layouts
-            .check_replicas(node, (run.partition, run.view), &run.sets)?;
+        self.layouts.check_replicas(node, (run.partition, run.view), &run.sets)?;
         attempt::replay(node, run)
     }
 
     fn check_listing(&self, node: NodeId, run: &ListingRun) -> Result<MachineCounts, Mismatch> {
-        self.layouts
-            .check_replicas(node, (run.partition, run.view), &run.sets)?;
+        self.layouts.check_replicas(node, (run.partition, run.view), &run.sets)?;
         pages::listing(node, run)
     }
 
     fn check_placement(&self, node: NodeId, run: &PlaceRun) -> Result<MachineCounts, Mismatch> {
-        self.layouts
-            .check_replicas(node, (run.partition, run.view), &run.sets)?;
+        self.layouts.check_replicas(node, (run.partition, run.view), &run.sets)?;
         blocks::check_placement(node, run)
     }
 
     fn check_purge_decisions(&self, node: NodeId, step: &PurgeDecisionStep) -> Result<(), Mismatch> {
-        self.layouts
-            .check_replicas(node, (step.partition, step.view), &step.sets)?;
+        self.layouts.check_replicas(node, (step.partition, step.view), &step.sets)?;
         purge::check_decisions(node, step)
     }
 
@@ -175,9 +171,7 @@ impl Node {
 /// Replays all steps in these files. The files of each node must be ordered by name.
 pub fn replay(files: impl IntoIterator<Item = TraceFile>) -> ReplayReport {
     let mut replay = Replay::default();
-    let divergence = files
-        .into_iter()
-        .find_map(|trace_file| replay.replay_file(&trace_file).err());
+    let divergence = files.into_iter().find_map(|trace_file| replay.replay_file(&trace_file).err());
     ReplayReport {
         tally: replay.counts,
         items: replay.item_counts,
@@ -198,17 +192,12 @@ impl Replay {
     fn replay_file(&mut self, trace_file: &TraceFile) -> Result<(), Box<Divergence>> {
         let divergence_at = |record, mismatch| {
             let file = trace_file.name.clone();
-            Box::new(Divergence {
-                file,
-                record,
-                wrong: mismatch,
-            })
+            Box::new(Divergence { file, record, wrong: mismatch })
         };
         let mut frames = Frames::new(&trace_file.bytes).map_err(|mismatch| divergence_at(0, mismatch))?;
         self.counts.files += 1;
-        let Some(node) = self
-            .read_header(&mut frames, trace_file.number)
-            .map_err(|mismatch| divergence_at(0, mismatch))?
+        let Some(node) =
+            self.read_header(&mut frames, trace_file.number).map_err(|mismatch| divergence_at(0, mismatch))?
         else {
             return Ok(());
         };
@@ -282,39 +271,19 @@ impl Replay {
             Record::Deletion(run) => deletion::deletion(node, &run)?,
             Record::Kept(run) => node_state.blocks.check_store(node, &run)?,
             Record::Elector(step) => node_state.ballots.step(node, &step).map(MachineCounts::single_step)?,
-            Record::Refused(step) => node_state
-                .check_rejection(node, &step, counts)
-                .map(MachineCounts::single_step)?,
-            Record::Page(step) => node_state
-                .check_page(node, &step, counts)
-                .map(MachineCounts::single_step)?,
-            Record::Released(step) => node_state
-                .blocks
-                .check_release(node, &step)
-                .map(MachineCounts::single_step)?,
-            Record::Deleted(step) => node_state
-                .blocks
-                .check_deletion(node, &step)
-                .map(MachineCounts::single_step)?,
+            Record::Refused(step) => node_state.check_rejection(node, &step, counts).map(MachineCounts::single_step)?,
+            Record::Page(step) => node_state.check_page(node, &step, counts).map(MachineCounts::single_step)?,
+            Record::Released(step) => node_state.blocks.check_release(node, &step).map(MachineCounts::single_step)?,
+            Record::Deleted(step) => node_state.blocks.check_deletion(node, &step).map(MachineCounts::single_step)?,
             Record::Fate(step) => blocks::check_upload(node, &step).map(MachineCounts::single_step)?,
-            Record::Judged(step) => node_state
-                .check_purge_decisions(node, &step)
-                .map(MachineCounts::single_step)?,
+            Record::Judged(step) => node_state.check_purge_decisions(node, &step).map(MachineCounts::single_step)?,
             Record::Reported(step) => node_state.check_report(node, &step).map(MachineCounts::single_step)?,
             Record::Forgotten(purged) => node_state.check_purge(node, purged).map(MachineCounts::single_step)?,
             Record::Raised(step) => node_state.rows.on_raised(node, &step).map(MachineCounts::single_step)?,
-            Record::Known(snapshot) => node_state
-                .check_snapshot(node, snapshot)
-                .map(MachineCounts::single_step)?,
-            Record::Layouts(step) => node_state
-                .check_layout_change(node, &step)
-                .map(MachineCounts::single_step)?,
+            Record::Known(snapshot) => node_state.check_snapshot(node, snapshot).map(MachineCounts::single_step)?,
+            Record::Layouts(step) => node_state.check_layout_change(node, &step).map(MachineCounts::single_step)?,
             Record::Cleared(step) => node_state.check_cleared(node, &step).map(MachineCounts::single_step)?,
-            Record::Copied {
-                partition,
-                entered,
-                key,
-            } => {
+            Record::Copied { partition, entered, key } => {
                 node_state.rows.untrack_row((partition, entered, key));
                 MachineCounts::default()
             }
@@ -352,11 +321,7 @@ impl Replay {
                 node_state.reset();
             }
         }
-        node_state.snapshot_position = if is_first_file {
-            SnapshotPosition::Startup
-        } else {
-            SnapshotPosition::Midway
-        };
+        node_state.snapshot_position = if is_first_file { SnapshotPosition::Startup } else { SnapshotPosition::Midway };
         self.counts.lives += u64::from(is_first_file);
         node_state.is_closed = false;
         node_state.last_header = Some(opened);

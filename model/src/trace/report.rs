@@ -82,12 +82,7 @@ impl ReplayReport {
 
 impl Display for Divergence {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Mismatch {
-            machine,
-            input,
-            expected,
-            recorded,
-        } = &self.wrong;
+        let Mismatch { machine, input, expected, recorded } = &self.wrong;
         write!(
             f,
             "{}, record {}: {machine}\n  input     {input}\n  expected  {expected}\n  recorded  {recorded}",

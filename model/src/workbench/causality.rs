@@ -14,10 +14,7 @@ use crate::operations::script::{Kind, Script};
 pub fn holds<P: Protocol>(script: &Script, state: &State<P>) -> bool {
     let ops = 0..script.ops.len();
     let write_read_by = |op: usize| match &state.ops[op] {
-        Progress::Responded {
-            outcome: Outcome::Found(write),
-            ..
-        } => Some(write.map(|write| usize::from(write.0))),
+        Progress::Responded { outcome: Outcome::Found(write), .. } => Some(write.map(|write| usize::from(write.0))),
         Progress::Waiting | Progress::Running { .. } | Progress::Responded { .. } => None,
     };
     let writes_of_key = |op: usize| {

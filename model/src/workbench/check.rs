@@ -61,16 +61,9 @@ pub fn check<P: Protocol>(
     };
     let report = trail::search(&world, Search::Nearest(usize::MAX));
     let transcript = |steps| {
-        let scenario = Scenario {
-            claim: String::new(),
-            world: String::new(),
-            start: 0,
-            steps: up_to_failure(&world, steps),
-        };
-        scenario
-            .replay_in(&world)
-            .expect("the search has found these steps")
-            .text
+        let scenario =
+            Scenario { claim: String::new(), world: String::new(), start: 0, steps: up_to_failure(&world, steps) };
+        scenario.replay_in(&world).expect("the search has found these steps").text
     };
     Ok(Finding {
         title: format!("{script} ({}; {})", guarantee.name(), faults.description()),

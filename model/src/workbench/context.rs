@@ -73,19 +73,13 @@ pub enum Place {
 impl Config {
     /// The initial configuration, with this number of nodes.
     pub fn first(nodes: u8) -> Self {
-        Config {
-            epoch: 0,
-            members: (0..nodes).collect(),
-        }
+        Config { epoch: 0, members: (0..nodes).collect() }
     }
 
     /// The next configuration, in which `node` is removed.
     pub fn without(&self, node: u8) -> Self {
         let others = self.members.iter().copied().filter(|member| *member != node);
-        Config {
-            epoch: self.epoch + 1,
-            members: others.collect(),
-        }
+        Config { epoch: self.epoch + 1, members: others.collect() }
     }
 
     /// The next configuration, in which `node` is added. It must not be a member yet.
@@ -95,10 +89,7 @@ impl Config {
             Place::First => members.insert(0, node),
             Place::Last => members.push(node),
         }
-        Config {
-            epoch: self.epoch + 1,
-            members,
-        }
+        Config { epoch: self.epoch + 1, members }
     }
 
     /// Whether `party` is a member.
@@ -134,9 +125,7 @@ impl Config {
     /// The predecessor of a member.
     pub fn before(&self, party: Party) -> Option<Party> {
         let position = self.position(party)?;
-        position
-            .checked_sub(1)
-            .map(|position| Party::Node(self.members[position]))
+        position.checked_sub(1).map(|position| Party::Node(self.members[position]))
     }
 
     /// The successor of a member.
@@ -205,12 +194,7 @@ impl<'a, M: Clone> Context<'a, M> {
 
     /// Sends a message.
     pub fn send(&mut self, to: Party, message: M) {
-        self.sent.push(Sent {
-            to,
-            message,
-            epoch: self.speaks_for,
-            stores: self.stores,
-        });
+        self.sent.push(Sent { to, message, epoch: self.speaks_for, stores: self.stores });
     }
 
     /// Sends a message to all members, including the sender if it is one.

@@ -28,10 +28,7 @@ impl<P: Protocol> Replayable for Bench<P> {
         let note = |party, text| Event::Note(NoteScope::One(self.participant(party)), text);
         let mut events = match (self.handled_message(last, action), action) {
             (Some(envelope), _) => {
-                let prefix = self
-                    .describe_start(action)
-                    .map(|prefix| prefix + ": ")
-                    .unwrap_or_default();
+                let prefix = self.describe_start(action).map(|prefix| prefix + ": ").unwrap_or_default();
                 vec![self.message(&envelope, Line::Reply, &prefix)]
             }
             (None, Action::Crash(node) | Action::Remove(node) | Action::Inform(node) | Action::Add(node)) => {
@@ -39,11 +36,7 @@ impl<P: Protocol> Replayable for Bench<P> {
             }
             (None, Action::Begin(..) | Action::Deliver(..)) => Vec::new(),
         };
-        let line = if action.loses_response() {
-            Line::LostReply
-        } else {
-            Line::Reply
-        };
+        let line = if action.loses_response() { Line::LostReply } else { Line::Reply };
         let responses = self.responses(last, action);
         events.extend(responses.iter().map(|response| self.message(response, line, "")));
         let completed = self.completions(last, action).into_iter();
@@ -64,11 +57,7 @@ impl<P: Protocol> Replayable for Bench<P> {
     }
 
     fn verdict(&self, state: &State<P>) -> Verdict {
-        if self.guarantee.holds(&self.protocol, &self.script, state) {
-            Verdict::Kept
-        } else {
-            Verdict::Broken
-        }
+        if self.guarantee.holds(&self.protocol, &self.script, state) { Verdict::Kept } else { Verdict::Broken }
     }
 
     /// A step that loses a response is possible only if it sends one.
@@ -91,11 +80,7 @@ impl<P: Protocol> Bench<P> {
     /// The arrow for a message, whose label starts with `prefix`. It has the style `response_line` if the recipient is
     /// a client.
     fn message(&self, envelope: &Envelope<P::Message>, response_line: Line, prefix: &str) -> Event {
-        let line = if envelope.to.is_node() {
-            Line::Request
-        } else {
-            response_line
-        };
+        let line = if envelope.to.is_node() { Line::Request } else { response_line };
         Event::Message {
             from: self.participant(envelope.from),
             to: self.participant(envelope.to),
@@ -110,10 +95,7 @@ impl<P: Protocol> Bench<P> {
         if self.fusion == Fusion::Apart {
             return Vec::new();
         }
-        let unfused = Bench {
-            fusion: Fusion::Apart,
-            ..self.clone()
-        };
+        let unfused = Bench { fusion: Fusion::Apart, ..self.clone() };
         let mut next = last.clone();
         unfused.apply(&mut next, action);
         let earlier_messages = last.flight.len() - usize::from(matches!(action, Action::Deliver(..)));

@@ -62,11 +62,7 @@ impl DebugTree {
         }
         match parts.len() {
             1 => parts.remove(0),
-            _ => DebugTree {
-                name: String::new(),
-                opened_by: Some('('),
-                parts,
-            },
+            _ => DebugTree { name: String::new(), opened_by: Some('('), parts },
         }
     }
 
@@ -87,9 +83,7 @@ impl DebugTree {
     }
 
     fn next(rest: &mut &str) -> DebugTree {
-        let end = rest
-            .find([',', ':', '(', ')', '[', ']', '{', '}'])
-            .unwrap_or(rest.len());
+        let end = rest.find([',', ':', '(', ')', '[', ']', '{', '}']).unwrap_or(rest.len());
         let (name, remainder) = rest.split_at(end);
         let opened_by = remainder.chars().next().filter(|letter| ":([{".contains(*letter));
         *rest = &remainder[opened_by.map_or(0, char::len_utf8)..];
@@ -126,16 +120,8 @@ impl DebugTree {
             name.clear();
         }
         let before = if name.is_empty() { before } else { &name };
-        let inner_nesting = if self.parts.len() == 1 {
-            nesting
-        } else {
-            Nesting::WithSiblings
-        };
-        let parts: Vec<String> = self
-            .parts
-            .iter()
-            .map(|part| part.words(before, inner_nesting))
-            .collect();
+        let inner_nesting = if self.parts.len() == 1 { nesting } else { Nesting::WithSiblings };
+        let parts: Vec<String> = self.parts.iter().map(|part| part.words(before, inner_nesting)).collect();
         let parts = match (self.opened_by, nesting, parts.join(", ")) {
             (Some('[' | '{'), _, parts) if parts.is_empty() => "nothing".to_owned(),
             (_, _, parts) if self.parts.len() < 2 => parts,

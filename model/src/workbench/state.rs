@@ -60,12 +60,7 @@ pub struct Envelope<M> {
 
 impl<M> Envelope<M> {
     pub(crate) fn of(from: Party, sent: Sent<M>) -> Self {
-        Envelope {
-            from,
-            to: sent.to,
-            epoch: sent.epoch,
-            message: sent.message,
-        }
+        Envelope { from, to: sent.to, epoch: sent.epoch, message: sent.message }
     }
 }
 
@@ -96,10 +91,7 @@ impl<P: Protocol> State<P> {
     /// The initial state: `nodes` empty nodes, of which the first `members` form the configuration, and `ops`
     /// operations that have not started.
     pub fn new(nodes: u8, members: u8, ops: usize) -> Self {
-        let replica = || Replica {
-            epoch: 0,
-            kept: P::Node::default(),
-        };
+        let replica = || Replica { epoch: 0, kept: P::Node::default() };
         State {
             nodes: (0..nodes).map(|_| Some(replica())).collect(),
             configs: vec![Config::first(members)],
@@ -158,9 +150,7 @@ impl<P: Protocol> State<P> {
     }
 
     fn serve(&mut self, protocol: &P, node: u8, envelope: Envelope<P::Message>) -> Vec<Sent<P::Message>> {
-        let Envelope {
-            from, epoch, message, ..
-        } = envelope;
+        let Envelope { from, epoch, message, .. } = envelope;
         self.run_on_node(node, epoch, |node_state, old, ctx| {
             if let Some(old) = old {
                 protocol.reconfigured(node_state, old, ctx);
@@ -227,11 +217,7 @@ impl<P: Protocol> State<P> {
     /// A bit mask of the operations that have completed.
     fn completed(&self) -> u16 {
         let is_complete = |progress: &Progress<P::Client>| matches!(progress, Progress::Responded { .. });
-        let ops = self
-            .ops
-            .iter()
-            .enumerate()
-            .filter(|(_, progress)| is_complete(progress));
+        let ops = self.ops.iter().enumerate().filter(|(_, progress)| is_complete(progress));
         ops.map(|(op, _)| 1 << op).sum()
     }
 

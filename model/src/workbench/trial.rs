@@ -44,12 +44,7 @@ const fn joined(base: FaultProfile) -> FaultProfile {
 }
 
 const fn faults(crashes: u8, removals: u8, suspicion: Suspicion) -> FaultProfile {
-    FaultProfile {
-        crashes,
-        removals,
-        suspicion,
-        newcomers: 0,
-    }
+    FaultProfile { crashes, removals, suspicion, newcomers: 0 }
 }
 
 /// A check of one guarantee of a protocol under some faults.

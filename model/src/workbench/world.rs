@@ -113,10 +113,7 @@ pub struct Start {
 impl Action {
     /// Whether the step's responses to clients are lost.
     pub fn loses_response(self) -> bool {
-        matches!(
-            self,
-            Action::Begin(_, Delivery::Lost) | Action::Deliver(_, Delivery::Lost)
-        )
+        matches!(self, Action::Begin(_, Delivery::Lost) | Action::Deliver(_, Delivery::Lost))
     }
 }
 
@@ -134,18 +131,11 @@ impl<P: Protocol> Bench<P> {
     fn add_starts(&self, state: &State<P>, actions: &mut Vec<Action>) {
         let ops = (0..self.script.ops.len()).filter(|op| self.may_start(state, *op));
         for op in ops.map(|op| OpIndex(op as u8)) {
-            for (config, nearest) in state
-                .configs
-                .iter()
-                .flat_map(|config| (0..self.nodes).map(move |node| (config, node)))
+            for (config, nearest) in
+                state.configs.iter().flat_map(|config| (0..self.nodes).map(move |node| (config, node)))
             {
                 let epoch = config.epoch;
-                let start = |first| Start {
-                    op,
-                    epoch,
-                    nearest,
-                    first,
-                };
+                let start = |first| Start { op, epoch, nearest, first };
                 let starts = (0..self.start(&mut state.clone(), start(0)).len()).map(start);
                 actions.extend(starts.flat_map(|start| DELIVERIES.map(|delivery| Action::Begin(start, delivery))));
             }

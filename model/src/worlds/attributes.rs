@@ -150,11 +150,7 @@ impl AttributeWorld {
                 requests.push(Request { client, kind });
             }
         }
-        AttributeWorld {
-            requests,
-            is_versioned: script.starts_with("V:"),
-            missing_guard,
-        }
+        AttributeWorld { requests, is_versioned: script.starts_with("V:"), missing_guard }
     }
 
     /// Runs the next step of a request, and returns its new phase.

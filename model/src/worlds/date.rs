@@ -152,10 +152,9 @@ impl Model for DateWorld {
             Property::always("nothing is due early", |world: &DateWorld, state: &State| {
                 world.dates(state).due_us <= TODAY_US
             }),
-            Property::always(
-                "a cluster issues no future stamp",
-                |world: &DateWorld, state: &State| world.nodes == 1 || world.dates(state).stamp_us <= TODAY_US,
-            ),
+            Property::always("a cluster issues no future stamp", |world: &DateWorld, state: &State| {
+                world.nodes == 1 || world.dates(state).stamp_us <= TODAY_US
+            }),
             Property::always("no write is backdated", |world: &DateWorld, state: &State| {
                 let dates = world.dates(state);
                 !dates.trust.allows_writes() || dates.creation_us.min(dates.stamp_us) >= TODAY_US
@@ -170,12 +169,9 @@ impl Model for DateWorld {
                 let step = |state: State, action| world.next_state(&state, action).unwrap_or(state);
                 world.dates(&recovery_steps.fold(state.clone(), step)) == Dates::exact(TODAY_US)
             }),
-            Property::sometimes(
-                "writes continue despite a wrong clock",
-                |world: &DateWorld, state: &State| {
-                    state.clocks.contains(&Clock::Ahead) && world.dates(state).trust.allows_writes()
-                },
-            ),
+            Property::sometimes("writes continue despite a wrong clock", |world: &DateWorld, state: &State| {
+                state.clocks.contains(&Clock::Ahead) && world.dates(state).trust.allows_writes()
+            }),
         ]
     }
 }

@@ -90,18 +90,8 @@ impl Replica {
     /// The states after each possible event.
     fn successors(self, is_lost: bool) -> Vec<Replica> {
         match self {
-            Replica::Gate {
-                bucket,
-                local,
-                peer,
-                read,
-            } => {
-                let gate = |bucket, local, peer, read| Replica::Gate {
-                    bucket,
-                    local,
-                    peer,
-                    read,
-                };
+            Replica::Gate { bucket, local, peer, read } => {
+                let gate = |bucket, local, peer, read| Replica::Gate { bucket, local, peer, read };
                 vec![
                     gate((bucket + 1).min(BUCKET.len() - 1), local, peer, read),
                     gate(bucket, local, bucket, read),
@@ -112,16 +102,8 @@ impl Replica {
                 ]
             }
             Replica::Bound { .. } | Replica::Reference { .. } | Replica::Version { .. } if is_lost => Vec::new(),
-            Replica::Bound {
-                is_ceiling,
-                clock,
-                newest,
-            } => {
-                let bound = |clock, newest| Replica::Bound {
-                    is_ceiling,
-                    clock,
-                    newest,
-                };
+            Replica::Bound { is_ceiling, clock, newest } => {
+                let bound = |clock, newest| Replica::Bound { is_ceiling, clock, newest };
                 match is_ceiling {
                     // The replica accepts a stamp from a node whose clock is ahead.
                     true => vec![bound(clock, clock + SKEW_US)],
@@ -130,14 +112,8 @@ impl Replica {
                 }
             }
             Replica::Reference { .. } => vec![Replica::Reference { is_shared: true }],
-            Replica::Version {
-                is_locked,
-                is_copy_locked,
-            } => {
-                let version = |is_locked, is_copy_locked| Replica::Version {
-                    is_locked,
-                    is_copy_locked,
-                };
+            Replica::Version { is_locked, is_copy_locked } => {
+                let version = |is_locked, is_copy_locked| Replica::Version { is_locked, is_copy_locked };
                 vec![version(!is_locked, is_copy_locked), version(is_locked, is_locked)]
             }
         }
@@ -156,11 +132,7 @@ impl Replica {
                 let restored = derived::newest::<_, MutantRules>(from_bucket, Some(gate_row(peer, BUCKET[peer].2)));
                 (local..BUCKET.len()).any(|state| restored == gate_row(state, BUCKET[state].2))
             }
-            Replica::Bound {
-                is_ceiling,
-                clock,
-                newest,
-            } => {
+            Replica::Bound { is_ceiling, clock, newest } => {
                 let accepted = Some(accepted_at(newest, Content::Tombstone));
                 let promised = Stamp::ZERO;
                 let ceiling = raised_ceiling(Stamp::ZERO, &Cell { promised, accepted }, 0).unwrap_or_default();
@@ -171,10 +143,7 @@ impl Replica {
                 restored.time >= newest
             }
             Replica::Reference { is_shared } => !is_collected(is_shared),
-            Replica::Version {
-                is_locked,
-                is_copy_locked,
-            } => {
+            Replica::Version { is_locked, is_copy_locked } => {
                 let mut copy = Version::legacy(RowValue::Object(OpIndex(0), Body::Here));
                 copy.lock.legal_hold = is_copy_locked;
                 let is_deleted = match derived::version::<_, MutantRules>(copy.id, copy, is_locked == is_copy_locked) {
@@ -190,11 +159,8 @@ impl Replica {
 /// Whether the block of a live version is deleted after its reference was replaced, and every other version has been
 /// collected.
 fn is_collected(is_shared: bool) -> bool {
-    let dead = InquirySubject {
-        owner: Address::bucket(BucketId::default()),
-        version: VersionId([2; 16]),
-        until: NOW_US,
-    };
+    let dead =
+        InquirySubject { owner: Address::bucket(BucketId::default()), version: VersionId([2; 16]), until: NOW_US };
     let is_kept = |reference: &BlockReference| drop_if_covered(reference, &dead, false, NOW_US) == DropOutcome::Kept;
     let restored = derived::reference::<MutantRules>(BlockName([0; 32]), VersionId([1; 16])).filter(is_kept);
     match is_shared.then(|| drop_reference(restored.is_some(), NOW_US)) {
@@ -206,22 +172,10 @@ fn is_collected(is_shared: bool) -> bool {
 impl DerivedRowWorld {
     pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let initial = match script {
-            "gate" => Replica::Gate {
-                bucket: 0,
-                local: 0,
-                peer: 0,
-                read: None,
-            },
-            "ceiling" | "watermark" => Replica::Bound {
-                is_ceiling: script == "ceiling",
-                clock: NOW_US,
-                newest: 0,
-            },
+            "gate" => Replica::Gate { bucket: 0, local: 0, peer: 0, read: None },
+            "ceiling" | "watermark" => Replica::Bound { is_ceiling: script == "ceiling", clock: NOW_US, newest: 0 },
             "reference" => Replica::Reference { is_shared: false },
-            "version" => Replica::Version {
-                is_locked: false,
-                is_copy_locked: false,
-            },
+            "version" => Replica::Version { is_locked: false, is_copy_locked: false },
             _ => unreachable!("unknown row {script:?}"),
         };
         DerivedRowWorld { initial, missing_guard }
@@ -233,11 +187,7 @@ impl Model for DerivedRowWorld {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![State {
-            replica: self.initial,
-            is_lost: false,
-            is_safe: None,
-        }]
+        vec![State { replica: self.initial, is_lost: false, is_safe: None }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -287,12 +237,7 @@ impl Narrated for DerivedRowWorld {
         let replica = Lifeline::new(REPLICA, "replica").with_facts([condition]);
         let lock = |is_locked| if is_locked { "locked" } else { "unlocked" };
         match state.replica {
-            Replica::Gate {
-                bucket,
-                local,
-                peer,
-                read,
-            } => vec![
+            Replica::Gate { bucket, local, peer, read } => vec![
                 Lifeline::new(BUCKET_ROW, "bucket's row").with_facts([describe_gate(bucket)]),
                 replica
                     .with_facts([describe_gate(local)])
@@ -305,10 +250,7 @@ impl Narrated for DerivedRowWorld {
             Replica::Reference { is_shared } => {
                 vec![replica.with_facts(is_shared.then_some("another version shares the block"))]
             }
-            Replica::Version {
-                is_locked,
-                is_copy_locked,
-            } => vec![replica.with_facts([
+            Replica::Version { is_locked, is_copy_locked } => vec![replica.with_facts([
                 format!("the version is {}", lock(is_locked)),
                 format!("its copy is {}", lock(is_copy_locked)),
             ])],

@@ -63,10 +63,7 @@ impl EventWorld {
     /// Each letter is a change through that node: `ABA` is three changes, the second through a different node.
     pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let node = |name: u8| NodeId(u64::from(name - b'A'));
-        EventWorld {
-            coordinators: script.bytes().map(node).collect(),
-            missing_guard,
-        }
+        EventWorld { coordinators: script.bytes().map(node).collect(), missing_guard }
     }
 
     fn nodes(&self) -> impl Iterator<Item = NodeId> {
@@ -75,11 +72,7 @@ impl EventWorld {
     }
 
     fn pending_changes(&self, state: &State, node_id: NodeId) -> Vec<PendingChange> {
-        let coordinated = self
-            .coordinators
-            .iter()
-            .zip(&state.changes)
-            .filter(|(node, _)| **node == node_id);
+        let coordinated = self.coordinators.iter().zip(&state.changes).filter(|(node, _)| **node == node_id);
         let pending = coordinated.filter_map(|(_, stage)| match stage {
             Stage::NotStarted | Stage::Delivered => None,
             Stage::Recorded(number) | Stage::Proposed(number, _) | Stage::Accepted(number, _) => {
@@ -107,10 +100,9 @@ impl EventWorld {
                 Stage::Accepted(*number, *stamp)
             }
             Stage::Proposed(number, _) => Stage::Recorded(*number),
-            Stage::Accepted(_, stamp) => Stage::Waiting(
-                *stamp,
-                DeliveryBarrier::new::<MutantRules>(*stamp, coordinator, self.nodes()),
-            ),
+            Stage::Accepted(_, stamp) => {
+                Stage::Waiting(*stamp, DeliveryBarrier::new::<MutantRules>(*stamp, coordinator, self.nodes()))
+            }
             Stage::Waiting(stamp, _) => {
                 next.delivered.push(*stamp);
                 Stage::Delivered
@@ -140,11 +132,7 @@ impl Model for EventWorld {
             match stage {
                 Stage::Delivered => {}
                 Stage::Waiting(_, barrier) if !barrier.is_clear() => {
-                    actions.extend(
-                        barrier
-                            .queries()
-                            .map(|(node, query)| Action::Receives(change, node, query)),
-                    );
+                    actions.extend(barrier.queries().map(|(node, query)| Action::Receives(change, node, query)));
                 }
                 Stage::Waiting(..)
                 | Stage::NotStarted
@@ -179,17 +167,13 @@ impl Model for EventWorld {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(
-                "events are delivered in the order of their changes",
-                |_, state: &State| state.delivered.is_sorted(),
-            ),
-            Property::always(
-                "a pending event is eventually delivered",
-                |world: &EventWorld, state: &State| {
-                    let is_finished = world.next_steps(state).is_empty();
-                    !is_finished || state.changes.iter().all(|stage| *stage == Stage::Delivered)
-                },
-            ),
+            Property::always("events are delivered in the order of their changes", |_, state: &State| {
+                state.delivered.is_sorted()
+            }),
+            Property::always("a pending event is eventually delivered", |world: &EventWorld, state: &State| {
+                let is_finished = world.next_steps(state).is_empty();
+                !is_finished || state.changes.iter().all(|stage| *stage == Stage::Delivered)
+            }),
             Property::sometimes("all events are delivered", |_, state: &State| {
                 state.changes.iter().all(|stage| *stage == Stage::Delivered)
             }),

@@ -103,10 +103,7 @@ impl State {
         let ballot = Stamp::new(10 * (self.rounds + 1), 1);
         let request = match writer {
             'W' => Request::Write(Accepted::anonymous(ballot, Content::Value(Object(0)))),
-            _ => Request::Prepare {
-                ballot,
-                purpose: Purpose::Propose,
-            },
+            _ => Request::Prepare { ballot, purpose: Purpose::Propose },
         };
         for index in (0..REPLICAS).filter(|index| target.is_none_or(|target| target == *index)) {
             let replica = &mut self.replicas[index];
@@ -202,9 +199,7 @@ impl Model for HoldWorld {
             Property::always("the read finishes within six rounds", |_, state: &State| {
                 state.rounds < ROUNDS_MAX || state.request.is_none()
             }),
-            Property::always("a write waits only for earlier holds", |_, state: &State| {
-                !state.starves_writer
-            }),
+            Property::always("a write waits only for earlier holds", |_, state: &State| !state.starves_writer),
             Property::sometimes("the read finishes while it holds the key", |_, state: &State| {
                 state.request.is_none() && state.escalation.is_holding()
             }),
@@ -216,10 +211,7 @@ impl Narrated for HoldWorld {
     fn lifelines(&self, state: &State) -> Vec<Lifeline> {
         let replica = |(index, Replica { cell, holds }): (usize, &Replica)| {
             Lifeline::node(index, "replica")
-                .with_facts([
-                    format!("value at {}", cell.ballot().time),
-                    format!("promise at {}", cell.promised.time),
-                ])
+                .with_facts([format!("value at {}", cell.ballot().time), format!("promise at {}", cell.promised.time)])
                 .with_facts((!holds.is_empty()).then_some("the key is held"))
         };
         let reader = Lifeline::new(Party::client(0), "reader")
@@ -240,9 +232,7 @@ impl Narrated for HoldWorld {
                     _ => "prepare, and hold the key",
                 };
                 let targets = (0..REPLICAS).filter(|index| target.is_none_or(|target| target == *index));
-                targets
-                    .map(|index| Party::client(1).sends(Party::node(index), request))
-                    .collect()
+                targets.map(|index| Party::client(1).sends(Party::node(index), request)).collect()
             }
             Action::Round(slowest) => {
                 let request = match last.request {

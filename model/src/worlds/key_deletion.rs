@@ -82,11 +82,7 @@ impl KeyWorld {
     pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         let nodes = script.to_ascii_uppercase().into_bytes();
         let locks = script.chars().map(char::is_lowercase).collect();
-        KeyWorld {
-            nodes,
-            locks,
-            missing_guard,
-        }
+        KeyWorld { nodes, locks, missing_guard }
     }
 
     fn has_locked_version(&self, state: &State) -> bool {
@@ -162,11 +158,7 @@ impl Model for KeyWorld {
             is_in_flight: false,
             applied_under: None,
         };
-        vec![State {
-            key: KeyState::Active,
-            deletion: Deletion::default(),
-            writes: vec![write; self.nodes.len()],
-        }]
+        vec![State { key: KeyState::Active, deletion: Deletion::default(), writes: vec![write; self.nodes.len()] }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {

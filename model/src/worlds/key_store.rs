@@ -21,18 +21,11 @@ use super::rows::layout_knowledge;
 use super::rules::{MutantRules, PARTITION};
 
 /// The state of a replica that has held its partition since the first layout, and so may serve requests.
-pub(crate) const OPEN: Openness = Openness {
-    synced: LayoutVersion(1),
-    raised: LayoutVersion(1),
-};
+pub(crate) const OPEN: Openness = Openness { synced: LayoutVersion(1), raised: LayoutVersion(1) };
 
 /// A clock that accepts every stamp, and evaluates locks at `due_ms`.
 pub(crate) const fn lenient_clock(due_ms: u64) -> Clock {
-    Clock {
-        now_us: u64::MAX,
-        skew_us: 0,
-        due_ms,
-    }
+    Clock { now_us: u64::MAX, skew_us: 0, due_ms }
 }
 
 /// The inputs of epoch fencing for a request under `view`. In a world, no two layouts have the same version.
@@ -60,9 +53,7 @@ pub(crate) fn single_layout() -> Fencing {
 pub(crate) fn leaving_replica() -> Fencing {
     static FENCING: LazyLock<Fencing> = LazyLock::new(|| {
         let mut views = layout_knowledge(2, &[vec![0], vec![1]], None).into_iter();
-        let (view, knowledge) = views
-            .find(|(view, _)| view.lo < view.hi)
-            .expect("there are two layouts");
+        let (view, knowledge) = views.find(|(view, _)| view.lo < view.hi).expect("there are two layouts");
         fencing(knowledge.fencing_state(NodeId(1), PARTITION), view, true)
     });
     *FENCING
@@ -132,16 +123,8 @@ impl<'a, P: Value> KeyStore<'a, P> {
 
     /// Like [`serve`](Self::serve), in a world that has one layout and no shards.
     pub(crate) fn serve_unfenced(&mut self, operation: Operation<'_, Version<P>, P>) -> Outcome<Version<P>, P> {
-        let target = Target {
-            shard: None,
-            row: Some(self.target),
-        };
-        self.serve(&Request {
-            fencing: single_layout(),
-            header: None,
-            target,
-            operation,
-        })
+        let target = Target { shard: None, row: Some(self.target) };
+        self.serve(&Request { fencing: single_layout(), header: None, target, operation })
     }
 
     /// The stamped rows strictly below `below`, newest first.
@@ -237,9 +220,7 @@ impl<P: Value> Store for KeyStore<'_, P> {
     }
 
     fn window(&mut self, window: Window) -> Loaded<VersionPage<Version<P>>> {
-        let mut stored = self
-            .stamped_rows(window.below)
-            .filter(|(_, cell)| cell.accepted.is_some());
+        let mut stored = self.stamped_rows(window.below).filter(|(_, cell)| cell.accepted.is_some());
         let mut rows = Vec::new();
         for (stamp, cell) in stored.by_ref().take(self.page_rows) {
             self.check_head(RowId::Version(VersionId::Stamped(stamp)))?;

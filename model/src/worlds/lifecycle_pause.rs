@@ -89,10 +89,7 @@ impl State {
             self.is_wanted = self.row.has_rule;
         }
         self.row.confirmation = match self.row.has_rule {
-            true => self
-                .row
-                .confirmation
-                .after_change::<MutantRules>(names_rules, known_force),
+            true => self.row.confirmation.after_change::<MutantRules>(names_rules, known_force),
             false => LifecycleConfirmation::default(),
         };
         self.earlier_rows.insert(self.row);
@@ -105,11 +102,7 @@ impl Model for LifecycleWorld {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![State {
-            pending: self.script.clone(),
-            earlier_rows: BTreeSet::from([Row::default()]),
-            ..State::default()
-        }]
+        vec![State { pending: self.script.clone(), earlier_rows: BTreeSet::from([Row::default()]), ..State::default() }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -144,9 +137,7 @@ impl Model for LifecycleWorld {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("a removed rule is not applied", |_, state: &State| {
-                state.applied != Some(false)
-            }),
+            Property::always("a removed rule is not applied", |_, state: &State| state.applied != Some(false)),
             Property::sometimes("a rule is confirmed after a force", |_, state: &State| {
                 state.row.has_rule && state.row.confirmation != LifecycleConfirmation::default()
             }),
@@ -168,11 +159,7 @@ fn describe_row(row: Row) -> String {
 
 impl Narrated for LifecycleWorld {
     fn lifelines(&self, state: &State) -> Vec<Lifeline> {
-        let intent = if state.is_wanted {
-            "requires"
-        } else {
-            "does not require"
-        };
+        let intent = if state.is_wanted { "requires" } else { "does not require" };
         let applied = state.applied.map(|was_wanted| match was_wanted {
             true => "has applied a valid rule",
             false => "has applied a removed rule",

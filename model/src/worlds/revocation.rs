@@ -116,10 +116,8 @@ impl RevocationWorld {
         let (coordinator, revokes) = self.runs[index];
         let (mut rotation, replies) = match state.runs[index].clone() {
             Run::NotStarted => {
-                let membership = Membership {
-                    members: self.keys(),
-                    revoked: revokes.then_some([THIEF; 32]).into_iter().collect(),
-                };
+                let membership =
+                    Membership { members: self.keys(), revoked: revokes.then_some([THIEF; 32]).into_iter().collect() };
                 let history = state.nodes[coordinator].history().clone();
                 let rotation = Rotation::new(history, membership, secret_of_run(index));
                 state.runs[index] = Run::Running(Box::new(rotation), BTreeMap::new());
@@ -270,11 +268,7 @@ impl Model for RevocationWorld {
         vec![State {
             nodes: vec![Secrets::new(FIRST_SECRET); self.nodes.len()],
             encrypted_under: vec![BTreeSet::from([FIRST_SECRET]); self.nodes.len()],
-            decisions: self
-                .has_forged_decision
-                .then_some((1, FORGED_DECISION))
-                .into_iter()
-                .collect(),
+            decisions: self.has_forged_decision.then_some((1, FORGED_DECISION)).into_iter().collect(),
             runs: vec![Run::NotStarted; self.runs.len()],
         }]
     }
@@ -320,10 +314,8 @@ impl Model for RevocationWorld {
         vec![
             Property::always("no node loses a secret of its data", |_, state: &State| {
                 let mut nodes = state.nodes.iter().zip(&state.encrypted_under);
-                nodes.all(|(secrets, used)| {
-                    used.iter()
-                        .all(|secret| secrets.history().generation_of(*secret).is_some())
-                })
+                nodes
+                    .all(|(secrets, used)| used.iter().all(|secret| secrets.history().generation_of(*secret).is_some()))
             }),
             Property::always("each generation has one secret", |_, state: &State| {
                 state.nodes.iter().all(|first| {
@@ -335,30 +327,21 @@ impl Model for RevocationWorld {
             }),
             Property::always("a decided secret is on a majority", Self::decided_secrets_are_durable),
             Property::always("a served node has every secret", Self::served_nodes_have_all_secrets),
-            Property::always(
-                "the thief has no quorum once a majority has switched",
-                Self::thief_has_no_quorum,
-            ),
+            Property::always("the thief has no quorum once a majority has switched", Self::thief_has_no_quorum),
             Property::always("a switched node admits no attacker", |world: &Self, state: &State| {
                 let mut switched = world.honest_nodes().filter(|node| has_revoked(state, *node));
                 switched.all(|node| !world.admits_attacker(state, node))
             }),
-            Property::always(
-                "a finished revocation has revoked the thief",
-                |world: &Self, state: &State| {
-                    let mut runs = state.runs.iter().zip(&world.runs);
-                    runs.all(|(run, (coordinator, revokes))| {
-                        *run != Run::Done || !revokes || has_revoked(state, *coordinator)
-                    })
-                },
-            ),
-            Property::sometimes(
-                "every run finishes, and every node switches",
-                |world: &Self, state: &State| {
-                    state.runs.iter().all(|run| *run == Run::Done)
-                        && world.honest_nodes().all(|node| has_revoked(state, node))
-                },
-            ),
+            Property::always("a finished revocation has revoked the thief", |world: &Self, state: &State| {
+                let mut runs = state.runs.iter().zip(&world.runs);
+                runs.all(|(run, (coordinator, revokes))| {
+                    *run != Run::Done || !revokes || has_revoked(state, *coordinator)
+                })
+            }),
+            Property::sometimes("every run finishes, and every node switches", |world: &Self, state: &State| {
+                state.runs.iter().all(|run| *run == Run::Done)
+                    && world.honest_nodes().all(|node| has_revoked(state, node))
+            }),
         ]
     }
 }
@@ -367,11 +350,7 @@ impl Narrated for RevocationWorld {
     fn lifelines(&self, state: &State) -> Vec<Lifeline> {
         let node = |(index, secrets): (usize, &Secrets)| {
             let proposal = |proposal: &History| format!("stores the proposal of secret {}", proposal.current().0[0]);
-            let kind = if self.nodes[index] == THIEF {
-                "stolen node"
-            } else {
-                "node"
-            };
+            let kind = if self.nodes[index] == THIEF { "stolen node" } else { "node" };
             Lifeline::new(self.party(index), format!("{kind} {}", char::from(self.nodes[index])))
                 .with_facts([format!("uses secret {}", secrets.history().current().0[0])])
                 .with_facts(has_revoked(state, index).then_some("has revoked T"))
@@ -408,11 +387,7 @@ impl Narrated for RevocationWorld {
             },
             Action::Request(index, node) => {
                 let is_fetch = matches!(step_of(index), Some(RotationStep::Fetch(_)));
-                let text = if is_fetch {
-                    "fetch the decided proposal"
-                } else {
-                    "store the proposal"
-                };
+                let text = if is_fetch { "fetch the decided proposal" } else { "store the proposal" };
                 match self.runs[index].0 == node {
                     true => coordinator(index).note(text),
                     false => coordinator(index).sends(self.party(node), text),

@@ -47,12 +47,7 @@ impl<'a, V: Value> RowStore<'a, V> {
 
     /// Calls the step.
     pub(crate) fn serve<R: Rules>(mut self, fencing: Fencing, operation: Operation<'_, V, V>) -> Outcome<V, V> {
-        let request = Request {
-            fencing,
-            header: None,
-            target: Target::default(),
-            operation,
-        };
+        let request = Request { fencing, header: None, target: Target::default(), operation };
         replica::serve::<_, R>(&mut self, &request)
     }
 }

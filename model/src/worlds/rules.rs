@@ -214,19 +214,13 @@ impl<R: Rules + Send + Sync + 'static> Protocol for ProtocolWith<R> {
     }
 
     fn without_guard(&self, flaw: Flaw) -> Arc<dyn Protocol> {
-        Arc::new(ProtocolWith {
-            disabled: self.disabled.with(flaw),
-            rules: PhantomData::<MutantRules>,
-        })
+        Arc::new(ProtocolWith { disabled: self.disabled.with(flaw), rules: PhantomData::<MutantRules> })
     }
 }
 
 /// The correct rules, with all guards.
 pub fn sound() -> Arc<dyn Protocol> {
-    Arc::new(ProtocolWith {
-        disabled: Flaws::NONE,
-        rules: PhantomData::<Sound>,
-    })
+    Arc::new(ProtocolWith { disabled: Flaws::NONE, rules: PhantomData::<Sound> })
 }
 
 /// The rules without the guard that `flaw` names.

@@ -59,12 +59,7 @@ pub enum Action {
 }
 
 fn accepted(time: u64, content: Content<Value>) -> Accepted<Value> {
-    Accepted {
-        ballot: Stamp::new(time, 1),
-        op: OpId([time as u8; 16]),
-        base: None,
-        content,
-    }
+    Accepted { ballot: Stamp::new(time, 1), op: OpId([time as u8; 16]), base: None, content }
 }
 
 fn is_intact(replica: &Option<Cell<Value>>) -> bool {
@@ -94,10 +89,7 @@ impl SoleReplicaWorld {
             _ => Some(Cell::default()),
         };
         let replicas = script.chars().map(replica).collect();
-        SoleReplicaWorld {
-            replicas,
-            missing_guard,
-        }
+        SoleReplicaWorld { replicas, missing_guard }
     }
 
     /// Serves a request for the version's row. Returns `None` if the replica sends no reply because its row is corrupt.

@@ -19,11 +19,7 @@ use crate::story::elements::{self, Party};
 use crate::story::narrated::{Lifeline, Narrated};
 
 const PEERS: usize = 2;
-const FIRST_START: Start = Start {
-    nonce: 0,
-    number: 1,
-    opened_at: 1,
-};
+const FIRST_START: Start = Start { nonce: 0, number: 1, opened_at: 1 };
 
 /// The events that may happen.
 #[derive(Clone, Debug)]
@@ -120,10 +116,7 @@ pub enum Action {
 
 impl Peer {
     fn initial() -> Self {
-        let position = Position {
-            incarnation: FIRST_START.incarnation(true),
-            commits: FIRST_START.opened_at,
-        };
+        let position = Position { incarnation: FIRST_START.incarnation(true), commits: FIRST_START.opened_at };
         Peer { position, writes: 0 }
     }
 }
@@ -144,11 +137,7 @@ impl State {
     fn start(&mut self, event: Event, nonce: u32) {
         self.directory.commits += 1;
         self.directory.starts += 1;
-        let start = Start {
-            nonce,
-            number: self.directory.starts,
-            opened_at: self.directory.commits,
-        };
+        let start = Start { nonce, number: self.directory.starts, opened_at: self.directory.commits };
         let mut history = self.directory.history.clone();
         history.record_start::<MutantRules>(start);
         let trust = match event == Event::OlderRelease {
@@ -195,18 +184,13 @@ impl State {
 
     fn report(&mut self, index: usize) -> Option<()> {
         let (process, peer) = (self.process.as_mut()?, &mut self.peers[index]);
-        let reported = Position {
-            incarnation: process.incarnation,
-            commits: self.directory.commits,
-        };
+        let reported = Position { incarnation: process.incarnation, commits: self.directory.commits };
         match updated_position(Some(peer.position), reported, process.opened_at) {
             Ok(position) => {
                 peer.position = position;
                 peer.writes |= self.directory.writes;
                 process.peers[index] = Trust::Accepted;
-                process
-                    .history
-                    .prune::<MutantRules>(1, process.peers == [Trust::Accepted; PEERS]);
+                process.history.prune::<MutantRules>(1, process.peers == [Trust::Accepted; PEERS]);
             }
             Err(missing) => {
                 process.history.reject(missing);
@@ -233,11 +217,7 @@ impl StaleCopyWorld {
                 Event::PeerCrash
             }
         };
-        StaleCopyWorld {
-            events: script.chars().map(event).collect(),
-            missing_guard,
-            exception,
-        }
+        StaleCopyWorld { events: script.chars().map(event).collect(), missing_guard, exception }
     }
 
     /// The events that can happen next. Equal events are interchangeable, so only the first of them is offered.
@@ -322,10 +302,9 @@ impl Model for StaleCopyWorld {
             Property::always("a rejected directory never serves again", |_, state: &State| {
                 !state.directory.was_rejected || state.served_peers().next().is_none()
             }),
-            Property::always(
-                "only a restored directory is rejected",
-                |world: &Self, state: &State| !state.directory.was_rejected || world.is_restored(state),
-            ),
+            Property::always("only a restored directory is rejected", |world: &Self, state: &State| {
+                !state.directory.was_rejected || world.is_restored(state)
+            }),
             Property::always(Exception::UndetectedStaleCopy.title(), |world: &Self, state: &State| {
                 let is_stale = state.peers.iter().any(|peer| state.is_missing_writes_of(peer));
                 world.exception.is_none() || !is_stale || state.served_peers().next().is_none()
@@ -387,10 +366,9 @@ impl Narrated for StaleCopyWorld {
             },
             Action::Snapshot => node.note("a snapshot is taken"),
             Action::Check(index) => Party::node(index + 1).sends(node, describe_position(last.peers[index].position)),
-            Action::Report(index) => node.sends(
-                Party::node(index + 1),
-                format!("report commit {}", last.directory.commits),
-            ),
+            Action::Report(index) => {
+                node.sends(Party::node(index + 1), format!("report commit {}", last.directory.commits))
+            }
         }]
     }
 }

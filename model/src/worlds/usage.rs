@@ -76,11 +76,7 @@ impl UsageWorld {
         let replicas = layouts.iter().flatten().max().map_or(1, |highest| highest + 1);
         let views = layout_knowledge(replicas, &layouts, None).into_iter();
         let stages = views.filter_map(|(view, knowledge)| (view.lo == LayoutVersion(1)).then_some(knowledge));
-        UsageWorld {
-            operations: script.ops().to_vec(),
-            stages: stages.collect(),
-            missing_guard,
-        }
+        UsageWorld { operations: script.ops().to_vec(), stages: stages.collect(), missing_guard }
     }
 
     fn select_rules(&self) {
@@ -165,11 +161,7 @@ impl Model for UsageWorld {
             None => actions.push(Action::StartQuery),
             Some(query) => {
                 let nodes = query.voters.members().into_iter();
-                actions.extend(
-                    nodes
-                        .filter(|node| !query.reports.contains_key(node))
-                        .map(Action::Report),
-                );
+                actions.extend(nodes.filter(|node| !query.reports.contains_key(node)).map(Action::Report));
             }
         }
     }
@@ -235,10 +227,7 @@ impl UsageWorld {
 impl Narrated for UsageWorld {
     fn lifelines(&self, state: &State) -> Vec<Lifeline> {
         let client = |(op, operation): (usize, &ScriptOp)| {
-            let result = state
-                .acknowledged
-                .contains(&op)
-                .then(|| format!("#{op} is acknowledged"));
+            let result = state.acknowledged.contains(&op).then(|| format!("#{op} is acknowledged"));
             Lifeline::client(operation.client.into(), self.label(op)).with_facts(result)
         };
         let result = |usage: Usage| format!("exact result: {}", describe_totals(usage.objects, usage.bytes));

@@ -127,10 +127,7 @@ impl State {
         } else {
             // A node skips from the end of a page, which `Position::at` never places below the time zero.
             let end = end.filter(|_| start.below != Some(Stamp::ZERO));
-            end.map_or(Listing::Finished(Outcome::Correct), |end| Listing::Skipped {
-                start,
-                end,
-            })
+            end.map_or(Listing::Finished(Outcome::Correct), |end| Listing::Skipped { start, end })
         }
     }
 
@@ -211,9 +208,7 @@ impl Model for SkipWorld {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("no version is skipped", |_, state: &State| {
-                !state.ends_with(Outcome::SkippedVersion)
-            }),
+            Property::always("no version is skipped", |_, state: &State| !state.ends_with(Outcome::SkippedVersion)),
             Property::always("no current row that holds a version is skipped", |_, state: &State| {
                 !state.ends_with(Outcome::SkippedCurrentRow)
             }),
@@ -250,10 +245,7 @@ impl Narrated for SkipWorld {
             Listing::Finished(Outcome::RepeatedVersion) => Some("has listed a version of an earlier page"),
         };
         let client = Lifeline::new(Party::client(0), "client").with_facts(progress);
-        [client]
-            .into_iter()
-            .chain(state.keys.iter().enumerate().map(key))
-            .collect()
+        [client].into_iter().chain(state.keys.iter().enumerate().map(key)).collect()
     }
 
     fn messages(&self, _: &State, action: Action) -> Vec<Event> {

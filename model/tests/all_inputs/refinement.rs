@@ -47,29 +47,18 @@ fn replay(system: &System, step: Step) -> Result<(), String> {
     let [ballot, promised, watermark, offered] =
         [step.before.ballot, step.before.promised, step.watermark, step.offered].map(|rank| 2 * rank);
     let (domains, mut run) = (Domains(offered), Run::new(system));
-    let parameters = |name| {
-        system
-            .actions
-            .iter()
-            .find(|action| action.name == name)
-            .map(|action| &action.parameters)
-    };
+    let parameters = |name| system.actions.iter().find(|action| action.name == name).map(|action| &action.parameters);
     // `register.sys` has no watermarks and no syncs, and fewer parameters.
     let mut act = |name, arguments: &[(&str, u64)]| {
         let Some(parameters) = parameters(name) else {
             return (name == "raise").then_some(()).ok_or(format!("no action `{name}`"));
         };
-        let arguments = arguments
-            .iter()
-            .filter_map(|(name, value)| Some((Variable::parse(name)?, *value)));
-        let arguments: Vec<_> = arguments
-            .filter(|(variable, _)| parameters.contains(variable))
-            .collect();
-        run.step(&domains, name, &arguments)
-            .map_err(|rejection| match rejection {
-                Rejection::Guard(guard) => format!("{name}.{guard}"),
-                other @ (Rejection::Unknown | Rejection::Let) => format!("{name}: {other:?}"),
-            })
+        let arguments = arguments.iter().filter_map(|(name, value)| Some((Variable::parse(name)?, *value)));
+        let arguments: Vec<_> = arguments.filter(|(variable, _)| parameters.contains(variable)).collect();
+        run.step(&domains, name, &arguments).map_err(|rejection| match rejection {
+            Rejection::Guard(guard) => format!("{name}.{guard}"),
+            other @ (Rejection::Unknown | Rejection::Let) => format!("{name}: {other:?}"),
+        })
     };
     let answer = |n, s, b, t| [("r", 0), ("n", n), ("l", 0), ("s", s), ("b", b), ("t", t)];
     if !step.before.is_empty {

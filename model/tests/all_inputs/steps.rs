@@ -113,14 +113,7 @@ fn serve<R: Rules>(cell: &Cell<Payload>, request: &Request<Payload>, mut step: S
     match (request, &served.reply) {
         (Request::Read(fetch), Reply::Row { accepted }) => {
             let mut value = cell.accepted.clone();
-            if let (
-                Fetch::Metadata,
-                Some(Accepted {
-                    content: Content::Value(payload),
-                    ..
-                }),
-            ) = (fetch, &mut value)
-            {
+            if let (Fetch::Metadata, Some(Accepted { content: Content::Value(payload), .. })) = (fetch, &mut value) {
                 *payload = opaque((0, true), Access::Nothing);
             }
             assert_eq!(*accepted, value, "a read returns the stored value");
@@ -135,20 +128,12 @@ fn serve<R: Rules>(cell: &Cell<Payload>, request: &Request<Payload>, mut step: S
             if served.changed.is_some() {
                 (step.action, expected) = (Some("take"), Some(new));
             }
-            assert_eq!(
-                expected.map(|value| value.op),
-                Some(new.op),
-                "the row holds the acknowledged operation"
-            );
+            assert_eq!(expected.map(|value| value.op), Some(new.op), "the row holds the acknowledged operation");
             step.shown = Some(step.offered);
         }
         // A replica that rejected everything would be safe too, so the reason is checked.
         (_, Reply::Nack { seen }) if !matches!(request, Request::Read(_)) => {
-            let Row {
-                is_empty,
-                ballot,
-                promised,
-            } = step.before;
+            let Row { is_empty, ballot, promised } = step.before;
             let held = if is_empty { step.watermark } else { ballot };
             let passes_own_promise = matches!(request, Request::WriteBack(_) | Request::Accept(_));
             let is_outbid = step.offered < promised || (step.offered == promised && !passes_own_promise);
@@ -157,11 +142,7 @@ fn serve<R: Rules>(cell: &Cell<Payload>, request: &Request<Payload>, mut step: S
         }
         (request, reply) => panic!("{reply:?} is no reply to {request:?}"),
     }
-    assert_eq!(
-        after.accepted.as_ref(),
-        expected,
-        "only an accepted value is stored, and it is stored unchanged"
-    );
+    assert_eq!(after.accepted.as_ref(), expected, "only an accepted value is stored, and it is stored unchanged");
     step
 }
 
@@ -181,13 +162,8 @@ fn copy<R: Rules>(cell: &Cell<Payload>, new: &Accepted<Payload>, mut step: Step)
 #[test]
 fn merge_keeps_the_newest_value_and_the_highest_promise() {
     for (cell, new) in cells().flat_map(|cell| values(1, &[0, 1]).map(move |new| (cell.clone(), new))) {
-        let expected = (rank_of(cell.accepted.as_ref()) < new.ballot.rank()).then(|| Cell {
-            promised: cell.promised.max(new.ballot),
-            accepted: Some(new.clone()),
-        });
-        assert_eq!(
-            sealed(|| cell.merge(&new)),
-            expected.map_or(Copied::Held, Copied::Taken)
-        );
+        let expected = (rank_of(cell.accepted.as_ref()) < new.ballot.rank())
+            .then(|| Cell { promised: cell.promised.max(new.ballot), accepted: Some(new.clone()) });
+        assert_eq!(sealed(|| cell.merge(&new)), expected.map_or(Copied::Held, Copied::Taken));
     }
 }

@@ -44,19 +44,10 @@ fn walks_detect_flaws_on_their_recorded_seeds() {
         ("C7", "W;W|IM (available, ABC, BCD, CDE)", QuorumOfNewest, 0),
         ("C7", "W;W|IM (available, ABC, BCD, CDE)", EarlierMajorityCounts, 7),
         ("C9", "INM|R;DEL;R (available, AB, A, AB)", FloorNotSynced, 6),
-        (
-            "C9",
-            "W;DEL|W;R (available, ABC, then BCD)",
-            ForgetsAfterMajority,
-            3_120,
-        ),
+        ("C9", "W;DEL|W;R (available, ABC, then BCD)", ForgetsAfterMajority, 3_120),
     ] {
         let world = flawed_world(claim, title, flaw);
-        let detects = |seed: &u64| {
-            search(&world, Search::Biased { seed: *seed, walks: 1 })
-                .failure
-                .is_some()
-        };
+        let detects = |seed: &u64| search(&world, Search::Biased { seed: *seed, walks: 1 }).failure.is_some();
         let first = (seed..).take(WALKS_MAX).find(detects);
         let first = first.unwrap_or_else(|| panic!("{title} does not detect {flaw:?}"));
         if first != seed {

@@ -105,15 +105,9 @@ fn counterexamples_of_the_chain_family_are_saved_replayed_and_drawn() {
         (&["mutants", "fawn-nothing-flushed"][..], "to node 3: flush nothing"),
         (&["check", "hibari", "--size", "every write is served"], "hops 3"),
         (&["check", "hyperdex", "--size", "moving object"], "#2 returns: []"),
-        (
-            &["mutants", "chainreaction-remote-write-does-not-wait"],
-            "#1 starts to write key 1",
-        ),
+        (&["mutants", "chainreaction-remote-write-does-not-wait"], "#1 starts to write key 1"),
     ] {
-        assert!(
-            run(&[command, &["--save", name]].concat()).status.success(),
-            "{command:?}"
-        );
+        assert!(run(&[command, &["--save", name]].concat()).status.success(), "{command:?}");
         let replayed = run(&["replay", name, "--svg", drawing_name]);
         let text = String::from_utf8_lossy(&replayed.stdout);
         assert!(text.contains(expected) && text.contains(": broken"), "{text}");

@@ -49,10 +49,7 @@ fn separate_delivery_of_replies_gives_the_same_verdicts() {
         unfused.fusion = Fusion::Apart;
         assert!(!fails(&unfused), "{script}");
         let fused = search(&world(script), Search::Exhaustive);
-        assert!(
-            fused.complete && fused.unique < search(&unfused, Search::Exhaustive).unique,
-            "{script}"
-        );
+        assert!(fused.complete && fused.unique < search(&unfused, Search::Exhaustive).unique, "{script}");
     }
     for (script, flaw) in FLAWED {
         let mut unfused = world(script);
@@ -68,10 +65,7 @@ fn compare_with_unsorted_replicas(script: &str) {
     unsorted.sorted = false;
     let all = search(&unsorted, Search::Exhaustive);
     assert!(sorted.complete && all.complete, "{script}");
-    assert!(
-        sorted.unique < all.unique && all.unique <= 6 * sorted.unique,
-        "{script}"
-    );
+    assert!(sorted.unique < all.unique && all.unique <= 6 * sorted.unique, "{script}");
 }
 
 #[test]
@@ -157,9 +151,7 @@ fn is_linearizable(mut entries: Vec<Entry>) -> bool {
     };
     for entry in &entries {
         finish(&mut tester, entry.after);
-        tester
-            .on_invoke(entry.op.0, register_op(entry))
-            .expect("each operation is invoked once");
+        tester.on_invoke(entry.op.0, register_op(entry)).expect("each operation is invoked once");
     }
     finish(&mut tester, u16::MAX);
     tester.is_consistent()
@@ -191,12 +183,8 @@ fn history_checker_agrees_with_stateright() {
 fn small_trials() -> Vec<(String, Size)> {
     const FEW_STATES: usize = 9_000;
     let claims = claim::all().into_iter();
-    let sizes = claims.flat_map(|claim| {
-        claim
-            .sizes
-            .into_iter()
-            .chain(claim.mutants.into_iter().map(|mutant| mutant.size))
-    });
+    let sizes =
+        claims.flat_map(|claim| claim.sizes.into_iter().chain(claim.mutants.into_iter().map(|mutant| mutant.size)));
     let small = sizes.filter(|size| size.unique.is_none_or(|unique| unique < FEW_STATES) && size.script.len() <= 4);
     let small = small.filter(|size| size.replicas <= 3);
     small.map(|size| (size.title(), size)).collect()
@@ -206,14 +194,7 @@ fn without_reductions(size: &Size) -> Option<Case> {
     let WorldConfig::Bench(reduced) = size.particulars else {
         return None;
     };
-    Some(Case {
-        trial: Trial {
-            reductions: Reductions::None,
-            ..reduced
-        },
-        script: size.script,
-        nodes: size.replicas,
-    })
+    Some(Case { trial: Trial { reductions: Reductions::None, ..reduced }, script: size.script, nodes: size.replicas })
 }
 
 fn compare_without_reductions(is_selected: fn(&Size) -> bool) {

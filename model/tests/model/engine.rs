@@ -36,16 +36,10 @@ fn compare_engines(count: usize) {
         for size in claim.sizes.iter().filter(|size| is_small(size)).take(count) {
             let title = format!("{name} {}", size.title());
             let (stateright, own) = with_both_engines(|search| size.search_as(search), size.search);
-            assert!(
-                is_as_recorded(size, &stateright) && is_as_recorded(size, &own),
-                "{title}"
-            );
+            assert!(is_as_recorded(size, &stateright) && is_as_recorded(size, &own), "{title}");
             assert!(stateright.complete && own.complete, "{title}");
             assert_eq!((stateright.unique, stateright.met), (own.unique, own.met), "{title}");
-            assert!(
-                own.depth <= stateright.depth,
-                "{title}: a depth-first search cannot be shallower"
-            );
+            assert!(own.depth <= stateright.depth, "{title}: a depth-first search cannot be shallower");
             compared.insert(name);
         }
     }
@@ -88,10 +82,7 @@ fn both_engines_find_replayable_counterexamples() {
             let walk = scenario.replay().expect("the scenario replays");
             (failure.property, scenario.steps.len(), walk.verdict)
         });
-        let [
-            (property, stateright_steps, verdict),
-            (own_property, own_steps, own_verdict),
-        ] = results;
+        let [(property, stateright_steps, verdict), (own_property, own_steps, own_verdict)] = results;
         assert_eq!((property, verdict), (own_property, own_verdict), "{name}");
         assert!(
             own_steps <= stateright_steps,
@@ -180,9 +171,7 @@ impl Model for Counters {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("not forbidden", |model: &Self, state: &Pair| {
-                model.forbidden != Some((state.0, state.1))
-            }),
+            Property::always("not forbidden", |model: &Self, state: &Pair| model.forbidden != Some((state.0, state.1))),
             Property::sometimes("both at three", |_, state: &Pair| (state.0, state.1) == (3, 3)),
         ]
     }

@@ -34,11 +34,7 @@ fn a_size_that_expects_an_exception_is_violated_for_no_other_reason() {
     for (claim, exception, size) in sizes() {
         let title = size.title();
         if let Search::Biased { seed, .. } = size.search {
-            let tolerant = Size {
-                exception: None,
-                ..size
-            }
-            .search_as(Search::Biased { seed, walks: 100 });
+            let tolerant = Size { exception: None, ..size }.search_as(Search::Biased { seed, walks: 100 });
             assert!(tolerant.failure.is_none(), "{claim} {title}: {:?}", tolerant.failure);
         } else {
             // In the world of rows, an exception has its own property.

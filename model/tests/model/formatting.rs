@@ -10,17 +10,7 @@ fn script_notation_is_parsed() {
     let script = Script::parse("W|IM|RR|DEL@1;AGAIN1").unwrap();
     let kinds: Vec<Kind> = script.ops.iter().map(|script_op| script_op.kind).collect();
     let if_match = Kind::Put(Condition::WrittenBy(OpIndex(0)));
-    assert_eq!(
-        kinds,
-        [
-            Kind::Write,
-            if_match,
-            Kind::Read,
-            Kind::Read,
-            Kind::Delete,
-            Kind::Again(OpIndex(1))
-        ]
-    );
+    assert_eq!(kinds, [Kind::Write, if_match, Kind::Read, Kind::Read, Kind::Delete, Kind::Again(OpIndex(1))]);
     assert_eq!((script.keys(), script.ops[4].client), (2, 3));
     assert_eq!(script.kind(OpIndex(5)), if_match);
     assert!(Script::parse("W|X").is_err() && Script::parse("AGAIN0").is_err());
@@ -34,19 +24,13 @@ fn wide_tables_wrap_their_widest_column() {
         rows: vec![cells(["0", "#0's", "one two"]), cells(["1", "", ""])],
         below: vec!["more".to_owned()],
     };
-    assert_eq!(
-        narrow.to_string(),
-        "node | value | state\n0    | #0's  | one two\n1    |       |\nmore"
-    );
+    assert_eq!(narrow.to_string(), "node | value | state\n0    | #0's  | one two\n1    |       |\nmore");
     let mut wide = narrow;
     wide.rows[0][2] = "letters ".repeat(30);
     let text = wide.to_string();
     let lengths: Vec<usize> = text.lines().map(str::len).collect();
     assert_eq!(text.matches("letters").count(), 30);
-    assert!(
-        lengths.len() == 6 && lengths.iter().all(|length| *length <= 125),
-        "{text}"
-    );
+    assert!(lengths.len() == 6 && lengths.iter().all(|length| *length <= 125), "{text}");
 }
 
 #[test]

@@ -7,15 +7,7 @@ use trellis_model::search::history::{Entry, is_valid};
 use trellis_spec::register::WriteMode;
 
 fn entry(op: u8, kind: Kind, outcome: Outcome, after: u16) -> Entry {
-    Entry {
-        op: OpIndex(op),
-        kind,
-        key: Key(0),
-        author: OpIndex(op),
-        outcome: Some(outcome),
-        after,
-        attempts: 2,
-    }
+    Entry { op: OpIndex(op), kind, key: Key(0), author: OpIndex(op), outcome: Some(outcome), after, attempts: 2 }
 }
 
 fn read(op: u8, value: Option<u8>, after: u16) -> Entry {
@@ -31,10 +23,7 @@ fn read_must_not_miss_an_acknowledged_write() {
 
 #[test]
 fn old_value_reappears_only_if_a_write_may_apply_twice() {
-    let first = Entry {
-        outcome: Some(Outcome::Wrote),
-        ..entry(0, Kind::Write, Outcome::Wrote, 0)
-    };
+    let first = Entry { outcome: Some(Outcome::Wrote), ..entry(0, Kind::Write, Outcome::Wrote, 0) };
     let second = entry(1, Kind::Write, Outcome::Wrote, 0);
     let reads = [read(2, Some(0), 0), read(3, Some(1), 0b100), read(4, Some(0), 0b1100)];
     let mut history = vec![first, second];
@@ -51,11 +40,7 @@ fn only_one_of_two_creators_succeeds() {
     assert!(!is_valid(&[create(0), create(1)], 1, WriteMode::Strict));
     let rejected = entry(1, Kind::Put(Condition::Absent), Outcome::Refused(Some(OpIndex(0))), 0);
     assert!(is_valid(&[create(0), rejected.clone()], 1, WriteMode::Strict));
-    assert!(!is_valid(
-        &[entry(0, Kind::Put(Condition::Absent), Outcome::Wrote, 0b10), rejected],
-        1,
-        WriteMode::Strict
-    ));
+    assert!(!is_valid(&[entry(0, Kind::Put(Condition::Absent), Outcome::Wrote, 0b10), rejected], 1, WriteMode::Strict));
 }
 
 #[test]

@@ -102,29 +102,18 @@ fn saved_scenarios_render_as_mermaid() {
             SUSPECTS_PREFIX,
             "no order of effects explains the client results, violated: the consistency guarantee",
         ),
-        (
-            "gate-settled.json",
-            GATE_PREFIX,
-            "all client results are valid, violated: an open bucket's gate is open",
-        ),
+        ("gate-settled.json", GATE_PREFIX, "all client results are valid, violated: an open bucket's gate is open"),
     ] {
         let scenario = scenario(name);
         let diagram = render(&scenario);
         assert!(diagram.starts_with(prefix), "{diagram}");
-        assert!(
-            diagram.ends_with(&format!("    Note over client0,C: {end}\n")),
-            "{diagram}"
-        );
+        assert!(diagram.ends_with(&format!("    Note over client0,C: {end}\n")), "{diagram}");
         let arrows = assert_well_formed(&diagram);
         let delivered = count_steps(&scenario, |step| matches!(step, Action::Deliver { .. }));
         let lost = count_steps(&scenario, |step| matches!(step, Action::Serve { .. }));
         let late = count_steps(&scenario, |step| matches!(step, Action::Late { .. }));
         assert_eq!(count(&arrows, "->>"), delivered + lost + late, "{name}");
-        assert_eq!(
-            (count(&arrows, "-->>"), count(&arrows, "--x")),
-            (delivered, lost),
-            "{name}"
-        );
+        assert_eq!((count(&arrows, "-->>"), count(&arrows, "--x")), (delivered, lost), "{name}");
     }
 }
 
@@ -139,34 +128,19 @@ fn notes_show_views_and_client_results() {
         assert!(gate.contains(note), "{note}{gate}");
     }
     let goes_back = render(&scenario("goes-back.json"));
-    assert!(
-        goes_back.contains("    underway->>C: 6. write #35;0's @100.1\n"),
-        "{goes_back}"
-    );
+    assert!(goes_back.contains("    underway->>C: 6. write #35;0's @100.1\n"), "{goes_back}");
 }
 
 /// Returns the counterexample of a mutant, and its diagram.
 fn mutant(claim: &str, is_selected: impl Fn(&Mutant) -> bool, fusion: Fusion) -> (Scenario, String) {
     let claim = claim::find(claim).expect("the claim exists");
-    let mutant = claim
-        .mutants
-        .iter()
-        .find(|mutant| is_selected(mutant))
-        .expect("the claim or mutant exists");
+    let mutant = claim.mutants.iter().find(|mutant| is_selected(mutant)).expect("the claim or mutant exists");
     let mut world = mutant.world().expect("the world is a world of rows");
     world.fusion = fusion;
-    let failure = search(&world, mutant.size.search)
-        .failure
-        .expect("the mutant is detected");
-    let trace = failure
-        .counterexample
-        .expect("a counterexample in the world of rows has a trace");
+    let failure = search(&world, mutant.size.search).failure.expect("the mutant is detected");
+    let trace = failure.counterexample.expect("a counterexample in the world of rows has a trace");
     let scenario = Scenario::of(claim.name, mutant.name, &world, trace);
-    let diagram = scenario
-        .replay_in(&world)
-        .expect("the scenario replays")
-        .diagram
-        .to_string();
+    let diagram = scenario.replay_in(&world).expect("the scenario replays").diagram.to_string();
     (scenario, diagram)
 }
 
@@ -188,11 +162,7 @@ fn delayed_replies_are_drawn_when_they_arrive() {
     let served = count_steps(&scenario, |step| matches!(step, Action::Serve { .. }));
     let late = count_steps(&scenario, |step| matches!(step, Action::Late { .. }));
     assert!(0 < received && received <= served);
-    assert_eq!(
-        (count(&arrows, "->>"), count(&arrows, "-->>")),
-        (served + late, received),
-        "{diagram}"
-    );
+    assert_eq!((count(&arrows, "->>"), count(&arrows, "-->>")), (served + late, received), "{diagram}");
 }
 
 #[test]

@@ -37,10 +37,7 @@ fn a_claim_is_checked_and_listed() {
 fn check_skips_sizes_above_a_limit_and_those_never_completed() {
     let checked = run(&["check", "C1", "--skip-above", "128"]);
     let text = String::from_utf8_lossy(&checked.stdout);
-    assert!(
-        checked.status.success() && text.matches("holds ").count() == 1,
-        "{text}"
-    );
+    assert!(checked.status.success() && text.matches("holds ").count() == 1, "{text}");
     for (limit, is_walked) in [("149999", false), ("150000", true)] {
         let walked = run(&["check", "C5", "--size", "two retries, walks", "--skip-above", limit]);
         assert_eq!(walked.status.success(), is_walked, "3,000 walks within {limit} states");
@@ -58,10 +55,7 @@ fn known_violation_is_printed_and_passes() {
     let text = String::from_utf8_lossy(&checked.stdout);
     let new = text.find("#1 returns: found #0's");
     let old = text.find("#2 returns: found nothing");
-    assert!(
-        text.contains("violated, as expected") && new.is_some() && new < old,
-        "{text}"
-    );
+    assert!(text.contains("violated, as expected") && new.is_some() && new < old, "{text}");
 }
 
 #[test]
@@ -74,16 +68,11 @@ fn depth_first_failure_is_printed_with_a_short_counterexample() {
         program::check(&mut out, claim, |_| true, Engine::Stateright, None).unwrap();
         let text = String::from_utf8(out).expect("the output is UTF-8");
         let numbered = text.lines().filter_map(|line| line.split_once(". "));
-        numbered
-            .filter(|(number, _)| number.trim().parse::<u8>().is_ok())
-            .count()
+        numbered.filter(|(number, _)| number.trim().parse::<u8>().is_ok()).count()
     };
     let shortest = steps(&claim);
     claim.sizes[0].search = Search::Exhaustive;
-    let failure = claim.sizes[0]
-        .search()
-        .failure
-        .expect("the size is known to be violated");
+    let failure = claim.sizes[0].search().failure.expect("the size is known to be violated");
     assert!(matches!(failure.counterexample, Counterexample::Bench(steps_found) if steps_found.len() > shortest));
     assert_eq!(steps(&claim), shortest);
 }
@@ -176,11 +165,7 @@ fn counterexample_of_every_kind_of_world_is_saved_replayed_and_drawn() {
         assert!(caught.status.success() && replayed.status.success(), "{}", mutant.name);
         assert!(text.contains("\nviolated: "), "{}: {text}", mutant.name);
         let [svg, mermaid] = [&svg, &mermaid].map(|path| fs::read_to_string(path).unwrap());
-        assert!(
-            svg.contains(">1. ") && svg.contains("violated:"),
-            "{}: {svg}",
-            mutant.name
-        );
+        assert!(svg.contains(">1. ") && svg.contains("violated:"), "{}: {svg}", mutant.name);
         assert!(mermaid.contains(": 1. "), "{}: {mermaid}", mutant.name);
     }
     fs::remove_dir_all(&directory).unwrap();
@@ -199,10 +184,7 @@ fn workbench_scenario_is_rejected_for_nodes() {
     let error = empty("C10", "relay-counted-as-vote").unwrap_err().to_string();
     assert!(error.contains("cannot be made to relay"), "{error}");
     let (title, block_scenario) = empty("C10", "data-before-reference").unwrap();
-    assert_eq!(
-        (title.as_str(), block_scenario.block.is_some()),
-        ("C10 data-before-reference", true)
-    );
+    assert_eq!((title.as_str(), block_scenario.block.is_some()), ("C10 data-before-reference", true));
 }
 
 #[test]
@@ -217,10 +199,7 @@ fn invalid_arguments_fail_with_a_message() {
     ] {
         let output = run(arguments);
         let text = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            !output.status.success() && text.contains(expected),
-            "{arguments:?}: {text}"
-        );
+        assert!(!output.status.success() && text.contains(expected), "{arguments:?}: {text}");
     }
 }
 
@@ -251,21 +230,14 @@ fn bucket_gate_cannot_be_reopened_after_a_new_replica_settles_it() {
 fn retirement_lost_in_a_crash_leaves_results_valid() {
     let walk = scenario("forgotten-retirement.json").replay().unwrap();
     assert_eq!(walk.verdict, Verdict::ResponsesValid);
-    assert!(
-        walk.text.contains("A now holds nothing; A is in layouts 1..3"),
-        "{}",
-        walk.text
-    );
+    assert!(walk.text.contains("A now holds nothing; A is in layouts 1..3"), "{}", walk.text);
 }
 
 #[test]
 fn purge_scenarios_are_violations_only_with_their_flaws() {
     for (name, size) in [
         ("forgets-while-pulling.json", "W;DEL;R (A, then A again)"),
-        (
-            "forgotten-taken-for-never.json",
-            "INM|R;DEL;R (strict, clocks in order)",
-        ),
+        ("forgotten-taken-for-never.json", "INM|R;DEL;R (strict, clocks in order)"),
         ("newer-taken-for-tombstone.json", "W;DEL;IM|W (strict, object present)"),
         ("floor-is-a-report.json", "W;DEL;R (AB, then ABC, other rows too)"),
         ("base-ignores-floor.json", "INM|R;DEL;INM (strict, clocks in order)"),
@@ -287,10 +259,7 @@ fn purge_scenarios_are_violations_only_with_their_flaws() {
 fn impossible_step_fails_the_replay() {
     let mut forged = scenario("suspects-read-again.json");
     forged.steps.insert(0, Action::Crash { column: 2 });
-    assert_eq!(
-        forged.replay().map(|walk| walk.verdict),
-        Err(ReplayError::Impossible(0))
-    );
+    assert_eq!(forged.replay().map(|walk| walk.verdict), Err(ReplayError::Impossible(0)));
 }
 
 #[test]
@@ -310,20 +279,13 @@ fn directory_is_replayed_as_traces() {
 fn comparison_page_matches_the_output_of_compare() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/design/protocol-comparison.md");
     let page = fs::read_to_string(file).expect("the documentation page exists");
-    let (_, rest) = page
-        .split_once("<!-- compare -->\n")
-        .expect("the page has the opening marker");
-    let (tables, _) = rest
-        .split_once("<!-- /compare -->\n")
-        .expect("the page has the closing marker");
+    let (_, rest) = page.split_once("<!-- compare -->\n").expect("the page has the opening marker");
+    let (tables, _) = rest.split_once("<!-- /compare -->\n").expect("the page has the closing marker");
     let compared = run(&["compare"]);
     assert!(compared.status.success());
     let printed = String::from_utf8_lossy(&compared.stdout);
     assert!(tables.contains("| trellis |"), "the page has the table of costs");
-    assert!(
-        printed.contains(tables.trim()),
-        "paste the costs that `cargo model compare` prints between the markers"
-    );
+    assert!(printed.contains(tables.trim()), "paste the costs that `cargo model compare` prints between the markers");
 }
 
 #[test]
@@ -356,12 +318,7 @@ impl Explorer {
     fn start(claim: &str) -> Self {
         let wait_until_listening = |explorer: &mut Self| {
             while explorer.get("/").is_err() {
-                if explorer
-                    .0
-                    .try_wait()
-                    .expect("the child process can be polled")
-                    .is_some()
-                {
+                if explorer.0.try_wait().expect("the child process can be polled").is_some() {
                     return false;
                 }
                 thread::sleep(Duration::from_millis(10));
@@ -380,18 +337,12 @@ impl Explorer {
         drop(listener);
         let mut command = model_command();
         command.args(["explore", claim, "--address", &address.to_string()]);
-        Explorer(
-            command.stdout(Stdio::null()).spawn().expect("the binary starts"),
-            address,
-        )
+        Explorer(command.stdout(Stdio::null()).spawn().expect("the binary starts"), address)
     }
 
     fn get(&self, path: &str) -> io::Result<String> {
         let mut stream = TcpStream::connect(self.1)?;
-        write!(
-            stream,
-            "GET {path} HTTP/1.0\r\nHost: localhost\r\nConnection: close\r\n\r\n"
-        )?;
+        write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
         let mut response = String::new();
         stream.read_to_string(&mut response)?;
         Ok(response)
@@ -426,15 +377,9 @@ fn explorer_shows_short_states_and_named_steps_on_a_white_diagram() {
     ] {
         let response = Explorer::start(claim).get("/.states/0").unwrap();
         assert!(response.contains(expected_step), "{claim}: {response}");
-        assert!(
-            response.contains(r##"height=\"100%\" fill=\"#fff\""##),
-            "{claim}: {response}"
-        );
+        assert!(response.contains(r##"height=\"100%\" fill=\"#fff\""##), "{claim}: {response}");
         let states = response.split("\"state\":\"").skip(1);
         let lines = states.map(|rest| rest.split('"').next().unwrap().matches("\\n").count());
-        assert!(
-            lines.max().is_some_and(|lines| (3..15).contains(&lines)),
-            "{claim}: {response}"
-        );
+        assert!(lines.max().is_some_and(|lines| (3..15).contains(&lines)), "{claim}: {response}");
     }
 }

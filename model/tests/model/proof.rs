@@ -41,10 +41,8 @@ fn run_with(name: &str, contents: &str, arguments: &[&str]) -> Output {
     let path = std::env::temp_dir().join(format!("trellis-model-{}-{name}.sys", std::process::id()));
     fs::write(&path, contents).expect("the file can be written");
     let file = path.to_str().expect("the path is text");
-    let arguments: Vec<&str> = arguments
-        .iter()
-        .map(|argument| if *argument == "FILE" { file } else { argument })
-        .collect();
+    let arguments: Vec<&str> =
+        arguments.iter().map(|argument| if *argument == "FILE" { file } else { argument }).collect();
     let output = run(&arguments);
     fs::remove_file(&path).expect("the file exists");
     output
@@ -57,11 +55,7 @@ fn error_with(name: &str, contents: &str, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-const NEAREST: Limits = Limits {
-    states: 2_000,
-    walks: 0,
-    audits: 0,
-};
+const NEAREST: Limits = Limits { states: 2_000, walks: 0, audits: 0 };
 
 #[test]
 fn every_size_in_scope_refines_the_proved_system_and_every_action_and_premise_occurs() {
@@ -76,18 +70,11 @@ fn every_write_of_a_client_refines_once_sys_and_every_action_and_premise_occurs(
 fn check_every_size(system: System) {
     let mut executed = BTreeSet::new();
     let mut premises = Premises::of(&system);
-    let limits = Limits {
-        states: 60,
-        walks: 20,
-        audits: 0,
-    };
+    let limits = Limits { states: 60, walks: 20, audits: 0 };
     for (title, world) in refinement::worlds(&system) {
         let report = refinement::check(&system, &title, &world, limits, &mut premises);
         if let Some(counterexample) = report.counterexample {
-            panic!(
-                "{title} violates {}\n{}",
-                counterexample.violation, counterexample.walk.text
-            );
+            panic!("{title} violates {}\n{}", counterexample.violation, counterexample.walk.text);
         }
         executed.extend(report.actions);
     }
@@ -122,19 +109,10 @@ fn premises_are_those_of_all_nested_and_conjoined_implications() {
 #[test]
 fn complete_check_visits_the_same_states_as_the_model_checker() {
     let system = system();
-    for (name, title) in [
-        ("C9", "W;DEL;R (strict, clocks in order)"),
-        ("C9", "W;DEL;R (A, then A again)"),
-    ] {
+    for (name, title) in [("C9", "W;DEL;R (strict, clocks in order)"), ("C9", "W;DEL;R (A, then A again)")] {
         let claim = claim::find(name).unwrap();
         let size = claim.sizes.iter().find(|size| size.title() == title).unwrap();
-        let report = refinement::check(
-            &system,
-            title,
-            &size.world().unwrap(),
-            NEAREST,
-            &mut Premises::default(),
-        );
+        let report = refinement::check(&system, title, &size.world().unwrap(), NEAREST, &mut Premises::default());
         assert!(report.complete && report.counterexample.is_none(), "{report:?}");
         assert_eq!(Some(report.states), size.unique);
     }
@@ -171,11 +149,7 @@ fn each_safety_rule_of_a_clients_write_is_a_guard_of_once_sys() {
 #[test]
 fn violations_of_mutants_are_caused_by_their_flaws() {
     let systems = [system(), once_system()];
-    let limits = Limits {
-        states: 50,
-        walks: 10,
-        audits: 0,
-    };
+    let limits = Limits { states: 50, walks: 10, audits: 0 };
     for mutant in claim::all().into_iter().flat_map(|claim| claim.mutants) {
         let covered = mutants::COVERED.iter().find(|(name, _)| *name == mutant.name);
         if let (Some(_), Some((_, rule))) = (mutant.flaw, covered) {
@@ -204,16 +178,8 @@ fn sync_that_is_its_own_only_source_settles_its_promises() {
 #[test]
 fn every_mutant_of_the_proved_claims_is_classified() {
     let claims = mutants::CLAIMS.map(|name| claim::find(name).unwrap());
-    let mut all: Vec<&str> = claims
-        .iter()
-        .flat_map(|item| &item.mutants)
-        .map(|item| item.name)
-        .collect();
-    let mut listed: Vec<&str> = mutants::COVERED
-        .iter()
-        .chain(mutants::NOT_COVERED)
-        .map(|item| item.0)
-        .collect();
+    let mut all: Vec<&str> = claims.iter().flat_map(|item| &item.mutants).map(|item| item.name).collect();
+    let mut listed: Vec<&str> = mutants::COVERED.iter().chain(mutants::NOT_COVERED).map(|item| item.0).collect();
     all.sort_unstable();
     listed.sort_unstable();
     assert_eq!(listed, all);
@@ -236,19 +202,11 @@ fn update_that_differs_from_the_code_is_reported() {
 
 #[test]
 fn evaluator_accepts_the_proved_invariants_and_rejects_a_false_one() {
-    let limits = Limits {
-        states: 0,
-        walks: 2,
-        audits: 2,
-    };
+    let limits = Limits { states: 0, walks: 2, audits: 2 };
     let title = "C9 W|R;DEL;R (AB, A, AB)";
     let proved = check_edited(title, ("", ""), limits);
     assert!(proved.counterexample.is_none(), "{proved:?}");
-    let falsified = check_edited(
-        title,
-        ("invariant ", "invariant idle: !confirmed(R)\ninvariant "),
-        limits,
-    );
+    let falsified = check_edited(title, ("invariant ", "invariant idle: !confirmed(R)\ninvariant "), limits);
     assert_eq!(falsified.counterexample.unwrap().violation.rule, "idle");
 }
 
@@ -266,10 +224,7 @@ fn operators_have_the_documented_precedence() {
         let system = System::parse(&format!("fixed aa\nfixed bb\nfixed cc\ntheorem it: {text}")).unwrap();
         system.theorems[0].formula.clone()
     };
-    assert_eq!(
-        formula("!aa & bb | cc -> aa -> bb <-> cc"),
-        formula("((((!aa) & bb) | cc) -> (aa -> bb)) <-> cc")
-    );
+    assert_eq!(formula("!aa & bb | cc -> aa -> bb <-> cc"), formula("((((!aa) & bb) | cc) -> (aa -> bb)) <-> cc"));
     assert_eq!(formula("S < T <= B"), formula("forall B, S, T. !(T <= S) & (T <= B)"));
 }
 
@@ -278,10 +233,7 @@ fn invalid_declarations_are_rejected_with_their_line() {
     let prefix = "state has(N, S)\nghost seen(N)\ndefine any(s): exists T. s < T\ntheorem done: true\naction act(n)\n";
     for (declaration, error) in [
         ("invariant it: hsa(N, S)", "`hsa` is not declared"),
-        (
-            "invariant it: has(S, N)",
-            "`has` takes (node, stamp), not (stamp, node)",
-        ),
+        ("invariant it: has(S, N)", "`has` takes (node, stamp), not (stamp, node)"),
         ("invariant it: has(N, S", "expected `)`"),
         ("invariant it: N < M", "compares stamps or layouts"),
         ("invariant it: has(n, S)", "`n` is not a parameter"),
@@ -306,26 +258,17 @@ fn invalid_declarations_are_rejected_with_their_line() {
 fn prove_rejects_a_system_outside_the_decidable_fragment() {
     let cyclic = text() + "invariant cyclic: exists Q. in(N, Q)\n";
     let message = error_with("cyclic", &cyclic, &["prove", "FILE"]);
-    assert!(
-        message.contains("undecidable") && message.contains("node to set"),
-        "{message}"
-    );
+    assert!(message.contains("undecidable") && message.contains("node to set"), "{message}");
 }
 
 #[test]
 fn prove_explains_how_to_install_the_solvers() {
     let message = error_with("python", &text(), &["prove", "FILE", "--python", "missing-python"]);
-    assert!(
-        message.contains("missing-python") && message.contains("pip install -r"),
-        "{message}"
-    );
+    assert!(message.contains("missing-python") && message.contains("pip install -r"), "{message}");
 }
 
 #[test]
 fn refine_rejects_a_fixed_symbol_that_the_model_does_not_interpret() {
     let message = error_with("fixed", &(text() + "fixed spare(Q)\n"), &["refine", "--system", "FILE"]);
-    assert!(
-        message.contains("does not interpret the fixed symbol `spare`"),
-        "{message}"
-    );
+    assert!(message.contains("does not interpret the fixed symbol `spare`"), "{message}");
 }

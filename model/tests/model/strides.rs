@@ -35,12 +35,7 @@ fn observable_hash(state: &State) -> u64 {
         Progress::Responded { outcome, .. } => Some(outcome),
         Progress::Waiting | Progress::Running(_) => None,
     });
-    hash(&(
-        columns,
-        outcomes.collect::<Vec<_>>(),
-        &state.ghost,
-        oldest_needed(state),
-    ))
+    hash(&(columns, outcomes.collect::<Vec<_>>(), &state.ghost, oldest_needed(state)))
 }
 
 fn node_hash(column: &trellis_model::worlds::rows::Column) -> u64 {
@@ -90,10 +85,7 @@ fn assert_strides_reach_every_observable_state(about: &str, script: &str) {
     let world = world("C6", about, script);
     let ((by_steps, step_states), (by_strides, stride_states)) = (steps(&world), strides(&world));
     assert!(by_steps.is_subset(&by_strides), "{script} {about}");
-    assert!(
-        stride_states < step_states,
-        "{script} {about}: {stride_states} states, not {step_states}"
-    );
+    assert!(stride_states < step_states, "{script} {about}: {stride_states} states, not {step_states}");
 }
 
 #[test]
@@ -132,12 +124,7 @@ fn strides_detect_the_same_flaws_as_single_steps() {
         flawed.protocol = without(flaw);
         let [by_steps, by_strides] =
             [Search::Exhaustive, Search::Strides].map(|strategy| search(&flawed, strategy).failure);
-        assert_eq!(
-            by_steps.is_some(),
-            by_strides.is_some(),
-            "without guard {}",
-            flaw as u16
-        );
+        assert_eq!(by_steps.is_some(), by_strides.is_some(), "without guard {}", flaw as u16);
         detected += usize::from(by_steps.is_some());
     }
     assert!(detected > 5, "only {detected}");

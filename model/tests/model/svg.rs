@@ -55,12 +55,8 @@ fn explorer_draws_the_path_to_a_state() {
     let claim = claim::find("C2").expect("the claim or mutant exists");
     let mutant = claim.mutants.first().expect("the claim has a mutant");
     let world = mutant.world().expect("the world is a world of rows").unsorted();
-    let failure = search(&world, mutant.size.search)
-        .failure
-        .expect("the mutant is detected");
-    let trace = failure
-        .counterexample
-        .expect("a counterexample in the world of rows has a trace");
+    let failure = search(&world, mutant.size.search).failure.expect("the mutant is detected");
+    let trace = failure.counterexample.expect("a counterexample in the world of rows has a trace");
     let svg = world.as_svg(trace).expect("the trace can be drawn");
     assert_well_formed(&svg);
     assert!(svg.contains(">node<") && svg.contains("returns:"), "{svg}");

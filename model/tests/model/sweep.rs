@@ -88,13 +88,7 @@ fn sorted_clients(script: &str) -> Vec<String> {
 
 #[test]
 fn every_division_of_operations_among_clients_is_enumerated() {
-    let distinct = |length| {
-        scripts(length)
-            .iter()
-            .map(|script| sorted_clients(script))
-            .collect::<BTreeSet<_>>()
-            .len()
-    };
+    let distinct = |length| scripts(length).iter().map(|script| sorted_clients(script)).collect::<BTreeSet<_>>().len();
     // There are seven kinds of operation. The terms of each sum count the scripts with one, two and three clients. The
     // order of the clients does not matter.
     assert_eq!([distinct(1), distinct(2), distinct(3)], [7, 49 + 28, 343 + 343 + 84]);
@@ -104,12 +98,8 @@ fn every_division_of_operations_among_clients_is_enumerated() {
 
 #[test]
 fn client_orders_are_distinct_only_if_a_condition_expects_a_different_write() {
-    let orders = |script| {
-        distinct_scripts(3)
-            .iter()
-            .filter(|other| sorted_clients(other) == sorted_clients(script))
-            .count()
-    };
+    let orders =
+        |script| distinct_scripts(3).iter().filter(|other| sorted_clients(other) == sorted_clients(script)).count();
     assert_eq!(orders("W|DEL|IM"), 1);
     assert_eq!(orders("W|INM|IM"), 2);
 }
@@ -124,10 +114,7 @@ fn partly_replicated_object_is_acknowledged_and_missing_on_one_replica() {
             clocks: Clocks::AnyOrder,
         };
         for state in case.world(None).init_states() {
-            let holders = state
-                .columns
-                .iter()
-                .filter(|column| column.rows[0] != Default::default());
+            let holders = state.columns.iter().filter(|column| column.rows[0] != Default::default());
             assert_eq!((holders.count(), state.outcomes().count()), (2, 1));
         }
     }
@@ -138,35 +125,16 @@ fn sweep_reports_which_cases_were_exhausted() {
     let (passed, text) = output_of(&["sweep", "--world", "register", "--operations", "1", "--verbose"]);
     assert!(passed && text.contains("36 cases exhausted"), "{text}");
 
-    let (passed, text) = output_of(&[
-        "sweep",
-        "--world",
-        "register",
-        "--slice",
-        "1000/2000",
-        "--max-states",
-        "40",
-        "--verbose",
-    ]);
-    assert!(
-        passed && text.contains(" 0 cases exhausted") && text.contains(" 1 random walks"),
-        "{text}"
-    );
+    let (passed, text) =
+        output_of(&["sweep", "--world", "register", "--slice", "1000/2000", "--max-states", "40", "--verbose"]);
+    assert!(passed && text.contains(" 0 cases exhausted") && text.contains(" 1 random walks"), "{text}");
 }
 
 #[test]
 fn counterexample_of_a_sweep_is_saved_and_replayed() {
     let file = std::env::temp_dir().join(format!("trellis-model-sweep-{}.json", std::process::id()));
     let file = file.to_str().unwrap();
-    let (passed, text) = output_of(&[
-        "sweep",
-        "--operations",
-        "2",
-        "--without",
-        "write-below-quorum",
-        "--save",
-        file,
-    ]);
+    let (passed, text) = output_of(&["sweep", "--operations", "2", "--without", "write-below-quorum", "--save", file]);
     assert!(!passed && text.contains("VIOLATION in "), "{text}");
     let (passed, text) = output_of(&["replay", file]);
     std::fs::remove_file(file).unwrap();
@@ -178,16 +146,7 @@ fn assert_sweep_finds(guards: &[&str]) {
     for guard in guards {
         let file = std::env::temp_dir().join(format!("trellis-model-{guard}-{}.json", std::process::id()));
         let file = file.to_str().expect("the path is text");
-        let arguments = [
-            "--without",
-            guard,
-            "--threads",
-            "1",
-            "--seconds",
-            "3000",
-            "--save",
-            file,
-        ];
+        let arguments = ["--without", guard, "--threads", "1", "--seconds", "3000", "--save", file];
         let (passed, text) = output_of(&[&["sweep"], &arguments[..]].concat());
         assert!(!passed && text.contains("VIOLATION in "), "{guard}: {text}");
         let (passed, text) = output_of(&["replay", file]);

@@ -14,10 +14,7 @@ fn check_first_size(name: &str, search: Search) -> (Outcome, String) {
     (claim.sizes[0].search, claim.sizes[0].unique) = (search, None);
     let mut output = Vec::new();
     let outcome = program::check(&mut output, &claim, |_| true, Engine::Stateright, None);
-    (
-        outcome.expect("the output is in memory"),
-        String::from_utf8_lossy(&output).into_owned(),
-    )
+    (outcome.expect("the output is in memory"), String::from_utf8_lossy(&output).into_owned())
 }
 
 /// The first walks of a size, or `None` if it has fewer or is not searched by walks.

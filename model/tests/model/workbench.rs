@@ -53,11 +53,7 @@ fn guarantees_differ_in_the_orderings_that_they_respect() {
 #[test]
 fn read_of_an_unwritten_value_violates_every_guarantee() {
     let forged = [(0, found(3))];
-    for guarantee in [
-        Guarantee::Sequential,
-        Guarantee::MonotonicReads,
-        Guarantee::ReadAfterWrite,
-    ] {
+    for guarantee in [Guarantee::Sequential, Guarantee::MonotonicReads, Guarantee::ReadAfterWrite] {
         assert!(!satisfies(guarantee, "R", &forged));
     }
 }
@@ -65,33 +61,22 @@ fn read_of_an_unwritten_value_violates_every_guarantee() {
 /// Samples the states of a size. The reductions are disabled, so that responses to clients appear as messages in
 /// flight.
 fn tables(size: &Size) -> Vec<Table> {
-    let WorldConfig::Bench(trial) = size.particulars else {
-        panic!("{} is not a workbench size", size.title())
-    };
+    let WorldConfig::Bench(trial) = size.particulars else { panic!("{} is not a workbench size", size.title()) };
     let reductions = Reductions::None;
-    trial.subject.tables(&Case {
-        trial: Trial { reductions, ..trial },
-        script: size.script,
-        nodes: size.replicas,
-    })
+    trial.subject.tables(&Case { trial: Trial { reductions, ..trial }, script: size.script, nodes: size.replicas })
 }
 
 #[test]
 fn states_of_every_protocol_are_shown_without_rust_syntax() {
     let is_bench = |size: &Size| matches!(size.particulars, WorldConfig::Bench(_));
-    for claim in claim::all()
-        .into_iter()
-        .filter(|claim| claim.sizes.iter().all(is_bench))
-    {
+    for claim in claim::all().into_iter().filter(|claim| claim.sizes.iter().all(is_bench)) {
         let tables = claim.sizes.iter().flat_map(tables);
         let text = Vec::from_iter(tables.map(|table| table.to_string())).join("\n");
         for expected in [" to #0: ", "#0: in progress", "#0: done"] {
             assert!(text.contains(expected), "{}: no table contains {expected}", claim.name);
         }
         for line in text.lines() {
-            let code = ["{", "}", "::", "Some(", "None"]
-                .into_iter()
-                .find(|code| line.contains(code));
+            let code = ["{", "}", "::", "Some(", "None"].into_iter().find(|code| line.contains(code));
             assert_eq!(code, None, "{}: {line}", claim.name);
         }
     }
@@ -151,15 +136,7 @@ fn fields_are_shown_only_if_they_differ_from_the_default() {
     node.waits = vec![(5, Message::Store(FIRST)), (6, Message::TakeOver)];
     let names: Vec<String> = fields(&node).into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["version", "is new", "backed up", "waits"]);
-    assert_eq!(
-        cells(&node),
-        [
-            "number 1, by 7",
-            "yes",
-            "1: yes, 2: no",
-            "(5, store (number 1, by 7)), (6, take over)"
-        ]
-    );
+    assert_eq!(cells(&node), ["number 1, by 7", "yes", "1: yes, 2: no", "(5, store (number 1, by 7)), (6, take over)"]);
 }
 
 fn sheet<P: Protocol>(protocol: &P) -> Sheet {
@@ -173,10 +150,7 @@ fn chain_latency_is_the_sum_of_its_link_delays() {
     assert_eq!((sheet.write.round_trips(), sheet.write.alike.messages), (2.0, 6));
     assert_eq!((sheet.write.alike.durable, sheet.write.alike.most_from_one), (3, 1));
     let [ab, bc, ca] = [ZONES[0][1], ZONES[1][2], ZONES[2][0]];
-    assert_eq!(
-        sheet.write.zones_us,
-        [ZONES[0][0] + ab + bc + ca, 2 * ab + 2 * bc, ca + ab + bc + ZONES[2][2]]
-    );
+    assert_eq!(sheet.write.zones_us, [ZONES[0][0] + ab + bc + ca, 2 * ab + 2 * bc, ca + ab + bc + ZONES[2][2]]);
     assert_eq!(sheet.read.zones_us[2], 2 * ZONES[2][2]);
 }
 
@@ -200,14 +174,8 @@ fn trellis_write_leaves_its_zone_once_between_its_reservation_and_its_completion
 #[test]
 fn protocol_that_needs_all_replicas_blocks_until_failed_nodes_are_removed() {
     let [one_failed, two_failed] = sheet(&ELASTIC).survives;
-    assert_eq!(
-        (one_failed.writes, one_failed.reads, one_failed.removed),
-        (0, 0, Some(3))
-    );
-    assert_eq!(
-        (two_failed.writes, two_failed.reads, two_failed.removed),
-        (0, 0, Some(3))
-    );
+    assert_eq!((one_failed.writes, one_failed.reads, one_failed.removed), (0, 0, Some(3)));
+    assert_eq!((two_failed.writes, two_failed.reads, two_failed.removed), (0, 0, Some(3)));
     let [one_failed, two_failed] = sheet(&ABD).survives;
     assert_eq!((one_failed.writes, one_failed.reads, one_failed.removed), (3, 3, None));
     assert_eq!((two_failed.writes, two_failed.reads), (0, 0));
@@ -239,12 +207,7 @@ fn invalid_zones_file_is_rejected_with_the_reason() {
         (two_zones, "[[0, 1], [1e9, 0]]", nodes, "from Y to X is not between"),
         (two_zones, square, r#"["X", "Y"]"#, "there are 3 nodes"),
         (two_zones, square, r#"["X", "Y", "V"]"#, "a node is in V, but"),
-        (
-            two_zones,
-            square,
-            r#"["X", "Y", "Y"], "more": 1"#,
-            "unknown field `more`",
-        ),
+        (two_zones, square, r#"["X", "Y", "Y"], "more": 1"#, "unknown field `more`"),
     ] {
         let error = parsed(zones, delays, nodes).unwrap_err();
         assert!(error.contains(expected), "{error}");

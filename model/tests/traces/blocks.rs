@@ -23,19 +23,11 @@ fn version(number: u8) -> VersionId {
 }
 
 fn reference(number: u8) -> BlockReference {
-    BlockReference {
-        block: NAME,
-        owner: owner(),
-        version: version(number),
-        until: 50,
-    }
+    BlockReference { block: NAME, owner: owner(), version: version(number), until: 50 }
 }
 
 fn owner() -> Address {
-    Address {
-        placement: Placement::System,
-        key: b"nphotos".to_vec(),
-    }
+    Address { placement: Placement::System, key: b"nphotos".to_vec() }
 }
 
 fn block_store(number: u8, payload: StorePayload) -> Entry {
@@ -57,11 +49,7 @@ fn released(number: u8, others: bool, dropped: DropOutcome) -> Entry {
     Entry::Record(Record::Released(ReleaseStep {
         partition: PARTITION,
         reference: reference(number),
-        why: Release::Dead(InquirySubject {
-            owner: owner(),
-            version: version(number),
-            until: 50,
-        }),
+        why: Release::Dead(InquirySubject { owner: owner(), version: version(number), until: 50 }),
         others,
         now_us: 1000,
         dropped,
@@ -80,10 +68,7 @@ fn deleted(now_us: u64, references: block::ReferenceState, may_delete: bool) -> 
 }
 
 fn placed() -> Entry {
-    let status = |verdict| PlacingStatus {
-        verdict,
-        needs_data: false,
-    };
+    let status = |verdict| PlacingStatus { verdict, needs_data: false };
     Entry::Record(Record::Placed(PlaceRun {
         partition: PARTITION,
         view: View::default(),
@@ -128,11 +113,7 @@ fn lifecycle() -> Vec<Entry> {
         state: UploadState::Aborted,
         until: 50,
     };
-    let verdict = UploadVerdictStep {
-        key: b"u".to_vec(),
-        upload,
-        fate: UploadVerdict::UpToObject(50),
-    };
+    let verdict = UploadVerdictStep { key: b"u".to_vec(), upload, fate: UploadVerdict::UpToObject(50) };
     vec![
         header(1, 0),
         block_store(1, StorePayload::Data),
@@ -170,10 +151,7 @@ fn wrong_block_store_or_placement_is_reported() {
         ],
     );
     let text = forged_lifecycle_report(|entries| _ = entries[SECOND].block_store().events.remove(1));
-    assert_contains(
-        &text,
-        &["expected  first a check of the data", "recorded  both are on disk"],
-    );
+    assert_contains(&text, &["expected  first a check of the data", "recorded  both are on disk"]);
     let text = forged_lifecycle_report(|entries| entries[3].placed().events[0].2.verdict = Verdict::Reached);
     assert_contains(
         &text,
@@ -203,10 +181,7 @@ fn reference_dropped_too_early_is_reported() {
     let text = forged_lifecycle_report(|entries| entries[RELEASED].released().reference.until = 51);
     assert_contains(&text, &["expected  it is kept", "recorded  it is deleted"]);
     let text = forged_lifecycle_report(|entries| entries[LAST].released().dropped = DropOutcome::Gone);
-    assert_contains(
-        &text,
-        &["expected  it is deleted, and a mark of 1000 µs takes its place"],
-    );
+    assert_contains(&text, &["expected  it is deleted, and a mark of 1000 µs takes its place"]);
     let mut leaving = lifecycle();
     leaving[LAST].released().why = Release::Left;
     assert!(replay_single(&leaving).is_good(), "a node that leaves needs no proof");
@@ -224,20 +199,11 @@ fn block_deleted_too_early_is_reported() {
         ],
     );
     let text = forged_lifecycle_report(|entries| _ = entries.remove(LAST));
-    assert_contains(
-        &text,
-        &["expected  it is referenced", "recorded  unreferenced since 1000 µs"],
-    );
+    assert_contains(&text, &["expected  it is referenced", "recorded  unreferenced since 1000 µs"]);
     let older = Mark { since_us: 1 };
     let text =
         forged_lifecycle_report(|entries| entries[DELETED].deleted().held = block::ReferenceState::Marked(older));
-    assert_contains(
-        &text,
-        &[
-            "expected  unreferenced since 1000 µs",
-            "recorded  unreferenced since 1 µs",
-        ],
-    );
+    assert_contains(&text, &["expected  unreferenced since 1000 µs", "recorded  unreferenced since 1 µs"]);
     // After a crash, the replay cannot know which changes were undone.
     let mut entries = lifecycle();
     entries.truncate(LAST + 1);
@@ -265,19 +231,9 @@ fn wrong_pull_or_upload_decision_is_reported() {
     );
     let text =
         forged_lifecycle_report(|entries| entries[PULLED].pulled().events[2] = PullEvent::Judged(vec![NAME], true));
-    assert_contains(
-        &text,
-        &["all was fetched except 1 blocks", "expected  something is missing"],
-    );
+    assert_contains(&text, &["all was fetched except 1 blocks", "expected  something is missing"]);
     let text = forged_lifecycle_report(|entries| {
         entries[UPLOAD_VERDICT].upload_verdict().fate = UploadVerdict::UpToObject(0);
     });
-    assert_contains(
-        &text,
-        &[
-            "the collector at node",
-            "expected  UpToObject(50)",
-            "recorded  UpToObject(0)",
-        ],
-    );
+    assert_contains(&text, &["the collector at node", "expected  UpToObject(50)", "recorded  UpToObject(0)"]);
 }

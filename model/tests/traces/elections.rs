@@ -23,23 +23,14 @@ pub(super) fn election() -> Entry {
         }
     };
     push_step(Input::Start(stamp(3)), election.start(stamp(3)));
-    let promise = Reply::Promise {
-        accepted: None,
-        watermark: Stamp::ZERO,
-    };
+    let promise = Reply::Promise { accepted: None, watermark: Stamp::ZERO };
     for (round, reply) in [(1, promise), (2, Reply::Accept)] {
         for node in &NODES[..2] {
             let step = election.on_reply(round, *node, reply.clone());
             push_step(Input::Reply(round, *node, reply.clone()), step);
         }
     }
-    Entry::Record(Record::Election(ElectionRun {
-        version: LayoutVersion(2),
-        sets,
-        op,
-        candidate,
-        events,
-    }))
+    Entry::Record(Record::Election(ElectionRun { version: LayoutVersion(2), sets, op, candidate, events }))
 }
 
 /// Returns the record of an elector's step, and the resulting state.
@@ -51,28 +42,19 @@ pub(super) fn elector(cell: &Cell<Candidate>, request: Request<Candidate>, posit
         cell: cell.clone(),
         request,
         reply: served.reply,
-        kept: served
-            .changed
-            .as_ref()
-            .map_or(Replacement::AsItWas, |_| Replacement::Replaced(position)),
+        kept: served.changed.as_ref().map_or(Replacement::AsItWas, |_| Replacement::Replaced(position)),
         changed: served.changed,
     };
     (Entry::Record(Record::Elector(step)), resulting_cell)
 }
 
 pub(super) fn prepare(time: u64) -> Request<Candidate> {
-    Request::Prepare {
-        ballot: stamp(time),
-        purpose: Purpose::Propose,
-    }
+    Request::Prepare { ballot: stamp(time), purpose: Purpose::Propose }
 }
 
 /// The deletion of an empty bucket.
 pub(super) fn deletion() -> Entry {
-    let run = DeletionRun {
-        bucket: BucketId([3; 16]),
-        events: Vec::new(),
-    };
+    let run = DeletionRun { bucket: BucketId([3; 16]), events: Vec::new() };
     recorded(Deletion::default(), run, |deletion| {
         deletion.on(DeletionInput::Swapped(SwapOutcome::Under(stamp(4))));
         deletion.on(DeletionInput::Gate(GateOutcome::Set));
@@ -86,9 +68,7 @@ fn wrong_election_step_is_reported() {
     let text = forged_report(|entries| {
         let events = &mut entries[ELECTION].election().events;
         let last = events.len() - 1;
-        let Event::Stepped(_, output) = &mut events[last] else {
-            panic!("the last event is an input")
-        };
+        let Event::Stepped(_, output) = &mut events[last] else { panic!("the last event is an input") };
         *output = Step::Done(Outcome::Conditional(ConditionalOutcome::Unknown));
     });
     assert_contains(

@@ -11,10 +11,7 @@ use super::*;
 pub(super) const PARTITION: Partition = Partition(5);
 
 pub(super) fn view(lo: u64, hi: u64) -> View {
-    View {
-        lo: LayoutVersion(lo),
-        hi: LayoutVersion(hi),
-    }
+    View { lo: LayoutVersion(lo), hi: LayoutVersion(hi) }
 }
 
 /// Returns the inputs of epoch fencing for a request with this view and the node's newest layout.
@@ -24,27 +21,17 @@ pub(super) fn fencing_input(knowledge: &Knowledge, requested_view: View) -> Fenc
         footing: knowledge.fencing_state(NODES[0], PARTITION),
         asked: requested_view,
         newest: LayoutMark::of(&knowledge.newest().unwrap().hash()),
-        opened: Some(Openness {
-            synced: LayoutVersion(1),
-            raised: LayoutVersion::default(),
-        }),
+        opened: Some(Openness { synced: LayoutVersion(1), raised: LayoutVersion::default() }),
     }
 }
 
 pub(super) fn layout_snapshot() -> Entry {
-    Entry::Record(Record::Known(LayoutsKnown {
-        at: 0,
-        knowledge: knowledge(),
-        heard: AnnouncementSet::default(),
-    }))
+    Entry::Record(Record::Known(LayoutsKnown { at: 0, knowledge: knowledge(), heard: AnnouncementSet::default() }))
 }
 
 /// A request under a layout that the node does not know.
 pub(super) fn rejection() -> Entry {
-    let input = FencingInput {
-        opened: None,
-        ..fencing_input(&knowledge(), view(1, 2))
-    };
+    let input = FencingInput { opened: None, ..fencing_input(&knowledge(), view(1, 2)) };
     Entry::Record(Record::Refused(RefusedStep {
         partition: PARTITION,
         key: b"nphotos".to_vec(),
@@ -59,30 +46,18 @@ pub(super) fn second_layout() -> Layout {
     let first = knowledge.newest().unwrap().clone();
     let mut assignment = first.assignment.clone();
     assignment[usize::from(PARTITION.0)] = vec![1, 2];
-    Layout {
-        version: LayoutVersion(2),
-        previous: first.hash(),
-        assignment,
-        ..first
-    }
+    Layout { version: LayoutVersion(2), previous: first.hash(), assignment, ..first }
 }
 
 fn synced(node: NodeId) -> Announcement {
-    Announcement {
-        node,
-        partition: PARTITION,
-        version: LayoutVersion(2),
-    }
+    Announcement { node, partition: PARTITION, version: LayoutVersion(2) }
 }
 
 /// The node learns the second layout, the other nodes sync for it, and the node drops its rows.
 pub(super) fn node_leaves() -> Vec<Entry> {
     let learned = LayoutsStep {
         told: LayoutUpdate::Elected(vec![second_layout()]),
-        news: LayoutDelta {
-            learned: vec![LayoutVersion(2)],
-            ..LayoutDelta::default()
-        },
+        news: LayoutDelta { learned: vec![LayoutVersion(2)], ..LayoutDelta::default() },
         written_at: 21,
     };
     let announcements = vec![synced(NODES[1]), synced(NODES[2])];
@@ -95,12 +70,8 @@ pub(super) fn node_leaves() -> Vec<Entry> {
         },
         written_at: 22,
     };
-    let cleared = ClearedStep {
-        partition: PARTITION,
-        entered: Some(LayoutVersion(1)),
-        known_at: 22,
-        cleared: LayoutVersion(0),
-    };
+    let cleared =
+        ClearedStep { partition: PARTITION, entered: Some(LayoutVersion(1)), known_at: 22, cleared: LayoutVersion(0) };
     vec![
         Entry::Record(Record::Layouts(learned)),
         Entry::Record(Record::Layouts(announced)),
@@ -127,30 +98,18 @@ fn wrong_fencing_decision_is_reported() {
     let text = forged_report(|entries| entries[STEP_READ].step().0.shown.asked = view(0, 1));
     assert_contains(
         &text,
-        &[
-            "expected  rejected: the node has seen view 1-1",
-            "recorded  admitted under view 1-1, entered at layout 1",
-        ],
+        &["expected  rejected: the node has seen view 1-1", "recorded  admitted under view 1-1, entered at layout 1"],
     );
     let text = forged_report(|entries| {
         let openness = &mut entries[STEP_READ].step().0.shown.opened;
-        *openness = Some(Openness {
-            synced: LayoutVersion::default(),
-            raised: LayoutVersion::default(),
-        });
+        *openness = Some(Openness { synced: LayoutVersion::default(), raised: LayoutVersion::default() });
         entries.remove(LAYOUT_SNAPSHOT);
     });
-    assert_contains(
-        &text,
-        &["expected  rejected: the node does not know its purge watermark"],
-    );
+    assert_contains(&text, &["expected  rejected: the node does not know its purge watermark"]);
     let text = forged_report(|entries| entries[STEP_READ].step().0.shown.newest = LayoutMark(7));
     assert_contains(
         &text,
-        &[
-            "and layout 0000000000000007",
-            "expected  rejected: the layout is known with different content",
-        ],
+        &["and layout 0000000000000007", "expected  rejected: the layout is known with different content"],
     );
 }
 
@@ -174,10 +133,7 @@ fn fencing_state_that_contradicts_the_layouts_is_reported() {
         let openness = &mut entries[STEP_READ].step().0.shown.opened;
         openness.as_mut().unwrap().synced = LayoutVersion(2);
     });
-    assert_contains(
-        &text,
-        &["as received: synced for layout 1", "recorded  synced for layout 2"],
-    );
+    assert_contains(&text, &["as received: synced for layout 1", "recorded  synced for layout 2"]);
 }
 
 #[test]
@@ -211,16 +167,10 @@ fn wrongly_applied_layout_update_is_reported() {
     let text = forged_report(|entries| {
         let duplicate = entries[ANNOUNCED].clone();
         entries.insert(CLEARED, duplicate);
-        *entries[CLEARED].layouts() = LayoutsStep {
-            news: LayoutDelta::default(),
-            written_at: 23,
-            ..entries[CLEARED].layouts().clone()
-        };
+        *entries[CLEARED].layouts() =
+            LayoutsStep { news: LayoutDelta::default(), written_at: 23, ..entries[CLEARED].layouts().clone() };
     });
-    assert_contains(
-        &text,
-        &["input     2 syncs", "expected  a change", "recorded  nothing new"],
-    );
+    assert_contains(&text, &["input     2 syncs", "expected  a change", "recorded  nothing new"]);
     let text = forged_report(|entries| entries[ANNOUNCED].layouts().written_at = 20);
     assert_contains(&text, &["a position after the last change"]);
 }
@@ -244,11 +194,7 @@ fn partition_dropped_too_early_is_reported() {
 fn durable_layout_state_must_survive_a_restart() {
     let (entries, _) = valid_trace();
     let snapshot_of = |knowledge: Knowledge, announcements: &[Announcement]| {
-        let snapshot = LayoutsKnown {
-            at: 0,
-            knowledge,
-            heard: announcements.iter().copied().collect(),
-        };
+        let snapshot = LayoutsKnown { at: 0, knowledge, heard: announcements.iter().copied().collect() };
         Entry::Record(Record::Known(snapshot))
     };
     let mut newer = knowledge();
@@ -258,40 +204,20 @@ fn durable_layout_state_must_survive_a_restart() {
         replay([part(1, &before), part(2, &[header(2, 0), snapshot])])
     };
     // The change was not durable before the crash, so it may or may not survive.
-    for snapshot in [
-        snapshot_of(knowledge(), &[]),
-        snapshot_of(newer.clone(), &[synced(NODES[1])]),
-    ] {
+    for snapshot in [snapshot_of(knowledge(), &[]), snapshot_of(newer.clone(), &[synced(NODES[1])])] {
         let report = after_restart(snapshot, &[]);
         assert!(report.is_good(), "{report}");
     }
     let text = after_restart(snapshot_of(Knowledge::default(), &[]), &[]).to_string();
     assert_contains(
         &text,
-        &[
-            "0000000002.trace, record 1",
-            "as it was durable before the crash, or newer: layouts up to 1",
-        ],
+        &["0000000002.trace, record 1", "as it was durable before the crash, or newer: layouts up to 1"],
     );
     // After a clean shutdown, every change must survive.
     let closed = [Entry::Record(Record::Closed)];
     let text = after_restart(snapshot_of(newer, &[synced(NODES[1])]), &closed).to_string();
-    assert_contains(
-        &text,
-        &[
-            "as it was when the node stopped: layouts up to 2",
-            "recorded  layouts up to 2",
-        ],
-    );
-    assert!(
-        entries[LAYOUT_SNAPSHOT]
-            .clone()
-            .layout_snapshot()
-            .heard
-            .announcements()
-            .next()
-            .is_none()
-    );
+    assert_contains(&text, &["as it was when the node stopped: layouts up to 2", "recorded  layouts up to 2"]);
+    assert!(entries[LAYOUT_SNAPSHOT].clone().layout_snapshot().heard.announcements().next().is_none());
 }
 
 #[test]
@@ -304,24 +230,15 @@ fn later_part_is_checked_against_its_own_snapshot() {
     // The snapshot may precede the records of changes that it includes.
     let mut newer = knowledge();
     newer.learn(second_layout()).unwrap();
-    *later[1].layout_snapshot() = LayoutsKnown {
-        at: 21,
-        knowledge: newer,
-        heard: AnnouncementSet::default(),
-    };
+    *later[1].layout_snapshot() = LayoutsKnown { at: 21, knowledge: newer, heard: AnnouncementSet::default() };
     let report = replay([part(2, &later)]);
     assert!(report.is_good() && report.tally.doors == 0, "{report}");
     // If both trace files are present, the snapshot must equal the result of the recorded changes.
-    *later[1].layout_snapshot() = LayoutsKnown {
-        heard: [synced(NODES[1])].into_iter().collect(),
-        ..later[1].layout_snapshot().clone()
-    };
+    *later[1].layout_snapshot() =
+        LayoutsKnown { heard: [synced(NODES[1])].into_iter().collect(), ..later[1].layout_snapshot().clone() };
     later.truncate(2);
     let report = replay([part(1, &entries), part(2, &later)]);
-    assert_contains(
-        &report.to_string(),
-        &["expected  as its changes left it: layouts up to 2"],
-    );
+    assert_contains(&report.to_string(), &["expected  as its changes left it: layouts up to 2"]);
 }
 
 #[test]
@@ -346,8 +263,5 @@ fn snapshot_after_a_gap_restores_the_layout_state() {
     let report = replay_single(&entries);
     assert!(report.is_good() && report.tally.layouts == 3, "{report}");
     entries[ANNOUNCED + 1].layouts().news.raised.clear();
-    assert_contains(
-        &replay_single(&entries).to_string(),
-        &["partition 5 needs layout 2 and newer"],
-    );
+    assert_contains(&replay_single(&entries).to_string(), &["partition 5 needs layout 2 and newer"]);
 }

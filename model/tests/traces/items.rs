@@ -46,12 +46,7 @@ impl Node {
     }
 
     fn apply(&mut self, replica: Replica<RowKey>, rule: Rule, batch: Batch<RowKey, ContentDigest>) {
-        self.record(ReplicaEvent::Applied {
-            replica,
-            written_at: self.position,
-            rule,
-            batch: batch.clone(),
-        });
+        self.record(ReplicaEvent::Applied { replica, written_at: self.position, rule, batch: batch.clone() });
         self.position += 10;
         self.replica.commit::<_, Sound>(&batch);
         (batch.items.iter()).for_each(|(_, change)| self.rows.commit(change.clone()));
@@ -61,16 +56,8 @@ impl Node {
     fn write(&mut self, number: u64) {
         let (key, rows, request) = (KEY.to_vec(), self.rows.clone(), Request::Write(value(number)));
         let (response, batch) =
-            self.replica
-                .serve::<_, Sound>(&key, &rows, Gate::Open, &request, &ContentDigests::new());
-        let rule = Rule::Serve {
-            key,
-            rows,
-            gate: Gate::Open,
-            request,
-            digests: Default::default(),
-            response,
-        };
+            self.replica.serve::<_, Sound>(&key, &rows, Gate::Open, &request, &ContentDigests::new());
+        let rule = Rule::Serve { key, rows, gate: Gate::Open, request, digests: Default::default(), response };
         self.apply(self.replica.clone(), rule, batch);
     }
 
@@ -89,25 +76,14 @@ impl Node {
             bound: None,
             generation: 0,
         };
-        let (before, rows) = (
-            self.replica.clone(),
-            BTreeMap::from([(KEY.to_vec(), self.rows.clone())]),
-        );
+        let (before, rows) = (self.replica.clone(), BTreeMap::from([(KEY.to_vec(), self.rows.clone())]));
         let (step, batch) = self.replica.on_page::<_, Sound>(id, from, &page, &rows);
-        let rule = Rule::Join {
-            id,
-            from,
-            page,
-            rows,
-            step,
-        };
+        let rule = Rule::Join { id, from, page, rows, step };
         self.apply(before, rule, batch);
     }
 
     fn event(&mut self, index: usize) -> &mut ReplicaEvent {
-        let ItemRecord::Replica(step) = &mut self.records[index] else {
-            panic!("the record is not a replica's step")
-        };
+        let ItemRecord::Replica(step) = &mut self.records[index] else { panic!("the record is not a replica's step") };
         &mut step.event
     }
 }
@@ -153,13 +129,7 @@ fn write_run() -> OperationRun {
     let inputs = [Input::Start, response(0), response(2)];
     let mut events = Vec::from(inputs.map(|input| ExchangeEvent::Input(input.clone(), operation.on(input))));
     events.insert(1, ExchangeEvent::Sent(knowledge().view(PARTITION), sets.clone()));
-    ExchangeRun {
-        partition: PARTITION,
-        sets,
-        argument,
-        events,
-        is_truncated: false,
-    }
+    ExchangeRun { partition: PARTITION, sets, argument, events, is_truncated: false }
 }
 
 #[test]
@@ -179,11 +149,7 @@ fn valid_records_of_items_pass_and_contain_no_content() {
 #[test]
 fn wrong_response_or_batch_of_an_item_rule_is_reported() {
     let mut node = after_writes(&[1]);
-    if let ReplicaEvent::Applied {
-        rule: Rule::Serve { response, .. },
-        ..
-    } = node.event(0)
-    {
+    if let ReplicaEvent::Applied { rule: Rule::Serve { response, .. }, .. } = node.event(0) {
         *response = Response::Watching;
     }
     let expected = ["record 1: the K2V replica", "expected  Written", "recorded  Watching"];
@@ -258,10 +224,7 @@ fn items_may_be_discarded_only_with_their_bucket() {
     let discarded = |state, key: &[u8]| {
         let mut node = after_writes(&[1]);
         let (item, put, delete) = Default::default();
-        let batch = Batch {
-            items: vec![(key.to_vec(), ItemChange { item, put, delete })],
-            ..Batch::default()
-        };
+        let batch = Batch { items: vec![(key.to_vec(), ItemChange { item, put, delete })], ..Batch::default() };
         node.record(ReplicaEvent::Discarded(KEY.to_vec(), state));
         node.record(ReplicaEvent::Committed(batch, Some(20)));
         replayed(&node.records)

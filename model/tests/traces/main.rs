@@ -87,11 +87,7 @@ fn value(time: u64) -> Accepted<Row> {
 
 /// Returns the record of a replica's step, and the resulting row.
 fn step(cell: &Cell<Row>, request: &Request<Row>, position: u64, durable: u64) -> (Entry, Cell<Row>) {
-    let stored = StoredRow {
-        cell: cell.clone(),
-        watermark: Stamp::ZERO,
-        gate: GateState::default(),
-    };
+    let stored = StoredRow { cell: cell.clone(), watermark: Stamp::ZERO, gate: GateState::default() };
     let knowledge = knowledge();
     let fencing = fencing_input(&knowledge, knowledge.view(Partition(5)));
     let context = RowContext {
@@ -104,25 +100,14 @@ fn step(cell: &Cell<Row>, request: &Request<Row>, position: u64, durable: u64) -
     };
     let served = serve_row::<Row, Sound>(&context.admitted, &stored, context.now_us, context.skew_us, request);
     let encoded = postcard::to_vec(&RowStep::from_served(context, &stored, request, &served)).unwrap();
-    let replacement = served
-        .changed
-        .as_ref()
-        .map_or(Replacement::AsItWas, |_| Replacement::Replaced(position));
-    let entry = Entry::Step(
-        postcard::from_bytes(&encoded).unwrap(),
-        RowCommit {
-            kept: replacement,
-            durable,
-        },
-    );
+    let replacement = served.changed.as_ref().map_or(Replacement::AsItWas, |_| Replacement::Replaced(position));
+    let entry = Entry::Step(postcard::from_bytes(&encoded).unwrap(), RowCommit { kept: replacement, durable });
     (entry, served.changed.unwrap_or(stored.cell))
 }
 
 fn knowledge() -> Knowledge {
-    let member = |id: NodeId| layout::Member {
-        id,
-        ..layout::Member::storage([0; 32], [0; 16], String::new(), 1 << 40)
-    };
+    let member =
+        |id: NodeId| layout::Member { id, ..layout::Member::storage([0; 32], [0; 16], String::new(), 1 << 40) };
     Knowledge::of(layout::initial(NODES.map(member).to_vec(), 3, 8).unwrap())
 }
 
@@ -161,9 +146,7 @@ fn attempt() -> Entry {
         values,
     };
     recorded(write, run, |write| {
-        let Step::Ask(ask) = write.on(Input::Start(stamp(3))) else {
-            panic!("a write starts by sending a request")
-        };
+        let Step::Ask(ask) = write.on(Input::Start(stamp(3))) else { panic!("a write starts by sending a request") };
         for node in NODES {
             write.record_event(|run| run.record_sent(node, &ask.request));
         }
@@ -174,11 +157,7 @@ fn attempt() -> Entry {
 }
 
 fn header(incarnation: u64, part: u32) -> Entry {
-    Entry::Record(Record::Opened(Opened {
-        node: NODES[0],
-        life: incarnation,
-        part,
-    }))
+    Entry::Record(Record::Opened(Opened { node: NODES[0], life: incarnation, part }))
 }
 
 /// A valid trace: a write at stamp 3, a read, one run of each kind of machine, two promises of an elector, a write at
@@ -189,15 +168,7 @@ fn valid_trace() -> (Vec<Entry>, Cell<Row>) {
     let (later, cell) = step(&cell, &Request::Write(value(4)), 11, 10);
     let (first, promised) = elector(&Cell::default(), prepare(3), 8);
     let (second, _) = elector(&promised, prepare(4), 9);
-    let mut entries = vec![
-        header(1, 0),
-        layout_snapshot(),
-        write,
-        read,
-        attempt(),
-        listing(),
-        sync(),
-    ];
+    let mut entries = vec![header(1, 0), layout_snapshot(), write, read, attempt(), listing(), sync()];
     entries.extend([election(), first, second, deletion(), later]);
     entries.extend([scan(&cell), pull(&cell), rejection()]);
     entries.extend(fencing::node_leaves());
@@ -235,14 +206,8 @@ fn valid_trace_replays_with_the_expected_counts() {
     let report = replay_single(&entries);
     assert!(report.is_good(), "{report}");
     let tally = report.tally;
-    assert_eq!(
-        (tally.steps, tally.linked, tally.attempts, tally.listings),
-        (3, 2, 1, 1)
-    );
-    assert_eq!(
-        (tally.syncs, tally.elections, tally.electors, tally.deletions),
-        (1, 1, 2, 1)
-    );
+    assert_eq!((tally.steps, tally.linked, tally.attempts, tally.listings), (3, 2, 1, 1));
+    assert_eq!((tally.syncs, tally.elections, tally.electors, tally.deletions), (1, 1, 2, 1));
     assert_eq!((tally.refused, tally.doors, tally.layouts), (1, 6, 3));
     assert_eq!(tally.pages, 2);
     assert_eq!((tally.told, tally.sent), (19, 12));
@@ -255,15 +220,9 @@ fn trace_truncated_at_any_byte_has_no_divergence() {
     let complete = part(1, &valid_trace().0);
     let steps = replay_single(&valid_trace().0).tally.steps;
     for length in 0..complete.bytes.len() {
-        let part = TraceFile {
-            bytes: complete.bytes[..length].to_vec(),
-            ..complete.clone()
-        };
+        let part = TraceFile { bytes: complete.bytes[..length].to_vec(), ..complete.clone() };
         let report = replay([part]);
-        assert!(
-            report.divergence.is_none() && report.tally.steps <= steps,
-            "{length}: {report}"
-        );
+        assert!(report.divergence.is_none() && report.tally.steps <= steps, "{length}: {report}");
     }
 }
 
@@ -275,17 +234,8 @@ fn forged_reply_is_reported_with_location_and_description() {
         lines[0],
         "0000000000000001-0000000001.trace, record 3: the replica of row `nphotos` in partition 5 at node 0000000000000001"
     );
-    assert_contains(
-        lines[1],
-        &[
-            "input     read (Metadata) when it held the name of a bucket",
-            "under 3.0007",
-        ],
-    );
-    assert_contains(
-        lines[2],
-        &["expected  holds the name of a bucket of operation 09090909 under 3.0007"],
-    );
+    assert_contains(lines[1], &["input     read (Metadata) when it held the name of a bucket", "under 3.0007"]);
+    assert_contains(lines[2], &["expected  holds the name of a bucket of operation 09090909 under 3.0007"]);
     assert_eq!(lines[3], "  recorded  accepted; the row then: as it was");
 }
 
@@ -293,22 +243,13 @@ fn forged_reply_is_reported_with_location_and_description() {
 fn row_changed_between_two_steps_is_reported() {
     let (other, _) = step(&Cell::default(), &Request::Read(Fetch::Metadata), 0, 10);
     let text = forged_report(|entries| entries[STEP_READ] = other);
-    assert_contains(
-        &text,
-        &["expected  on the row as it was left", "recorded  on this row: nothing"],
-    );
+    assert_contains(&text, &["expected  on the row as it was left", "recorded  on this row: nothing"]);
 }
 
 #[test]
 fn unstored_or_spurious_row_change_is_reported() {
     let text = forged_report(|entries| entries[STEP_LATER].step().1.kept = Replacement::AsItWas);
-    assert_contains(
-        &text,
-        &[
-            "expected  a change of the row to the name of a bucket",
-            "recorded  none",
-        ],
-    );
+    assert_contains(&text, &["expected  a change of the row to the name of a bucket", "recorded  none"]);
     let text = forged_report(|entries| entries[STEP_READ].step().1.kept = Replacement::Replaced(12));
     assert_contains(&text, &["expected  no change of the row"]);
 }
@@ -326,24 +267,11 @@ fn issuer_id_of_another_node_is_reported() {
 #[test]
 fn driver_deviating_from_its_attempt_is_reported() {
     let text = forged_report(|entries| _ = entries[ATTEMPT].attempt().events.remove(2));
-    assert_contains(
-        &text,
-        &[
-            "a write of row `nphotos`",
-            "sent to node 0000000000000002",
-            "it was not, before",
-        ],
-    );
+    assert_contains(&text, &["a write of row `nphotos`", "sent to node 0000000000000002", "it was not, before"]);
     let text = forged_report(|entries| {
         entries[ATTEMPT].attempt().events[2] = Event::Sent(NODES[0], Request::Read(Fetch::Metadata))
     });
-    assert_contains(
-        &text,
-        &[
-            "expected  write the name",
-            "recorded  read (Metadata) to node 0000000000000001",
-        ],
-    );
+    assert_contains(&text, &["expected  write the name", "recorded  read (Metadata) to node 0000000000000001"]);
     let text = forged_report(|entries| {
         entries[ATTEMPT].attempt().events[3] = Event::Sent(NodeId(8), Request::Read(Fetch::Metadata))
     });
@@ -383,10 +311,7 @@ fn wrong_attempt_step_or_non_increasing_stamp_is_reported() {
         events.push(Event::Stepped(Input::Reply(1, NODES[1], nack.clone()), Step::Wait));
         events[4] = Event::Stepped(Input::Reply(1, NODES[0], nack), Step::Wait);
     });
-    assert_contains(
-        &text,
-        &["rejected for 8.0007", "expected  retry above 8.0007", "recorded  wait"],
-    );
+    assert_contains(&text, &["rejected for 8.0007", "expected  retry above 8.0007", "recorded  wait"]);
     let text = forged_report(|entries| {
         let events = &mut entries[ATTEMPT].attempt().events;
         events.truncate(4);
@@ -410,13 +335,7 @@ fn crash_may_lose_only_changes_that_were_not_durable() {
     let (_, newer) = step(&durable, &Request::Write(value(6)), 10, 0);
     assert!(after_restart(&durable).is_good() && after_restart(&newer).is_good());
     let text = after_restart(&Cell::default()).to_string();
-    assert_contains(
-        &text,
-        &[
-            "as it was durable before the crash, or newer",
-            "0000000002.trace, record 1",
-        ],
-    );
+    assert_contains(&text, &["as it was durable before the crash, or newer", "0000000002.trace, record 1"]);
     // After a clean shutdown, every change must survive.
     let closed: Vec<Entry> = entries.iter().cloned().chain([Entry::Record(Record::Closed)]).collect();
     let (read, _) = step(&durable, &Request::Read(Fetch::Metadata), 0, 0);
@@ -440,11 +359,7 @@ fn gaps_are_counted_and_nothing_is_concluded_across_them() {
     }
     // Durable positions from before the gap do not apply to later runs.
     let (write, _) = step(&Cell::default(), &Request::Write(value(3)), 3, 0);
-    let incarnations = [
-        part(1, &entries),
-        part(3, &[header(3, 0), write]),
-        part(4, &[header(4, 0), read.clone()]),
-    ];
+    let incarnations = [part(1, &entries), part(3, &[header(3, 0), write]), part(4, &[header(4, 0), read.clone()])];
     let report = replay(incarnations);
     assert!(report.is_good() && report.tally.gaps == 1, "{report}");
     // A trace file may end within its header, or directly after it.
@@ -457,10 +372,7 @@ fn gaps_are_counted_and_nothing_is_concluded_across_them() {
     let mut truncated = part(1, &entries);
     truncated.bytes.pop();
     let report = replay([truncated]);
-    assert!(
-        report.is_good() && report.tally.gaps == 1 && report.tally.steps == 2,
-        "{report}"
-    );
+    assert!(report.is_good() && report.tally.gaps == 1 && report.tally.steps == 2, "{report}");
 }
 
 #[test]
@@ -473,10 +385,7 @@ fn malformed_trace_is_rejected_without_panic() {
         // Any result is acceptable, but the replay must not panic.
         let _ = replay([corrupt]).to_string();
     }
-    assert_contains(
-        &replay_single(&entries[1..]).to_string(),
-        &["the first record must identify the node"],
-    );
+    assert_contains(&replay_single(&entries[1..]).to_string(), &["the first record must identify the node"]);
     let text = TraceFile::new("a.trace".to_owned(), b"{}".to_vec());
     assert_contains(
         &replay([text]).to_string(),

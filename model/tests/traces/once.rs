@@ -8,10 +8,7 @@ use super::*;
 fn reserved_write() -> Entry {
     let view = knowledge().view(Partition(5));
     let sets = knowledge().replica_sets::<Sound>(Partition(5), view);
-    let route = Route {
-        near: Some(NODES[0]),
-        silent: Vec::new(),
-    };
+    let route = Route { near: Some(NODES[0]), silent: Vec::new() };
     let write: Once<Row, Sound> = Once::new(sets.clone(), route, OpId([9; 16]), value(3).content, 100);
     let mut values = Values::default();
     let run = AttemptRun {

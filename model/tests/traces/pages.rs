@@ -35,16 +35,9 @@ pub(super) fn listing() -> Entry {
 /// A sync that finds one row, on which all sources agree.
 pub(super) fn sync() -> Entry {
     let sources = Sources::of::<Sound>(&knowledge(), NODES[0], Partition(5), layout::Health::Whole);
-    let cell = Cell {
-        promised: stamp(3),
-        accepted: Some(value(3)),
-    };
+    let cell = Cell { promised: stamp(3), accepted: Some(value(3)) };
     let sync: Sync<RowKey, Row, Sound> = Sync::new(sources.clone());
-    let run = SyncRun {
-        sources,
-        extent: Extent::Everything,
-        events: Vec::new(),
-    };
+    let run = SyncRun { sources, extent: Extent::Everything, events: Vec::new() };
     recorded(sync, run, |sync| {
         sync.on(layout::SyncInput::Start);
         for node in &NODES[1..] {
@@ -111,21 +104,12 @@ fn wrong_sync_step_is_reported() {
         ],
     );
     let text = forged_report(|entries| _ = entries[SYNC].sync().events.remove(3));
-    assert_contains(
-        &text,
-        &[
-            "input     the rows are copied, except 0",
-            "the purge watermark raised first",
-        ],
-    );
+    assert_contains(&text, &["input     the rows are copied, except 0", "the purge watermark raised first"]);
     let text = forged_report(|entries| {
         let events = &mut entries[SYNC].sync().events;
         events[2] = events[1].clone();
     });
-    assert_contains(
-        &text,
-        &["returns 1 rows in round 1, purge watermark 1.0007", "and one from each"],
-    );
+    assert_contains(&text, &["returns 1 rows in round 1, purge watermark 1.0007", "and one from each"]);
     let text = forged_report(|entries| {
         let events = &mut entries[SYNC].sync().events;
         events.push(SyncEvent::Stepped(SyncInput::StragglerTimeout, SyncStep::Wait));

@@ -14,11 +14,7 @@ const RAISED: usize = 8;
 const PULLED: usize = 9;
 
 fn purge_context() -> PurgeContext {
-    PurgeContext {
-        view: view(1, 1),
-        known_at: 0,
-        syncs: SyncActivity::Quiet,
-    }
+    PurgeContext { view: view(1, 1), known_at: 0, syncs: SyncActivity::Quiet }
 }
 
 fn reported(ballot: Stamp) -> Entry {
@@ -70,10 +66,7 @@ fn raised(entered: u64) -> Entry {
 /// A row is written, deleted and purged. A sync (the copying of a partition for a new layout) then raises the
 /// watermark, and a later page of rows for another node includes that watermark.
 fn lifecycle() -> Vec<Entry> {
-    let deletion = Accepted {
-        content: Content::Tombstone,
-        ..value(5)
-    };
+    let deletion = Accepted { content: Content::Tombstone, ..value(5) };
     let (write, cell) = step(&Cell::default(), &Request::Write(value(3)), 10, 0);
     let (deleted, _) = step(&cell, &Request::Write(deletion), 11, 10);
     let (mut read_after_purge, cell) = step(&Cell::default(), &Request::Read(Fetch::Metadata), 0, 12);
@@ -82,19 +75,9 @@ fn lifecycle() -> Vec<Entry> {
     let page = pulled.page();
     page.cells.clear();
     page.durable = 22;
-    page.of = PageOf::Pull {
-        extent: Extent::Everything,
-        watermark: stamp(7),
-    };
+    page.of = PageOf::Pull { extent: Extent::Everything, watermark: stamp(7) };
     let (start, end) = ([header(1, 0), layout_snapshot()], [raised(1), pulled]);
-    let middle = [
-        write,
-        deleted,
-        reported(stamp(5)),
-        purge_decision(),
-        purge(),
-        read_after_purge,
-    ];
+    let middle = [write, deleted, reported(stamp(5)), purge_decision(), purge(), read_after_purge];
     start.into_iter().chain(middle).chain(end).collect()
 }
 
@@ -117,9 +100,7 @@ fn tombstone_report_that_differs_from_the_row_is_a_mismatch() {
         ],
     );
     // A replica must not report its watermark in place of a row.
-    let text = forged_report_of(lifecycle(), |entries| {
-        entries.insert(READ_AFTER_PURGE, reported(stamp(5)))
-    });
+    let text = forged_report_of(lifecycle(), |entries| entries.insert(READ_AFTER_PURGE, reported(stamp(5))));
     assert_contains(&text, &["record 7: the replica", "recorded  a value under 5.0007"]);
 }
 
@@ -137,20 +118,13 @@ fn purge_or_report_during_a_sync_or_in_another_view_is_a_mismatch() {
         ],
     );
     let text = forged_report_of(lifecycle(), |entries| entries[PURGE].purge().grounds.view = view(1, 2));
-    assert_contains(
-        &text,
-        &[
-            "record 6: the data of",
-            "on reports under view 1-2? The node has view 1-1",
-        ],
-    );
+    assert_contains(&text, &["record 6: the data of", "on reports under view 1-2? The node has view 1-1"]);
 }
 
 #[test]
 fn purge_without_all_replicas_is_reported() {
-    let text = forged_report_of(lifecycle(), |entries| {
-        _ = entries[PURGE_DECISION].purge_decision().rows[0].reports.pop()
-    });
+    let text =
+        forged_report_of(lifecycle(), |entries| _ = entries[PURGE_DECISION].purge_decision().rows[0].reports.pop());
     assert_contains(
         &text,
         &[
@@ -164,54 +138,26 @@ fn purge_without_all_replicas_is_reported() {
         let step = entries[PURGE_DECISION].purge_decision();
         step.sets = ReplicaSets::new(vec![vec![NODES[0]]]);
     });
-    assert_contains(
-        &text,
-        &["record 5: a coordinator", "recorded  quorums of node 0000000000000001"],
-    );
+    assert_contains(&text, &["record 5: a coordinator", "recorded  quorums of node 0000000000000001"]);
 }
 
 #[test]
 fn decreasing_watermark_is_reported() {
-    let text = forged_report_of(lifecycle(), |entries| {
-        entries[READ_AFTER_PURGE].step().0.watermark = stamp(4)
-    });
-    assert_contains(
-        &text,
-        &[
-            "record 7: the replica",
-            "a purge watermark of at least 5.0007",
-            "recorded  4.0007",
-        ],
-    );
+    let text = forged_report_of(lifecycle(), |entries| entries[READ_AFTER_PURGE].step().0.watermark = stamp(4));
+    assert_contains(&text, &["record 7: the replica", "a purge watermark of at least 5.0007", "recorded  4.0007"]);
     let text = forged_report_of(lifecycle(), |entries| entries[RAISED].raised().watermark = stamp(4));
-    assert_contains(
-        &text,
-        &[
-            "record 8: the purge watermark of partition 5",
-            "expected  at least 5.0007",
-        ],
-    );
+    assert_contains(&text, &["record 8: the purge watermark of partition 5", "expected  at least 5.0007"]);
     let text = forged_report_of(lifecycle(), |entries| {
         let PageOf::Pull { watermark, .. } = &mut entries[PULLED].page().of else {
             panic!("the page belongs to a pull")
         };
         *watermark = stamp(6);
     });
-    assert_contains(
-        &text,
-        &[
-            "for a pull from",
-            "a purge watermark of at least 7.0007",
-            "recorded  6.0007",
-        ],
-    );
+    assert_contains(&text, &["for a pull from", "a purge watermark of at least 7.0007", "recorded  6.0007"]);
     // A page need not reflect changes that were not durable when the scan started.
     let mut entries = lifecycle();
     entries[PULLED].page().durable = 21;
-    entries[PULLED].page().of = PageOf::Pull {
-        extent: Extent::Everything,
-        watermark: stamp(5),
-    };
+    entries[PULLED].page().of = PageOf::Pull { extent: Extent::Everything, watermark: stamp(5) };
     let report = replay_single(&entries);
     assert!(report.is_good(), "{report}");
 }
@@ -220,21 +166,14 @@ fn decreasing_watermark_is_reported() {
 fn new_owner_serving_before_its_watermark_is_raised_is_reported() {
     // The node leaves in the second layout, and rejoins in the third.
     let (first, second) = (knowledge().newest().unwrap().clone(), second_layout());
-    let third = Layout {
-        version: LayoutVersion(3),
-        previous: second.hash(),
-        ..first
-    };
+    let third = Layout { version: LayoutVersion(3), previous: second.hash(), ..first };
     let mut newer = knowledge();
     newer.learn(second).unwrap();
     let mut snapshot = layout_snapshot();
     snapshot.layout_snapshot().knowledge = newer.clone();
     let learned = Entry::Record(Record::Layouts(LayoutsStep {
         told: LayoutUpdate::Elected(vec![third.clone()]),
-        news: LayoutDelta {
-            learned: vec![LayoutVersion(3)],
-            ..LayoutDelta::default()
-        },
+        news: LayoutDelta { learned: vec![LayoutVersion(3)], ..LayoutDelta::default() },
         written_at: 21,
     }));
     newer.learn(third).unwrap();
@@ -242,18 +181,9 @@ fn new_owner_serving_before_its_watermark_is_raised_is_reported() {
     let served = read.step().0;
     served.shown = fencing_input(&newer, view(1, 3));
     served.shown.known_at = 21;
-    served.shown.opened = Some(Openness {
-        synced: LayoutVersion(1),
-        raised: LayoutVersion(3),
-    });
+    served.shown.opened = Some(Openness { synced: LayoutVersion(1), raised: LayoutVersion(3) });
     (served.view, served.entered, served.watermark) = (view(1, 3), LayoutVersion(3), stamp(7));
     let entries = vec![header(1, 0), snapshot, learned, raised(3), read];
     let text = forged_report_of(entries, |entries| _ = entries.remove(3));
-    assert_contains(
-        &text,
-        &[
-            "record 3: the replica",
-            "expected  no reply before a sync raised the purge watermark",
-        ],
-    );
+    assert_contains(&text, &["record 3: the replica", "expected  no reply before a sync raised the purge watermark"]);
 }

@@ -23,10 +23,7 @@ use super::fencing::{PARTITION, fencing_input, layout_snapshot};
 use super::{assert_contains, forged_report_of, header, knowledge, replay_single, stamp};
 
 const BUCKET: BucketId = BucketId([1; 16]);
-const ENABLED: GateState = GateState {
-    gate: Gate::Enabled,
-    ballot: Stamp::new(1, 1),
-};
+const ENABLED: GateState = GateState { gate: Gate::Enabled, ballot: Stamp::new(1, 1) };
 // The indices of the entries of `valid_trace`.
 const SECOND_PUT: usize = 3;
 const READ: usize = 4;
@@ -41,11 +38,7 @@ struct MemoryKey {
 }
 
 fn row_key(row: RowRef) -> RowKey {
-    let key = VersionedKey {
-        bucket: BUCKET,
-        shard: 0,
-        key: b"key".to_vec(),
-    };
+    let key = VersionedKey { bucket: BUCKET, shard: 0, key: b"key".to_vec() };
     match row {
         RowRef::Target => key.row(RowId::Current).key,
         RowRef::OfKey(row) => key.row(row).key,
@@ -53,13 +46,7 @@ fn row_key(row: RowRef) -> RowKey {
 }
 
 fn fence(version: u64) -> Fence {
-    Fence {
-        bucket: BUCKET,
-        shard: BUCKET,
-        version,
-        stable: KeySpan::EMPTY,
-        end: None,
-    }
+    Fence { bucket: BUCKET, shard: BUCKET, version, stable: KeySpan::EMPTY, end: None }
 }
 
 impl Store for MemoryKey {
@@ -120,11 +107,7 @@ impl Store for MemoryKey {
     }
 
     fn clock(&mut self) -> Clock {
-        Clock {
-            now_us: 1000,
-            skew_us: 1000,
-            due_ms: 1,
-        }
+        Clock { now_us: 1000, skew_us: 1000, due_ms: 1 }
     }
 
     fn ledger(&self) -> Option<&Ledger> {
@@ -141,11 +124,7 @@ impl MemoryKey {
     fn serve(&mut self, map_version: u64, operation: Operation<'_, Row, Object>) -> Entry {
         let (knowledge, key) = (knowledge(), row_key(RowRef::Target));
         let input = fencing_input(&knowledge, knowledge.view(PARTITION));
-        let header = Header {
-            fence: fence(map_version),
-            watermark: Stamp::ZERO,
-            gate: ENABLED,
-        };
+        let header = Header { fence: fence(map_version), watermark: Stamp::ZERO, gate: ENABLED };
         let request = replica::Request {
             fencing: Fencing {
                 partition: PARTITION,
@@ -187,16 +166,9 @@ impl MemoryKey {
             ballot,
             op: OpId([time; 16]),
             base: None,
-            content: Content::Value(Version {
-                id: VersionId::Stamped(ballot),
-                stamp: ballot,
-                ..legacy
-            }),
+            content: Content::Value(Version { id: VersionId::Stamped(ballot), stamp: ballot, ..legacy }),
         });
-        self.serve(
-            2,
-            Operation::Key(ENABLED, &version::Request::Row(RowId::Current, write)),
-        )
+        self.serve(2, Operation::Key(ENABLED, &version::Request::Row(RowId::Current, write)))
     }
 
     fn read(&mut self, map_version: u64) -> Entry {
@@ -267,19 +239,11 @@ fn lost_version_is_reported() {
 #[test]
 fn unstored_transaction_is_reported() {
     let text = forged_report(|entries| entries[SECOND_PUT].replica().commit.kept = Replacement::AsItWas);
-    assert_contains(
-        &text,
-        &["expected  a stored change", "the current row then", "recorded  none"],
-    );
+    assert_contains(&text, &["expected  a stored change", "the current row then", "recorded  none"]);
 }
 
 #[test]
 fn skipped_load_is_reported() {
-    let text = forged_report(|entries| {
-        entries[READ]
-            .replica()
-            .loads
-            .retain(|load| !matches!(load, Load::Mark(_)))
-    });
+    let text = forged_report(|entries| entries[READ].replica().loads.retain(|load| !matches!(load, Load::Mark(_))));
     assert_contains(&text, &["expected  a load of the mark"]);
 }

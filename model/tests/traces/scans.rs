@@ -8,39 +8,22 @@ fn page(cell: &Cell<Row>, from: &[u8], purpose: PageOf) -> Entry {
     let knowledge = knowledge();
     let view = knowledge.view(Partition(5));
     let fencing = fencing_input(&knowledge, view);
-    let reading = Reading {
-        durable: 10,
-        admitted: fencing.footing.admit::<Sound>(Partition(5), view).unwrap(),
-        shown: fencing,
-    };
+    let reading =
+        Reading { durable: 10, admitted: fencing.footing.admit::<Sound>(Partition(5), view).unwrap(), shown: fencing };
     let cells = [(b"nphotos".to_vec(), cell.clone())];
-    Entry::Record(Record::Page(PageStep::from_cells(
-        reading,
-        from.to_vec(),
-        3,
-        &cells,
-        None,
-        purpose,
-    )))
+    Entry::Record(Record::Page(PageStep::from_cells(reading, from.to_vec(), 3, &cells, None, purpose)))
 }
 
 /// A page for a listing.
 pub(super) fn scan(cell: &Cell<Row>) -> Entry {
-    let purpose = PageOf::Scan {
-        to: b"o".to_vec(),
-        gate_key: None,
-        gate: GateState::default(),
-        told: vec![cell.ballot()],
-    };
+    let purpose =
+        PageOf::Scan { to: b"o".to_vec(), gate_key: None, gate: GateState::default(), told: vec![cell.ballot()] };
     page(cell, b"n", purpose)
 }
 
 /// A page for a sync.
 pub(super) fn pull(cell: &Cell<Row>) -> Entry {
-    let purpose = PageOf::Pull {
-        extent: Extent::Everything,
-        watermark: stamp(1),
-    };
+    let purpose = PageOf::Pull { extent: Extent::Everything, watermark: stamp(1) };
     page(cell, b"", purpose)
 }
 
@@ -49,9 +32,7 @@ fn page_with_missing_or_stale_rows_is_reported() {
     let text = forged_report(|entries| {
         let page = entries[SCAN].page();
         page.cells.clear();
-        let PageOf::Scan { told: reported, .. } = &mut page.of else {
-            panic!("the page belongs to a scan")
-        };
+        let PageOf::Scan { told: reported, .. } = &mut page.of else { panic!("the page belongs to a scan") };
         reported.clear();
     });
     assert_contains(
@@ -64,23 +45,13 @@ fn page_with_missing_or_stale_rows_is_reported() {
         ],
     );
     let text = forged_report(|entries| entries[PULL].page().cells.clear());
-    assert_contains(
-        &text,
-        &[
-            "record 13: the page of",
-            "for a pull from row ``",
-            "it is not among the rows",
-        ],
-    );
+    assert_contains(&text, &["record 13: the page of", "for a pull from row ``", "it is not among the rows"]);
     let pull_at = |time| {
         let (_, cell) = step(&Cell::default(), &Request::Write(value(time)), 0, 0);
         pull(&cell)
     };
     let text = forged_report(|entries| entries[PULL] = pull_at(2));
-    assert_contains(
-        &text,
-        &["or newer, where row `nphotos` was", "recorded  a value under 2.0007"],
-    );
+    assert_contains(&text, &["or newer, where row `nphotos` was", "recorded  a value under 2.0007"]);
     // The row may be as it was when the scan started, or newer than any recorded state.
     for time in [3, 9] {
         let (mut entries, _) = valid_trace();
@@ -98,30 +69,21 @@ fn page_with_missing_or_stale_rows_is_reported() {
 
 #[test]
 fn tombstone_missing_from_a_pull_must_be_covered_by_the_watermark() {
-    let deletion = Accepted {
-        content: Content::Tombstone,
-        ..value(5)
-    };
+    let deletion = Accepted { content: Content::Tombstone, ..value(5) };
     let replay_with_watermark = |watermark| {
         let (mut entries, cell) = valid_trace();
         let (deleted, _) = step(&cell, &Request::Write(deletion.clone()), 12, 12);
         let mut page = pull(&cell);
         page.page().cells.clear();
         page.page().durable = 12;
-        page.page().of = PageOf::Pull {
-            extent: Extent::Everything,
-            watermark: stamp(watermark),
-        };
+        page.page().of = PageOf::Pull { extent: Extent::Everything, watermark: stamp(watermark) };
         entries.splice(SCAN.., [deleted, page]);
         replay_single(&entries)
     };
     assert!(replay_with_watermark(5).is_good());
     assert_contains(
         &replay_with_watermark(4).to_string(),
-        &[
-            "expected  the tombstone, or a purge watermark of at least 5.0007",
-            "recorded  the purge watermark 4.0007",
-        ],
+        &["expected  the tombstone, or a purge watermark of at least 5.0007", "recorded  the purge watermark 4.0007"],
     );
 }
 
@@ -132,10 +94,7 @@ fn page_that_differs_from_its_request_or_reply_is_reported() {
     let text = forged_report(|entries| entries[PULL].page().from = b"o".to_vec());
     assert_contains(&text, &["rows in order, of the range that was requested"]);
     let text = forged_report(|entries| {
-        entries[PULL].page().of = PageOf::Pull {
-            extent: Extent::Leaves(LeafSet::default()),
-            watermark: stamp(1),
-        };
+        entries[PULL].page().of = PageOf::Pull { extent: Extent::Leaves(LeafSet::default()), watermark: stamp(1) };
     });
     assert_contains(&text, &["rows of the requested leaves", "recorded  row `nphotos`"]);
     let text = forged_report(|entries| {
@@ -144,29 +103,14 @@ fn page_that_differs_from_its_request_or_reply_is_reported() {
         };
         reported.clear();
     });
-    assert_contains(
-        &text,
-        &[
-            "expected  rows under [4.0007] reported",
-            "recorded  rows under [] reported",
-        ],
-    );
+    assert_contains(&text, &["expected  rows under [4.0007] reported", "recorded  rows under [] reported"]);
     let text = forged_report(|entries| entries[SCAN].page().shown.asked = View::default());
-    assert_contains(
-        &text,
-        &[
-            "epoch fencing of partition 5",
-            "expected  rejected: the node has seen view 1-1",
-        ],
-    );
+    assert_contains(&text, &["epoch fencing of partition 5", "expected  rejected: the node has seen view 1-1"]);
 }
 
 #[test]
 fn scan_with_a_stale_gate_is_reported() {
-    let gate = |gate, time| Accepted {
-        content: Content::Value(Row::Gate(gate)),
-        ..value(time)
-    };
+    let gate = |gate, time| Accepted { content: Content::Value(Row::Gate(gate)), ..value(time) };
     let replay_with_gate = |state: GateState| {
         let (mut entries, _) = valid_trace();
         let (closed, _) = step(&Cell::default(), &Request::Write(gate(Gate::Closed, 6)), 10, 10);
@@ -182,10 +126,7 @@ fn scan_with_a_stale_gate_is_reported() {
         entries.splice(LAYOUT_SNAPSHOT + 1.., [closed, scan]);
         replay_single(&entries)
     };
-    let closed = GateState {
-        gate: Gate::Closed,
-        ballot: stamp(6),
-    };
+    let closed = GateState { gate: Gate::Closed, ballot: stamp(6) };
     assert!(replay_with_gate(closed).is_good());
     assert_contains(
         &replay_with_gate(GateState::default()).to_string(),

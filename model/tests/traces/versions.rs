@@ -32,12 +32,7 @@ fn interrupted_read<R: Rules>() -> Entry {
         values,
     };
     let reply = |node: usize, accepted| Input::Reply(1, NODES[node], Reply::Row { accepted });
-    let inputs = [
-        Input::Start(Stamp::ZERO),
-        reply(0, Some(value(3))),
-        reply(1, None),
-        Input::View(sets),
-    ];
+    let inputs = [Input::Start(Stamp::ZERO), reply(0, Some(value(3))), reply(1, None), Input::View(sets)];
     recorded(read, run, |read| {
         for input in inputs {
             if let Step::Ask(outgoing) = read.on(input) {
@@ -70,17 +65,10 @@ fn trace_of_another_version_is_rejected() {
 fn sync_of_an_entering_node_must_store_its_gates() {
     let sources = Sources::of::<Sound>(&knowledge(), NODES[0], Partition(5), layout::Health::Whole);
     let sync: Sync<RowKey, Row, Sound> = Sync::entering(sources.clone(), gate_and_fence_keys());
-    let run = SyncRun {
-        sources,
-        extent: Extent::Everything,
-        events: Vec::new(),
-    };
+    let run = SyncRun { sources, extent: Extent::Everything, events: Vec::new() };
     let gate = Cell {
         promised: stamp(3),
-        accepted: Some(Accepted {
-            content: Content::Value(Row::Gate(Gate::Enabled)),
-            ..value(3)
-        }),
+        accepted: Some(Accepted { content: Content::Value(Row::Gate(Gate::Enabled)), ..value(3) }),
     };
     let entry = recorded(sync, run, |sync| {
         sync.on(layout::SyncInput::Start);

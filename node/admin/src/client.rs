@@ -78,9 +78,7 @@ impl Client {
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        Err(first_error.unwrap_or(ClientError::NotRunning {
-            directory: data_dir.to_owned(),
-        }))
+        Err(first_error.unwrap_or(ClientError::NotRunning { directory: data_dir.to_owned() }))
     }
 
     async fn connect_to(data_dir: &Path) -> Result<Self, ClientError> {
@@ -171,10 +169,7 @@ impl Client {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(response_error(self.data_dir.clone(), &*error)),
             Err(_) => {
-                return Err(response_error(
-                    self.data_dir.clone(),
-                    &format!("timed out after {timeout:?}"),
-                ));
+                return Err(response_error(self.data_dir.clone(), &format!("timed out after {timeout:?}")));
             }
         };
         if status.is_success() {
@@ -193,10 +188,7 @@ impl Client {
     ) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
         let mut request = Request::builder().method(method).uri(path).header(header::HOST, "node");
         if let Some(name) = audit::sudo_user() {
-            request = request.header(
-                SUDO_USER_HEADER,
-                utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string(),
-            );
+            request = request.header(SUDO_USER_HEADER, utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string());
         }
         // The connection runs in a separate task, which may still be finishing the previous response.
         self.sender.ready().await?;
@@ -215,10 +207,8 @@ fn candidate_directories(data_dir: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(data_dir)?.flatten();
     let mut nodes: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     // Inaccessible node directories are included, so that connecting to them reports the permission error.
-    let has_node_name = |path: &Path| {
-        path.file_name()
-            .is_some_and(|name| name.as_encoded_bytes().starts_with(b"node-"))
-    };
+    let has_node_name =
+        |path: &Path| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"node-"));
     nodes.retain(|path| {
         let is_running = path.join(SOCKET_FILE).try_exists();
         path.is_dir() && is_running.unwrap_or_else(|_| has_node_name(path))
@@ -242,8 +232,5 @@ fn connect_error(data_dir: PathBuf, error: &io::Error) -> ClientError {
 
 fn response_error(data_dir: PathBuf, problem: &(impl ToString + ?Sized)) -> ClientError {
     let problem = problem.to_string();
-    ClientError::NoResponse {
-        directory: data_dir,
-        problem,
-    }
+    ClientError::NoResponse { directory: data_dir, problem }
 }

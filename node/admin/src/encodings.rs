@@ -94,10 +94,7 @@ fn layout(choices: &mut Choices) -> LayoutStatus {
 
 pub(crate) fn status(choices: &mut Choices) -> Status {
     let nodes = choices.list_of(node);
-    let link = |node: &NodeStatus| LinkStatus {
-        id: node.id.clone(),
-        throughput: choices.any(),
-    };
+    let link = |node: &NodeStatus| LinkStatus { id: node.id.clone(), throughput: choices.any() };
     let links = nodes.iter().map(link).collect();
     Status {
         version: choices.any(),
@@ -136,10 +133,7 @@ pub(crate) fn status(choices: &mut Choices) -> Status {
 }
 
 fn new_node(choices: &mut Choices) -> NewNode {
-    NewNode {
-        id: NodeName::arbitrary(choices),
-        address: choices.any(),
-    }
+    NewNode { id: NodeName::arbitrary(choices), address: choices.any() }
 }
 
 proptest! {

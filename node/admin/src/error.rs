@@ -26,10 +26,9 @@ pub(crate) fn admin_error(status: StatusCode, message: String) -> AdminError {
 impl From<KeyError> for AdminError {
     fn from(error: KeyError) -> Self {
         match error {
-            KeyError::NoSuchKey(_) => admin_error(
-                StatusCode::NOT_FOUND,
-                format!("{error}; run `trellis key list` to see the existing keys"),
-            ),
+            KeyError::NoSuchKey(_) => {
+                admin_error(StatusCode::NOT_FOUND, format!("{error}; run `trellis key list` to see the existing keys"))
+            }
             KeyError::OwnsBuckets(_) | KeyError::HasParent { .. } | KeyError::RenewedMeanwhile(_) => {
                 admin_error(StatusCode::CONFLICT, error.to_string())
             }

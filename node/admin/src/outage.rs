@@ -44,14 +44,7 @@ impl OperatorKeyCache {
             other_id != id && verified_at.saturating_sub(verified.verified_at) < VERIFIED_TTL
         });
         if let Some((key, secret)) = entry.filter(|(key, _)| key.operator) {
-            verified.insert(
-                id.clone(),
-                VerifiedKey {
-                    key,
-                    secret,
-                    verified_at,
-                },
-            );
+            verified.insert(id.clone(), VerifiedKey { key, secret, verified_at });
         }
     }
 
@@ -59,11 +52,7 @@ impl OperatorKeyCache {
     pub(crate) fn find(&self, context: &AdminContext, id: &AccessKey) -> Option<(KeySummary, Credential)> {
         let replica_key = context.access_keys().stale_key(id);
         let (key, secret) = replica_key.unwrap_or_else(|| self.recent(id, context.uptime()))?;
-        let credential = Credential {
-            secret,
-            bucket_creation: BucketCreation::Denied,
-            rate: key.rate,
-        };
+        let credential = Credential { secret, bucket_creation: BucketCreation::Denied, rate: key.rate };
         let is_expired = key.ends_ms.is_some_and(|ends_ms| context.now_ms() >= ends_ms);
         (key.operator && !is_expired).then_some((key, credential))
     }

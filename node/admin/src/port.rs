@@ -167,11 +167,7 @@ impl AdminPages {
         let read = async {
             let key = context.access_keys().key_uncached(id).await?;
             // Policies cannot be read during an outage, so a key that has any is not recorded.
-            let signer = context
-                .store()
-                .signer(id)
-                .await?
-                .filter(|signer| signer.identity.is_none());
+            let signer = context.store().signer(id).await?.filter(|signer| signer.identity.is_none());
             let secret = signer.map(|signer| signer.credential.secret);
             operators.record(id, key.clone().zip(secret), context.uptime());
             Ok(key)
@@ -316,8 +312,6 @@ fn not_found_error(method: &Method, path: &str) -> AdminError {
 fn redirect_to_console() -> Response<Bytes> {
     let mut response = Response::new(Bytes::new());
     *response.status_mut() = StatusCode::FOUND;
-    response
-        .headers_mut()
-        .insert(LOCATION, HeaderValue::from_static(CONSOLE));
+    response.headers_mut().insert(LOCATION, HeaderValue::from_static(CONSOLE));
     response
 }

@@ -52,11 +52,7 @@ pub(crate) fn is_route(path: &str) -> bool {
 
 impl SignIn {
     pub(crate) fn new(context: AdminContext) -> Self {
-        SignIn {
-            context,
-            permits: Arc::new(Semaphore::new(CONCURRENT_MAX)),
-            attempts: Arc::default(),
-        }
+        SignIn { context, permits: Arc::new(Semaphore::new(CONCURRENT_MAX)), attempts: Arc::default() }
     }
 
     #[boxed]
@@ -76,10 +72,7 @@ impl SignIn {
                 Ok(to_json(&parameters.map_err(public_error)?))
             }
             (Method::POST, []) => self.redeem(parse_body(&request.body)?, address, is_secure, audit).await,
-            (method, _) => Err(admin_error(
-                StatusCode::NOT_FOUND,
-                format!("there is no {method} {path}"),
-            )),
+            (method, _) => Err(admin_error(StatusCode::NOT_FOUND, format!("there is no {method} {path}"))),
         }
     }
 
@@ -95,9 +88,7 @@ impl SignIn {
         let _permit = permit.map_err(|_| too_many("too many sign-ins are in progress; retry in a moment"))?;
         let client = address.map(network_of);
         if !self.attempts.lock().admit(client, self.context.uptime()) {
-            return Err(too_many(
-                "too many sign-ins have failed; retry in a minute, or use an access key",
-            ));
+            return Err(too_many("too many sign-ins have failed; retry in a minute, or use an access key"));
         }
         let facts = Context::of_request(address, is_secure, self.context.now_ms());
         let session = self.context.identity().sign_in(&request, facts).await;

@@ -41,10 +41,7 @@ impl ShortPath {
         }
         let handle = File::open(directory)?;
         let path = PathBuf::from(format!("/proc/self/fd/{}", handle.as_raw_fd()));
-        Ok(ShortPath {
-            path,
-            _handle: Some(handle),
-        })
+        Ok(ShortPath { path, _handle: Some(handle) })
     }
 }
 
@@ -61,10 +58,7 @@ pub(crate) fn listen(directory: &Path) -> Result<UnixListener, SocketError> {
         fs::rename(&temporary, short_path.path.join(SOCKET_FILE))?;
         Ok(listener)
     };
-    bind().map_err(|source| SocketError {
-        directory: directory.to_owned(),
-        source,
-    })
+    bind().map_err(|source| SocketError { directory: directory.to_owned(), source })
 }
 
 /// Removes a socket file if it exists.
@@ -84,9 +78,7 @@ pub(crate) async fn connect(directory: &Path) -> io::Result<UnixStream> {
 /// Whether the peer process runs as root or as the same user as this process.
 pub(crate) fn is_operator(stream: &UnixStream) -> bool {
     let own_uid = rustix::process::geteuid().as_raw();
-    stream
-        .peer_cred()
-        .is_ok_and(|peer| peer.uid() == own_uid || peer.uid() == ROOT)
+    stream.peer_cred().is_ok_and(|peer| peer.uid() == own_uid || peer.uid() == ROOT)
 }
 
 #[cfg(test)]

@@ -22,11 +22,7 @@ pub(super) fn record_result<T, E>(
     details: Value,
     result: Result<T, E>,
 ) -> Result<T, E> {
-    let outcome = if result.is_ok() {
-        Outcome::Done
-    } else {
-        Outcome::Unknown
-    };
+    let outcome = if result.is_ok() { Outcome::Done } else { Outcome::Unknown };
     queue(data_dir, command, details, outcome);
     result
 }
@@ -42,8 +38,6 @@ fn queue(data_dir: &Path, command: &str, details: Value, outcome: Outcome) {
     entry.details["time"] = json!(OffsetDateTime::now_utc().truncate_to_second().format(&Rfc3339).ok());
     // The command does not fail, because it may be needed to recover from a full disk.
     if let Err(error) = entry.queue(data_dir) {
-        note(format!(
-            "warning: this command is missing from the audit trail: {error}"
-        ));
+        note(format!("warning: this command is missing from the audit trail: {error}"));
     }
 }

@@ -87,11 +87,8 @@ impl Bandwidth {
                 admin.print(&report, report_text)
             }),
             Bandwidth::Set(set) => {
-                let limit = BandwidthLimit {
-                    bytes_per_s: set.rate.0,
-                    schedule: set.during,
-                    utc_offset: set.utc_offset,
-                };
+                let limit =
+                    BandwidthLimit { bytes_per_s: set.rate.0, schedule: set.during, utc_offset: set.utc_offset };
                 limit.check()?;
                 change(&set.admin, set.zone, Some(limit))
             }
@@ -121,11 +118,7 @@ fn parse_period(text: &str) -> Result<BandwidthPeriod, String> {
     let error = || "expected a period and its limit, such as 07:00-23:00=2Mbit/s".to_owned();
     let (times, limit) = text.split_once('=').ok_or_else(error)?;
     let (from, to) = times.split_once('-').ok_or_else(error)?;
-    Ok(BandwidthPeriod {
-        from: from.to_owned(),
-        to: to.to_owned(),
-        bytes_per_s: parse_rate(limit)?.0,
-    })
+    Ok(BandwidthPeriod { from: from.to_owned(), to: to.to_owned(), bytes_per_s: parse_rate(limit)?.0 })
 }
 
 fn rate_text(bytes_per_s: Option<u64>) -> String {
@@ -145,14 +138,8 @@ fn limit_text(limit: &BandwidthLimit) -> String {
 
 fn limits_text(limits: &BandwidthLimits) -> String {
     let unset = || "not set; the configuration of each node applies".to_owned();
-    let default = [
-        "(default)".to_owned(),
-        limits.default.as_ref().map_or_else(unset, limit_text),
-    ];
-    let zones = limits
-        .zones
-        .iter()
-        .map(|(zone, limit)| [zone.clone(), limit_text(limit)]);
+    let default = ["(default)".to_owned(), limits.default.as_ref().map_or_else(unset, limit_text)];
+    let zones = limits.zones.iter().map(|(zone, limit)| [zone.clone(), limit_text(limit)]);
     table(["ZONE", "LIMIT ON BACKGROUND TRAFFIC"], zones.chain([default]))
 }
 
@@ -168,13 +155,7 @@ fn report_text(report: &BandwidthReport) -> String {
         };
         let rows = links.iter().map(|link| {
             let (rate, total) = (link.throughput.sent_bytes_per_s, link.throughput.sent_bytes);
-            [
-                from.clone(),
-                name(&link.id),
-                bit_rate(rate),
-                bytes(total),
-                limit.clone(),
-            ]
+            [from.clone(), name(&link.id), bit_rate(rate), bytes(total), limit.clone()]
         });
         rows.collect()
     };
@@ -189,15 +170,7 @@ mod tests {
 
     #[test]
     fn rates_are_in_bits_or_bytes_and_need_an_unambiguous_unit() {
-        for text in [
-            "2Mbit/s",
-            "2Mbit",
-            "2Mbps",
-            "2000kbit/s",
-            "250kB/s",
-            "0.25MB",
-            "250000B/s",
-        ] {
+        for text in ["2Mbit/s", "2Mbit", "2Mbps", "2000kbit/s", "250kB/s", "0.25MB", "250000B/s"] {
             assert_eq!(parse_rate(text), Ok(Rate(Some(250_000))), "{text}");
         }
         assert_eq!(parse_rate("unlimited"), Ok(Rate(None)));

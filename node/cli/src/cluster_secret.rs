@@ -135,11 +135,7 @@ impl RotationArgs {
                 );
             }
             let RotationPreview { members, revoke, .. } = preview;
-            let request = RotateSecret {
-                members,
-                revoke,
-                allow_quorum_loss,
-            };
+            let request = RotateSecret { members, revoke, allow_quorum_loss };
             let report: ClusterSecretReport =
                 (node.post_within(ROTATION_TIMEOUT, "/v1/cluster-secret/rotate", &request)).await?;
             self.admin.print(&report, |report| {
@@ -193,9 +189,7 @@ fn format_preview(preview: &RotationPreview, nodes: &[NodeStatus]) -> String {
     if let Some(loss) = preview.quorum_loss.describe() {
         text += &format!("\nwarning: {loss}");
     }
-    let waiting = preview
-        .unavailable_partitions
-        .saturating_sub(preview.quorum_loss.partitions);
+    let waiting = preview.unavailable_partitions.saturating_sub(preview.quorum_loss.partitions);
     if waiting > 0 {
         text += &format!("\nwarning: {waiting} partitions will have no quorum until the offline nodes return");
     }
@@ -222,10 +216,7 @@ fn format_report(report: &ClusterSecretReport, options: &str) -> String {
         )
     }));
     let loss = report.quorum_loss.describe();
-    steps.extend(
-        loss.iter()
-            .map(|loss| format!("Declare the revoked nodes lost: {loss}.")),
-    );
+    steps.extend(loss.iter().map(|loss| format!("Declare the revoked nodes lost: {loss}.")));
     let replaceable = report.revoked_with_role.iter().filter(|_| loss.is_none());
     steps.extend(replaceable.map(|id| {
         let id = short_id(id);
@@ -236,10 +227,7 @@ fn format_report(report: &ClusterSecretReport, options: &str) -> String {
     let token_step = format!("Delete these tokens, with `trellis token delete NAME{options}`");
     steps.extend(credential_step(&token_step, &report.tokens));
 
-    let mut text = format!(
-        "cluster secret: generation {}, fingerprint {}",
-        report.generation, report.fingerprint
-    );
+    let mut text = format!("cluster secret: generation {}, fingerprint {}", report.generation, report.fingerprint);
     if report.generation > 0 && report.is_configured {
         text += "\nconfigured on this node; the other nodes were not checked";
     }

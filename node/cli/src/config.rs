@@ -125,10 +125,7 @@ impl Config {
             Config::Secret(Secret { file, json }) => {
                 write_cluster_secret(&Env::real(), &file)?;
                 print(json, &json!({ "written": file.to_string_lossy() }), || {
-                    format!(
-                        "wrote {}; copy it to every node of the cluster, and keep it confidential",
-                        quoted(&file)
-                    )
+                    format!("wrote {}; copy it to every node of the cluster, and keep it confidential", quoted(&file))
                 })
             }
         }
@@ -176,25 +173,19 @@ impl Check {
         print(self.json, &output, || {
             let disks = match capacity {
                 0 => String::new(),
-                capacity => format!(
-                    "; its block directories have a total capacity of {} ({capacity} bytes)",
-                    bytes(capacity)
-                ),
+                capacity => {
+                    format!("; its block directories have a total capacity of {} ({capacity} bytes)", bytes(capacity))
+                }
             };
             let cluster = match &current {
                 Some(current) => {
-                    let size = describe_size(
-                        current.roles.len(),
-                        current.replication_factor,
-                        current.partitions as u64,
-                    );
+                    let size =
+                        describe_size(current.roles.len(), current.replication_factor, current.partitions as u64);
                     format!("the cluster has {size} (layout {})", current.version)
                 }
                 None => describe_initial_layout(layout, name, report.beginning),
             };
-            let option = argument
-                .map(|file| format!(" --config {}", quoted(file)))
-                .unwrap_or_default();
+            let option = argument.map(|file| format!(" --config {}", quoted(file))).unwrap_or_default();
             let file = argument.map_or_else(|| file.display().to_string(), quoted);
             let next_step = match is_running {
                 _ if argument == Some(system_config) && service::is_installed() => {
@@ -206,10 +197,7 @@ impl Check {
             format!("{file} is valid: {cluster}{disks}\n{next_step}")
         })?;
         if !self.json {
-            report
-                .warnings
-                .iter()
-                .for_each(|warning| note(format!("warning: {warning}")));
+            report.warnings.iter().for_each(|warning| note(format!("warning: {warning}")));
         }
         Ok(())
     }
@@ -222,10 +210,7 @@ async fn current_layout(data_dir: &Path) -> Option<LayoutReport> {
 
 fn describe_size(nodes: usize, replicas: u8, partitions: u64) -> String {
     let nodes = counted(nodes as u64, "node", "nodes");
-    format!(
-        "{nodes}, {}, {partitions} partitions",
-        counted(replicas.into(), "replica", "replicas")
-    )
+    format!("{nodes}, {}, {partitions} partitions", counted(replicas.into(), "replica", "replicas"))
 }
 
 /// Describes the initial layout. Its size is omitted if the node will start with its stored layout, because a later

@@ -85,10 +85,7 @@ impl Find {
             if self.admin.is_json() {
                 writeln!(out, "{}", serde_json::to_string(object)?)?;
             } else if self.print0 && object.key.contains('\0') {
-                let message = format!(
-                    "the key {:?} contains a NUL byte; use --json instead of --print0",
-                    object.key
-                );
+                let message = format!("the key {:?} contains a NUL byte; use --json instead of --print0", object.key);
                 return Err(io::Error::other(message));
             } else if self.print0 {
                 write!(out, "{}\0", object.key)?;

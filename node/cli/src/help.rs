@@ -9,30 +9,13 @@ use crate::terminal::wrap;
 /// Each heading ends in "commands", which is how scripts that read the help text recognise a group.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Everyday commands", &["status", "bucket", "key", "find", "backup"]),
-    (
-        "Setup commands",
-        &["dev", "up", "invite", "join", "server", "config", "notify"],
-    ),
-    (
-        "Cluster maintenance commands",
-        &["node", "layout", "repair", "bandwidth", "worker", "webhook", "salvage"],
-    ),
+    ("Setup commands", &["dev", "up", "invite", "join", "server", "config", "notify"]),
+    ("Cluster maintenance commands", &["node", "layout", "repair", "bandwidth", "worker", "webhook", "salvage"]),
     (
         "Access and security commands",
-        &[
-            "policy",
-            "group",
-            "role",
-            "provider",
-            "token",
-            "encryption-key",
-            "cluster-secret",
-        ],
+        &["policy", "group", "role", "provider", "token", "encryption-key", "cluster-secret"],
     ),
-    (
-        "Migration and automation commands",
-        &["mirror", "import", "export", "apply", "wait", "discover"],
-    ),
+    ("Migration and automation commands", &["mirror", "import", "export", "apply", "wait", "discover"]),
     ("Shell commands", &["completions", "man"]),
 ];
 
@@ -107,19 +90,13 @@ mod tests {
         fn check(command: &mut Command) {
             let examples = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             let help = command.render_long_help().to_string();
-            let (descriptions, _) = help
-                .rsplit_once(&examples)
-                .unwrap_or_else(|| panic!("{examples}\nis not in\n{help}"));
-            for line in descriptions
-                .lines()
-                .filter(|line| line.starts_with("    ") && line.chars().count() > 80)
-            {
+            let (descriptions, _) =
+                help.rsplit_once(&examples).unwrap_or_else(|| panic!("{examples}\nis not in\n{help}"));
+            for line in descriptions.lines().filter(|line| line.starts_with("    ") && line.chars().count() > 80) {
                 assert!(!line.trim().contains(' '), "{line:?} is too long in\n{help}");
             }
             let subcommands = command.get_subcommands_mut();
-            subcommands
-                .filter(|subcommand| subcommand.get_name() != "help")
-                .for_each(check);
+            subcommands.filter(|subcommand| subcommand.get_name() != "help").for_each(check);
         }
         check(&mut arrange(Cli::command(), Some(80)));
     }

@@ -134,9 +134,7 @@ pub fn run(commit: Option<&str>) -> ExitCode {
     let long_version: &'static str = version::long_version(commit).leak();
     let columns = terminal::wrap::terminal_width(std::io::stdout());
     let command = help::arrange(Cli::command(), columns).long_version(long_version);
-    let arguments = command
-        .try_get_matches_from(arguments)
-        .unwrap_or_else(|error| exit_with(error));
+    let arguments = command.try_get_matches_from(arguments).unwrap_or_else(|error| exit_with(error));
     let cli = Cli::from_arg_matches(&arguments).unwrap_or_else(|error| exit_with(error.format(&mut Cli::command())));
     let result = match cli.command {
         Command::Dev(dev) => dev.run(),
@@ -209,14 +207,8 @@ mod tests {
     #[test]
     fn every_command_has_examples() {
         fn check(command: &clap::Command) {
-            let has_examples = command
-                .get_after_help()
-                .is_some_and(|help| help.to_string().contains("Example"));
-            assert!(
-                has_examples || command.has_subcommands(),
-                "{} has no examples",
-                command.get_name()
-            );
+            let has_examples = command.get_after_help().is_some_and(|help| help.to_string().contains("Example"));
+            assert!(has_examples || command.has_subcommands(), "{} has no examples", command.get_name());
             command.get_subcommands().for_each(check);
         }
         check(&Cli::command());

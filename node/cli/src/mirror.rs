@@ -133,21 +133,14 @@ impl Mirror {
 
     /// Runs the mirror and prints its report. Succeeds only if the mirror is complete.
     fn mirror(&self) -> Result<Report, Failure> {
-        let (source, destination) = (
-            Profile::load(&self.source.profile)?,
-            Profile::load(&self.destination.profile)?,
-        );
+        let (source, destination) = (Profile::load(&self.source.profile)?, Profile::load(&self.destination.profile)?);
         let rename = |name: String| (name.clone(), self.destination.bucket.clone().unwrap_or(name));
         let (buckets, options) = (self.source.bucket.clone().map(rename), self.options()?);
         let report = block_on(async {
             let mirror = trellis_mirror::Mirror::new(Env::real(), [&source, &destination], buckets, options)?;
-            self.transfer
-                .supervise(mirror.run(), &|| mirror.progress(), &|| mirror.interrupt())
-                .await
+            self.transfer.supervise(mirror.run(), &|| mirror.progress(), &|| mirror.interrupt()).await
         })?;
-        print(self.transfer.json, &report, || {
-            format_sections(&report, "mirror", &self.scope())
-        })?;
+        print(self.transfer.json, &report, || format_sections(&report, "mirror", &self.scope()))?;
         require_complete(report)
     }
 
@@ -263,10 +256,7 @@ async fn show_progress(progress: &dyn Fn() -> trellis_mirror::Progress) -> Infal
             done: progress.done,
             total: progress.total,
             unit: &format!("{unit}{place}{}", progress.bucket),
-            copied: Amount {
-                bytes: progress.bytes,
-                ..Amount::default()
-            },
+            copied: Amount { bytes: progress.bytes, ..Amount::default() },
             bytes_per_s,
             seconds_left: None,
         });
@@ -285,10 +275,7 @@ pub(super) fn format_finding(finding: &Finding) -> String {
 fn format_findings<'a>(findings: impl Iterator<Item = &'a Finding>, count: u64, limit: usize) -> String {
     let mut lines: Vec<String> = findings.take(limit).map(format_finding).collect();
     if count > lines.len() as u64 {
-        lines.push(format!(
-            "  and {} more; --json lists up to 100",
-            count - lines.len() as u64
-        ));
+        lines.push(format!("  and {} more; --json lists up to 100", count - lines.len() as u64));
     }
     lines.join("\n")
 }
@@ -315,19 +302,12 @@ fn format_sections(report: &Report, run: &str, scope: &str) -> String {
         (counts.unchanged, "version", "versions", "unchanged"),
         (counts.verified, "version", "versions", "verified"),
         (counts.deleted, "version or item", "versions and items", deleted),
-        (
-            counts.extra,
-            "version or item",
-            "versions and items",
-            "only in the destination",
-        ),
+        (counts.extra, "version or item", "versions and items", "only in the destination"),
     ] {
         summary.extend((count > 0).then(|| format!("{} {state}", counted(count, singular, plural))));
     }
-    let (buckets, duration) = (
-        counted(counts.buckets, "bucket", "buckets"),
-        format_duration(report.duration_ms / 1000),
-    );
+    let (buckets, duration) =
+        (counted(counts.buckets, "bucket", "buckets"), format_duration(report.duration_ms / 1000));
     let mut sections = Vec::new();
     if !report.buckets.is_empty() || report.complete {
         sections.push(format!("{buckets} in {duration}: {}.", summary.join(", ")));
@@ -337,11 +317,7 @@ fn format_sections(report: &Report, run: &str, scope: &str) -> String {
         sections.push(notes.join("\n"));
     }
     for loss in &report.losses {
-        let (state, limit) = if loss.accepted {
-            ("Accepted loss", 1)
-        } else {
-            ("Loss", EXAMPLES)
-        };
+        let (state, limit) = if loss.accepted { ("Accepted loss", 1) } else { ("Loss", EXAMPLES) };
         let examples = format_findings(loss.examples.iter(), loss.count, limit);
         sections.push(format!("{state} {}: {}\n{examples}", loss.name, loss.description));
     }
@@ -352,12 +328,8 @@ fn format_sections(report: &Report, run: &str, scope: &str) -> String {
         let failures = format_findings(general.into_iter().chain(specific), report.failure_count, FAILURES);
         sections.push(format!("Failed:\n{failures}"));
     }
-    let unaccepted: Vec<&str> = report
-        .losses
-        .iter()
-        .filter(|loss| !loss.accepted)
-        .map(|loss| loss.name.name())
-        .collect();
+    let unaccepted: Vec<&str> =
+        report.losses.iter().filter(|loss| !loss.accepted).map(|loss| loss.name.name()).collect();
     sections.push(match (report.complete, report.dry_run) {
         (true, true) => "This was a dry run, so nothing was changed.".to_owned(),
         (true, false) if report.losses.is_empty() => format!("The {run} is complete{scope}."),

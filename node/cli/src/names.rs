@@ -12,11 +12,7 @@ pub(super) struct Names<'a>(BTreeMap<&'a str, String>);
 impl<'a> Names<'a> {
     pub(super) fn of(nodes: &'a [NodeStatus]) -> Self {
         let named = nodes.iter().zip(names(nodes));
-        Names(
-            named
-                .filter_map(|(node, name)| Some((node.id.as_str(), name?)))
-                .collect(),
-        )
+        Names(named.filter_map(|(node, name)| Some((node.id.as_str(), name?))).collect())
     }
 
     /// The ID of the node with this name.
@@ -63,10 +59,8 @@ fn resolve(nodes: &[NodeStatus], name: &str) -> Result<Option<String>, AdminErro
         [id] => Ok(Some(id.to_owned())),
         _ => {
             let labels: Vec<String> = matches.into_iter().map(|id| names.with_id(id)).collect();
-            let message = format!(
-                "{name} is ambiguous and could mean {}; specify the node by its ID",
-                labels.join(" or ")
-            );
+            let message =
+                format!("{name} is ambiguous and could mean {}; specify the node by its ID", labels.join(" or "));
             Err(AdminError { status: 400, message })
         }
     }

@@ -187,10 +187,7 @@ impl Node {
             Node::ConfirmDate(ConfirmDate { date, admin }) => admin.with_node(async |mut node| {
                 let confirmed: ConfirmedDate = node.post("/v1/clock/confirm", &ConfirmedDate { date }).await?;
                 admin.print(&confirmed, |confirmed| {
-                    format!(
-                        "confirmed the date {}; expiry and garbage collection are enabled",
-                        confirmed.date
-                    )
+                    format!("confirmed the date {}; expiry and garbage collection are enabled", confirmed.date)
                 })
             }),
             Node::Connect(Connect { peer, admin }) => admin.with_node(async |mut node| {
@@ -211,13 +208,8 @@ impl FromStr for NodeAddress {
     fn from_str(text: &str) -> Result<Self, InvalidNodeAddress> {
         let (id, address) = text.split_once('@').ok_or(InvalidNodeAddress)?;
         let id = id.parse().map_err(|_| InvalidNodeAddress)?;
-        let address = Some(address)
-            .filter(|address| is_address(address))
-            .ok_or(InvalidNodeAddress)?;
-        Ok(NodeAddress {
-            id,
-            address: address.to_owned(),
-        })
+        let address = Some(address).filter(|address| is_address(address)).ok_or(InvalidNodeAddress)?;
+        Ok(NodeAddress { id, address: address.to_owned() })
     }
 }
 

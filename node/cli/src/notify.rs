@@ -66,13 +66,7 @@ Examples:
 impl Notify {
     pub(super) fn run(self) -> CliResult {
         match self {
-            Notify::Add {
-                kind,
-                url,
-                name,
-                after: after_s,
-                admin,
-            } => {
+            Notify::Add { kind, url, name, after: after_s, admin } => {
                 let url = url.map_or_else(read_url, Ok)?;
                 let request = NewDestination { kind, url, after_s };
                 let route = format!("/v1/notifications/{}", name.as_deref().unwrap_or(kind.name()));
@@ -106,9 +100,7 @@ impl Notify {
 fn read_url() -> io::Result<String> {
     let url = read_line("URL:", "URL")?;
     match url.contains(char::is_whitespace) {
-        true => Err(io::Error::other(
-            "the URL contains a space; if it was wrapped, join its parts",
-        )),
+        true => Err(io::Error::other("the URL contains a space; if it was wrapped, join its parts")),
         false => Ok(url),
     }
 }
@@ -132,15 +124,7 @@ fn format_list(destinations: &[DestinationReport]) -> String {
             }
             None => "no known failure".to_owned(),
         };
-        [
-            destination.name.clone(),
-            destination.kind.name().to_owned(),
-            content(destination),
-            delivery,
-        ]
+        [destination.name.clone(), destination.kind.name().to_owned(), content(destination), delivery]
     };
-    table(
-        ["NAME", "SERVICE", "RECEIVES", "DELIVERY"],
-        destinations.iter().map(row),
-    )
+    table(["NAME", "SERVICE", "RECEIVES", "DELIVERY"], destinations.iter().map(row))
 }

@@ -102,18 +102,11 @@ pub(super) struct Discard {
 impl Discard {
     fn run(self) -> CliResult {
         let (admin, bucket, key, version_id) = (self.admin, self.bucket, self.key, self.version_id);
-        let request = DiscardVersion {
-            bucket,
-            key,
-            version_id,
-        };
+        let request = DiscardVersion { bucket, key, version_id };
         admin.with_node(async |mut node| {
             let (): () = node.post("/v1/repair/discard", &request).await?;
             admin.print(&request, |request| {
-                format!(
-                    "discarded version {} of s3://{}/{}",
-                    request.version_id, request.bucket, request.key
-                )
+                format!("discarded version {} of s3://{}/{}", request.version_id, request.bucket, request.key)
             })
         })
     }
@@ -153,11 +146,7 @@ impl ReplaceFolder {
         let data_dir = self.admin.data_dir()?;
         // Holding the lock ensures that the node is not running.
         let _lock = NodeDirectory::open(&data_dir)?;
-        let allowed_loss = if self.lost {
-            AllowedLoss::Blocks
-        } else {
-            AllowedLoss::Nothing
-        };
+        let allowed_loss = if self.lost { AllowedLoss::Blocks } else { AllowedLoss::Nothing };
         let result = declare_block_directory_lost(&data_dir, &self.path, allowed_loss);
         let details = json!({ "path": self.path.to_string_lossy(), "lost": self.lost });
         let id = audit::record_result(&data_dir, "repair replace-folder", details, result)?;

@@ -39,10 +39,7 @@ pub(crate) struct Salvage {
 
 impl Salvage {
     pub(crate) fn run(self) -> CliResult {
-        let options = Options {
-            replace: self.yes,
-            no_intact_replica: self.no_intact_replica,
-        };
+        let options = Options { replace: self.yes, no_intact_replica: self.no_intact_replica };
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
         let env = runtime.block_on(async { Env::real() });
         let data_dir = node_directory(&self.node.data_dir()?);

@@ -34,23 +34,12 @@ pub(super) fn report(report: &ShardReport, names: &Names<'_>) -> String {
 
 /// The lines of `trellis status`, each preceded by a line break.
 pub(super) fn moves(moves: &[BucketMove], names: &Names<'_>) -> String {
-    let lines = moves.iter().enumerate().map(
-        |(
-            index,
-            BucketMove {
-                bucket,
-                moving: shard_move,
-            },
-        )| {
-            let heading = if index == 0 { "moves" } else { "" };
-            let (description, progress, started) = (
-                describe_move(shard_move, names),
-                progress(shard_move),
-                utc_time(shard_move.started_ms),
-            );
-            format!("\n{heading:<8} {bucket}: {description}\n         started {started}; {progress}")
-        },
-    );
+    let lines = moves.iter().enumerate().map(|(index, BucketMove { bucket, moving: shard_move })| {
+        let heading = if index == 0 { "moves" } else { "" };
+        let (description, progress, started) =
+            (describe_move(shard_move, names), progress(shard_move), utc_time(shard_move.started_ms));
+        format!("\n{heading:<8} {bucket}: {description}\n         started {started}; {progress}")
+    });
     lines.collect()
 }
 
@@ -122,21 +111,9 @@ started   1970-01-01 00:00:00Z"#;
 
     #[test]
     fn status_shows_a_move_without_a_quorum_as_blocked() {
-        let shard_move = ShardMove {
-            lacks_quorum: true,
-            ..splitting().moving.unwrap()
-        };
+        let shard_move = ShardMove { lacks_quorum: true, ..splitting().moving.unwrap() };
         let bucket = "photos".to_owned();
-        let text = moves(
-            &[BucketMove {
-                bucket,
-                moving: shard_move,
-            }],
-            &Names::of(&[]),
-        );
-        assert!(
-            text.starts_with("\nmoves    photos: keys from") && text.contains("BLOCKED"),
-            "{text}"
-        );
+        let text = moves(&[BucketMove { bucket, moving: shard_move }], &Names::of(&[]));
+        assert!(text.starts_with("\nmoves    photos: keys from") && text.contains("BLOCKED"), "{text}");
     }
 }

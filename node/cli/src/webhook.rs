@@ -85,9 +85,7 @@ impl Webhook {
 
 impl DropEvents {
     fn run(self) -> CliResult {
-        let DropEvents {
-            queue, event, admin, ..
-        } = self;
+        let DropEvents { queue, event, admin, .. } = self;
         let path = match event {
             Some(id) => format!("{}/{}", queue.path(), url_encode(&id)),
             None => queue.path(),

@@ -42,15 +42,7 @@ fn to_text(workers: &[ListedWorker]) -> String {
         jobs.extend(worker.jobs.iter().map(|(name, report)| (name.as_str(), report)));
     }
     let rows = table(
-        [
-            "WORKER",
-            "STATE",
-            "PROGRESS",
-            "DONE",
-            "RATE",
-            "TIME LEFT",
-            "LAST FINISHED",
-        ],
+        ["WORKER", "STATE", "PROGRESS", "DONE", "RATE", "TIME LEFT", "LAST FINISHED"],
         jobs.iter().map(|(name, report)| row(name, report)),
     );
     let problems: String = jobs.iter().flat_map(|(name, report)| problems(name, report)).collect();
@@ -61,11 +53,7 @@ fn to_text(workers: &[ListedWorker]) -> String {
 fn row(name: &str, report: &WorkerReport) -> [String; 7] {
     let dash = || "-".to_owned();
     // A conversion has one step for each partition, and shares the worker of the migration, which has two.
-    let steps = if name == "conversion" {
-        (report.steps_done, report.steps)
-    } else {
-        steps_of(report)
-    };
+    let steps = if name == "conversion" { (report.steps_done, report.steps) } else { steps_of(report) };
     [
         name.to_owned(),
         match report.state {
@@ -130,11 +118,7 @@ fn problems(name: &str, report: &WorkerReport) -> Vec<String> {
         problems.push(format!("\n\n{name} is paused: {reason}"));
     }
     if let Some(error) = &report.last_error {
-        problems.push(format!(
-            "\n\n{name}, last error, {}: {}",
-            utc_time(error.at_ms),
-            error.what
-        ));
+        problems.push(format!("\n\n{name}, last error, {}: {}", utc_time(error.at_ms), error.what));
     }
     problems
 }
@@ -146,11 +130,7 @@ mod tests {
     #[test]
     fn partitions_are_counted_as_in_the_layout() {
         let progress = |worker: Job, steps_done, steps| {
-            let report = WorkerReport {
-                steps,
-                steps_done,
-                ..WorkerReport::idle(worker)
-            };
+            let report = WorkerReport { steps, steps_done, ..WorkerReport::idle(worker) };
             row(worker.name(), &report)[2].clone()
         };
         assert_eq!(progress(Job::Comparison, 511, 512), "255 of 256 partitions");

@@ -31,10 +31,7 @@ impl Signal {
 
     /// Creates a subscription that treats all earlier changes as seen.
     pub(crate) fn subscribe(&self) -> Changes {
-        Changes {
-            seen: self.0.count.load(Ordering::SeqCst),
-            shared: self.0.clone(),
-        }
+        Changes { seen: self.0.count.load(Ordering::SeqCst), shared: self.0.clone() }
     }
 }
 

@@ -99,17 +99,12 @@ pub(crate) async fn leaves_with_other_references(coordinator: &Coordinator, plac
 
 fn without_old_tombstones(coordinator: &Coordinator) -> DigestScope {
     let periods = Periods::of_age(coordinator.limits.tombstone_age_us());
-    DigestScope::Values {
-        tombstones_since_us: periods.compared_since(coordinator.env.clock.wall_us()),
-    }
+    DigestScope::Values { tombstones_since_us: periods.compared_since(coordinator.env.clock.wall_us()) }
 }
 
 /// Runs one round of the comparison.
 async fn compare_once(coordinator: &Coordinator, place: &Place, scope: DigestScope) -> Option<Difference> {
-    let comparison = Comparison {
-        me: coordinator.me(),
-        sets: &place.sets,
-    };
+    let comparison = Comparison { me: coordinator.me(), sets: &place.sets };
     // An unnecessary repair costs more than waiting for the replicas whose roots could rule it out.
     let replies = summaries(coordinator, place, comparison, scope, ROOT_TIMEOUT).await?;
     let roots = replies.iter().map(|(node, summary)| (*node, summary.tree.root()));
@@ -123,12 +118,7 @@ async fn compare_once(coordinator: &Coordinator, place: &Place, scope: DigestSco
 
 /// The newest fence of each shard on a quorum of the partition; `None` if too few replicas respond.
 pub(crate) async fn newest_fences(coordinator: &Coordinator, place: &Place) -> Option<Fences> {
-    let scan = Call::Scan {
-        from: b"f".to_vec(),
-        to: b"g".to_vec(),
-        limit: u32::MAX,
-        gate: None,
-    };
+    let scan = Call::Scan { from: b"f".to_vec(), to: b"g".to_vec(), limit: u32::MAX, gate: None };
     let rows_in = |call_reply| {
         let CallReply::Scanned(page) = call_reply else {
             return None;
@@ -137,18 +127,12 @@ pub(crate) async fn newest_fences(coordinator: &Coordinator, place: &Place) -> O
     };
     let is_quorum = |replies: &Replies<_>| {
         let vote = |node| {
-            if replies.contains_key(&node) {
-                Vote::Yes
-            } else {
-                Vote::No
-            }
+            if replies.contains_key(&node) { Vote::Yes } else { Vote::No }
         };
         place.sets.verdict(vote) == Verdict::Reached
     };
     let requests = place.sets.members().into_iter().map(|node| (node, scan.clone()));
-    let replies = coordinator
-        .poll(place, Lane::Control, requests, LEAVES_TIMEOUT, rows_in, is_quorum)
-        .await;
+    let replies = coordinator.poll(place, Lane::Control, requests, LEAVES_TIMEOUT, rows_in, is_quorum).await;
     let mut newest = Fences::new();
     for (_, row) in replies.values().flatten() {
         if let Some(Row::Fence(fence)) = row.content.live() {
@@ -167,19 +151,9 @@ pub(crate) async fn compare_to_sync(
     place: &Place,
     sources: &Sources,
 ) -> Option<DigestComparison> {
-    let comparison = Comparison {
-        me: coordinator.me(),
-        sets: sources.pulled_sets(),
-    };
+    let comparison = Comparison { me: coordinator.me(), sets: sources.pulled_sets() };
     let straggler_timeout = Duration::from_millis(coordinator.limits.straggler_timeout_ms);
-    let replies = summaries(
-        coordinator,
-        place,
-        comparison,
-        DigestScope::Everything,
-        straggler_timeout,
-    )
-    .await?;
+    let replies = summaries(coordinator, place, comparison, DigestScope::Everything, straggler_timeout).await?;
     let own_tree = &replies.get(&comparison.me)?.tree;
     match coordinator.replica.is_block_partition(place.partition) {
         true => sources.compare_references::<NodeRules>(own_tree, &replies),
@@ -201,9 +175,7 @@ async fn summaries(
     // Do not wait for nodes that cannot compute a root now, or whose latest request of any kind went unanswered.
     let evaluate = |replies: &Replies<Option<Root>>| {
         let unreachable = coordinator.replica.unreachable(|node| node != comparison.me);
-        comparison.evaluate_roots(&roots(replies), |node| {
-            replies.contains_key(&node) || unreachable.contains(&node)
-        })
+        comparison.evaluate_roots(&roots(replies), |node| replies.contains_key(&node) || unreachable.contains(&node))
     };
     if evaluate(&Replies::new()) == Roots::TooFew {
         return None;
@@ -223,14 +195,7 @@ async fn summaries(
         has_timed_out || evaluate(replies) != Roots::Open
     };
     let replies = coordinator
-        .poll(
-            place,
-            Lane::Bulk,
-            requests,
-            ROOT_TIMEOUT,
-            |call_reply| Some(root(call_reply)),
-            is_enough,
-        )
+        .poll(place, Lane::Bulk, requests, ROOT_TIMEOUT, |call_reply| Some(root(call_reply)), is_enough)
         .await;
     let selection = match evaluate(&replies) {
         Roots::TooFew => return None,
@@ -255,9 +220,7 @@ async fn trees(
     let queried = roots.iter().filter(|(node, root)| is_queried(**node, **root));
     let requests = queried.map(|(node, root)| (*node, Call::Leaves(*root)));
     let never_enough = |_: &Replies<Tree>| false;
-    let trees = coordinator
-        .poll(place, Lane::Bulk, requests, LEAVES_TIMEOUT, leaves, never_enough)
-        .await;
+    let trees = coordinator.poll(place, Lane::Bulk, requests, LEAVES_TIMEOUT, leaves, never_enough).await;
     let tree_of = |node: NodeId, root: Digest| {
         let from = if root == own_root { me } else { node };
         trees.get(&from).filter(|tree| tree.root() == root).cloned()
@@ -285,17 +248,9 @@ fn roots(replies: &Replies<Option<Root>>) -> Replies<Digest> {
 }
 
 fn root(call_reply: CallReply) -> Option<Root> {
-    if let CallReply::Digest { root, watermark } = call_reply {
-        Some((root, watermark))
-    } else {
-        None
-    }
+    if let CallReply::Digest { root, watermark } = call_reply { Some((root, watermark)) } else { None }
 }
 
 fn leaves(call_reply: CallReply) -> Option<Tree> {
-    if let CallReply::Leaves(leaves) = call_reply {
-        leaves
-    } else {
-        None
-    }
+    if let CallReply::Leaves(leaves) = call_reply { leaves } else { None }
 }

@@ -32,9 +32,7 @@ pub struct EventPeers {
 
 impl EventPeers {
     pub fn new(coordinator: &Coordinator) -> Self {
-        EventPeers {
-            calls: coordinator.calls.clone(),
-        }
+        EventPeers { calls: coordinator.calls.clone() }
     }
 }
 

@@ -38,10 +38,7 @@ pub fn first_layout_state(directory: &Path, layout: &LayoutHash) -> Result<First
         {
             Ok(FirstLayoutState::Corrected)
         }
-        Some(_) => Err(NodeDirectoryError::OtherLayout {
-            directory: directory.to_owned(),
-            differences: String::new(),
-        }),
+        Some(_) => Err(NodeDirectoryError::OtherLayout { directory: directory.to_owned(), differences: String::new() }),
     }
 }
 
@@ -62,10 +59,9 @@ impl NodeDirectory {
         match read_public(&directory.join(LAYOUT_FILE))? {
             None => self.write_first_layout(layout),
             Some(text) if unhex(text.trim()) == Some(*layout) => Ok(()),
-            Some(_) => Err(NodeDirectoryError::OtherLayout {
-                directory: directory.to_owned(),
-                differences: String::new(),
-            }),
+            Some(_) => {
+                Err(NodeDirectoryError::OtherLayout { directory: directory.to_owned(), differences: String::new() })
+            }
         }
     }
 
@@ -80,10 +76,7 @@ impl NodeDirectory {
         let (rows, _) = DiskRows::open(&self.directory, rows, env.random.clone())?;
         // If the power fails before the file is written, the next start repeats this step.
         let result = forget_first_layout(&rows).and_then(|()| rows.close());
-        result.map_err(|error| OpenError::Io {
-            directory: self.rows(),
-            error: std::io::Error::other(error),
-        })?;
+        result.map_err(|error| OpenError::Io { directory: self.rows(), error: std::io::Error::other(error) })?;
         self.write_first_layout(layout)
     }
 

@@ -122,9 +122,8 @@ impl Gossip {
     /// to it.
     fn delta_in_ranges(&self, peer_digests: &[u64], snapshot: &LayoutSnapshot, rotation: usize) -> (Self, Vec<u64>) {
         let own_digests = snapshot.digests();
-        let gossip = self.delta_among(snapshot, rotation, |announcement| {
-            own_digests.differs(peer_digests, announcement)
-        });
+        let gossip =
+            self.delta_among(snapshot, rotation, |announcement| own_digests.differs(peer_digests, announcement));
         match own_digests.total == self.announcements_digest {
             true => (gossip, Vec::new()),
             false => (gossip, own_digests.ranges.clone()),
@@ -139,18 +138,11 @@ impl Gossip {
     ) -> Self {
         let layouts = layouts_for_message(snapshot.peer.knowledge.since(self.newest.next()));
         let date = |layout: &Layout| Some((layout.version, snapshot.dates(layout.version).decided_ms?));
-        let mut gossip = Gossip {
-            decided_ms: layouts.iter().filter_map(date).collect(),
-            layouts,
-            ..Gossip::summary(snapshot)
-        };
+        let mut gossip =
+            Gossip { decided_ms: layouts.iter().filter_map(date).collect(), layouts, ..Gossip::summary(snapshot) };
         if gossip.announcements_digest != self.announcements_digest {
             gossip.announcements = announcements_for_message(
-                snapshot
-                    .announcements()
-                    .announcements()
-                    .filter(may_be_missing)
-                    .collect(),
+                snapshot.announcements().announcements().filter(may_be_missing).collect(),
                 rotation,
             );
         }
@@ -185,12 +177,7 @@ fn announcements_for_message(announcements: Vec<Announcement>, rotation: usize) 
     const ANNOUNCEMENTS_MAX: usize = 30_000;
     let count = announcements.len();
     let start = rotation.wrapping_mul(ANNOUNCEMENTS_MAX) % count.max(1);
-    announcements
-        .into_iter()
-        .cycle()
-        .skip(start)
-        .take(count.min(ANNOUNCEMENTS_MAX))
-        .collect()
+    announcements.into_iter().cycle().skip(start).take(count.min(ANNOUNCEMENTS_MAX)).collect()
 }
 
 /// Whether the peer knows a newer layout than this node.
@@ -228,19 +215,12 @@ impl Layouts {
     /// Resolves a conflict: the node with the lower decree stops serving, and the other node ignores its layouts.
     fn resolve_conflict(&self, version: LayoutVersion, peer_decree: Decree) {
         let snapshot = self.now();
-        if peer_decree <= snapshot.decree
-            || snapshot
-                .overruled
-                .is_some_and(|overruled| peer_decree <= overruled.theirs)
+        if peer_decree <= snapshot.decree || snapshot.overruled.is_some_and(|overruled| peer_decree <= overruled.theirs)
         {
             return;
         }
         let own_epoch = snapshot.decree.epoch;
-        self.overrule(Overruled {
-            version,
-            ours: own_epoch,
-            theirs: peer_decree,
-        });
+        self.overrule(Overruled { version, ours: own_epoch, theirs: peer_decree });
         if let Some(fenced) = self.now().fenced() {
             tracing::error!("{fenced}");
         }
@@ -329,32 +309,21 @@ impl LayoutServer<'_> {
             return Ok(LayoutResponse::Gossip(Gossip::summary(&snapshot)));
         }
         if version != snapshot.newest().next() {
-            let remote = Gossip {
-                newest: LayoutVersion(version.0.saturating_sub(1)),
-                ..Gossip::summary(&snapshot)
-            };
-            return Ok(LayoutResponse::Gossip(
-                remote.delta_for_sender(&snapshot, layouts.next_rotation()),
-            ));
+            let remote = Gossip { newest: LayoutVersion(version.0.saturating_sub(1)), ..Gossip::summary(&snapshot) };
+            return Ok(LayoutResponse::Gossip(remote.delta_for_sender(&snapshot, layouts.next_rotation())));
         }
         let is_trusted = match self.replica.peer_trust() {
             Some(peer_trust) => peer_trust.is_accepted().await && !peer_trust.is_refused(),
             None => true,
         };
-        let is_elector = snapshot
-            .newest_layout()
-            .is_some_and(|newest| newest.member(snapshot.peer.me).is_some());
+        let is_elector = snapshot.newest_layout().is_some_and(|newest| newest.member(snapshot.peer.me).is_some());
         // This node must not vote again in a decided election, because its earlier vote may have been removed.
         let is_decided = version <= layouts.now().newest();
         if !is_trusted || !is_elector || is_decided || snapshot.fenced().is_some() {
             return Ok(LayoutResponse::Nothing);
         }
         let (reply, position) = self.replica.read(|| layouts.serve_election(version, request)).await?;
-        self.replica
-            .cells()
-            .durable(position)
-            .await
-            .map_err(|_| row_store_failed())?;
+        self.replica.cells().durable(position).await.map_err(|_| row_store_failed())?;
         if let Some(recorder) = self.replica.recorder() {
             recorder.record_durable(position);
         }

@@ -66,12 +66,7 @@ fn conditions(job: Job) -> Option<Conditions> {
         Job::Sharding | Job::Scrub => (Clock::Any, true, false, Ownership::Served),
         Job::Migration | Job::Comparison | Job::Membership | Job::Webhooks => return None,
     };
-    Some(Conditions {
-        clock,
-        needs_reconciliation,
-        needs_references,
-        ownership,
-    })
+    Some(Conditions { clock, needs_reconciliation, needs_references, ownership })
 }
 
 /// The data that a permit is for.
@@ -129,10 +124,7 @@ impl Permit {
 
     /// Panics unless this is a permit for `removal`.
     pub fn assert_for(&self, removal: Removal) {
-        assert_eq!(
-            self.0, removal,
-            "a permit covers only the removal for which it was issued"
-        );
+        assert_eq!(self.0, removal, "a permit covers only the removal for which it was issued");
     }
 
     /// Whether a permit of the handover still holds. Its evidence is valid only under its view: under a later one, the

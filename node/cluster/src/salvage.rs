@@ -223,8 +223,7 @@ impl Salvage<'_> {
                 self.named.insert(name.bucket);
             }
             if let Some(map) = shard_map_in(row) {
-                self.shards
-                    .extend(map.gates().into_iter().map(|shard| (shard, map.bucket())));
+                self.shards.extend(map.gates().into_iter().map(|shard| (shard, map.bucket())));
             }
             self.record_versioning(key, row);
             if self.salvage_body(epoch, key, row.body_digest())? {
@@ -329,10 +328,7 @@ impl Salvage<'_> {
             if let Some(Row::Extended(extended)) = live_mut(&mut cell) {
                 extended.document = text.as_ref().map(|text| Document {
                     size: text.len() as u64,
-                    text: Inline {
-                        digest: BlockName::of(text),
-                        bytes: None,
-                    },
+                    text: Inline { digest: BlockName::of(text), bytes: None },
                 });
             }
             if let Some(text) = text {
@@ -347,16 +343,9 @@ impl Salvage<'_> {
     fn inferred_versioning(&self, bucket: BucketId) -> Option<SettingsChange> {
         let is_own = |shard: &ShardId| self.bucket_of_shard(*shard) == bucket;
         let object_lock = self.locked.iter().any(is_own).then(|| ObjectLock::default().document());
-        let versioning = self
-            .versioning
-            .iter()
-            .filter(|(shard, _)| is_own(shard))
-            .map(|(_, state)| state);
+        let versioning = self.versioning.iter().filter(|(shard, _)| is_own(shard)).map(|(_, state)| state);
         let versioning = versioning.max_by_key(|state| **state == Versioning::Suspended)?;
-        Some(SettingsChange::from([
-            (Setting::Versioning, versioning.document()),
-            (Setting::ObjectLock, object_lock),
-        ]))
+        Some(SettingsChange::from([(Setting::Versioning, versioning.document()), (Setting::ObjectLock, object_lock)]))
     }
 
     fn bucket_of_shard(&self, shard: ShardId) -> BucketId {
@@ -383,23 +372,15 @@ impl Salvage<'_> {
     fn finish(self) -> Salvaged {
         let name = |key: &[u8]| {
             let bucket_of_settings = || Some(BucketId(key.strip_prefix(b"b")?.try_into().ok()?));
-            self.buckets
-                .get(&self.bucket_of_shard(bucket_of(key).or_else(bucket_of_settings)?))
-                .map(String::as_str)
+            self.buckets.get(&self.bucket_of_shard(bucket_of(key).or_else(bucket_of_settings)?)).map(String::as_str)
         };
         let describe = |key: &Option<Vec<u8>>| describe(key.as_deref(), key.as_deref().and_then(name));
         let mut lost: Vec<String> = self.lost.iter().map(describe).collect();
         let bucket_name = |item: &[u8]| self.buckets.get(&bucket_in(item)).map(String::as_str);
-        lost.extend(
-            self.lost_items
-                .iter()
-                .map(|item| describe_item(item, bucket_name(item))),
-        );
+        lost.extend(self.lost_items.iter().map(|item| describe_item(item, bucket_name(item))));
         lost.sort();
-        let unreachable = self
-            .objects
-            .iter()
-            .filter(|(shard, _)| !self.buckets.contains_key(&self.bucket_of_shard(**shard)));
+        let unreachable =
+            self.objects.iter().filter(|(shard, _)| !self.buckets.contains_key(&self.bucket_of_shard(**shard)));
         Salvaged {
             objects: self.objects.values().sum(),
             unreachable_objects: unreachable.map(|(_, objects)| objects).sum(),

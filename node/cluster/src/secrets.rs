@@ -61,9 +61,7 @@ pub async fn distribute(coordinator: &Coordinator, proposal: &History) -> BTreeS
     let request = SecretRequest::Store(proposal.clone());
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     let replies = send_to_all(coordinator, proposal.members(), &request, (RECONNECT_TIME, timeout)).await;
-    let stored = replies
-        .into_iter()
-        .filter(|(_, reply)| matches!(reply, SecretReply::Stored));
+    let stored = replies.into_iter().filter(|(_, reply)| matches!(reply, SecretReply::Stored));
     stored.map(|(member, _)| member).collect_tree()
 }
 
@@ -73,10 +71,7 @@ pub async fn fetch(
     members: &BTreeSet<NodeKey>,
     id: SecretId,
 ) -> BTreeMap<NodeKey, Disclosure> {
-    let (request, timeout) = (
-        SecretRequest::Fetch(id),
-        Duration::from_millis(coordinator.limits.request_deadline_ms),
-    );
+    let (request, timeout) = (SecretRequest::Fetch(id), Duration::from_millis(coordinator.limits.request_deadline_ms));
     let replies = send_to_all(coordinator, members, &request, (RECONNECT_TIME, timeout)).await;
     let disclosure = |(member, reply)| match reply {
         SecretReply::Disclosure(disclosure) => Some((member, disclosure)),

@@ -72,9 +72,7 @@ enum StoredSettings<S> {
 /// The document in which a bucket's row holds its settings.
 pub fn encode_settings(settings: &Settings) -> Vec<u8> {
     let stored = match settings.content_addressing() {
-        Some(_) => StoredSettings::ContentAddressed {
-            content_addressed: settings,
-        },
+        Some(_) => StoredSettings::ContentAddressed { content_addressed: settings },
         None => StoredSettings::Ordinary(settings),
     };
     serde_json::to_vec(&stored).expect("settings have only string keys")
@@ -136,10 +134,7 @@ pub(crate) fn versioning_in(row: &Row) -> Option<Versioning> {
 
 /// Whether this is the row of a bucket that has, or has had, K2V items.
 pub fn has_items(row: &Row) -> bool {
-    row.bucket().is_some()
-        && row
-            .extended()
-            .is_some_and(|extended| extended.fields.contains_key(&ITEMS_FIELD))
+    row.bucket().is_some() && row.extended().is_some_and(|extended| extended.fields.contains_key(&ITEMS_FIELD))
 }
 
 /// The row of an object in a bucket without versioning. Versions that do not support encryption cannot read the row of
@@ -153,11 +148,7 @@ pub fn object_row(object: Object) -> Row {
 
 /// An extended row without further data.
 pub fn extended_row(base: Base) -> Row {
-    Row::Extended(Extended {
-        base,
-        document: None,
-        fields: BTreeMap::new(),
-    })
+    Row::Extended(Extended { base, document: None, fields: BTreeMap::new() })
 }
 
 /// The start of the text of an entry that needs [`SINCE_IDENTITY`]. Other entries hold text, which never starts so.
@@ -256,10 +247,7 @@ pub(crate) fn message_of(value: &impl Serialize) -> Message {
 
 /// A message without a body.
 pub(crate) fn head_only(head: Bytes) -> Message {
-    Message {
-        head,
-        body: Bytes::new(),
-    }
+    Message { head, body: Bytes::new() }
 }
 
 /// Decodes a [`tagged`] message. Returns `None` for any other message.

@@ -88,11 +88,7 @@ fn text(record: &RequestRecord) -> String {
     );
     if let Some(session) = &record.session {
         let (name, subject) = (or_none(Some(&session.name)), or_none(session.subject()));
-        let _ = write!(
-            line,
-            " session_key={} session=\"{name}\" subject=\"{subject}\"",
-            session.key
-        );
+        let _ = write!(line, " session_key={} session=\"{name}\" subject=\"{subject}\"", session.key);
     }
     line + "\n"
 }
@@ -219,10 +215,7 @@ mod tests {
         let line = json(&record());
         assert_eq!(line.matches('\n').count(), 1);
         let parsed: serde_json::Value = serde_json::from_str(&line).unwrap();
-        assert_eq!(
-            (parsed["key"].as_str(), parsed["took_ms"].as_u64()),
-            (Some("a\nb"), Some(12))
-        );
+        assert_eq!((parsed["key"].as_str(), parsed["took_ms"].as_u64()), (Some("a\nb"), Some(12)));
         assert_eq!(parsed["time"], "2013-05-24T00:00:00Z");
     }
 
@@ -232,20 +225,11 @@ mod tests {
         let source = Source::Provider { name, id, subject };
         let mut session = Session::new(AccessKey("KEY".to_owned()), "job".to_owned(), source);
         session.key = AccessKey("TS1".to_owned());
-        let record = RequestRecord {
-            session: Some(Arc::new(session)),
-            ..record()
-        };
+        let record = RequestRecord { session: Some(Arc::new(session)), ..record() };
         let line = text(&record);
-        assert!(
-            line.ends_with(" session_key=TS1 session=\"job\" subject=\"a\\x22b\"\n"),
-            "{line}"
-        );
+        assert!(line.ends_with(" session_key=TS1 session=\"job\" subject=\"a\\x22b\"\n"), "{line}");
         let line = json(&record);
-        assert!(
-            line.contains(r#""session":{"key":"TS1","name":"job","subject":"a\"b"}"#),
-            "{line}"
-        );
+        assert!(line.contains(r#""session":{"key":"TS1","name":"job","subject":"a\"b"}"#), "{line}");
     }
 
     #[test]

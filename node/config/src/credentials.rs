@@ -35,10 +35,7 @@ pub fn write(
 /// Quotes a value if a shell that reads the file would otherwise interpret it. It uses only single quotes, because
 /// [`read`] does not understand the mixed quotes that `shlex` writes.
 pub fn shell_word(value: &str) -> String {
-    match value
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "-_.@+/=".contains(c))
-    {
+    match value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@+/=".contains(c)) {
         true => value.to_owned(),
         false => format!("'{}'", value.replace('\'', ESCAPED_QUOTE)),
     }
@@ -52,26 +49,15 @@ pub fn read(path: &Path) -> Result<Option<NewKey>, SecretFileError> {
     let id = variable(&text, "AWS_ACCESS_KEY_ID").filter(|id| !id.is_empty());
     let secret = variable(&text, "AWS_SECRET_ACCESS_KEY").filter(|secret| !secret.is_empty());
     match id.zip(secret) {
-        Some((id, secret)) => Ok(Some(NewKey {
-            id: AccessKey(id),
-            secret: Secret(secret),
-        })),
-        None => Err(secret_file::malformed(
-            path,
-            "lines AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=…",
-        )),
+        Some((id, secret)) => Ok(Some(NewKey { id: AccessKey(id), secret: Secret(secret) })),
+        None => Err(secret_file::malformed(path, "lines AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=…")),
     }
 }
 
 /// Reads the names and values of the variables that [`write()`] has stored.
 pub fn read_variables(path: &Path) -> Result<Vec<(&'static str, String)>, SecretFileError> {
-    const NAMES: [&str; 5] = [
-        "AWS_ACCESS_KEY_ID",
-        "AWS_SECRET_ACCESS_KEY",
-        "AWS_ENDPOINT_URL",
-        "AWS_REGION",
-        "AWS_CA_BUNDLE",
-    ];
+    const NAMES: [&str; 5] =
+        ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_ENDPOINT_URL", "AWS_REGION", "AWS_CA_BUNDLE"];
     let text = std::fs::read_to_string(path).map_err(secret_file::io_error(path))?;
     let entry = |name: &'static str| Some((name, variable(&text, name)?));
     Ok(NAMES.into_iter().filter_map(entry).collect())
@@ -97,21 +83,17 @@ pub fn plain_endpoint_warning(path: &Path) -> Option<String> {
 
 /// The last value of a variable in an environment file, with or without `export` and quotes.
 fn variable(text: &str, name: &str) -> Option<String> {
-    let lines = text
-        .lines()
-        .map(|line| line.trim().trim_start_matches("export ").trim_start());
+    let lines = text.lines().map(|line| line.trim().trim_start_matches("export ").trim_start());
     let mut values = lines.filter_map(|line| line.strip_prefix(name)?.trim_start().strip_prefix('='));
     let value = values.next_back()?.trim_start();
     // A comment can follow a quoted value. In an unquoted one, `#` can be part of a secret.
     let mut before_comments = value.match_indices(" #").map(|(end, _)| value[..end].trim_end());
     let quoted = before_comments.find(|start| unquote(start) != *start);
     let value = quoted.unwrap_or(value);
-    Some(
-        match value.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')) {
-            Some(content) => content.replace(ESCAPED_QUOTE, "'"),
-            None => unquote(value).trim_matches(['"', '\'']).to_owned(),
-        },
-    )
+    Some(match value.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')) {
+        Some(content) => content.replace(ESCAPED_QUOTE, "'"),
+        None => unquote(value).trim_matches(['"', '\'']).to_owned(),
+    })
 }
 
 #[cfg(test)]
@@ -138,10 +120,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("credentials.env");
         assert!(read(&path).unwrap().is_none());
-        let key = NewKey {
-            id: AccessKey("TK1".to_owned()),
-            secret: Secret("hidden".to_owned()),
-        };
+        let key = NewKey { id: AccessKey("TK1".to_owned()), secret: Secret("hidden".to_owned()) };
         write(&path, &key, "http://127.0.0.1:3900", "us-east-1", None).unwrap();
         let stored = read(&path).unwrap().unwrap();
         assert_eq!((stored.id, stored.secret), (key.id, key.secret));

@@ -93,17 +93,10 @@ pub struct BadValue {
 impl BadValue {
     /// Converts this into an error about the configuration file at `path`.
     pub fn into_error(self, path: &Path) -> ConfigError {
-        ConfigError::Value {
-            path: path.to_owned(),
-            key: self.key,
-            problem: self.problem,
-        }
+        ConfigError::Value { path: path.to_owned(), key: self.key, problem: self.problem }
     }
 }
 
 pub(crate) fn bad_value(key: impl Into<String>, problem: impl ToString) -> BadValue {
-    BadValue {
-        key: key.into(),
-        problem: problem.to_string(),
-    }
+    BadValue { key: key.into(), problem: problem.to_string() }
 }

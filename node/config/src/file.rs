@@ -85,14 +85,9 @@ impl Config {
     /// Reads and validates a configuration file, whose keys the `TRELLIS_` variables of this process override. Relative
     /// paths in the file are resolved against its directory.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let bytes = std::fs::read(path).map_err(|source| ConfigError::Io {
-            path: path.to_owned(),
-            source,
-        })?;
-        let text = trellis_text::decode(&bytes).map_err(|problem| ConfigError::Toml {
-            path: path.to_owned(),
-            problem: problem.to_string(),
-        })?;
+        let bytes = std::fs::read(path).map_err(|source| ConfigError::Io { path: path.to_owned(), source })?;
+        let text = trellis_text::decode(&bytes)
+            .map_err(|problem| ConfigError::Toml { path: path.to_owned(), problem: problem.to_string() })?;
         let mut config = Self::parse_with(Some(&text), path, &Variables::from_environment())?;
         config.resolve_paths(path.parent().unwrap_or(Path::new("")));
         Ok(config)
@@ -119,10 +114,7 @@ impl Config {
         let (has_file, text) = (text.is_some(), text.unwrap_or_default());
         let file_error = |mut error: toml::de::Error| {
             error.set_input(Some(text));
-            ConfigError::Toml {
-                path: path.to_owned(),
-                problem: text::toml_problem(text, &error),
-            }
+            ConfigError::Toml { path: path.to_owned(), problem: text::toml_problem(text, &error) }
         };
         let value_error = |value: BadValue| match overlay.variable_of(&value.key) {
             Some(name) => variables::invalid(name, value.problem),

@@ -136,10 +136,8 @@ pub fn generate(env: &Env, parameters: &Generation) -> Result<Generated, Generat
     let optional_addresses = |first: Option<SocketAddr>| {
         first.map_or(Ok(Vec::new()), |first| consecutive_addresses(first, parameters.nodes))
     };
-    let (mut admin, mut k2v) = (
-        optional_addresses(parameters.admin)?.into_iter(),
-        optional_addresses(parameters.k2v)?.into_iter(),
-    );
+    let (mut admin, mut k2v) =
+        (optional_addresses(parameters.admin)?.into_iter(), optional_addresses(parameters.k2v)?.into_iter());
     let all_addresses = (1..).zip(s3.into_iter().zip(links));
     let all_addresses = all_addresses.map(|(number, (s3, links))| NodeAddresses {
         s3,
@@ -149,31 +147,17 @@ pub fn generate(env: &Env, parameters: &Generation) -> Result<Generated, Generat
         zone: format!("zone-{number}"),
         address: links.to_string(),
     });
-    write(
-        env,
-        &parameters.directory,
-        endpoints,
-        all_addresses.collect(),
-        parameters.partitions,
-    )
+    write(env, &parameters.directory, endpoints, all_addresses.collect(), parameters.partitions)
 }
 
 /// Like [`generate`], for nodes on separate machines. Each node's zone is named after its host.
 pub fn generate_for_hosts(env: &Env, parameters: &HostsGeneration) -> Result<Generated, GenerateError> {
-    let HostsGeneration {
-        hosts,
-        directory: dir,
-        s3,
-        links,
-        partitions,
-    } = parameters;
+    let HostsGeneration { hosts, directory: dir, s3, links, partitions } = parameters;
     let address_of = |host: &String, port: u16| match host.parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, port).to_string(),
         Err(_) => format!("{host}:{port}"),
     };
-    let endpoints = hosts
-        .iter()
-        .map(|host| format!("http://{}", address_of(host, s3.port())));
+    let endpoints = hosts.iter().map(|host| format!("http://{}", address_of(host, s3.port())));
     let all_addresses = hosts.iter().map(|host| NodeAddresses {
         s3: *s3,
         links: *links,
@@ -193,10 +177,7 @@ fn write(
     partitions: Option<u32>,
 ) -> Result<Generated, GenerateError> {
     check_no_node(dir)?;
-    create_dirs(dir).map_err(|source| GenerateError::Directory {
-        directory: dir.to_owned(),
-        source,
-    })?;
+    create_dirs(dir).map_err(|source| GenerateError::Directory { directory: dir.to_owned(), source })?;
     let secret = dir.join(SECRET_FILE);
     if !secret.exists() {
         (1..=all_addresses.len())
@@ -225,11 +206,7 @@ fn write(
         secret_file::write_public(&path, &config_text(node, &nodes, partitions))?;
         configs.push(path);
     }
-    Ok(Generated {
-        configs,
-        endpoints,
-        credentials,
-    })
+    Ok(Generated { configs, endpoints, credentials })
 }
 
 /// Writes a new cluster secret. Fails if the file exists.
@@ -246,20 +223,14 @@ pub(crate) fn random_key(env: &Env) -> NewKey {
     let (mut id, mut secret) = ([0; 9], [0; 20]);
     env.random.fill(&mut id);
     env.random.fill(&mut secret);
-    NewKey {
-        id: AccessKey(format!("TK{}", hex(&id).to_uppercase())),
-        secret: Secret(hex(&secret)),
-    }
+    NewKey { id: AccessKey(format!("TK{}", hex(&id).to_uppercase())), secret: Secret(hex(&secret)) }
 }
 
 /// Returns `count` addresses with consecutive ports, starting at `first`.
 fn consecutive_addresses(first: SocketAddr, count: u16) -> Result<Vec<SocketAddr>, GenerateError> {
     let port = |offset| first.port().checked_add(offset).filter(|_| first.port() > 0);
     let ports: Option<Vec<u16>> = (0..count).map(port).collect();
-    let ports = ports.ok_or(GenerateError::Ports {
-        count,
-        first: first.port(),
-    })?;
+    let ports = ports.ok_or(GenerateError::Ports { count, first: first.port() })?;
     let address = |port| SocketAddr::new(first.ip(), port);
     Ok(ports.into_iter().map(address).collect())
 }
@@ -370,10 +341,7 @@ mod tests {
         let nodes = config.initial_layout.nodes.iter();
         let addresses: Vec<&str> = nodes.map(|node| node.address.as_str()).collect();
         assert_eq!(addresses, ["garden:3901", "192.0.2.7:3901", "[2001:db8::1]:3901"]);
-        assert_eq!(
-            (config.s3.listen, config.links.listen),
-            (parameters.s3, parameters.links)
-        );
+        assert_eq!((config.s3.listen, config.links.listen), (parameters.s3, parameters.links));
     }
 
     #[tokio::test]
@@ -390,11 +358,7 @@ mod tests {
         };
         let generated = generate(&env, &parameters).unwrap();
         assert_eq!(generated.endpoints[3], "http://127.0.0.1:3903");
-        let configs: Vec<Config> = generated
-            .configs
-            .iter()
-            .map(|path| Config::load(path).unwrap())
-            .collect();
+        let configs: Vec<Config> = generated.configs.iter().map(|path| Config::load(path).unwrap()).collect();
         for (config, path) in configs.iter().zip(&generated.configs) {
             assert_eq!(config.initial_layout, configs[0].initial_layout);
             let name = NodeDirectory::open(&config.data_dir).unwrap().name();
@@ -405,11 +369,8 @@ mod tests {
         let admin = AdminListen::At("127.0.0.1:4001".parse().unwrap());
         assert_eq!(configs[1].admin.listen, Some(admin));
         assert!(matches!(generate(&env, &parameters), Err(GenerateError::Exists(_))));
-        let high = Generation {
-            s3: "127.0.0.1:65533".parse().unwrap(),
-            directory: home.path().join("high"),
-            ..parameters
-        };
+        let high =
+            Generation { s3: "127.0.0.1:65533".parse().unwrap(), directory: home.path().join("high"), ..parameters };
         assert!(matches!(generate(&env, &high), Err(GenerateError::Ports { .. })));
         assert!(!home.path().join("high").exists());
     }

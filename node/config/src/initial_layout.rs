@@ -79,10 +79,7 @@ impl InitialLayout {
 
     /// The configured address of each node.
     pub fn addresses(&self) -> Vec<Hint> {
-        let hint = |node: &LayoutNode| Hint {
-            name: node.id,
-            address: node.address.clone(),
-        };
+        let hint = |node: &LayoutNode| Hint { name: node.id, address: node.address.clone() };
         self.nodes.iter().map(hint).collect()
     }
 }
@@ -109,10 +106,7 @@ impl LayoutNode {
 
     fn check(&self) -> Result<(), BadValue> {
         if !is_address(&self.address) {
-            let problem = format!(
-                "{:?} is not host:port, such as \"garden.example.org:3901\"",
-                self.address
-            );
+            let problem = format!("{:?} is not host:port, such as \"garden.example.org:3901\"", self.address);
             return Err(bad_value("initial_layout.nodes.address", problem));
         }
         if self.zone.is_empty() || self.zone.len() > ZONE_MAX_BYTES || self.zone.chars().any(char::is_control) {

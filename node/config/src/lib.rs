@@ -227,11 +227,7 @@ impl Config {
 
     fn resolve_paths(&mut self, dir: &Path) {
         self.data_dir = dir.join(&self.data_dir);
-        let optional = [
-            &mut self.cluster_secret_file,
-            &mut self.first_access_key_file,
-            &mut self.trace,
-        ];
+        let optional = [&mut self.cluster_secret_file, &mut self.first_access_key_file, &mut self.trace];
         for path in optional.into_iter().flatten() {
             *path = dir.join(&*path);
         }
@@ -249,26 +245,17 @@ impl Config {
         logging::check(&self.log.filter).map_err(|error| bad_value("log.filter", error))?;
         let has_capacity = |dir: &BlockDirectoryConfig| dir.capacity.0 > 0;
         if !self.block_dirs.is_empty() && !self.block_dirs.iter().any(has_capacity) {
-            return Err(bad_value(
-                "block_dir.capacity",
-                "is 0 for every directory; at least one must accept blocks",
-            ));
+            return Err(bad_value("block_dir.capacity", "is 0 for every directory; at least one must accept blocks"));
         }
         if self.s3.region.is_empty() {
-            return Err(bad_value(
-                "s3.region",
-                "must not be empty; remove the key to accept any region",
-            ));
+            return Err(bad_value("s3.region", "must not be empty; remove the key to accept any region"));
         }
         if let Some(url) = self.s3.public_url.as_deref().filter(|url| !web::is_base_url(url)) {
             let problem = format!("{url:?} is not a URL such as \"https://s3.example.org\"");
             return Err(bad_value("s3.public_url", problem));
         }
         if self.metrics.tls && self.certificate.is_empty() {
-            return Err(bad_value(
-                "metrics.tls",
-                "requires a [[certificate]], but none is configured",
-            ));
+            return Err(bad_value("metrics.tls", "requires a [[certificate]], but none is configured"));
         }
         for (index, webhook) in self.webhook.iter().enumerate() {
             webhook.check().map_err(|problem| bad_value("webhook", problem))?;
@@ -308,11 +295,8 @@ impl Config {
         let Some(file) = &self.first_access_key_file else {
             return Ok(None);
         };
-        let missing = || ConfigError::NoFile {
-            path: path.to_owned(),
-            key: "first_access_key_file",
-            file: file.clone(),
-        };
+        let missing =
+            || ConfigError::NoFile { path: path.to_owned(), key: "first_access_key_file", file: file.clone() };
         Ok(Some(credentials::read(file)?.ok_or_else(missing)?))
     }
 
@@ -329,10 +313,7 @@ impl Config {
             front: S3ServerConfig {
                 region: s3.region.clone(),
                 domain: s3.domain.clone(),
-                proxies: Proxies {
-                    trusted: s3.trusted_proxies.clone(),
-                    header: s3.proxy_header,
-                },
+                proxies: Proxies { trusted: s3.trusted_proxies.clone(), header: s3.proxy_header },
                 header_max_bytes: s3.header_max_bytes,
                 xml_max_bytes: s3.xml_max_bytes,
                 header_read_timeout_ms: s3.header_read_timeout_ms,
@@ -397,20 +378,13 @@ impl Default for S3Config {
 
 impl Default for LinksConfig {
     fn default() -> Self {
-        LinksConfig {
-            listen: SocketAddr::from(([0, 0, 0, 0], 3901)),
-            advertise: None,
-            timing: Timing::default(),
-        }
+        LinksConfig { listen: SocketAddr::from(([0, 0, 0, 0], 3901)), advertise: None, timing: Timing::default() }
     }
 }
 
 impl Default for LogConfig {
     fn default() -> Self {
-        LogConfig {
-            filter: logging::DEFAULT_FILTER.to_owned(),
-            format: LogFormat::default(),
-        }
+        LogConfig { filter: logging::DEFAULT_FILTER.to_owned(), format: LogFormat::default() }
     }
 }
 

@@ -26,10 +26,7 @@ pub(crate) fn check(config: &Config) -> Result<(), BadValue> {
         return Err(bad_value("links.timing.heartbeat_interval_ms", problem));
     }
     if timing.reconnect_min_ms > timing.reconnect_max_ms {
-        return Err(bad_value(
-            "links.timing.reconnect_min_ms",
-            "must not exceed reconnect_max_ms",
-        ));
+        return Err(bad_value("links.timing.reconnect_min_ms", "must not exceed reconnect_max_ms"));
     }
     let checked = config.limits.check();
     checked.map_err(|error| bad_value(format!("limits.{}", error.name), error))
@@ -53,16 +50,8 @@ fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
         ("s3.key_requests_per_s", s3.key_requests_per_s, 0..=1_000_000_000),
         ("s3.key_bytes_per_s", s3.key_bytes_per_s, 0..=TIB),
         ("links.timing.peer_timeout_ms", timing.peer_timeout_ms, 100..=600_000),
-        (
-            "links.timing.heartbeat_interval_ms",
-            timing.heartbeat_interval_ms,
-            10..=300_000,
-        ),
-        (
-            "links.timing.handshake_timeout_ms",
-            timing.handshake_timeout_ms,
-            100..=600_000,
-        ),
+        ("links.timing.heartbeat_interval_ms", timing.heartbeat_interval_ms, 10..=300_000),
+        ("links.timing.handshake_timeout_ms", timing.handshake_timeout_ms, 100..=600_000),
         ("links.timing.reconnect_min_ms", timing.reconnect_min_ms, 1..=600_000),
         ("links.timing.reconnect_max_ms", timing.reconnect_max_ms, 1..=600_000),
         ("links.timing.close_grace_ms", timing.close_grace_ms, 0..=600_000),
@@ -71,11 +60,7 @@ fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
         ("limits.hedge_ms", limits.hedge_ms, 1..=60_000),
         ("limits.resend_delay_ms", limits.resend_delay_ms, 1..=60_000),
         ("limits.linger_ms", limits.linger_ms, 0..=600_000),
-        (
-            "limits.contention_backoff_max_ms",
-            limits.contention_backoff_max_ms,
-            1..=60_000,
-        ),
+        ("limits.contention_backoff_max_ms", limits.contention_backoff_max_ms, 1..=60_000),
         ("limits.block_deadline_ms", limits.block_deadline_ms, 100..=600_000),
         ("limits.status_interval_ms", limits.status_interval_ms, 100..=60_000),
         ("limits.gossip_interval_ms", limits.gossip_interval_ms, 100..=60_000),
@@ -84,67 +69,31 @@ fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
         ("limits.sync_busy_bytes_per_s", limits.sync_busy_bytes_per_s, KIB..=TIB),
         ("limits.repair_interval_ms", limits.repair_interval_ms, 10..=DAY_MS),
         ("limits.absent_after_s", limits.absent_after_s, 0..=365 * DAY_MS / 1000),
-        (
-            "limits.scrub_interval_s",
-            limits.scrub_interval_s,
-            1..=365 * DAY_MS / 1000,
-        ),
+        ("limits.scrub_interval_s", limits.scrub_interval_s, 1..=365 * DAY_MS / 1000),
         ("limits.scrub_bytes_per_s", limits.scrub_bytes_per_s, KIB..=TIB),
         ("limits.clock_skew_max_ms", limits.clock_skew_max_ms, 100..=DAY_MS),
-        (
-            "limits.blocks_in_flight_bytes",
-            limits.blocks_in_flight_bytes as u64,
-            MIB..=TIB,
-        ),
-        (
-            "limits.download_ahead_bytes",
-            limits.download_ahead_bytes as u64,
-            0..=TIB,
-        ),
+        ("limits.blocks_in_flight_bytes", limits.blocks_in_flight_bytes as u64, MIB..=TIB),
+        ("limits.download_ahead_bytes", limits.download_ahead_bytes as u64, 0..=TIB),
         ("limits.linger_bytes", limits.linger_bytes as u64, 0..=TIB),
-        (
-            "limits.upload_timeout_max_s",
-            limits.upload_timeout_max_s,
-            1..=365 * DAY_MS / 1000,
-        ),
+        ("limits.upload_timeout_max_s", limits.upload_timeout_max_s, 1..=365 * DAY_MS / 1000),
         ("limits.upload_idle_s", limits.upload_idle_s, 0..=365 * DAY_MS / 1000),
-        (
-            "limits.upload_timeout_min_s",
-            limits.upload_timeout_min_s,
-            1..=365 * DAY_MS / 1000,
-        ),
+        ("limits.upload_timeout_min_s", limits.upload_timeout_min_s, 1..=365 * DAY_MS / 1000),
         ("limits.upload_min_rate_kib_s", limits.upload_min_rate_kib_s, 1..=GIB),
         ("limits.completion_valid_ms", limits.completion_valid_ms, 1000..=DAY_MS),
         ("limits.scan_deadline_ms", limits.scan_deadline_ms, 100..=DAY_MS),
         ("limits.metadata_cache_ttl_ms", limits.metadata_cache_ttl_ms, 0..=DAY_MS),
-        (
-            "limits.deletion_abandoned_ms",
-            limits.deletion_abandoned_ms,
-            1000..=DAY_MS,
-        ),
+        ("limits.deletion_abandoned_ms", limits.deletion_abandoned_ms, 1000..=DAY_MS),
         ("limits.gc_interval_ms", limits.gc_interval_ms, 10..=DAY_MS),
         ("limits.gc_grace_ms", limits.gc_grace_ms, 0..=30 * DAY_MS),
         ("limits.gc_grace_full_ms", limits.gc_grace_full_ms, 0..=30 * DAY_MS),
         ("limits.gc_steps_per_s", limits.gc_steps_per_s, 1..=1_000_000),
         ("limits.shard_interval_ms", limits.shard_interval_ms, 10..=DAY_MS),
-        (
-            "limits.shard_min_imbalance_bytes",
-            limits.shard_min_imbalance_bytes,
-            KIB..=1 << 60,
-        ),
-        (
-            "blocks.compression_level",
-            config.blocks.compression_level,
-            1..=COMPRESSION_LEVEL_MAX,
-        ),
+        ("limits.shard_min_imbalance_bytes", limits.shard_min_imbalance_bytes, KIB..=1 << 60),
+        ("blocks.compression_level", config.blocks.compression_level, 1..=COMPRESSION_LEVEL_MAX),
         ("storage.min_free_bytes", storage.min_free_bytes, 0..=1 << 50),
         ("storage.reserve_bytes", storage.reserve_bytes, 0..=1 << 50),
         ("storage.segment_bytes", storage.segment_bytes, MIB..=GIB),
-        (
-            "storage.compaction_min_garbage_bytes",
-            storage.compaction_min_garbage_bytes,
-            MIB..=1 << 50,
-        ),
+        ("storage.compaction_min_garbage_bytes", storage.compaction_min_garbage_bytes, MIB..=1 << 50),
         ("storage.cache_bytes", storage.cache_bytes, MIB..=1 << 50),
     ]
 }

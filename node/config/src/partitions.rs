@@ -27,11 +27,7 @@ pub fn parse(text: &str) -> Result<u32, String> {
 
 /// A warning if the layout has too few partitions for its storage nodes.
 pub fn warning(layout: &Layout) -> Option<String> {
-    let nodes = layout
-        .members
-        .iter()
-        .filter(|member| member.role.stores() && !member.is_witness())
-        .count();
+    let nodes = layout.members.iter().filter(|member| member.role.stores() && !member.is_witness()).count();
     warning_for(layout.assignment.len(), nodes, layout.replication_factor)
 }
 

@@ -33,9 +33,7 @@ pub fn save(data: &Path, layout: &InitialLayout) -> Result<(), SecretFileError> 
 
 /// Parses an `[initial_layout]` table.
 pub fn parse(text: &str) -> Option<InitialLayout> {
-    toml::from_str::<StoredLayout>(text)
-        .ok()
-        .map(|stored| stored.initial_layout)
+    toml::from_str::<StoredLayout>(text).ok().map(|stored| stored.initial_layout)
 }
 
 /// The stored `[initial_layout]` table without comments, or `None` before the node's first start.
@@ -49,9 +47,7 @@ pub fn read_text(data: &Path) -> Option<String> {
 /// stored layout or no difference.
 pub fn differences(data: &Path, current: &InitialLayout) -> String {
     let path = data.join(FILE);
-    let stored = std::fs::read_to_string(&path)
-        .ok()
-        .and_then(|text| toml::from_str::<StoredLayout>(&text).ok());
+    let stored = std::fs::read_to_string(&path).ok().and_then(|text| toml::from_str::<StoredLayout>(&text).ok());
     let Some(StoredLayout { initial_layout: stored }) = stored else {
         return String::new();
     };
@@ -74,17 +70,9 @@ fn compare(stored: &InitialLayout, current: &InitialLayout) -> Vec<String> {
             changes.push(format!("{field} was {stored}, not {current}"));
         }
     };
-    compare_field(
-        "replication_factor",
-        stored.replication_factor.to_string(),
-        current.replication_factor.to_string(),
-    );
+    compare_field("replication_factor", stored.replication_factor.to_string(), current.replication_factor.to_string());
     compare_field("zone_redundancy", redundancy(stored), redundancy(current));
-    compare_field(
-        "partitions",
-        stored.partitions.to_string(),
-        current.partitions.to_string(),
-    );
+    compare_field("partitions", stored.partitions.to_string(), current.partitions.to_string());
     for node in &stored.nodes {
         if let Some(other) = current.nodes.iter().find(|other| other.id == node.id) {
             let id = short_id(node);
@@ -186,10 +174,7 @@ mod tests {
     fn differences_list_the_changes_and_the_stored_file() {
         let home = tempfile::tempdir().unwrap();
         let node = |number: u8| LayoutNode {
-            id: NodeName {
-                key: PeerId([number; 32]),
-                disk: [number; 16],
-            },
+            id: NodeName { key: PeerId([number; 32]), disk: [number; 16] },
             zone: "home".to_owned(),
             capacity_bytes: 2_000_000_000_000,
             address: "home:1".to_owned(),
@@ -213,9 +198,6 @@ mod tests {
         current.partitions = 64;
         current.nodes[1] = node(3);
         let changes = differences(home.path(), &current);
-        assert!(
-            changes.contains("partitions was 256, not 64") && changes.contains(", and 1 more"),
-            "{changes}"
-        );
+        assert!(changes.contains("partitions was 256, not 64") && changes.contains(", and 1 more"), "{changes}");
     }
 }

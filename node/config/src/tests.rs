@@ -52,9 +52,7 @@ fn the_example_names_every_key_with_its_default() {
     for (key, default) in defaults() {
         let mut value = &toml::Value::Table(table.clone());
         for part in key.split('.') {
-            value = value
-                .get(part)
-                .unwrap_or_else(|| panic!("the example does not name {key}"));
+            value = value.get(part).unwrap_or_else(|| panic!("the example does not name {key}"));
         }
         assert_eq!(serde_json::to_value(value).unwrap().to_string(), default, "{key}");
     }
@@ -71,18 +69,11 @@ fn the_manual_lists_every_number_with_its_default() {
     assert!(numbers.len() > 30, "{numbers:?}");
     for (key, default) in &numbers {
         let row = format!("| `{key}` | {default} |");
-        assert!(
-            MANUAL.contains(&row),
-            "docs/reference/configuration.md has no row {row}"
-        );
+        assert!(MANUAL.contains(&row), "docs/reference/configuration.md has no row {row}");
     }
     let is_limit = |line: &&str| line.starts_with("| `") && line.split('|').nth(2).is_some_and(is_number);
     let listed = MANUAL.lines().filter(is_limit).count();
-    assert_eq!(
-        listed,
-        numbers.len(),
-        "docs/reference/configuration.md lists a limit that does not exist"
-    );
+    assert_eq!(listed, numbers.len(), "docs/reference/configuration.md lists a limit that does not exist");
 }
 
 #[test]
@@ -114,10 +105,7 @@ fn misspelt_k2v_key_is_named_with_its_line() {
     let typo = EXAMPLE.replace("\n[k2v]\n", "\n[k2v]\nlsiten = \"127.0.0.1:3905\"\n");
     let line = typo.lines().position(|line| line.starts_with("lsiten")).unwrap() + 1;
     let error = parse(&typo).unwrap_err();
-    assert!(
-        error.contains(&format!("line {line}")) && error.contains("unknown field `lsiten`"),
-        "{error}"
-    );
+    assert!(error.contains(&format!("line {line}")) && error.contains("unknown field `lsiten`"), "{error}");
 }
 
 #[test]
@@ -146,38 +134,18 @@ fn unknown_key_is_reported_with_the_valid_keys_of_its_table() {
 #[test]
 fn invalid_values_are_reported_with_their_key() {
     for (from, to, expected) in [
-        (
-            "block_bytes = 4_194_304",
-            "block_bytes = 5_000_000",
-            "limits.block_bytes",
-        ),
-        (
-            "heartbeat_interval_ms = 400",
-            "heartbeat_interval_ms = 1_500",
-            "heartbeat_interval_ms",
-        ),
+        ("block_bytes = 4_194_304", "block_bytes = 5_000_000", "limits.block_bytes"),
+        ("heartbeat_interval_ms = 400", "heartbeat_interval_ms = 1_500", "heartbeat_interval_ms"),
         ("reconnect_min_ms = 20", "reconnect_min_ms = 3_000", "reconnect_min_ms"),
         ("replication_factor = 3", "replication_factor = 4", "replication_factor"),
-        (
-            "zone_redundancy = \"maximum\"",
-            "zone_redundancy = 4",
-            "zone_redundancy",
-        ),
+        ("zone_redundancy = \"maximum\"", "zone_redundancy = 4", "zone_redundancy"),
         ("zone_redundancy = \"maximum\"", "zone_redundancy = \"most\"", "line"),
         ("partitions = 256", "partitions = 100", "initial_layout.partitions"),
         ("filter = \"info\"", "filter = \"trellis=loud\"", "log.filter"),
         ("region = \"*\"", "region = \"\"", "s3.region"),
         ("# public_url = \"https://", "public_url = \"", "s3.public_url"),
-        (
-            "home.example.org:3901",
-            "home.example.org",
-            "initial_layout.nodes.address",
-        ),
-        (
-            "upload_window_blocks = 8",
-            "upload_window_blocks = 0",
-            "limits.upload_window_blocks",
-        ),
+        ("home.example.org:3901", "home.example.org", "initial_layout.nodes.address"),
+        ("upload_window_blocks = 8", "upload_window_blocks = 0", "limits.upload_window_blocks"),
         ("format = \"human\"", "format = \"loud\"", "line"),
     ] {
         let changed = EXAMPLE.replace(from, to);
@@ -195,11 +163,7 @@ fn block_directories_need_a_path_and_a_capacity() {
     let config = config_with(&(block_dir("\"2TB\"") + &block_dir("1_000"))).unwrap();
     let capacities = config.block_dirs.iter().map(|block_dir| block_dir.capacity.0);
     assert_eq!(capacities.collect::<Vec<_>>(), [2_000_000_000_000, 1_000]);
-    for (capacity, expected) in [
-        ("\"2T\"", "500GB, 2TB"),
-        ("-1", "500GB, 2TB"),
-        ("\"0\"", "at least one"),
-    ] {
+    for (capacity, expected) in [("\"2T\"", "500GB, 2TB"), ("-1", "500GB, 2TB"), ("\"0\"", "at least one")] {
         let error = config_with(&block_dir(capacity)).unwrap_err();
         assert!(error.contains("capacity") && error.contains(expected), "{error}");
     }
@@ -217,9 +181,5 @@ fn relative_paths_resolve_against_the_configuration_directory() {
     assert_eq!(config.data_dir, home.path().join("data"));
     assert_eq!(config.trace, None, "tracing is off by default");
     let secret = config.cluster_secret_file.unwrap();
-    assert_eq!(
-        secret,
-        Path::new("/etc/trellis/cluster.secret"),
-        "absolute paths are unchanged"
-    );
+    assert_eq!(secret, Path::new("/etc/trellis/cluster.secret"), "absolute paths are unchanged");
 }

@@ -64,10 +64,9 @@ impl CertificateConfig {
 
 /// Loads the certificates. Returns `None` if none is configured.
 pub fn load(certificates: &[CertificateConfig]) -> Result<Option<Certificates>, UnusableCertificate> {
-    let files = certificates.iter().map(|certificate| CertificateFiles {
-        certificate: certificate.file.clone(),
-        key: certificate.key.clone(),
-    });
+    let files = certificates
+        .iter()
+        .map(|certificate| CertificateFiles { certificate: certificate.file.clone(), key: certificate.key.clone() });
     let files: Vec<CertificateFiles> = files.collect();
     (!files.is_empty()).then(|| Certificates::load(files)).transpose()
 }
@@ -83,10 +82,7 @@ pub(crate) fn is_base_url(url: &str) -> bool {
 
 /// Reduces `s3.domain` and `website.domain` to the host names that `Host` headers are matched against.
 pub(crate) fn normalize_domains(config: &mut Config) -> Result<(), BadValue> {
-    for (key, domain) in [
-        ("s3.domain", &mut config.s3.domain),
-        ("website.domain", &mut config.website.domain),
-    ] {
+    for (key, domain) in [("s3.domain", &mut config.s3.domain), ("website.domain", &mut config.website.domain)] {
         let Some(configured) = domain.take().filter(|configured| !configured.trim().is_empty()) else {
             continue;
         };

@@ -102,10 +102,7 @@ pub fn log_queued(data_dir: &Path) {
 
 /// The actor for a local user. `sudo_user` is the user who ran `sudo`, if there is one.
 pub fn local_user(uid: u32, sudo_user: Option<&str>) -> String {
-    let (users, uid) = (
-        blocking::run(|| std::fs::read_to_string("/etc/passwd")).unwrap_or_default(),
-        uid.to_string(),
-    );
+    let (users, uid) = (blocking::run(|| std::fs::read_to_string("/etc/passwd")).unwrap_or_default(), uid.to_string());
     let record = users.lines().find(|line| line.split(':').nth(2) == Some(uid.as_str()));
     let name = record.and_then(|line| line.split(':').next()).unwrap_or(&uid);
     match sudo_user {
@@ -122,15 +119,7 @@ pub fn sudo_user() -> Option<String> {
 impl Entry {
     /// A successful change without details.
     pub fn new(actor: String, via: Via, action: String) -> Entry {
-        Entry {
-            actor,
-            via,
-            address: None,
-            action,
-            outcome: Outcome::Done,
-            status: None,
-            details: Value::Null,
-        }
+        Entry { actor, via, address: None, action, outcome: Outcome::Done, status: None, details: Value::Null }
     }
 
     /// Writes the entry to the log. Unless standard error is stalled, it waits for the write, so that a crash cannot lose
@@ -260,10 +249,7 @@ mod tests {
         }
         let log = log_of(|| log_queued(directory.path()));
         let lines: Vec<&str> = log.lines().collect();
-        assert!(
-            lines[0].ends_with(r#"(sudo by anna)" via="offline" action="first" outcome="done""#),
-            "{log}"
-        );
+        assert!(lines[0].ends_with(r#"(sudo by anna)" via="offline" action="first" outcome="done""#), "{log}");
         assert!(lines.len() == 2 && lines[1].contains("second"), "{log}");
         assert_eq!(log_of(|| log_queued(directory.path())), "");
     }

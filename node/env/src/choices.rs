@@ -33,10 +33,7 @@ pub struct Choices {
 impl Choices {
     /// A source that consumes `bytes` in order.
     pub fn from_bytes(bytes: Vec<u8>) -> Self {
-        Choices {
-            remaining: bytes.into_iter(),
-            generated: BTreeMap::new(),
-        }
+        Choices { remaining: bytes.into_iter(), generated: BTreeMap::new() }
     }
 
     /// Generates a value. If the type rejects it, for example because a list is unsorted, this retries with the

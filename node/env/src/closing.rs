@@ -69,10 +69,7 @@ impl Drop for BackgroundClose {
 
 impl<T> Closer<T> {
     const fn new() -> Self {
-        Closer {
-            files: Mutex::new(Vec::new()),
-            queued: Condvar::new(),
-        }
+        Closer { files: Mutex::new(Vec::new()), queued: Condvar::new() }
     }
 
     fn close(&self, file: T) {

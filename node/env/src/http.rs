@@ -125,12 +125,12 @@ impl Authorities<'_> {
                 certificates if certificates.is_empty() => return Err(HttpError::NoSystemAuthorities),
                 certificates => certificates,
             },
-            Authorities::File(file) => CertificateDer::pem_file_iter(file)
-                .and_then(Iterator::collect)
-                .map_err(|error| {
+            Authorities::File(file) => {
+                CertificateDer::pem_file_iter(file).and_then(Iterator::collect).map_err(|error| {
                     let file = file.to_owned();
                     HttpError::AuthoritiesFile { file, error }
-                })?,
+                })?
+            }
             Authorities::Pem(text) => CertificateDer::pem_slice_iter(text.as_bytes())
                 .collect::<Result<_, _>>()
                 .map_err(|_| HttpError::AuthoritiesText)?,
@@ -141,11 +141,7 @@ impl Authorities<'_> {
         if store.is_empty() && matches!(self, Authorities::Pem(_)) {
             return Err(HttpError::AuthoritiesText);
         }
-        let configured = if matches!(self, Authorities::System) {
-            Vec::new()
-        } else {
-            certificates
-        };
+        let configured = if matches!(self, Authorities::System) { Vec::new() } else { certificates };
         Ok(Verifier::new(store, configured))
     }
 }

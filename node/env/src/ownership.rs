@@ -40,9 +40,7 @@ pub fn inherit_dir_owner(created: &Path) {
 
 /// Creates a directory and its missing parents, each with the owner of its parent.
 pub fn create_dirs(dir: &Path) -> io::Result<()> {
-    let missing = dir
-        .ancestors()
-        .take_while(|path| !path.as_os_str().is_empty() && !path.exists());
+    let missing = dir.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists());
     let missing: Vec<&Path> = missing.collect();
     std::fs::create_dir_all(dir)?;
     missing.into_iter().rev().for_each(inherit_dir_owner);

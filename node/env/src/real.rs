@@ -29,23 +29,14 @@ struct MachineClock {
 }
 
 impl MachineClock {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "this is the one place where a node reads the machine's clock"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "this is the one place where a node reads the machine's clock")]
     fn start() -> Self {
-        Self {
-            origin: Instant::now(),
-            steps: ClockSteps::default(),
-        }
+        Self { origin: Instant::now(), steps: ClockSteps::default() }
     }
 }
 
 impl Clock for MachineClock {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "this is the one place where a node reads the machine's clock"
-    )]
+    #[expect(clippy::disallowed_methods, reason = "this is the one place where a node reads the machine's clock")]
     fn wall_us(&self) -> u64 {
         // A time before 1970 is reported as 0. The peers' clock checks then detect the skew.
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -92,10 +83,7 @@ mod tests {
         env.clock.sleep(Duration::from_millis(2)).await;
         assert!(env.clock.monotonic_with_suspend() >= with_suspend + Duration::from_millis(2));
         assert!(env.clock.monotonic() >= before + Duration::from_millis(2));
-        assert!(
-            env.clock.wall_us() > 1_600_000_000_000_000,
-            "the machine's clock is after 2020"
-        );
+        assert!(env.clock.wall_us() > 1_600_000_000_000_000, "the machine's clock is after 2020");
         assert_ne!(env.random_id(), env.random_id());
     }
 
@@ -103,8 +91,7 @@ mod tests {
     async fn spawned_task_runs_and_timeout_expires() {
         let env = Env::real();
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        env.spawner
-            .spawn("sender", Box::pin(async move { sender.send(7).unwrap() }));
+        env.spawner.spawn("sender", Box::pin(async move { sender.send(7).unwrap() }));
         assert_eq!(receiver.await, Ok(7));
         let never = std::future::pending::<()>();
         assert_eq!(env.timeout(Duration::from_millis(1), never).await, Err(crate::Elapsed));

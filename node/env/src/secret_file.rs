@@ -70,9 +70,7 @@ fn read_private(path: &Path) -> Result<Option<Vec<u8>>, SecretFileError> {
         return Err(SecretFileError::Exposed { path, mode });
     }
     let mut bytes = Vec::new();
-    file.take(FILE_MAX_BYTES)
-        .read_to_end(&mut bytes)
-        .map_err(io_error(path))?;
+    file.take(FILE_MAX_BYTES).read_to_end(&mut bytes).map_err(io_error(path))?;
     Ok(Some(bytes))
 }
 
@@ -90,10 +88,7 @@ fn is_on_group_volume(path: &Path, file: &Metadata) -> bool {
     const OTHERS: u32 = 0o007;
     const GROUP_WRITE_OR_SET_GROUP_ID: u32 = 0o2020;
     let groups = getgroups().unwrap_or_default();
-    let is_member = groups
-        .into_iter()
-        .chain([getegid()])
-        .any(|group| group.as_raw() == file.gid());
+    let is_member = groups.into_iter().chain([getegid()]).any(|group| group.as_raw() == file.gid());
     let is_handed_over = |dir: Metadata| dir.gid() == file.gid() && dir.mode() & GROUP_WRITE_OR_SET_GROUP_ID != 0;
     file.mode() & OTHERS == 0 && is_member && std::fs::metadata(parent_dir(path)).is_ok_and(is_handed_over)
 }
@@ -115,9 +110,7 @@ pub fn read_provided(path: &Path) -> Result<String, String> {
     let read = File::open(path).and_then(|file| file.take(PROVIDED_MAX_BYTES + 1).read_to_end(&mut bytes));
     let unreadable = |error: io::Error| format!("cannot read {shown_path}: {error}{}", advice(&error));
     if read.map_err(unreadable)? as u64 > PROVIDED_MAX_BYTES {
-        return Err(format!(
-            "{shown_path} is larger than 64 KiB; it must contain only the value"
-        ));
+        return Err(format!("{shown_path} is larger than 64 KiB; it must contain only the value"));
     }
     let text = trellis_text::decode(&bytes).map_err(|problem| format!("{shown_path}: {problem}"))?;
     match text.trim() {
@@ -183,10 +176,7 @@ mod tests {
         for mode in [0o644, 0o640, 0o660, 0o602] {
             std::fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
             let rejection = read(&path).unwrap_err();
-            assert!(
-                matches!(rejection, SecretFileError::Exposed { mode: found, .. } if found == mode),
-                "{rejection}"
-            );
+            assert!(matches!(rejection, SecretFileError::Exposed { mode: found, .. } if found == mode), "{rejection}");
         }
     }
 
@@ -235,10 +225,7 @@ mod tests {
         let path = dir.path().join("secret");
         for saved in [b"gr\xf6\xdfe".as_slice(), b"p\0w\0", b"\0p\0w"] {
             write(&path, saved).unwrap();
-            for error in [
-                read_text(&path).unwrap_err().to_string(),
-                read_provided(&path).unwrap_err(),
-            ] {
+            for error in [read_text(&path).unwrap_err().to_string(), read_provided(&path).unwrap_err()] {
                 assert!(error.starts_with(path.to_str().unwrap()), "{error}");
                 assert!(error.ends_with("save the file as UTF-8"), "{error}");
             }

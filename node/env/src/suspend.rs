@@ -46,11 +46,8 @@ mod tests {
     #[test]
     fn suspends_and_forward_steps_count_once_and_backward_steps_never() {
         let steps = ClockSteps::default();
-        let elapsed_ms = |boot_ms, wall_ms: u64| {
-            steps
-                .elapsed(|| (Duration::from_millis(boot_ms), wall_ms * 1000))
-                .as_millis()
-        };
+        let elapsed_ms =
+            |boot_ms, wall_ms: u64| steps.elapsed(|| (Duration::from_millis(boot_ms), wall_ms * 1000)).as_millis();
         assert_eq!(elapsed_ms(1_000, 500_000), 1_000);
         assert_eq!(elapsed_ms(2_000, 501_050), 2_000, "noise");
         assert_eq!(elapsed_ms(62_000, 561_000), 62_000, "a suspend advances both clocks");

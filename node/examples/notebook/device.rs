@@ -59,10 +59,7 @@ impl Device {
     pub(crate) fn create(directory: &Path) -> Result<Device> {
         for name in ["sled", "attachments"] {
             // These directories contain the key and the plaintext.
-            let created = DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(directory.join(name));
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(directory.join(name));
             created.map_err(|error| format!("cannot create {directory:?}: {error}"))?;
         }
         let device = Device::lock(directory)?;

@@ -201,9 +201,7 @@ fn attach(device: &Device, title: String, path: &Path) -> Result<()> {
 async fn extract(device: &Device, title: &str, name: &str, number: usize) -> Result<()> {
     let ids = device.state()?.notes.attachments(title, name);
     let id = ids.get(number.wrapping_sub(1));
-    let id = *id.ok_or(format!(
-        "{title:?} has no such attachment; `show` lists its attachments"
-    ))?;
+    let id = *id.ok_or(format!("{title:?} has no such attachment; `show` lists its attachments"))?;
     if let Some(bytes) = device.attachment(id)? {
         return Ok(stdout().write_all(&bytes)?);
     }
@@ -224,9 +222,7 @@ async fn synchronise(device: &Device, compact_at: usize) -> Result<()> {
     let sent = sync::push(device, &server).await?;
     let pulled = sync::pull(device, &server, server.log().await?).await?;
     let (changed, entries) = (pulled.titles.len(), pulled.log.len());
-    print(&format!(
-        "Operations sent: {sent}. Notes changed: {changed}. Log entries: {entries}.\n"
-    ))?;
+    print(&format!("Operations sent: {sent}. Notes changed: {changed}. Log entries: {entries}.\n"))?;
     if entries >= compact_at {
         sync::compact(device, &server, &pulled).await?;
         print("Replaced the log with a checkpoint.\n")?;

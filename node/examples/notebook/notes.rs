@@ -37,10 +37,7 @@ pub(crate) struct Notes {
 impl Notes {
     /// The operation that replaces some parts with a new one, or only removes them.
     pub(crate) fn operation(removed: impl IntoIterator<Item = Id>, added: Option<(Id, Part)>) -> Notes {
-        Notes {
-            parts: added.into_iter().collect(),
-            removed: removed.into_iter().collect(),
-        }
+        Notes { parts: added.into_iter().collect(), removed: removed.into_iter().collect() }
     }
 
     /// Forms the union. It is commutative, associative and idempotent, so the log needs neither order nor

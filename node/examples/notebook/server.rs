@@ -77,9 +77,7 @@ impl Server {
 
     /// Reads the whole log. Unlike a poll, this works at any size, so an overgrown log can still be compacted.
     pub(crate) async fn log(&self) -> Result<Vec<Item>> {
-        let items = self
-            .search(json!({ "partitionKey": self.notebook.to_string() }))
-            .await?;
+        let items = self.search(json!({ "partitionKey": self.notebook.to_string() })).await?;
         Ok(items.into_iter().filter(Item::is_log_entry).collect())
     }
 
@@ -100,9 +98,7 @@ impl Server {
     /// Deletes exactly the values that were read. Deleting the range instead would lose operations appended since then.
     pub(crate) async fn delete_entries(&self, items: &[Item]) -> Result<()> {
         for batch in items.chunks(DELETE_BATCH_ITEMS) {
-            let writes = batch
-                .iter()
-                .map(|item| self.batch_element(&item.sort_key, Some(&item.token), None));
+            let writes = batch.iter().map(|item| self.batch_element(&item.sort_key, Some(&item.token), None));
             self.post("", &writes.collect()).await?;
         }
         Ok(())

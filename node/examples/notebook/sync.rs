@@ -57,11 +57,7 @@ pub(crate) async fn pull(device: &Device, server: &Server, log: Vec<Item>) -> Re
     }
     let checkpoints = merge_checkpoints(&mut state, server).await?;
     device.save(&state, &[])?;
-    Ok(PullResult {
-        titles: state.notes.differences(&before),
-        log,
-        checkpoints,
-    })
+    Ok(PullResult { titles: state.notes.differences(&before), log, checkpoints })
 }
 
 /// Merges every checkpoint that the checkpoint item names, and returns the item.

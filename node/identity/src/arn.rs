@@ -22,9 +22,7 @@ pub fn of_provider(issuer: &str) -> String {
 
 /// The name of an issuer in ARNs and condition keys: its URL without the scheme and without a final slash.
 pub fn issuer_name(issuer: &str) -> &str {
-    let without_scheme = ["https://", "http://"]
-        .iter()
-        .find_map(|scheme| issuer.strip_prefix(scheme));
+    let without_scheme = ["https://", "http://"].iter().find_map(|scheme| issuer.strip_prefix(scheme));
     without_scheme.unwrap_or(issuer).trim_end_matches('/')
 }
 

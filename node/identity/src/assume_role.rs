@@ -51,16 +51,11 @@ impl Identity {
         values: &[(String, String)],
     ) -> Result<(Role, String), IdentityError> {
         let role = self.requested_role(role_arn).await?;
-        let applicant = Applicant::Key {
-            id: key.as_str(),
-            trusted_keys: &role.trusted_keys,
-        };
+        let applicant = Applicant::Key { id: key.as_str(), trusted_keys: &role.trusted_keys };
         let statement = role.check_trust(applicant, values)?;
         if let Some(parent) = identity.and_then(|identity| identity.parent.as_deref()) {
             let (id, trusted_keys) = (parent.id.as_str(), &role.trusted_keys);
-            let result = role
-                .policy()?
-                .check_denials(Applicant::Key { id, trusted_keys }, values);
+            let result = role.policy()?.check_denials(Applicant::Key { id, trusted_keys }, values);
             result.map_err(|reason| role.denial(&format!("{reason} to {id}, on which the access key depends")))?;
         }
         authorize_service(identity, "sts:AssumeRole", &role.arn, true, context).map_err(IdentityError::Denied)?;

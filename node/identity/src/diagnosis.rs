@@ -68,10 +68,7 @@ impl Identity {
     /// Fetches the keys of a provider, and makes all checks of a token, including those after the first failure.
     pub async fn test_provider(&self, name: &str, test: TokenTest) -> Result<TokenTestReport, IdentityError> {
         let provider = Arc::new(self.stored_provider(name).await?.0);
-        let mut report = TokenTestReport {
-            accepted: true,
-            ..TokenTestReport::default()
-        };
+        let mut report = TokenTestReport { accepted: true, ..TokenTestReport::default() };
         let fetch = self.refresh(&provider).await;
         let ids = self.report(&provider).await?.key_ids;
         let origin = match provider.settings.keys {
@@ -82,8 +79,7 @@ impl Identity {
         if let Some(token) = &test.token {
             // Stored keys can verify the token while the provider is down.
             report.accepted = true;
-            self.test_token(&provider, token, test.role.as_deref(), &mut report)
-                .await?;
+            self.test_token(&provider, token, test.role.as_deref(), &mut report).await?;
         }
         Ok(report)
     }
@@ -99,22 +95,16 @@ impl Identity {
         let role = self.store().role_with_id(role_id).await?.map(Role::from);
         let role =
             role.ok_or_else(|| invalid("only the sessions of a role have claims; name a role, or omit the jwt: keys"))?;
-        let subject = jwt::subject(&claims)
-            .map_err(|_| invalid("specify the user with one value of jwt:sub"))?
-            .to_owned();
+        let subject =
+            jwt::subject(&claims).map_err(|_| invalid("specify the user with one value of jwt:sub"))?.to_owned();
         let mut providers = self.providers().await?;
         providers.retain(|provider| {
-            role.trusts(provider)
-                && claims
-                    .get("iss")
-                    .is_none_or(|issuer| *issuer == provider.settings.issuer)
+            role.trusts(provider) && claims.get("iss").is_none_or(|issuer| *issuer == provider.settings.issuer)
         });
         let provider = match providers.as_slice() {
             [provider] => provider,
             [] => {
-                return Err(invalid(
-                    "the role trusts no such provider; `trellis role show` prints its trust policy",
-                ));
+                return Err(invalid("the role trusts no such provider; `trellis role show` prints its trust policy"));
             }
             _ => return Err(invalid("the role trusts several providers; select one with jwt:iss")),
         };
@@ -146,10 +136,7 @@ impl Identity {
         };
         let (settings, claims) = (&provider.settings, &token.claims);
         (report.claims, report.groups) = (Some(claims.clone()), settings.mapped_groups(claims));
-        report.record(
-            "issuer",
-            token.check_issuer(&settings.issuer).map(|()| settings.issuer.clone()),
-        )?;
+        report.record("issuer", token.check_issuer(&settings.issuer).map(|()| settings.issuer.clone()))?;
         let signature = self.check_signature(provider, &token).await;
         report.record("signature", signature.map(|()| "valid".to_owned()))?;
         let lifetime = token.check_lifetime(self.now_ms());
@@ -173,13 +160,8 @@ impl Identity {
         let admission = self.admit(provider, claims, role, None, &[]).await?;
         let name = &admission.role.name;
         match self.store().access_keys.key_uncached(&admission.session.parent).await? {
-            Some(_) => Ok(format!(
-                "role {name}: {} of the trust policy allows the request",
-                admission.statement
-            )),
-            None => Err(IdentityError::Denied(format!(
-                "the role {name} is disabled or has expired"
-            ))),
+            Some(_) => Ok(format!("role {name}: {} of the trust policy allows the request", admission.statement)),
+            None => Err(IdentityError::Denied(format!("the role {name} is disabled or has expired"))),
         }
     }
 }
@@ -188,17 +170,10 @@ impl Identity {
 fn claims_in(context: &Context) -> Claims {
     let mut claims = Claims::new();
     for (key, value) in &context.values {
-        if let Some((_, name)) = key
-            .split_once(':')
-            .filter(|(prefix, _)| prefix.eq_ignore_ascii_case("jwt"))
-        {
+        if let Some((_, name)) = key.split_once(':').filter(|(prefix, _)| prefix.eq_ignore_ascii_case("jwt")) {
             let mut values = jwt::claim_values(&claims, name);
             values.push(value.clone());
-            let claim = if values.len() == 1 {
-                value.as_str().into()
-            } else {
-                values.into()
-            };
+            let claim = if values.len() == 1 { value.as_str().into() } else { values.into() };
             claims.insert(name.to_owned(), claim);
         }
     }

@@ -64,10 +64,7 @@ impl RoleTrust<'_> {
         let Ok(policy) = TrustPolicy::parse(self.trust_policy) else {
             return BTreeSet::new();
         };
-        let issuers = policy
-            .issuers()
-            .into_iter()
-            .filter(|issuer| policy.admits_everyone(issuer));
+        let issuers = policy.issuers().into_iter().filter(|issuer| policy.admits_everyone(issuer));
         issuers.map(str::to_owned).collect()
     }
 
@@ -75,11 +72,7 @@ impl RoleTrust<'_> {
     fn openings(&self, providers: &[&ProviderSettings]) -> Vec<OpenRole> {
         let mut openings = Vec::new();
         for issuer in self.unrestricted_issuers() {
-            let opening = |mapping| OpenRole {
-                role: self.name.to_owned(),
-                issuer: issuer.clone(),
-                mapping,
-            };
+            let opening = |mapping| OpenRole { role: self.name.to_owned(), issuer: issuer.clone(), mapping };
             openings.extend(self.operator.then(|| opening(None)));
             for provider in providers {
                 // The default role is meant for everyone. A mapping to it only takes precedence over later ones.
@@ -103,14 +96,8 @@ impl RoleTrust<'_> {
         previous_providers: &[&ProviderSettings],
     ) -> Result<(), String> {
         let previous = previous.filter(|previous| previous.trust_policy == self.trust_policy);
-        let stored = previous
-            .map(|previous| previous.openings(previous_providers))
-            .unwrap_or_default();
-        match self
-            .openings(providers)
-            .iter()
-            .find(|opening| !stored.contains(opening))
-        {
+        let stored = previous.map(|previous| previous.openings(previous_providers)).unwrap_or_default();
+        match self.openings(providers).iter().find(|opening| !stored.contains(opening)) {
             Some(opening) => Err(format!("{}; {}", opening.summary(), opening.action())),
             None => Ok(()),
         }
@@ -120,11 +107,7 @@ impl RoleTrust<'_> {
 impl Role {
     /// The properties that determine whether the role is open.
     pub fn trust(&self) -> RoleTrust<'_> {
-        RoleTrust {
-            name: &self.name,
-            trust_policy: &self.trust_policy,
-            operator: self.operator,
-        }
+        RoleTrust { name: &self.name, trust_policy: &self.trust_policy, operator: self.operator }
     }
 }
 
@@ -184,11 +167,8 @@ mod tests {
             json!({ "Statement": statement }).to_string()
         };
         let policies = [policy("groups", "it"), policy("groups", "*"), policy("aud", "trellis")];
-        let [restricted, everyone, audience] = policies.each_ref().map(|trust_policy| RoleTrust {
-            name: "staff",
-            trust_policy,
-            operator: false,
-        });
+        let [restricted, everyone, audience] =
+            policies.each_ref().map(|trust_policy| RoleTrust { name: "staff", trust_policy, operator: false });
         let [restricted_operator, operator, other_operator] =
             [restricted, everyone, audience].map(|role| RoleTrust { operator: true, ..role });
         let provider = |issuer: &str, value: &str, default_role: &str| ProviderSettings {
@@ -216,11 +196,7 @@ mod tests {
             (Some(operator), &mapped, everyone, &mapped, true),
         ] {
             let result = role.check_change(&[provider], previous, &[previous_provider]);
-            assert_eq!(
-                result.is_ok(),
-                is_accepted,
-                "{previous:?} to {role:?} with {provider:?}"
-            );
+            assert_eq!(result.is_ok(), is_accepted, "{previous:?} to {role:?} with {provider:?}");
         }
     }
 }

@@ -99,9 +99,7 @@ impl ImportedRole {
         let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'A'..=b'F');
         match id.strip_prefix("TR") {
             Some(digits) if digits.len() == ID_DIGITS && digits.bytes().all(is_digit) => Ok(ImportedRole { id, role }),
-            Some(_) | None => Err(format!(
-                "the ID of a role must be TR and {ID_DIGITS} upper-case hexadecimal digits"
-            )),
+            Some(_) | None => Err(format!("the ID of a role must be TR and {ID_DIGITS} upper-case hexadecimal digits")),
         }
     }
 }
@@ -148,9 +146,7 @@ pub fn check_role_name(name: &str) -> Result<(), String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_+=,.@-".contains(&byte);
     match name.len() <= NAME_MAX_BYTES && name.bytes().all(is_allowed) && !name.trim_matches('.').is_empty() {
         true => Ok(()),
-        false => Err(format!(
-            "the name of a role must have 1 to {NAME_MAX_BYTES} letters, digits and `_+=,.@-`"
-        )),
+        false => Err(format!("the name of a role must have 1 to {NAME_MAX_BYTES} letters, digits and `_+=,.@-`")),
     }
 }
 
@@ -165,9 +161,7 @@ impl NewRole {
 
 impl From<StoredRole> for Role {
     fn from(stored: StoredRole) -> Role {
-        let StoredRole {
-            key, attachments, data, ..
-        } = stored;
+        let StoredRole { key, attachments, data, .. } = stored;
         let data: RoleData = serde_json::from_value(data).unwrap_or_default();
         let warnings = TrustPolicy::parse(&data.trust_policy).map(|policy| policy.warnings(&key.name, key.operator));
         Role {
@@ -195,8 +189,7 @@ impl Role {
 
     /// Like [`Role::trusts`], for the URL of an issuer.
     pub fn trusts_issuer(&self, issuer: &str) -> bool {
-        self.policy()
-            .is_ok_and(|policy| policy.issuers().contains(arn::issuer_name(issuer)))
+        self.policy().is_ok_and(|policy| policy.issuers().contains(arn::issuer_name(issuer)))
     }
 
     /// Evaluates the trust policy, and returns the statement that allows the request.
@@ -205,18 +198,12 @@ impl Role {
         applicant: Applicant<'_>,
         request: &[(String, String)],
     ) -> Result<String, IdentityError> {
-        self.policy()?
-            .evaluate(applicant, request)
-            .map(str::to_owned)
-            .map_err(|reason| self.denial(&reason))
+        self.policy()?.evaluate(applicant, request).map(str::to_owned).map_err(|reason| self.denial(&reason))
     }
 
     pub(crate) fn policy(&self) -> Result<TrustPolicy, IdentityError> {
-        TrustPolicy::parse(&self.trust_policy).map_err(|problem| {
-            self.denial(&format!(
-                "this version of Trellis cannot read the trust policy: {problem}"
-            ))
-        })
+        TrustPolicy::parse(&self.trust_policy)
+            .map_err(|problem| self.denial(&format!("this version of Trellis cannot read the trust policy: {problem}")))
     }
 
     pub(crate) fn denial(&self, reason: &str) -> IdentityError {
@@ -265,21 +252,15 @@ impl Identity {
         let max_duration_s = request.max_duration_s.unwrap_or(DURATION_DEFAULT_S);
         check_max_duration(max_duration_s).map_err(IdentityError::Invalid)?;
         let keys = self.store().access_keys.list_keys().await?;
-        if let Some(key) = keys
-            .iter()
-            .find(|key| key.id == request.name || key.has_global_name(&request.name))
-        {
+        if let Some(key) = keys.iter().find(|key| key.id == request.name || key.has_global_name(&request.name)) {
             return Err(IdentityError::Exists(format!(
                 "a role or an access key named {} already exists, with the ID {}; choose another name",
                 request.name, key.id
             )));
         }
         if !request.restore {
-            let trust = RoleTrust {
-                name: &request.name,
-                trust_policy: &request.trust_policy,
-                operator: request.operator,
-            };
+            let trust =
+                RoleTrust { name: &request.name, trust_policy: &request.trust_policy, operator: request.operator };
             let providers = self.providers_within(Duration::ZERO).await?;
             (trust.check_change(&settings_of(&providers), None, &[])).map_err(IdentityError::MalformedPolicy)?;
         }
@@ -288,19 +269,9 @@ impl Identity {
             trust_policy: request.trust_policy,
             max_duration_s,
         };
-        let rights = KeyRights {
-            creates_buckets: request.creates_buckets,
-            operator: request.operator,
-        };
-        let attachments = Attachments {
-            policies: request.policies,
-            groups: request.groups,
-            ..Attachments::default()
-        };
-        let result = self
-            .store()
-            .create_role(id, &request.name, rights, attachments, data.to_json())
-            .await;
+        let rights = KeyRights { creates_buckets: request.creates_buckets, operator: request.operator };
+        let attachments = Attachments { policies: request.policies, groups: request.groups, ..Attachments::default() };
+        let result = self.store().create_role(id, &request.name, rights, attachments, data.to_json()).await;
         self.0.roles.invalidate();
         Ok(Role::changed(result?))
     }
@@ -314,10 +285,7 @@ impl Identity {
     pub async fn change_role_with_id(&self, id: &str, change: RoleChange) -> Result<Role, IdentityError> {
         (change.max_duration_s.map_or(Ok(()), check_max_duration)).map_err(IdentityError::Invalid)?;
         let trusted_keys = match &change.trust_policy {
-            Some(text) => Some(resolve_trusted_keys(
-                text,
-                &self.store().access_keys.list_keys().await?,
-            )?),
+            Some(text) => Some(resolve_trusted_keys(text, &self.store().access_keys.list_keys().await?)?),
             None => None,
         };
         let providers = self.providers_within(Duration::ZERO).await?;
@@ -431,9 +399,9 @@ fn resolve_trusted_keys(policy: &str, keys: &[KeySummary]) -> Result<BTreeMap<St
             [] => Err(format!(
                 "Principal: there is no access key {reference}; run `trellis key list` to see the existing keys"
             )),
-            _ => Err(format!(
-                "Principal: several access keys are named {reference}; use an ID from `trellis key list`"
-            )),
+            _ => {
+                Err(format!("Principal: several access keys are named {reference}; use an ID from `trellis key list`"))
+            }
         }
     };
     let resolved: Result<_, String> =

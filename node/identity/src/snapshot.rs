@@ -42,11 +42,7 @@ impl<T> Snapshot<T> {
     pub(crate) fn new(env: &Env) -> Self {
         Snapshot {
             env: env.clone(),
-            state: Mutex::new(State {
-                scans: 0,
-                outdated_scans: 0,
-                latest: None,
-            }),
+            state: Mutex::new(State { scans: 0, outdated_scans: 0, latest: None }),
             scanning: tokio::sync::Mutex::new(()),
         }
     }
@@ -71,11 +67,7 @@ impl<T> Snapshot<T> {
             }
             let (number, started_at) = (self.count_scan(), self.now());
             let rows: Rows<T> = scan.await?.into_iter().map(Arc::new).collect();
-            self.state.lock().latest = Some(Completed {
-                number,
-                started_at,
-                rows: rows.clone(),
-            });
+            self.state.lock().latest = Some(Completed { number, started_at, rows: rows.clone() });
             Ok(rows)
         };
         let result = self.env.timeout(SCAN_TIMEOUT, refresh).await;

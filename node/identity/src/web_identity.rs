@@ -101,10 +101,7 @@ impl Identity {
         let mut admission =
             admission.inspect_err(|error| self.log_rejection("sign-in", &provider.name, None, error))?;
         admission.session.policy = options.policy;
-        let duration_s = options
-            .duration_s
-            .unwrap_or(DURATION_DEFAULT_S)
-            .min(admission.role.max_duration_s);
+        let duration_s = options.duration_s.unwrap_or(DURATION_DEFAULT_S).min(admission.role.max_duration_s);
         let Admission { role, subject, .. } = admission;
         let name = admission.session.name.clone();
         let credentials = self.store().issue_session(admission.session, duration_s).await?;
@@ -128,15 +125,11 @@ impl Identity {
         let token = request.parameters.require("WebIdentityToken")?;
         let log =
             |caller: &str, error: &IdentityError| self.log_rejection(request.action, caller, request.address, error);
-        let (provider, token) = self
-            .provider_of(token)
-            .await
-            .inspect_err(|error| log("unknown", error))?;
+        let (provider, token) = self.provider_of(token).await.inspect_err(|error| log("unknown", error))?;
         let admit = async {
             let claims = self.verify_parsed(&provider, token).await?;
             let (role, name) = (options.role_arn.as_deref(), options.name.as_deref());
-            self.admit(&provider, &claims, role, name, &condition_values(request))
-                .await
+            self.admit(&provider, &claims, role, name, &condition_values(request)).await
         };
         let mut admission = admit.await.inspect_err(|error| log(&provider.name, error))?;
         let duration_s = options.duration_within(admission.role.max_duration_s)?;
@@ -151,9 +144,7 @@ impl Identity {
     async fn provider_of<'t>(&self, token: &'t str) -> Result<(Arc<Provider>, Token<'t>), IdentityError> {
         let token = Token::parse(token)?;
         let issuer = token.issuer()?;
-        let provider = self
-            .find_provider(&|provider| provider.settings.issuer == issuer)
-            .await?;
+        let provider = self.find_provider(&|provider| provider.settings.issuer == issuer).await?;
         let provider =
             provider.ok_or_else(|| jwt::invalid(format!("no provider has the issuer {}", jwt::quoted(issuer))))?;
         Ok((provider, token))
@@ -182,33 +173,18 @@ impl Identity {
         let mut claims = claims.clone();
         claims.insert("aud".to_owned(), audiences.clone().into());
         let no_role = || IdentityError::Invalid("the provider has no default role, so RoleArn is required".to_owned());
-        let role = role
-            .map(str::to_owned)
-            .or_else(|| settings.role_for(&claims))
-            .ok_or_else(no_role)?;
+        let role = role.map(str::to_owned).or_else(|| settings.role_for(&claims)).ok_or_else(no_role)?;
         let role = self.requested_role(&role).await?;
-        let applicant = Applicant::WebIdentity {
-            issuer: arn::issuer_name(&settings.issuer),
-            claims: &claims,
-        };
+        let applicant = Applicant::WebIdentity { issuer: arn::issuer_name(&settings.issuer), claims: &claims };
         let statement = role.check_trust(applicant, &self.with_time(request))?;
         let session = new_session(provider, &role, &claims, session_name)?;
-        Ok(Admission {
-            role,
-            statement,
-            session,
-            subject,
-            audience: audiences.into_iter().next().unwrap_or_default(),
-        })
+        Ok(Admission { role, statement, session, subject, audience: audiences.into_iter().next().unwrap_or_default() })
     }
 
     /// Adds the condition keys for the time, unless the request has them.
     fn with_time(&self, request: &[(String, String)]) -> Vec<(String, String)> {
         let (mut values, now_ms) = (request.to_vec(), self.now_ms());
-        for (key, value) in [
-            ("aws:CurrentTime", iso_time(now_ms)),
-            ("aws:EpochTime", (now_ms / 1000).to_string()),
-        ] {
+        for (key, value) in [("aws:CurrentTime", iso_time(now_ms)), ("aws:EpochTime", (now_ms / 1000).to_string())] {
             if request.iter().all(|(existing, _)| !existing.eq_ignore_ascii_case(key)) {
                 values.push((key.to_owned(), value));
             }
@@ -243,22 +219,12 @@ pub(crate) fn new_session(
     name: Option<&str>,
 ) -> Result<Session, IdentityError> {
     let (settings, subject) = (&provider.settings, jwt::subject(claims)?);
-    let source = Source::Provider {
-        name: provider.name.clone(),
-        id: provider.id.clone(),
-        subject: subject.to_owned(),
-    };
-    let mut session = Session::new(
-        AccessKey(role.id.clone()),
-        valid_session_name(name.unwrap_or(subject)),
-        source,
-    );
+    let source = Source::Provider { name: provider.name.clone(), id: provider.id.clone(), subject: subject.to_owned() };
+    let mut session = Session::new(AccessKey(role.id.clone()), valid_session_name(name.unwrap_or(subject)), source);
     // An unverified address is kept, because a `Deny` applies to it.
     session.claims = kept_claims(claims, &settings.claims);
     if session.claims.contains_key(jwt::EMAIL) && !jwt::is_unverified(claims, jwt::EMAIL) {
-        session
-            .claims
-            .insert(identity::Session::EMAIL_VERIFIED.to_owned(), Vec::new());
+        session.claims.insert(identity::Session::EMAIL_VERIFIED.to_owned(), Vec::new());
     }
     let (mappings, values) = (settings.mappings(), settings.group_values(claims));
     if !jwt::is_unverified(claims, settings.groups_claim()) {

@@ -20,10 +20,7 @@ pub(crate) struct Calling {
 }
 
 enum Calls {
-    Open {
-        next_number: u64,
-        waiting: BTreeMap<u64, Call>,
-    },
+    Open { next_number: u64, waiting: BTreeMap<u64, Call> },
     Closed,
 }
 
@@ -53,33 +50,16 @@ impl Drop for AbandonGuard<'_> {
 
 impl Calling {
     pub(crate) fn new(connection: Connection, version: u16) -> Self {
-        Self {
-            connection,
-            version,
-            calls: Mutex::new(Calls::Open {
-                next_number: 0,
-                waiting: BTreeMap::new(),
-            }),
-        }
+        Self { connection, version, calls: Mutex::new(Calls::Open { next_number: 0, waiting: BTreeMap::new() }) }
     }
 
     /// Waits for credit in the connection's window, sends the message and waits for the reply.
     pub(crate) async fn call(self: Arc<Self>, message: Message) -> Result<Message, LinkError> {
-        let credit = self
-            .connection
-            .window
-            .enter(&message)
-            .await
-            .ok_or(LinkError::NotConnected)?;
+        let credit = self.connection.window.enter(&message).await.ok_or(LinkError::NotConnected)?;
         let (reply, receiver) = oneshot::channel();
-        let number = self
-            .register(Call { reply, _credit: credit })
-            .ok_or(LinkError::NotConnected)?;
+        let number = self.register(Call { reply, _credit: credit }).ok_or(LinkError::NotConnected)?;
         self.connection.send(Frame::Request { number, message }, None);
-        let mut guard = AbandonGuard {
-            calling: &self,
-            number: Some(number),
-        };
+        let mut guard = AbandonGuard { calling: &self, number: Some(number) };
         let reply = receiver.await;
         guard.number.take();
         reply.unwrap_or(Err(LinkError::Lost))

@@ -158,10 +158,7 @@ impl Connection {
 
     /// The time since data was last received from the peer.
     pub(crate) fn silence(&self) -> Duration {
-        Duration::from_micros(
-            self.now_us()
-                .saturating_sub(self.last_received_us.load(Ordering::Relaxed)),
-        )
+        Duration::from_micros(self.now_us().saturating_sub(self.last_received_us.load(Ordering::Relaxed)))
     }
 
     /// The estimated round-trip time, or `None` before the first pong.
@@ -254,10 +251,7 @@ impl Connection {
             let written = match self.queue.next(self.share()).await {
                 Some(batch) => self.write_batch(&mut writer, batch).await,
                 None => {
-                    return writer
-                        .shutdown()
-                        .await
-                        .map_or_else(CloseReason::Io, |()| CloseReason::Stopped);
+                    return writer.shutdown().await.map_or_else(CloseReason::Io, |()| CloseReason::Stopped);
                 }
             };
             if let Err(error) = written {
@@ -280,11 +274,7 @@ impl Connection {
         writer.flush().await?;
         if let Some(started_at) = started_at {
             let ping = self.now_us();
-            self.deliveries.lock().push(WrittenBatch {
-                bytes,
-                started_at,
-                ping,
-            });
+            self.deliveries.lock().push(WrittenBatch { bytes, started_at, ping });
             self.queue.push(|waiting| waiting.ping = Some(ping));
         }
         Ok(())
@@ -294,9 +284,7 @@ impl Connection {
     fn share(&self) -> usize {
         let rate = self.meters.sent.rate().bytes_per_second();
         let bytes = rate.and_then(|rate| usize::try_from(rate / BATCHES_PER_SECOND).ok());
-        bytes
-            .unwrap_or(LONG_BUDGET_INITIAL_BYTES)
-            .clamp(LONG_BUDGET_MIN_BYTES, self.lane.message_max_bytes())
+        bytes.unwrap_or(LONG_BUDGET_INITIAL_BYTES).clamp(LONG_BUDGET_MIN_BYTES, self.lane.message_max_bytes())
     }
 
     /// The lane on which the bytes count as progress of this node's calls. Returns `None` unless they belong to a
@@ -312,9 +300,7 @@ impl Connection {
     /// Updates the round-trip estimate from a pong, whose number is the time at which the ping was queued.
     fn record_pong(&self, number: u64) {
         let now = self.env.clock.monotonic();
-        self.deliveries
-            .lock()
-            .confirm(number, now, &mut self.meters.sent.rate());
+        self.deliveries.lock().confirm(number, now, &mut self.meters.sent.rate());
         let sample = self.now_us().saturating_sub(number).max(1);
         let estimate = match self.round_trip_us.load(Ordering::Relaxed) {
             0 => sample,

@@ -192,10 +192,7 @@ pub(crate) async fn dial(
             Ok(session) => return Some(Dialed { address, to, session }),
             Err(failure) => failure,
         };
-        let (is_final, is_wrong_node) = (
-            failure.is_disagreement(),
-            matches!(failure, HandshakeError::WrongKey(_)),
-        );
+        let (is_final, is_wrong_node) = (failure.is_disagreement(), matches!(failure, HandshakeError::WrongKey(_)));
         shared.record_if_too_old(&failure);
         on_failure(&address, failure);
         if is_final {
@@ -278,10 +275,7 @@ pub(crate) async fn use_connection(
         Route::Relayed(relay) => tracing::info!(peer = %peer.id, %relay, ?lane, "connected through a relay"),
         Route::Reversed => tracing::info!(peer = %peer.id, ?lane, "connected through a reversed connection"),
     }
-    let receiver = Outgoing {
-        peer,
-        calling: &calling,
-    };
+    let receiver = Outgoing { peer, calling: &calling };
     // During shutdown, outgoing calls are abandoned last, because the requests still being served may depend on them.
     let running = calling.connection.run(stream, &receiver, &stop, std::future::pending());
     let close_reason = shared.run_during(generation, &stop, running).await;

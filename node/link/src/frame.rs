@@ -60,10 +60,7 @@ impl Frame {
         let (Frame::Request { number, message } | Frame::Reply { number, message }) = self else {
             return None;
         };
-        (message.body.len() > bytes).then(|| Frame::Fragment {
-            number: *number,
-            data: message.body.split_to(bytes),
-        })
+        (message.body.len() > bytes).then(|| Frame::Fragment { number: *number, data: message.body.split_to(bytes) })
     }
 }
 
@@ -96,12 +93,7 @@ pub struct Header {
 impl Header {
     pub fn decode(bytes: &[u8; HEADER_BYTES], lane: Lane) -> Result<Self, Violation> {
         let mut bytes = bytes.as_slice();
-        let (kind, number, head, body) = (
-            bytes.get_u8(),
-            bytes.get_u64_le(),
-            bytes.get_u32_le(),
-            bytes.get_u32_le(),
-        );
+        let (kind, number, head, body) = (bytes.get_u8(), bytes.get_u64_le(), bytes.get_u32_le(), bytes.get_u32_le());
         if !(REQUEST..=CANCEL).contains(&kind) {
             return Err(Violation::UnknownKind(kind));
         }
@@ -109,12 +101,7 @@ impl Header {
         if total > limit as u64 {
             return Err(Violation::Oversize { bytes: total, limit });
         }
-        Ok(Self {
-            kind,
-            number,
-            head_bytes: head as usize,
-            body_bytes: body as usize,
-        })
+        Ok(Self { kind, number, head_bytes: head as usize, body_bytes: body as usize })
     }
 
     /// The size of the payload that follows the header.
@@ -132,26 +119,12 @@ impl Header {
 
     /// Builds the frame from its payload, without copying.
     pub fn complete(self, mut payload: Bytes) -> Result<Frame, Violation> {
-        let Self {
-            kind,
-            number,
-            head_bytes,
-            body_bytes,
-        } = self;
+        let Self { kind, number, head_bytes, body_bytes } = self;
         let head = payload.split_to(head_bytes);
         match (kind, head_bytes, body_bytes) {
-            (REQUEST, _, _) => Ok(Frame::Request {
-                number,
-                message: Message { head, body: payload },
-            }),
-            (REPLY, _, _) => Ok(Frame::Reply {
-                number,
-                message: Message { head, body: payload },
-            }),
-            (TOO_LARGE, 8, 0) => Ok(Frame::TooLarge {
-                number,
-                bytes: (&head[..]).get_u64_le(),
-            }),
+            (REQUEST, _, _) => Ok(Frame::Request { number, message: Message { head, body: payload } }),
+            (REPLY, _, _) => Ok(Frame::Reply { number, message: Message { head, body: payload } }),
+            (TOO_LARGE, 8, 0) => Ok(Frame::TooLarge { number, bytes: (&head[..]).get_u64_le() }),
             (FAILED, 0, 0) => Ok(Frame::Failed { number }),
             (PING, 0, 0) => Ok(Frame::Ping { number }),
             (PONG, 0, 0) => Ok(Frame::Pong { number }),
@@ -299,10 +272,7 @@ mod tests {
     /// Generates parts both below and above the size at which they are sent without copying.
     fn message(choices: &mut Choices) -> Message {
         let part = |(byte, length): (u8, u16)| Bytes::from(vec![byte; usize::from(length) / 8]);
-        Message {
-            head: part(choices.any()),
-            body: part(choices.any()),
-        }
+        Message { head: part(choices.any()), body: part(choices.any()) }
     }
 
     fn frame(choices: &mut Choices) -> Frame {
@@ -310,27 +280,17 @@ mod tests {
         choices.one_of(|before, choices| match before {
             None => Some(Frame::Ping { number }),
             Some(Frame::Ping { .. }) => Some(Frame::Pong { number }),
-            Some(Frame::Pong { .. }) => Some(Frame::Request {
-                number,
-                message: message(choices),
-            }),
-            Some(Frame::Request { .. }) => Some(Frame::Reply {
-                number,
-                message: message(choices),
-            }),
-            Some(Frame::Reply { .. }) => Some(Frame::TooLarge {
-                number,
-                bytes: choices.any(),
-            }),
+            Some(Frame::Pong { .. }) => Some(Frame::Request { number, message: message(choices) }),
+            Some(Frame::Request { .. }) => Some(Frame::Reply { number, message: message(choices) }),
+            Some(Frame::Reply { .. }) => Some(Frame::TooLarge { number, bytes: choices.any() }),
             Some(Frame::TooLarge { .. }) => Some(Frame::Failed { number }),
-            Some(Frame::Failed { .. }) => Some(Frame::Fragment {
-                number,
-                data: Bytes::from(vec![choices.any::<u8>(); 5_000]),
-            }),
+            Some(Frame::Failed { .. }) => {
+                Some(Frame::Fragment { number, data: Bytes::from(vec![choices.any::<u8>(); 5_000]) })
+            }
             Some(Frame::Fragment { .. }) => Some(Frame::Cancel { number }),
-            Some(Frame::Cancel { .. }) => Some(Frame::Reverse {
-                lane: if choices.any() { Lane::Bulk } else { Lane::Control },
-            }),
+            Some(Frame::Cancel { .. }) => {
+                Some(Frame::Reverse { lane: if choices.any() { Lane::Bulk } else { Lane::Control } })
+            }
             Some(Frame::Reverse { .. }) => None,
         })
     }
@@ -374,19 +334,9 @@ mod tests {
     fn large_body_is_not_copied_and_small_frames_share_a_chunk() {
         let body = Bytes::from(vec![3; 1 << 20]);
         let address = body.as_ptr();
-        let request = Frame::Request {
-            number: 1,
-            message: Message {
-                head: Bytes::new(),
-                body,
-            },
-        };
-        let batch = encode(vec![
-            Frame::Ping { number: 1 },
-            Frame::Ping { number: 2 },
-            request,
-            Frame::Failed { number: 3 },
-        ]);
+        let request = Frame::Request { number: 1, message: Message { head: Bytes::new(), body } };
+        let batch =
+            encode(vec![Frame::Ping { number: 1 }, Frame::Ping { number: 2 }, request, Frame::Failed { number: 3 }]);
         let mut slices = [IoSlice::new(&[]); 8];
         assert_eq!(batch.chunks_vectored(&mut slices), 3);
         assert_eq!(slices[0].len(), 3 * HEADER_BYTES);
@@ -405,18 +355,9 @@ mod tests {
         assert_eq!(header(0, 0, 0).unwrap_err(), Violation::UnknownKind(0));
         assert_eq!(header(10, 0, 0).unwrap_err(), Violation::UnknownKind(10));
         let limit = Lane::Control.message_max_bytes();
-        assert_eq!(
-            header(1, 1 << 20, 1).unwrap_err(),
-            Violation::Oversize {
-                bytes: (1 << 20) + 1,
-                limit
-            }
-        );
+        assert_eq!(header(1, 1 << 20, 1).unwrap_err(), Violation::Oversize { bytes: (1 << 20) + 1, limit });
         let greatest = 2 * u64::from(u32::MAX);
-        assert_eq!(
-            header(1, u32::MAX, u32::MAX).unwrap_err(),
-            Violation::Oversize { bytes: greatest, limit }
-        );
+        assert_eq!(header(1, u32::MAX, u32::MAX).unwrap_err(), Violation::Oversize { bytes: greatest, limit });
         assert!(header(1, 1 << 19, 1 << 19).is_ok());
         for (kind, head, body) in [
             (TOO_LARGE, 7, 0),

@@ -134,10 +134,8 @@ impl Handshaker {
         };
         let state = self.keychain.state();
         let (history, lane) = (state.history(), lane | rotation_flag(state.history()));
-        self.send_hello(&mut stream, history.current(), Role::Dials, lane, &binding)
-            .await?;
-        self.authenticate(stream, history, (peer, Role::Listens, &theirs), &binding)
-            .await
+        self.send_hello(&mut stream, history.current(), Role::Dials, lane, &binding).await?;
+        self.authenticate(stream, history, (peer, Role::Listens, &theirs), &binding).await
     }
 
     /// Performs the listener's side of the handshake.
@@ -159,12 +157,8 @@ impl Handshaker {
         let binding = binding(&stream)?;
         // The dialer chooses the lane, so the lane in this hello is ignored.
         let state = self.keychain.state();
-        let (history, lane) = (
-            state.history(),
-            encode_lane(Lane::Control) | rotation_flag(state.history()),
-        );
-        self.send_hello(&mut stream, history.current(), Role::Listens, lane, &binding)
-            .await?;
+        let (history, lane) = (state.history(), encode_lane(Lane::Control) | rotation_flag(state.history()));
+        self.send_hello(&mut stream, history.current(), Role::Listens, lane, &binding).await?;
         if stream.fill_buf().await?.is_empty() {
             return Ok(Caller::VersionCheck);
         }
@@ -245,8 +239,7 @@ impl Handshaker {
     ) -> Result<(Stream, [u8; 32]), HandshakeError> {
         let binding = binding(&stream)?;
         let secret = self.keychain.state().history().current();
-        self.send_hello(&mut stream, secret, ours, encode_lane(Lane::Control), &binding)
-            .await?;
+        self.send_hello(&mut stream, secret, ours, encode_lane(Lane::Control), &binding).await?;
         let hello = read_hello(&mut stream).await?;
         let claims = decode_claims(&hello).ok_or(HandshakeError::Malformed)?;
         match self.verify_hello(secret, &hello, theirs, &binding) {
@@ -282,30 +275,19 @@ impl Handshaker {
         binding: &[u8; 32],
     ) -> Result<Lane, HandshakeError> {
         let (claims, proof) = hello.split_at(HELLO_BYTES - PROOF_BYTES);
-        let Claims {
-            magic,
-            version,
-            lane,
-            cluster,
-        } = decode_claims(claims).ok_or(HandshakeError::Malformed)?;
+        let Claims { magic, version, lane, cluster } = decode_claims(claims).ok_or(HandshakeError::Malformed)?;
         if magic != MAGIC {
             return Err(HandshakeError::Malformed);
         }
         if version != PROTOCOL_VERSION {
-            return Err(HandshakeError::VersionDiffers {
-                ours: PROTOCOL_VERSION,
-                theirs: version,
-            });
+            return Err(HandshakeError::VersionDiffers { ours: PROTOCOL_VERSION, theirs: version });
         }
         // Compares in constant time.
         hmac::verify(&key(secret), &proof_input(role, binding, claims), proof)
             .map_err(|_| HandshakeError::SecretDiffers)?;
         if cluster != self.cluster {
             let (ours, theirs) = (PeerId(self.cluster), PeerId(cluster));
-            return Err(HandshakeError::ClusterDiffers {
-                ours: format!("{ours:.8}"),
-                theirs: format!("{theirs:.8}"),
-            });
+            return Err(HandshakeError::ClusterDiffers { ours: format!("{ours:.8}"), theirs: format!("{theirs:.8}") });
         }
         lane_of(lane)
     }
@@ -314,9 +296,8 @@ impl Handshaker {
 /// Opens a TLS session with `peer`, in which both sides have agreed on a link version.
 async fn connect(credentials: &Credentials, socket: TcpStream, peer: PeerId) -> Result<Stream, HandshakeError> {
     let connector = TlsConnector::from(Arc::new(credentials.dial(peer)));
-    let connecting = connector.connect_with(tls::server_name(), prepare(socket)?, |session| {
-        tls::enlarge_buffer(session)
-    });
+    let connecting =
+        connector.connect_with(tls::server_name(), prepare(socket)?, |session| tls::enlarge_buffer(session));
     let stream = TlsStream::from(connecting.await?);
     match tls::link_version(alpn(&stream)) {
         Some(_) => Ok(stream),
@@ -372,12 +353,7 @@ pub fn decode_claims(claims: &[u8]) -> Option<Claims> {
     let (version, rest) = rest.split_first_chunk::<2>()?;
     let (lane, rest) = rest.split_first()?;
     let (cluster, _) = rest.split_first_chunk::<32>()?;
-    Some(Claims {
-        magic: *magic,
-        version: u16::from_le_bytes(*version),
-        lane: *lane,
-        cluster: *cluster,
-    })
+    Some(Claims { magic: *magic, version: u16::from_le_bytes(*version), lane: *lane, cluster: *cluster })
 }
 
 fn encode_lane(lane: Lane) -> u8 {
@@ -388,9 +364,7 @@ fn encode_lane(lane: Lane) -> u8 {
 }
 
 pub fn decode_lane(byte: u8) -> Option<Lane> {
-    [Lane::Control, Lane::Bulk]
-        .into_iter()
-        .find(|lane| encode_lane(*lane) == byte)
+    [Lane::Control, Lane::Bulk].into_iter().find(|lane| encode_lane(*lane) == byte)
 }
 
 fn proof_input(role: Role, binding: &[u8; 32], claims: &[u8]) -> Vec<u8> {

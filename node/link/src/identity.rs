@@ -63,10 +63,7 @@ impl Identity {
     fn from_pkcs8(pkcs8: &[u8]) -> Option<Self> {
         let key = Ed25519KeyPair::from_pkcs8(pkcs8).ok()?;
         let peer = PeerId(key.public_key().as_ref().try_into().ok()?);
-        Some(Self {
-            peer,
-            pkcs8: pkcs8.to_vec(),
-        })
+        Some(Self { peer, pkcs8: pkcs8.to_vec() })
     }
 }
 
@@ -94,10 +91,7 @@ impl ClusterSecret {
         };
         let secret = Self::parse(&text);
         secret.map(Some).ok_or_else(|| {
-            secret_file::malformed(
-                path,
-                "64 hexadecimal digits: copy the file from another node of the cluster",
-            )
+            secret_file::malformed(path, "64 hexadecimal digits: copy the file from another node of the cluster")
         })
     }
 
@@ -183,22 +177,10 @@ mod tests {
         let path = directory.path().join("secret");
         assert_eq!(ClusterSecret::load(&path).unwrap(), None);
         secret_file::write(&path, format!("{}\n", "aB".repeat(32)).as_bytes()).unwrap();
-        assert_eq!(
-            ClusterSecret::load(&path).unwrap(),
-            Some(ClusterSecret::new([0xab; 32]))
-        );
-        for text in [
-            String::new(),
-            "ab".repeat(31),
-            "ag".repeat(32),
-            "ab".repeat(33),
-            "é".repeat(32),
-        ] {
+        assert_eq!(ClusterSecret::load(&path).unwrap(), Some(ClusterSecret::new([0xab; 32])));
+        for text in [String::new(), "ab".repeat(31), "ag".repeat(32), "ab".repeat(33), "é".repeat(32)] {
             secret_file::write(&path, text.as_bytes()).unwrap();
-            assert!(
-                matches!(ClusterSecret::load(&path), Err(SecretFileError::Malformed { .. })),
-                "{text}"
-            );
+            assert!(matches!(ClusterSecret::load(&path), Err(SecretFileError::Malformed { .. })), "{text}");
         }
     }
 

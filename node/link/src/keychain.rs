@@ -44,10 +44,7 @@ pub struct Keychain {
 impl KeychainState {
     /// The state of a node that has only its configured secret.
     pub fn new(configured: &ClusterSecret) -> Self {
-        KeychainState {
-            secrets: Secrets::new(Secret(*configured.bytes())),
-            switched: BTreeSet::new(),
-        }
+        KeychainState { secrets: Secrets::new(Secret(*configured.bytes())), switched: BTreeSet::new() }
     }
 
     /// The secrets that the node has switched to.

@@ -90,12 +90,7 @@ pub struct Message {
 impl fmt::Debug for Message {
     /// Prints only the lengths, because message contents must not be logged.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "Message(head of {} bytes, body of {})",
-            self.head.len(),
-            self.body.len()
-        )
+        write!(f, "Message(head of {} bytes, body of {})", self.head.len(), self.body.len())
     }
 }
 

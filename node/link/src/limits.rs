@@ -177,34 +177,21 @@ impl Window {
     pub(crate) fn new(lane: Lane) -> Self {
         let semaphore = |permits: u32| Arc::new(Semaphore::new(permits as usize));
         let calls_max = lane.calls_max();
-        Self {
-            calls: semaphore(calls_max),
-            bytes: semaphore(lane.call_max_bytes()),
-            calls_max,
-        }
+        Self { calls: semaphore(calls_max), bytes: semaphore(lane.call_max_bytes()), calls_max }
     }
 
     /// Waits for credit. Returns `None` if the connection has closed.
     pub(crate) async fn enter(&self, message: &Message) -> Option<Credit> {
         let call = Arc::clone(&self.calls).acquire_owned().await.ok()?;
-        let bytes = Arc::clone(&self.bytes)
-            .acquire_many_owned(permits(message))
-            .await
-            .ok()?;
-        Some(Credit {
-            _call: call,
-            _bytes: bytes,
-        })
+        let bytes = Arc::clone(&self.bytes).acquire_many_owned(permits(message)).await.ok()?;
+        Some(Credit { _call: call, _bytes: bytes })
     }
 
     /// Acquires credit for an incoming request without waiting. Fails if the peer has exceeded the window.
     pub(crate) fn claim(&self, message: &Message) -> Result<Credit, TryAcquireError> {
         let call = Arc::clone(&self.calls).try_acquire_owned()?;
         let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(permits(message))?;
-        Ok(Credit {
-            _call: call,
-            _bytes: bytes,
-        })
+        Ok(Credit { _call: call, _bytes: bytes })
     }
 
     /// Whether nothing is in flight.
@@ -247,17 +234,10 @@ mod tests {
         assert_eq!(timing.backoff(0, u64::MAX), min);
         for attempt in 0..100 {
             let backoffs = (0..3_000).map(|random| timing.backoff(attempt, random));
-            assert!(
-                backoffs.clone().all(|backoff| (min..=max).contains(&backoff)),
-                "attempt {attempt}"
-            );
+            assert!(backoffs.clone().all(|backoff| (min..=max).contains(&backoff)), "attempt {attempt}");
             assert!(attempt < 10 || backoffs.max() == Some(max), "attempt {attempt}");
         }
-        let inverted = Timing {
-            reconnect_min_ms: 5,
-            reconnect_max_ms: 1,
-            ..timing
-        };
+        let inverted = Timing { reconnect_min_ms: 5, reconnect_max_ms: 1, ..timing };
         assert_eq!(inverted.backoff(9, 1234), Duration::from_millis(5));
     }
 
@@ -270,12 +250,7 @@ mod tests {
     #[test]
     fn peer_timeout_is_at_least_two_heartbeats() {
         let beats = |peer_timeout_ms, heartbeat_interval_ms| {
-            Timing {
-                peer_timeout_ms,
-                heartbeat_interval_ms,
-                ..Timing::default()
-            }
-            .silent_beats_max()
+            Timing { peer_timeout_ms, heartbeat_interval_ms, ..Timing::default() }.silent_beats_max()
         };
         assert_eq!((beats(2_000, 400), beats(100, 400), beats(100, 0)), (5, 2, 100));
     }

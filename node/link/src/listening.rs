@@ -97,14 +97,9 @@ pub(crate) async fn listen(shared: Arc<Shared>, listener: TcpListener) {
         };
         match (accepted, Arc::clone(&handshakes).try_acquire_owned()) {
             (Ok((socket, from)), Ok(permit)) => {
-                shared
-                    .env
-                    .spawner
-                    .spawn("answer", Box::pin(respond(Arc::clone(&shared), socket, from, permit)));
+                shared.env.spawner.spawn("answer", Box::pin(respond(Arc::clone(&shared), socket, from, permit)));
             }
-            (Ok((_, from)), Err(_)) => shared
-                .incoming
-                .log_rejection(&shared, from, "too many handshakes in progress"),
+            (Ok((_, from)), Err(_)) => shared.incoming.log_rejection(&shared, from, "too many handshakes in progress"),
             (Err(error), _) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 shared.env.clock.sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
@@ -125,15 +120,11 @@ async fn respond(shared: Arc<Shared>, socket: TcpStream, from: SocketAddr, permi
         // A joining machine is not authenticated, so it counts against the limit on handshakes until it is served.
         Ok(Caller::Joiner(id, stream)) => {
             let Some(host) = &shared.host else {
-                return shared
-                    .incoming
-                    .log_rejection(&shared, from, "this node does not accept join requests");
+                return shared.incoming.log_rejection(&shared, from, "this node does not accept join requests");
             };
             let result = shared.env.timeout(limit, joining::respond(&**host, id, stream)).await;
             if let Ok(Err(error)) = result {
-                shared
-                    .incoming
-                    .log_rejection(&shared, from, &format!("join request failed: {error}"));
+                shared.incoming.log_rejection(&shared, from, &format!("join request failed: {error}"));
             }
         }
         Ok(Caller::Discoverer(stream)) => {
@@ -184,18 +175,13 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: PeerId, lane: Lane, origin:
     });
     if !shared.incoming.register(&shared, peer, lane, &entry) {
         if let Some(from) = origin.address() {
-            shared
-                .incoming
-                .log_rejection(&shared, from, "too many open connections");
+            shared.incoming.log_rejection(&shared, from, "too many open connections");
         }
         return;
     }
     shared.service.connected(peer);
     shared.roster.changed();
-    let service = Arc::new(Dispatch {
-        shared: Arc::clone(&shared),
-        connection: Arc::clone(&entry),
-    });
+    let service = Arc::new(Dispatch { shared: Arc::clone(&shared), connection: Arc::clone(&entry) });
     let backlog = Arc::clone(&shared.backlog);
     let serving = Serving::new(Arc::clone(&connection), peer, service, backlog);
     let running = connection.run(stream, &serving, &entry.stop, shared.finish.cancelled());
@@ -251,10 +237,7 @@ impl IncomingConnections {
 
     fn unregister(&self, peer: PeerId, lane: Lane, entry: &Arc<IncomingConnection>) {
         let mut connections = self.connections.lock();
-        if connections
-            .get(&(peer, lane))
-            .is_some_and(|newest| Arc::ptr_eq(newest, entry))
-        {
+        if connections.get(&(peer, lane)).is_some_and(|newest| Arc::ptr_eq(newest, entry)) {
             connections.remove(&(peer, lane));
         }
     }
@@ -272,8 +255,7 @@ impl RejectionLog {
     /// Records a rejection. If it should be logged, returns the number of rejections suppressed since the last log
     /// line.
     fn record(&mut self, from: IpAddr, reason: &str, now: Duration) -> Option<u64> {
-        self.logged
-            .retain(|(_, _, at)| now.saturating_sub(*at) < REJECTION_REPEAT_INTERVAL);
+        self.logged.retain(|(_, _, at)| now.saturating_sub(*at) < REJECTION_REPEAT_INTERVAL);
         let mut logged = self.logged.iter();
         if now < self.quiet_until
             || logged.any(|(address, logged_reason, _)| *address == from && logged_reason == reason)

@@ -158,25 +158,11 @@ impl Shared {
 impl Mesh {
     /// Starts listening and dialing.
     pub fn start(config: MeshConfig) -> Arc<Self> {
-        let MeshConfig {
-            env,
-            identity,
-            keychain,
-            cluster,
-            listener,
-            peers,
-            service,
-            host,
-            timing,
-        } = config;
+        let MeshConfig { env, identity, keychain, cluster, listener, peers, service, host, timing } = config;
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
             env,
-            handshaker: Handshaker {
-                credentials: Credentials::new(&identity),
-                keychain,
-                cluster,
-            },
+            handshaker: Handshaker { credentials: Credentials::new(&identity), keychain, cluster },
             timing,
             service,
             host,
@@ -330,12 +316,7 @@ impl Network for Mesh {
     }
 
     fn round_trip(&self, to: PeerId) -> Option<Duration> {
-        self.shared
-            .roster
-            .get(to)?
-            .calling(Lane::Control)?
-            .connection
-            .round_trip()
+        self.shared.roster.get(to)?.calling(Lane::Control)?.connection.round_trip()
     }
 
     fn version(&self, peer: PeerId) -> Option<u16> {
@@ -359,9 +340,5 @@ async fn call_self(shared: Arc<Shared>, lane: Lane, message: Message) -> Result<
 
 pub(crate) fn check_size(lane: Lane, message: &Message) -> Result<(), LinkError> {
     let (bytes, limit) = (message.size_bytes(), lane.message_max_bytes());
-    if bytes > limit {
-        Err(LinkError::TooLarge { bytes, limit })
-    } else {
-        Ok(())
-    }
+    if bytes > limit { Err(LinkError::TooLarge { bytes, limit }) } else { Ok(()) }
 }

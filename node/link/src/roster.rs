@@ -149,9 +149,7 @@ pub enum LaneState {
 impl PeerStatus {
     /// Whether both lanes are connected.
     pub fn is_connected(&self) -> bool {
-        [&self.control, &self.bulk]
-            .into_iter()
-            .all(|lane| matches!(lane.state, LaneState::Connected { .. }))
+        [&self.control, &self.bulk].into_iter().all(|lane| matches!(lane.state, LaneState::Connected { .. }))
     }
 
     /// Whether the peer responded, but has a different cluster secret, initial layout or protocol version.
@@ -164,11 +162,7 @@ impl PeerStatus {
 
 impl Roster {
     pub(crate) fn new() -> Self {
-        Self {
-            peers: RwLock::new(BTreeMap::new()),
-            changes: watch::Sender::new(0),
-            former_addresses: Mutex::default(),
-        }
+        Self { peers: RwLock::new(BTreeMap::new()), changes: watch::Sender::new(0), former_addresses: Mutex::default() }
     }
 
     pub(crate) fn former_addresses(&self) -> Vec<String> {
@@ -243,12 +237,7 @@ impl Peer {
         };
         Self {
             id,
-            addresses: Mutex::new(Addresses {
-                source: None,
-                found: None,
-                last: None,
-                likeliest_first: addresses,
-            }),
+            addresses: Mutex::new(Addresses { source: None, found: None, last: None, likeliest_first: addresses }),
             conflict: Mutex::default(),
             too_old_at: Mutex::default(),
             stop,
@@ -290,9 +279,7 @@ impl Peer {
     pub(crate) fn candidates(&self) -> Vec<String> {
         let current = self.addresses.lock();
         let mut candidates = current.likeliest_first.clone();
-        let port = candidates
-            .first()
-            .and_then(|address| address.rsplit_once(':')?.1.parse::<u16>().ok());
+        let port = candidates.first().and_then(|address| address.rsplit_once(':')?.1.parse::<u16>().ok());
         let inferred = current.source.zip(port).map(|at| SocketAddr::from(at).to_string());
         for address in current.found.clone().into_iter().chain(inferred) {
             if !candidates.contains(&address) {
@@ -441,9 +428,7 @@ impl Peer {
     }
 
     fn status(&self) -> PeerStatus {
-        let round_trip = self
-            .calling(Lane::Control)
-            .and_then(|calling| calling.connection.round_trip());
+        let round_trip = self.calling(Lane::Control).and_then(|calling| calling.connection.round_trip());
         let (control, bulk) = (self.slot(Lane::Control).status(), self.slot(Lane::Bulk).status());
         PeerStatus {
             peer: self.id,
@@ -468,17 +453,12 @@ impl LaneSlot {
     fn status(&self) -> LaneStatus {
         let state = match &self.state {
             SlotState::Connecting => LaneState::Connecting,
-            SlotState::Connected(calling, _) => LaneState::Connected {
-                silence: calling.connection.silence(),
-            },
+            SlotState::Connected(calling, _) => LaneState::Connected { silence: calling.connection.silence() },
             SlotState::Waiting(failure) => LaneState::Failing(failure.clone()),
             SlotState::Lost => LaneState::Lost,
             SlotState::NoAddress => LaneState::NoAddress,
         };
-        LaneStatus {
-            state,
-            connections: self.connections,
-        }
+        LaneStatus { state, connections: self.connections }
     }
 }
 

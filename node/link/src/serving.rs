@@ -85,11 +85,7 @@ impl Serving {
                 connection,
                 awaited,
                 number,
-                permit: Some(ServingPermit {
-                    _credit: credit,
-                    _slot: slot,
-                    _queued: None,
-                }),
+                permit: Some(ServingPermit { _credit: credit, _slot: slot, _queued: None }),
             };
             let reply = service.serve(peer, message).await;
             guard.reply(reply, &backlog);
@@ -102,11 +98,7 @@ impl Receive for Serving {
     fn receive(&self, frame: Frame) -> Result<(), Violation> {
         match frame {
             Frame::Request { number, message } => {
-                let credit = self
-                    .connection
-                    .window
-                    .claim(&message)
-                    .map_err(|_| Violation::WindowExceeded)?;
+                let credit = self.connection.window.claim(&message).map_err(|_| Violation::WindowExceeded)?;
                 self.serve(number, message, credit);
                 Ok(())
             }
@@ -140,10 +132,7 @@ impl ReplyGuard {
         let limit = self.connection.lane.message_max_bytes();
         let frame = if bytes > limit {
             tracing::error!(bytes, limit, "a reply exceeds the size limit of its lane");
-            Frame::TooLarge {
-                number,
-                bytes: bytes as u64,
-            }
+            Frame::TooLarge { number, bytes: bytes as u64 }
         } else if !self.connection.lane.is_long(bytes) {
             Frame::Reply { number, message: reply }
         } else if let Some(queued) = backlog.add(bytes) {
@@ -159,10 +148,7 @@ impl ReplyGuard {
     fn send(&mut self, frame: Frame) {
         if let Some(permit) = self.permit.take() {
             let number = self.number;
-            let is_awaited = self
-                .awaited
-                .as_ref()
-                .is_none_or(|awaited| awaited.lock().remove(&number));
+            let is_awaited = self.awaited.as_ref().is_none_or(|awaited| awaited.lock().remove(&number));
             let frame = if is_awaited { frame } else { Frame::Failed { number } };
             self.connection.send(frame, Some(permit));
         }

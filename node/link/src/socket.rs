@@ -29,10 +29,7 @@ fn tune_for_slow_links(socket: &TcpStream) {
     let options = socket2::SockRef::from(socket);
     let _ = options.set_tcp_notsent_lowat(UNSENT_MAX_BYTES);
     // BBR tolerates random loss, and keeps the router's queue short. On loopback, its pacing would only cost CPU time.
-    if socket
-        .peer_addr()
-        .is_ok_and(|peer| !peer.ip().to_canonical().is_loopback())
-    {
+    if socket.peer_addr().is_ok_and(|peer| !peer.ip().to_canonical().is_loopback()) {
         let _ = options.set_tcp_congestion(b"bbr");
     }
 }

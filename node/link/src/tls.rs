@@ -49,15 +49,9 @@ impl Credentials {
     pub(crate) fn new(identity: &Identity) -> Self {
         let provider = Arc::new(provider());
         let private_key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(identity.pkcs8().to_vec()));
-        let signer = provider
-            .key_provider
-            .load_private_key(private_key)
-            .expect("an identity holds a valid key");
+        let signer = provider.key_provider.load_private_key(private_key).expect("an identity holds a valid key");
         let public_key = CertificateDer::from(encode_key(identity.peer_id()));
-        Self {
-            provider,
-            key: Arc::new(CertifiedKey::new(vec![public_key], signer)),
-        }
+        Self { provider, key: Arc::new(CertifiedKey::new(vec![public_key], signer)) }
     }
 
     /// The client configuration that accepts only the key of `peer`.
@@ -73,10 +67,7 @@ impl Credentials {
     }
 
     fn client(&self, peer: Option<PeerId>) -> ClientConfig {
-        let verifier = ExpectedKey {
-            peer,
-            algorithms: self.provider.signature_verification_algorithms,
-        };
+        let verifier = ExpectedKey { peer, algorithms: self.provider.signature_verification_algorithms };
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has suites for TLS 1.3")
@@ -103,9 +94,7 @@ impl Credentials {
 
     /// The server configuration for a dialer that has sent `hello`. It accepts any ed25519 key.
     pub(crate) fn listen(&self, hello: &ClientHello<'_>) -> ServerConfig {
-        let verifier = AnyKey {
-            algorithms: self.provider.signature_verification_algorithms,
-        };
+        let verifier = AnyKey { algorithms: self.provider.signature_verification_algorithms };
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has suites for TLS 1.3")

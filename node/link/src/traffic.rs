@@ -94,10 +94,7 @@ impl Meters {
     }
 
     pub(crate) fn traffic(&self) -> Traffic {
-        Traffic {
-            sent: self.sent.flow(),
-            received: self.received.flow(),
-        }
+        Traffic { sent: self.sent.flow(), received: self.received.flow() }
     }
 }
 
@@ -128,10 +125,7 @@ impl Meter {
     }
 
     fn flow(&self) -> Flow {
-        Flow {
-            total_bytes: self.total_bytes(),
-            bytes_per_second: self.rate().bytes_per_second(),
-        }
+        Flow { total_bytes: self.total_bytes(), bytes_per_second: self.rate().bytes_per_second() }
     }
 
     fn own_calls(&self, lane: Lane) -> &AtomicU64 {

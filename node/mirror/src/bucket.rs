@@ -75,11 +75,8 @@ pub(crate) const OBJECT_LOCK: Subresource = Subresource {
     operations: ["GetObjectLockConfiguration", "PutObjectLockConfiguration"],
     roots: &["ObjectLockConfiguration"],
 };
-pub(crate) const BUCKET_ACL: Subresource = Subresource {
-    query: "acl",
-    operations: ["GetBucketAcl", "PutBucketAcl"],
-    roots: &["AccessControlPolicy"],
-};
+pub(crate) const BUCKET_ACL: Subresource =
+    Subresource { query: "acl", operations: ["GetBucketAcl", "PutBucketAcl"], roots: &["AccessControlPolicy"] };
 
 /// The result of reading a subresource.
 ///
@@ -96,11 +93,7 @@ pub(crate) enum Reading {
 
 impl Reading {
     pub(crate) fn document(&self) -> Option<&Element> {
-        if let Reading::Present(_, document) = self {
-            Some(document)
-        } else {
-            None
-        }
+        if let Reading::Present(_, document) = self { Some(document) } else { None }
     }
 
     /// Why the subresource cannot be written to the destination, if that is so.
@@ -149,9 +142,8 @@ impl Bucket {
         let head = bucket.call("HeadBucket", Method::HEAD).header(INSPECT, "true");
         let mut result = client.send(head.clone()).await;
         let rejection = result.as_ref().err().and_then(Error::rejection);
-        if let Some(region) = rejection
-            .filter(|rejection| rejection.status != 404)
-            .and_then(|rejection| rejection.region.clone())
+        if let Some(region) =
+            rejection.filter(|rejection| rejection.status != 404).and_then(|rejection| rejection.region.clone())
         {
             bucket.client = client.in_region(&region);
             result = bucket.client.send(head).await;
@@ -170,9 +162,7 @@ impl Bucket {
         bucket.alias_of = reply.header(BUCKET_NAME).filter(|own| *own != name).map(str::to_owned);
         bucket.server = reply.header("server").unwrap_or_default().to_owned();
         bucket.content_addressing = reply.header(CONTENT_ADDRESSED).map(str::to_owned);
-        bucket.has_items = reply
-            .header(INSPECT)
-            .map(|list| list.split(',').any(|name| name == HAS_ITEMS));
+        bucket.has_items = reply.header(INSPECT).map(|list| list.split(',').any(|name| name == HAS_ITEMS));
         let day_ms = reply.header(LIFECYCLE_DAY_MS).and_then(|text| text.parse().ok());
         bucket.day_ms = day_ms.unwrap_or(DAY_MS);
         bucket.read_features().await?;
@@ -188,15 +178,10 @@ impl Bucket {
             _ => Versioning::Off,
         };
         let object_lock = self.read(OBJECT_LOCK, None).await?;
-        let state = object_lock
-            .document()
-            .and_then(|document| document.get("ObjectLockEnabled"));
+        let state = object_lock.document().and_then(|document| document.get("ObjectLockEnabled"));
         self.has_lock = (!matches!(object_lock, Reading::Denied(_))).then_some(state == Some("Enabled"));
         let acl = self.read(BUCKET_ACL, None).await?;
-        self.owner = acl
-            .document()
-            .and_then(|acl| acl.child("Owner")?.get("ID"))
-            .map(str::to_owned);
+        self.owner = acl.document().and_then(|acl| acl.child("Owner")?.get("ID")).map(str::to_owned);
 
         let probe = self.call("ListObjectVersions", Method::GET).query("versions", "");
         self.lists_versions = match self.client.send(probe.query("max-keys", "1")).await {
@@ -206,9 +191,7 @@ impl Bucket {
         };
         if !self.lists_versions && self.is_versioned() {
             let profile = &self.client.profile.name;
-            return Err(Error::Other(format!(
-                "the bucket has versioning, but {profile} cannot list its versions"
-            )));
+            return Err(Error::Other(format!("the bucket has versioning, but {profile} cannot list its versions")));
         }
         self.dialect = self.detect_dialect(&acl).filter(|_| self.client.snapshot.is_none());
         if self.is_minio() {
@@ -238,10 +221,7 @@ impl Bucket {
         if !self.is_trellis() || !self.lists_versions {
             return Ok(false);
         }
-        let call = self
-            .call("ListObjectVersions", Method::GET)
-            .query("versions", "")
-            .query("max-keys", "1");
+        let call = self.call("ListObjectVersions", Method::GET).query("versions", "").query("max-keys", "1");
         let call = call.optional("prefix", Some(prefix).filter(|prefix| !prefix.is_empty()));
         let page = self.client.send(call).await?.xml(crate::listing::VERSION_ROOTS)?;
         Ok(page.child("Version").or(page.child("DeleteMarker")).is_none() && page.get("IsTruncated") != Some("true"))
@@ -299,20 +279,17 @@ impl Bucket {
     /// The request that writes a subresource.
     pub(crate) fn put(&self, subresource: Subresource, version: Option<Version<'_>>, document: Vec<u8>) -> Call {
         let call = self.get(subresource, version);
-        call.with_method(subresource.operations[1], Method::PUT)
-            .document(document)
+        call.with_method(subresource.operations[1], Method::PUT).document(document)
     }
 
     /// The request that removes a subresource of the bucket.
     pub(crate) fn remove(&self, subresource: Subresource) -> Call {
-        self.get(subresource, None)
-            .with_method("the removal of a setting", Method::DELETE)
+        self.get(subresource, None).with_method("the removal of a setting", Method::DELETE)
     }
 
     /// Reads a subresource of a version, or else of the bucket.
     pub(crate) async fn read(&self, subresource: Subresource, version: Option<Version<'_>>) -> Result<Reading> {
-        self.read_with(self.get(subresource, version), subresource, version)
-            .await
+        self.read_with(self.get(subresource, version), subresource, version).await
     }
 
     /// Reads the policy, and the IDs of its principals if the store reports them.

@@ -83,21 +83,15 @@ fn unescape(text: &str) -> Option<String> {
 
 impl Error {
     pub(crate) fn rejection(&self) -> Option<&Rejection> {
-        if let Error::Rejected(rejection) = self {
-            Some(rejection)
-        } else {
-            None
-        }
+        if let Error::Rejected(rejection) = self { Some(rejection) } else { None }
     }
 
     pub(crate) fn has_status(&self, statuses: &[u16]) -> bool {
-        self.rejection()
-            .is_some_and(|rejection| statuses.contains(&rejection.status))
+        self.rejection().is_some_and(|rejection| statuses.contains(&rejection.status))
     }
 
     pub(crate) fn has_code(&self, codes: &[&str]) -> bool {
-        self.rejection()
-            .is_some_and(|rejection| codes.contains(&rejection.code.as_str()))
+        self.rejection().is_some_and(|rejection| codes.contains(&rejection.code.as_str()))
     }
 
     /// Whether the same request may succeed later.

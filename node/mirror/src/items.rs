@@ -114,9 +114,7 @@ impl<'a> Cursor<'a> {
                 Err(Error::TooLarge(_)) if self.limit > 1 => self.limit = self.limit.div_ceil(8),
                 Err(error) => return Err(error),
                 Ok(page) if page.more && (page.next_start.is_none() || page.next_start == self.start) => {
-                    return Err(Error::Other(
-                        "a K2V range is truncated, but cannot be continued".to_owned(),
-                    ));
+                    return Err(Error::Other("a K2V range is truncated, but cannot be continued".to_owned()));
                 }
                 Ok(page) => {
                     let values = page.items.iter().flat_map(|item| item.v.iter().flatten());
@@ -142,14 +140,8 @@ impl<'a> Cursor<'a> {
             "limit": self.limit,
             "tombstones": true,
         }]);
-        let call = Call::new("ReadBatch", Method::POST, self.bucket)
-            .query("search", "")
-            .body(search.to_string());
-        let max_bytes = if self.limit == 1 {
-            DOCUMENT_MAX_BYTES
-        } else {
-            PAGE_MAX_BYTES
-        };
+        let call = Call::new("ReadBatch", Method::POST, self.bucket).query("search", "").body(search.to_string());
+        let max_bytes = if self.limit == 1 { DOCUMENT_MAX_BYTES } else { PAGE_MAX_BYTES };
         let [page]: [Page; 1] = fetch(self.client, call.response_max_bytes(max_bytes)).await?;
         Ok(page)
     }
@@ -172,10 +164,7 @@ async fn next_pair([source, destination]: &mut [Cursor<'_>; 2]) -> Result<Option
 impl Job {
     pub(crate) async fn mirror_items(&self, clients: &ItemClients) -> Result<()> {
         let missing_endpoint = |client: &Client, state: &str| {
-            let detail = format!(
-                "the bucket {state}, but the profile {} has no k2v_endpoint_url",
-                client.profile.name
-            );
+            let detail = format!("the bucket {state}, but the profile {} has no k2v_endpoint_url", client.profile.name);
             self.lose(Loss::K2v, None, detail);
         };
         let Some(source) = &clients[0] else {
@@ -223,12 +212,7 @@ impl Job {
         let options = self.options();
         let mut cursors = [
             Cursor::new(source, &self.source.name, Some(partition), true),
-            Cursor::new(
-                destination,
-                &self.destination.name,
-                Some(partition),
-                self.destination.exists,
-            ),
+            Cursor::new(destination, &self.destination.name, Some(partition), self.destination.exists),
         ];
         // The writes of each item, which are sent together.
         let (mut batch, mut batch_bytes) = (Vec::<Vec<Write>>::new(), 0);
@@ -263,17 +247,11 @@ impl Job {
             };
             self.record_attempt(subject, Some(&values));
             let token = copy.and_then(|copy| copy.ct);
-            let write = |v: Option<String>| Write {
-                pk: partition.to_owned(),
-                sk: sort_key.clone(),
-                ct: token.clone(),
-                v,
-            };
+            let write =
+                |v: Option<String>| Write { pk: partition.to_owned(), sk: sort_key.clone(), ct: token.clone(), v };
             let writes: Vec<Write> = values.into_iter().map(write).collect();
-            batch_bytes += writes
-                .iter()
-                .map(|write| WRITE_BYTES + write.v.as_ref().map_or(0, String::len))
-                .sum::<usize>();
+            batch_bytes +=
+                writes.iter().map(|write| WRITE_BYTES + write.v.as_ref().map_or(0, String::len)).sum::<usize>();
             batch.push(writes);
             if batch_bytes >= BATCH_BYTES {
                 self.write_items(destination, &std::mem::take(&mut batch)).await?;
@@ -296,11 +274,7 @@ impl Job {
         // One invalid item makes a store reject the whole batch.
         for item in batch {
             if let Some(error) = self.insert(client, std::slice::from_ref(item)).await? {
-                self.lose(
-                    Loss::K2v,
-                    Some(&item[0].pk),
-                    format!("sort key {:?}: {error}", item[0].sk),
-                );
+                self.lose(Loss::K2v, Some(&item[0].pk), format!("sort key {:?}: {error}", item[0].sk));
             }
         }
         Ok(())
@@ -322,18 +296,9 @@ impl Job {
             let values: Vec<&Option<String>> = writes.iter().map(|write| &write.v).collect();
             self.record_copy(Subject::Item(&writes[0].pk, &writes[0].sk), Some(&values));
             let is_deletion = writes.iter().all(|write| write.v.is_none());
-            self.session.count(|counts| {
-                *(if is_deletion {
-                    &mut counts.deleted
-                } else {
-                    &mut counts.items
-                }) += 1
-            });
+            self.session.count(|counts| *(if is_deletion { &mut counts.deleted } else { &mut counts.items }) += 1);
             if options.dry_run && options.verify && !is_deletion {
-                self.fail(
-                    Some(&writes[0].pk),
-                    format!("the K2V item with the sort key {:?} differs", writes[0].sk),
-                );
+                self.fail(Some(&writes[0].pk), format!("the K2V item with the sort key {:?} differs", writes[0].sk));
             }
         }
         Ok(None)

@@ -194,11 +194,7 @@ impl Job {
             Err(error) if error.is_final_rejection() => return Ok(false),
             upload => upload?,
         };
-        let result = self
-            .source
-            .client
-            .send(self.source.call_upload("ListParts", Method::GET, &upload))
-            .await;
+        let result = self.source.client.send(self.source.call_upload("ListParts", Method::GET, &upload)).await;
         self.abort_upload(&upload).await;
         match result {
             Err(error) if !error.is_final_rejection() => Err(error),
@@ -239,9 +235,7 @@ impl Job {
         let uploads = std::mem::take(&mut *self.uploads.lock());
         futures_util::future::join_all(uploads.iter().map(|upload| self.abort_upload(upload))).await;
         if self.finished_keys.load(Ordering::Relaxed) != started && !self.session.stop.is_cancelled() {
-            return Err(Error::Other(
-                "a task ended unexpectedly; run the command again".to_owned(),
-            ));
+            return Err(Error::Other("a task ended unexpectedly; run the command again".to_owned()));
         }
         result
     }
@@ -254,8 +248,7 @@ impl Job {
                 self.fail(Some(&key), error.to_string());
                 let is_outage = matches!(error, Error::Unavailable(_));
                 if is_outage && self.outages.fetch_add(1, Ordering::Relaxed) + 1 >= OUTAGES_MAX {
-                    self.session
-                        .halt(format!("stopped because a store is unavailable: {error}"));
+                    self.session.halt(format!("stopped because a store is unavailable: {error}"));
                 }
             }
         }

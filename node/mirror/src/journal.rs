@@ -66,11 +66,7 @@ impl Journal {
         let directory = parent.map(|parent| parent.join(format!("restore-{name}")));
         let files = directory.iter().flat_map(fs::read_dir).flatten().flatten();
         let marks = files.filter_map(|file| file.file_name().into_string().ok()).collect();
-        Journal {
-            session,
-            directory,
-            marks: Arc::new(Mutex::new(marks)),
-        }
+        Journal { session, directory, marks: Arc::new(Mutex::new(marks)) }
     }
 
     fn name(&self, mark: Mark<'_>) -> String {
@@ -166,9 +162,7 @@ impl Journal {
             let detail = "see the report of the interrupted run, which restored this bucket";
             match loss {
                 Some(loss) => self.session.lose(loss, bucket, None, detail.to_owned()),
-                None => self
-                    .session
-                    .fail(bucket, None, format!("not everything was restored; {detail}")),
+                None => self.session.fail(bucket, None, format!("not everything was restored; {detail}")),
             }
         }
     }

@@ -97,10 +97,7 @@ impl Ledger {
         let mut options = File::options();
         options.read(true).write(!is_dry_run).create(!is_dry_run).mode(0o600);
         let file = options.open(path)?;
-        Ok(Some(Ledger {
-            is_new: file.metadata()?.len() == 0,
-            file: Mutex::new(file),
-        }))
+        Ok(Some(Ledger { is_new: file.metadata()?.len() == 0, file: Mutex::new(file) }))
     }
 
     fn contains(&self, subject: Subject<'_>, value: [u8; 8]) -> io::Result<bool> {
@@ -187,9 +184,7 @@ impl Job {
             return;
         }
         let place = self.options().ledger_directory.as_ref();
-        let place = place
-            .map(|directory| format!(" in {}", directory.display()))
-            .unwrap_or_default();
+        let place = place.map(|directory| format!(" in {}", directory.display())).unwrap_or_default();
         let cause = match self.is_first_run() {
             true => format!(
                 "No ledger of an earlier run was found{place}, so outdated copies are reported as conflicts too. If the mirror \
@@ -200,9 +195,7 @@ impl Job {
                  by a mirror with --backup, with other profile names or on another machine."
             ),
         };
-        self.session.note(&format!(
-            "{cause} If no client has written to the destination, pass --overwrite once."
-        ));
+        self.session.note(&format!("{cause} If no client has written to the destination, pass --overwrite once."));
     }
 
     /// Records that the destination has this value, and that it is a copy.

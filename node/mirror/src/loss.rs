@@ -70,10 +70,9 @@ impl Loss {
 
     fn texts(self) -> (&'static str, &'static str) {
         match self {
-            Loss::Buckets => (
-                "buckets",
-                "Buckets may be missing, because Garage lists only those that the key has been granted.",
-            ),
+            Loss::Buckets => {
+                ("buckets", "Buckets may be missing, because Garage lists only those that the key has been granted.")
+            }
             Loss::Versions => ("versions", "The destination keeps only the current version."),
             Loss::OlderVersions => (
                 "older-versions",
@@ -94,15 +93,11 @@ impl Loss {
             Loss::Acls => ("acls", "ACLs or object owners are not copied."),
             Loss::Locks => ("locks", "Object Lock, retention periods or legal holds are not copied."),
             Loss::Encryption => ("encryption", "Objects are not encrypted as they are in the source."),
-            Loss::CustomerKeys => (
-                "customer-keys",
-                "Objects with SSE-C are not copied without their key. Pass it with --sse-c-key-file.",
-            ),
+            Loss::CustomerKeys => {
+                ("customer-keys", "Objects with SSE-C are not copied without their key. Pass it with --sse-c-key-file.")
+            }
             Loss::StorageClasses => ("storage-classes", "Storage classes differ."),
-            Loss::Checksums => (
-                "checksums",
-                "The destination does not store the checksums of these objects.",
-            ),
+            Loss::Checksums => ("checksums", "The destination does not store the checksums of these objects."),
             Loss::Parts => ("parts", "Part boundaries differ, and so do the ETags."),
             Loss::Annotations => ("annotations", "Object annotations are not copied."),
             Loss::BucketSettings => ("bucket-settings", "Bucket settings are not copied."),
@@ -111,10 +106,9 @@ impl Loss {
                 "repositories",
                 "A snapshot of all buckets omits the files of backup repositories, or two clusters would fill each other.",
             ),
-            Loss::Integrity => (
-                "integrity",
-                "The content in the source does not match its ETag or checksum, and may be corrupt.",
-            ),
+            Loss::Integrity => {
+                ("integrity", "The content in the source does not match its ETag or checksum, and may be corrupt.")
+            }
             Loss::Conflicts => (
                 "conflicts",
                 "The destination has data that may not have come from the source, and keeps it. --overwrite replaces it.",

@@ -23,19 +23,14 @@ impl Location {
     /// Parses `PROFILE[/BUCKET]`.
     pub fn parse(text: &str) -> Result<Location, String> {
         let name = text.strip_suffix('/').unwrap_or(text);
-        let (profile, bucket) = name
-            .split_once('/')
-            .map_or((name, None), |(profile, bucket)| (profile, Some(bucket)));
+        let (profile, bucket) = name.split_once('/').map_or((name, None), |(profile, bucket)| (profile, Some(bucket)));
         if profile.is_empty() || profile.contains(':') || bucket == Some("") {
             return Err("expected PROFILE or PROFILE/BUCKET, with a profile from ~/.aws/config".to_owned());
         }
         if bucket.is_some_and(|bucket| bucket.contains('/')) {
             return Err("only entire buckets can be mirrored; remove the prefix after the bucket".to_owned());
         }
-        Ok(Location {
-            profile: profile.to_owned(),
-            bucket: bucket.map(str::to_owned),
-        })
+        Ok(Location { profile: profile.to_owned(), bucket: bucket.map(str::to_owned) })
     }
 }
 
@@ -55,9 +50,7 @@ impl CustomerKey {
     pub(crate) fn decode(bytes: &[u8]) -> Option<CustomerKey> {
         let text = bytes.trim_ascii();
         let base64 = base64_simd::STANDARD.decode_to_vec(text).unwrap_or_default();
-        let raw = [bytes, text, base64.as_slice()]
-            .into_iter()
-            .find_map(|key| <[u8; 32]>::try_from(key).ok());
+        let raw = [bytes, text, base64.as_slice()].into_iter().find_map(|key| <[u8; 32]>::try_from(key).ok());
         let hex = || trellis_s3api::object::unhex(std::str::from_utf8(text).ok()?);
         raw.or_else(hex).map(CustomerKey)
     }
@@ -65,14 +58,8 @@ impl CustomerKey {
     pub(crate) fn headers(&self) -> [(&'static str, String); 3] {
         [
             ("x-amz-server-side-encryption-customer-algorithm", "AES256".to_owned()),
-            (
-                "x-amz-server-side-encryption-customer-key",
-                base64_simd::STANDARD.encode_to_string(self.0),
-            ),
-            (
-                "x-amz-server-side-encryption-customer-key-md5",
-                Checksum::of(Algorithm::Md5, &self.0).to_base64(),
-            ),
+            ("x-amz-server-side-encryption-customer-key", base64_simd::STANDARD.encode_to_string(self.0)),
+            ("x-amz-server-side-encryption-customer-key-md5", Checksum::of(Algorithm::Md5, &self.0).to_base64()),
         ]
     }
 }
@@ -120,11 +107,7 @@ impl Options {
         for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.is_empty()) {
             let names = line.strip_prefix("./").unwrap_or(line).split_once('/');
             let Some((bucket, key)) = names.filter(|(bucket, key)| !bucket.is_empty() && !key.is_empty()) else {
-                let message = format!(
-                    "{}, line {}: expected BUCKET/KEY, found {line:?}",
-                    path.display(),
-                    index + 1
-                );
+                let message = format!("{}, line {}: expected BUCKET/KEY, found {line:?}", path.display(), index + 1);
                 return Err(Error::Other(message));
             };
             extra_keys.insert((bucket.to_owned(), key.to_owned()));

@@ -28,9 +28,7 @@ pub fn names(policy: &Value) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for statement in elements(&policy["Statement"]) {
         for principals in [&statement["Principal"], &statement["NotPrincipal"]] {
-            let listed = [&principals["AWS"], &principals["CanonicalUser"]]
-                .map(elements)
-                .concat();
+            let listed = [&principals["AWS"], &principals["CanonicalUser"]].map(elements).concat();
             let texts = listed.iter().filter_map(Value::as_str).filter(|text| *text != "*");
             names.extend(texts.map(|text| key_in_arn(text).unwrap_or(text).to_owned()));
         }
@@ -84,15 +82,9 @@ pub fn remove(mut policy: Value, names: &BTreeSet<String>) -> Option<Value> {
     let is_stale = |principal: &str| names.contains(key_in_arn(principal).unwrap_or(principal));
     let mut statements = elements(&policy["Statement"]);
     statements.retain_mut(|statement| {
-        let field = if statement["NotPrincipal"].is_null() {
-            "Principal"
-        } else {
-            "NotPrincipal"
-        };
+        let field = if statement["NotPrincipal"].is_null() { "Principal" } else { "NotPrincipal" };
         // Both kinds name access keys.
-        let mut principals = ["AWS", "CanonicalUser"]
-            .map(|kind| elements(&statement[field][kind]))
-            .concat();
+        let mut principals = ["AWS", "CanonicalUser"].map(|kind| elements(&statement[field][kind])).concat();
         let count = principals.len();
         principals.retain(|principal| !principal.as_str().is_some_and(is_stale));
         if principals.len() == count {
@@ -103,9 +95,7 @@ pub fn remove(mut policy: Value, names: &BTreeSet<String>) -> Option<Value> {
             return true;
         }
         // A statement that exempts nobody applies to everyone.
-        let exemption = statement
-            .as_object_mut()
-            .and_then(|fields| fields.remove("NotPrincipal"));
+        let exemption = statement.as_object_mut().and_then(|fields| fields.remove("NotPrincipal"));
         statement["Principal"] = "*".into();
         exemption.is_some()
     });
@@ -149,9 +139,6 @@ mod tests {
         ] });
         let expected = json!([{ "Principal": "*" }, { "Principal": { "AWS": ["anna"] } }, { "Principal": "*" }]);
         assert_eq!(remove(policy, &names).unwrap()["Statement"], expected);
-        assert_eq!(
-            remove(json!({ "Statement": { "Principal": { "AWS": "old" } } }), &names),
-            None
-        );
+        assert_eq!(remove(json!({ "Statement": { "Principal": { "AWS": "old" } } }), &names), None);
     }
 }

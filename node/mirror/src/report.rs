@@ -78,11 +78,7 @@ pub struct Finding {
 
 impl Finding {
     pub(crate) fn new(bucket: &str, key: Option<&str>, detail: String) -> Finding {
-        Finding {
-            bucket: bucket.to_owned(),
-            key: key.map(str::to_owned),
-            detail,
-        }
+        Finding { bucket: bucket.to_owned(), key: key.map(str::to_owned), detail }
     }
 }
 
@@ -90,13 +86,8 @@ impl Report {
     pub(crate) fn add_loss(&mut self, loss: Loss, accepted: bool, finding: Finding) {
         let index = self.losses.partition_point(|existing| existing.name < loss);
         if self.losses.get(index).is_none_or(|existing| existing.name != loss) {
-            let entry = LossReport {
-                name: loss,
-                accepted,
-                count: 0,
-                description: loss.description(),
-                examples: Vec::new(),
-            };
+            let entry =
+                LossReport { name: loss, accepted, count: 0, description: loss.description(), examples: Vec::new() };
             self.losses.insert(index, entry);
         }
         let entry = &mut self.losses[index];

@@ -78,8 +78,7 @@ impl Mirror {
 
     /// Makes [`Mirror::run`] return a failure, and abort the uploads that a later run cannot continue.
     pub fn interrupt(&self) {
-        self.session
-            .halt("interrupted; run the same command to continue".to_owned());
+        self.session.halt("interrupted; run the same command to continue".to_owned());
     }
 
     /// Mirrors the buckets. This blocks its thread while it sorts large listings in a temporary file.
@@ -103,17 +102,12 @@ impl Mirror {
     }
 
     async fn mirror_buckets(&self) -> Result<()> {
-        let is_same_name = self
-            .buckets
-            .as_ref()
-            .is_none_or(|(source, destination)| source == destination);
+        let is_same_name = self.buckets.as_ref().is_none_or(|(source, destination)| source == destination);
         if is_same_name && self.source.endpoint == self.destination.endpoint {
             return Err(same_bucket());
         }
-        let lists = try_join(
-            list_buckets(&self.source, self.buckets.is_none()),
-            list_buckets(&self.destination, false),
-        );
+        let lists =
+            try_join(list_buckets(&self.source, self.buckets.is_none()), list_buckets(&self.destination, false));
         let (source, destination) = self.session.unless_stopped(lists).await?;
         let pairs: Vec<(String, String)> = match &self.buckets {
             Some(pair) => vec![pair.clone()],
@@ -126,8 +120,7 @@ impl Mirror {
         for (bucket, key) in self.session.options.extra_keys.iter().flatten() {
             if !source.buckets.is_empty() && !source.buckets.contains_key(bucket) {
                 let detail = "--extra-keys names this key, but the source has no such bucket";
-                self.session
-                    .lose(Loss::UnlistedKeys, bucket, Some(key.as_str()), detail.to_owned());
+                self.session.lose(Loss::UnlistedKeys, bucket, Some(key.as_str()), detail.to_owned());
             }
         }
         let stores = Stores {
@@ -213,11 +206,7 @@ impl Mirror {
         }
         job.source.versioning = infer(job.source.versioning, &originals, Versioning::Off);
         let is_versioned = job.source.is_versioned();
-        let assumption = if is_versioned && copies.count == 0 {
-            Versioning::Enabled
-        } else {
-            Versioning::Off
-        };
+        let assumption = if is_versioned && copies.count == 0 { Versioning::Enabled } else { Versioning::Off };
         job.destination.versioning = infer(job.destination.versioning, &copies, assumption);
         job.source_marks = Marks::read(&job.source, &originals).await?;
         job.destination_marks = Marks::read(&job.destination, &copies).await?;
@@ -262,22 +251,15 @@ pub(crate) async fn list_buckets(client: &Client, is_required: bool) -> Result<S
     loop {
         let call = Call::new("ListBuckets", Method::GET, "").header(INSPECT, "true");
         let call = call.optional("continuation-token", token.as_deref());
-        let reply = match client
-            .send_with_retries(call, FIRST_RETRIES.min(client.session.options.retries))
-            .await
-        {
+        let reply = match client.send_with_retries(call, FIRST_RETRIES.min(client.session.options.retries)).await {
             Err(error) if !is_required && error.has_code(&["AccessDenied", "NotImplemented"]) => return Ok(store),
             reply => reply?,
         };
         let document = reply.xml(&["ListAllMyBucketsResult"])?;
-        store.keeps_times = reply
-            .header(INSPECT)
-            .is_some_and(|list| list.split(',').any(|name| name == KEEPS_TIMES));
+        store.keeps_times = reply.header(INSPECT).is_some_and(|list| list.split(',').any(|name| name == KEEPS_TIMES));
         for bucket in document.list("Buckets", "Bucket") {
             let created = bucket.get("CreationDate").unwrap_or_default().to_owned();
-            store
-                .buckets
-                .extend(bucket.get("Name").map(|name| (name.to_owned(), created)));
+            store.buckets.extend(bucket.get("Name").map(|name| (name.to_owned(), created)));
         }
         let next = document.get("ContinuationToken").map(str::to_owned);
         if next.is_none() || next == token {

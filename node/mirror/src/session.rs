@@ -44,9 +44,7 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn new(env: Env, options: Options) -> Session {
-        let by_rate = options
-            .bytes_per_s
-            .map_or(u64::MAX, |rate| rate / STREAM_MIN_BYTES_PER_S);
+        let by_rate = options.bytes_per_s.map_or(u64::MAX, |rate| rate / STREAM_MIN_BYTES_PER_S);
         let streams = u64::from(options.concurrency / 2).min(by_rate).max(1);
         Session {
             env,
@@ -87,8 +85,7 @@ impl Session {
     pub(crate) fn lose(&self, loss: Loss, bucket: &str, key: Option<&str>, detail: String) {
         let is_accepted = self.options.accepts(loss);
         self.reported.lock().insert((bucket.to_owned(), Some(loss)));
-        self.report()
-            .add_loss(loss, is_accepted, Finding::new(bucket, key, detail));
+        self.report().add_loss(loss, is_accepted, Finding::new(bucket, key, detail));
     }
 
     pub(crate) fn fail(&self, bucket: &str, key: Option<&str>, detail: String) {

@@ -29,12 +29,7 @@ pub(crate) struct ExternalSorter<K, V> {
 
 impl<K, V> Default for ExternalSorter<K, V> {
     fn default() -> Self {
-        ExternalSorter {
-            records: Vec::new(),
-            record_bytes: 0,
-            file: None,
-            runs: Vec::new(),
-        }
+        ExternalSorter { records: Vec::new(), record_bytes: 0, file: None, runs: Vec::new() }
     }
 }
 
@@ -77,11 +72,7 @@ impl<K: Ord + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Ext
             runs.extend(self.runs.into_iter().map(open));
         }
         runs.push(Run::Memory(self.records.into_iter()));
-        let mut sorted = SortedRecords {
-            keys: BinaryHeap::new(),
-            values: runs.iter().map(|_| None).collect(),
-            runs,
-        };
+        let mut sorted = SortedRecords { keys: BinaryHeap::new(), values: runs.iter().map(|_| None).collect(), runs };
         (0..sorted.runs.len()).try_for_each(|run| sorted.advance(run))?;
         Ok(sorted)
     }
@@ -137,9 +128,7 @@ impl<K: DeserializeOwned, V: DeserializeOwned> Run<K, V> {
         reader.read_exact(&mut length)?;
         let mut bytes = vec![0; u32::from_le_bytes(length) as usize];
         reader.read_exact(&mut bytes)?;
-        postcard::from_bytes(&bytes)
-            .map(Some)
-            .map_err(|error| io::Error::other(error.to_string()))
+        postcard::from_bytes(&bytes).map(Some).map_err(|error| io::Error::other(error.to_string()))
     }
 }
 

@@ -24,18 +24,11 @@ pub(crate) struct Element {
 
 impl Element {
     pub(crate) fn group(name: &str, children: Vec<Element>) -> Element {
-        Element {
-            children,
-            ..Element::value(name, "")
-        }
+        Element { children, ..Element::value(name, "") }
     }
 
     pub(crate) fn value(name: &str, text: impl Into<String>) -> Element {
-        Element {
-            name: name.to_owned(),
-            text: text.into(),
-            children: Vec::new(),
-        }
+        Element { name: name.to_owned(), text: text.into(), children: Vec::new() }
     }
 
     /// Parses a document; `None` if it is malformed or incomplete.

@@ -22,15 +22,8 @@ fn with_keys<T>(use_keys: impl FnOnce(SessionKeys<'_>) -> T) -> T {
 /// A valid token for each kind of session.
 pub fn sample_tokens() -> Vec<Vec<u8>> {
     let text = str::to_owned;
-    let calling_key = Source::CallingKey {
-        key: AccessKey(text("caller")),
-        fingerprint: [2; 16],
-    };
-    let provider = Source::Provider {
-        name: text("ci"),
-        id: text("id"),
-        subject: text("alice"),
-    };
+    let calling_key = Source::CallingKey { key: AccessKey(text("caller")), fingerprint: [2; 16] };
+    let provider = Source::Provider { name: text("ci"), id: text("id"), subject: text("alice") };
     let seal = |source| {
         let mut session = Session::new(AccessKey(text("K")), text("name"), source);
         session.policy = Some(text("{}"));
@@ -68,10 +61,7 @@ pub fn sts_requests(data: &[u8]) {
     let (Some(compact), Some(original)) = (options.policy, parameters.get("Policy")) else {
         return;
     };
-    assert!(
-        IdentityPolicy::parse(&compact).is_ok(),
-        "the policy in a token must load"
-    );
+    assert!(IdentityPolicy::parse(&compact).is_ok(), "the policy in a token must load");
     if let Ok(document) = serde_json::from_str::<Value>(original) {
         assert_eq!(serde_json::from_str(&compact).ok(), Some(document));
     }

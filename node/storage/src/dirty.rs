@@ -49,12 +49,7 @@ pub(crate) type DirtyRange = Vec<(Bytes, Versioned<Change>)>;
 impl Dirty {
     /// An empty table for a log that is durable up to `last`.
     pub(crate) fn new(last: Position) -> Self {
-        Self {
-            visible: last,
-            durable: last,
-            indexed: last,
-            ..Self::default()
-        }
+        Self { visible: last, durable: last, indexed: last, ..Self::default() }
     }
 
     /// The newest assigned position.
@@ -95,11 +90,7 @@ impl Dirty {
     fn enqueue(&mut self, batch: Batch, waits_for: Position) -> Position {
         self.visible.0 += 1;
         for (key, change) in &batch {
-            let row = DirtyRow {
-                at: self.visible,
-                waits_for,
-                change: change.clone(),
-            };
+            let row = DirtyRow { at: self.visible, waits_for, change: change.clone() };
             self.rows.insert(key.clone(), row);
         }
         let bytes = content_bytes(&batch);
@@ -133,15 +124,8 @@ impl Dirty {
     }
 
     fn versioned(&self, row: &DirtyRow) -> Versioned<Change> {
-        let written_at = if row.waits_for <= self.durable {
-            Position::default()
-        } else {
-            row.waits_for
-        };
-        Versioned {
-            value: row.change.clone(),
-            written_at,
-        }
+        let written_at = if row.waits_for <= self.durable { Position::default() } else { row.waits_for };
+        Versioned { value: row.change.clone(), written_at }
     }
 
     /// Dequeues as many batches as fit into `max_bytes`, but at least one unless the queue is empty.
@@ -180,11 +164,7 @@ impl Dirty {
             }
         }
         let indexed_batches = self.sizes.partition_point(|(at, _)| *at <= position);
-        self.unindexed_bytes -= self
-            .sizes
-            .drain(..indexed_batches)
-            .map(|(_, bytes)| bytes)
-            .sum::<usize>();
+        self.unindexed_bytes -= self.sizes.drain(..indexed_batches).map(|(_, bytes)| bytes).sum::<usize>();
     }
 }
 
@@ -237,10 +217,7 @@ mod tests {
     use super::*;
 
     fn put(key: &'static str, value: &'static str) -> (Bytes, Change) {
-        (
-            Bytes::from_static(key.as_bytes()),
-            Change::Put(Bytes::from_static(value.as_bytes())),
-        )
+        (Bytes::from_static(key.as_bytes()), Change::Put(Bytes::from_static(value.as_bytes())))
     }
 
     fn remove(key: &'static str) -> (Bytes, Change) {
@@ -256,22 +233,10 @@ mod tests {
         let mut dirty = Dirty::new(Position(5));
         let at = dirty.apply(vec![put("a", "1"), remove("b")]);
         assert_eq!(at, Position(6));
-        assert_eq!(
-            dirty.get(b"b"),
-            Some(Versioned {
-                value: Change::Remove,
-                written_at: at
-            })
-        );
+        assert_eq!(dirty.get(b"b"), Some(Versioned { value: Change::Remove, written_at: at }));
         assert_eq!(dirty.take_group(100).len(), 1);
         dirty.mark_durable(at);
-        assert_eq!(
-            dirty.get(b"b"),
-            Some(Versioned {
-                value: Change::Remove,
-                written_at: Position(0)
-            })
-        );
+        assert_eq!(dirty.get(b"b"), Some(Versioned { value: Change::Remove, written_at: Position(0) }));
         let later = dirty.apply(vec![put("a", "2")]);
         dirty.mark_indexed(at, &[row("a", "").0, row("b", "").0]);
         assert_eq!(dirty.get(b"b"), None);
@@ -312,20 +277,8 @@ mod tests {
         dirty.apply(vec![remove("a"), put("c", "new")]);
         dirty.apply(vec![remove("d")]);
         let all = merge(indexed.clone(), dirty.range(b"a", b"z", 9), 9, |value| value);
-        assert_eq!(
-            all,
-            Versioned {
-                value: vec![row("b", "new"), row("c", "new")],
-                written_at: Position(3)
-            }
-        );
+        assert_eq!(all, Versioned { value: vec![row("b", "new"), row("c", "new")], written_at: Position(3) });
         let first = merge(indexed, dirty.range(b"a", b"z", 1), 1, |value| value);
-        assert_eq!(
-            first,
-            Versioned {
-                value: vec![row("b", "new")],
-                written_at: Position(2)
-            }
-        );
+        assert_eq!(first, Versioned { value: vec![row("b", "new")], written_at: Position(2) });
     }
 }

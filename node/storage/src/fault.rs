@@ -43,13 +43,7 @@ impl StorageFault {
 
     /// Decodes the body of a failure reply. Returns `None` if it has no fault that this version knows.
     pub fn decode(body: &[u8]) -> Option<Self> {
-        let all = [
-            Self::ReadOnly,
-            Self::NoDescriptors,
-            Self::DiskMissing,
-            Self::DiskFailed,
-            Self::Overloaded,
-        ];
+        let all = [Self::ReadOnly, Self::NoDescriptors, Self::DiskMissing, Self::DiskFailed, Self::Overloaded];
         all.into_iter().find(|fault| body == [*fault as u8])
     }
 }

@@ -48,10 +48,7 @@ impl Inodes {
 
     /// Reads the counts from `status`. Returns `None` for a file system that allocates inodes on demand, such as Btrfs.
     pub fn of(status: &StatVfs) -> Option<Self> {
-        (status.f_files > 0).then_some(Inodes {
-            total: status.f_files,
-            free: status.f_favail,
-        })
+        (status.f_files > 0).then_some(Inodes { total: status.f_files, free: status.f_favail })
     }
 
     /// Whether only the reserve is left.
@@ -342,9 +339,7 @@ pub(crate) struct RealFile {
 
 impl RealFile {
     pub(crate) fn new(file: File) -> Self {
-        RealFile {
-            file: MappedFile::new(file),
-        }
+        RealFile { file: MappedFile::new(file) }
     }
 
     /// The type of the file system, as statfs(2) reports it.
@@ -379,10 +374,7 @@ impl FileHandle for RealFile {
 
     fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let chunks = data.chunks(WRITE_CHUNK_BYTES);
-        (offset..)
-            .step_by(WRITE_CHUNK_BYTES)
-            .zip(chunks)
-            .try_for_each(|(at, chunk)| self.file.write_all_at(chunk, at))
+        (offset..).step_by(WRITE_CHUNK_BYTES).zip(chunks).try_for_each(|(at, chunk)| self.file.write_all_at(chunk, at))
     }
 
     fn write_uncached(&self, data: &[u8], direct: &DirectWriter) -> io::Result<()> {
@@ -430,11 +422,6 @@ impl FileHandle for RealFile {
     }
 
     fn set_checksums(&self, checksums: &[u8]) -> io::Result<()> {
-        Ok(fsetxattr(
-            &*self.file,
-            CHECKSUMS_ATTRIBUTE,
-            checksums,
-            XattrFlags::empty(),
-        )?)
+        Ok(fsetxattr(&*self.file, CHECKSUMS_ATTRIBUTE, checksums, XattrFlags::empty())?)
     }
 }

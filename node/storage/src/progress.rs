@@ -24,11 +24,7 @@ struct State {
 
 impl Progress {
     pub(crate) fn new(durable: Position) -> Self {
-        Self {
-            now: Mutex::new(State { durable, closed: None }),
-            moved: Notify::new(),
-            ended: Notify::new(),
-        }
+        Self { now: Mutex::new(State { durable, closed: None }), moved: Notify::new(), ended: Notify::new() }
     }
 
     /// Records that everything up to `position` is durable.

@@ -54,10 +54,7 @@ pub(crate) struct MappedFile {
 
 impl MappedFile {
     pub(crate) fn new(file: File) -> Self {
-        MappedFile {
-            mapping: RwLock::default(),
-            file: file.into(),
-        }
+        MappedFile { mapping: RwLock::default(), file: file.into() }
     }
 
     /// Fills `data` from the page cache at `offset`. Returns `false` if that needs disk I/O.
@@ -65,11 +62,7 @@ impl MappedFile {
         let checks = REMAINING_CHECKS.get();
         let is_absent = checks > 0 && self.resident(pages_of(offset, data.len())).contains(&false);
         let is_hit = !is_absent && self.read_without_waiting(offset, data);
-        REMAINING_CHECKS.set(if is_hit {
-            checks.saturating_sub(1)
-        } else {
-            CHECKED_READS
-        });
+        REMAINING_CHECKS.set(if is_hit { checks.saturating_sub(1) } else { CHECKED_READS });
         is_hit
     }
 

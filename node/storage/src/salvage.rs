@@ -71,21 +71,13 @@ impl Remains {
         let is_usable = |checkpoint: &Checkpoint| match (chain.segments.get(&checkpoint.segment), extent) {
             (Some(segment), _) => segment.header.salt == checkpoint.salt,
             (None, Some(extent)) if extent.is_current(&chain) => checkpoint.segment >= extent.oldest,
-            (None, _) => chain
-                .segments
-                .keys()
-                .next()
-                .is_none_or(|first| *first < checkpoint.segment),
+            (None, _) => chain.segments.keys().next().is_none_or(|first| *first < checkpoint.segment),
         };
         let checkpoint = index.last_checkpoint().filter(is_usable);
         if checkpoint.is_none() {
             index.clear().map_err(OpenError::io(scratch))?;
         }
-        let Checkpoint {
-            segment,
-            position: indexed,
-            ..
-        } = checkpoint.unwrap_or_default();
+        let Checkpoint { segment, position: indexed, .. } = checkpoint.unwrap_or_default();
         let mut replay = |commit: Commit| match commit.first > indexed {
             true => add_to_index(&index, commit).map_err(|error| OpenError::io(scratch)(error.0)),
             false => Ok(()),
@@ -94,11 +86,7 @@ impl Remains {
         let (recovered, mut losses) = recover_remains(&files, &log, oldest, scan, &mut replay)?;
         if let Some(extent) = &extent {
             let first = recovered.segments.keys().next().copied().unwrap_or(1);
-            losses.extend(
-                extent
-                    .missing_oldest(&recovered)
-                    .map(|description| (first - 1, description)),
-            );
+            losses.extend(extent.missing_oldest(&recovered).map(|description| (first - 1, description)));
             let tail = extent.missing_newest(&recovered).map_err(OpenError::io(dir))?;
             losses.extend(tail.map(|description| (u64::MAX, description)));
         } else if recovered.last < indexed || recovered.segments.is_empty() {
@@ -133,17 +121,10 @@ impl Remains {
     pub fn replacement(&self, dir: &Path, random: Arc<dyn Random>) -> Result<Replacement, OpenError> {
         // Salvaging may use the free space that is normally reserved. The node's configured limits apply again when it
         // starts.
-        let config = RowsConfig {
-            min_free_bytes: 0,
-            ..RowsConfig::default()
-        };
+        let config = RowsConfig { min_free_bytes: 0, ..RowsConfig::default() };
         let counters = (self.starts, self.last + COMMITS_SKIPPED);
         let (engine, _) = Engine::open_after(Arc::new(RealFiles), dir, config, random, counters)?;
-        Ok(Replacement {
-            engine,
-            batch: Batch::new(),
-            batch_bytes: 0,
-        })
+        Ok(Replacement { engine, batch: Batch::new(), batch_bytes: 0 })
     }
 
     fn load(&self, key: &[u8], entry: Entry) -> Result<Remnant, OpenError> {

@@ -88,16 +88,7 @@ pub enum GcRound {
 impl NodeBuilder {
     /// Opens the replica.
     pub fn open(env: &Env, parts: NodeParts) -> Result<Self, LayoutsError> {
-        let NodeParts {
-            id,
-            key,
-            layout,
-            rows,
-            opened,
-            blocks,
-            peer_logs,
-            limits,
-        } = parts;
+        let NodeParts { id, key, layout, rows, opened, blocks, peer_logs, limits } = parts;
         let members = layout.members.iter().map(|member| PeerId(member.key));
         let incarnation = IncarnationState {
             opened_at: opened.commit_counter,
@@ -105,10 +96,7 @@ impl NodeBuilder {
             peer_logs,
         };
         let trust = PeerTrust::new(env.clone(), incarnation, opened.start_counter, &limits);
-        let peer = Peer {
-            me: id,
-            knowledge: Knowledge::of(layout),
-        };
+        let peer = Peer { me: id, knowledge: Knowledge::of(layout) };
         let replica = Replica::new(env.clone(), peer, rows.clone(), blocks, limits.clone())?;
         Ok(NodeBuilder {
             env: env.clone(),

@@ -127,10 +127,7 @@ impl ClusterStore {
             resolver: Arc::new(Resolver::new(coordinator.clone())),
             buckets: buckets.clone(),
         });
-        let envelopes = Arc::new(Envelopes {
-            encryption_keys: encryption_keys.clone(),
-            etags: etags.clone(),
-        });
+        let envelopes = Arc::new(Envelopes { encryption_keys: encryption_keys.clone(), etags: etags.clone() });
         let notifier = Arc::new(Notifier {
             coordinator: coordinator.clone(),
             buckets: buckets.clone(),
@@ -187,16 +184,10 @@ impl ClusterStore {
             uploads: uploads.clone(),
             unfinished: Mutex::default(),
         });
-        let sharding = Arc::new(Sharding {
-            coordinator: coordinator.clone(),
-            buckets: buckets.clone(),
-        });
+        let sharding = Arc::new(Sharding { coordinator: coordinator.clone(), buckets: buckets.clone() });
         ClusterStore {
             sessions: Arc::new(SessionCaches::new(&coordinator)),
-            healer: Arc::new(Healer::new(
-                coordinator.clone(),
-                access_keys.wrapping.keychain().clone(),
-            )),
+            healer: Arc::new(Healer::new(coordinator.clone(), access_keys.wrapping.keychain().clone())),
             coordinator,
             buckets,
             sharding,

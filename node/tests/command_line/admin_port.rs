@@ -42,9 +42,7 @@ fn token_grants_access_only_within_its_scope() {
     assert_eq!(get(console, "/s3/photos/cat.jpg").unwrap().0, 404);
 
     let create_token = |scope: &str| {
-        let created = run_json(&[
-            "token", "create", scope, "--scope", scope, "--days", "1", "--json", "--data", data,
-        ]);
+        let created = run_json(&["token", "create", scope, "--scope", scope, "--days", "1", "--json", "--data", data]);
         created["token"].as_str().unwrap().to_owned()
     };
     let [read, buckets, all] = ["read", "buckets", "all"].map(create_token);
@@ -55,28 +53,13 @@ fn token_grants_access_only_within_its_scope() {
     assert_eq!(status_of(&read, "GET", "/v1/status", Value::Null), 200);
     assert_eq!(status_of(&read, "POST", "/v1/buckets", bucket.clone()), 403);
     assert_eq!(status_of(&buckets, "POST", "/v1/buckets", bucket), 200);
-    assert_eq!(
-        status_of(&buckets, "POST", "/v1/keys", json!({ "name": "me", "operator": true })),
-        403
-    );
+    assert_eq!(status_of(&buckets, "POST", "/v1/keys", json!({ "name": "me", "operator": true })), 403);
     let me = send(console, &all, "GET", "/v1/me", &Value::Null);
-    assert_eq!(
-        (me.0, &me.1["operator"], &me.1["scope"]),
-        (200, &json!(true), &json!("all"))
-    );
-    let (status, key) = send(
-        console,
-        &all,
-        "POST",
-        "/v1/buckets/photos/keys",
-        &json!({ "name": "app" }),
-    );
+    assert_eq!((me.0, &me.1["operator"], &me.1["scope"]), (200, &json!(true), &json!("all")));
+    let (status, key) = send(console, &all, "POST", "/v1/buckets/photos/keys", &json!({ "name": "app" }));
     assert_eq!((status, key["name"].as_str()), (200, Some("app")));
     let bucket_list = run_json(&["bucket", "list", "--json", "--data", data]);
-    assert_eq!(
-        bucket_list[0]["rights"],
-        json!([{ "key": key["id"], "name": "app", "writes": false }])
-    );
+    assert_eq!(bucket_list[0]["rights"], json!([{ "key": key["id"], "name": "app", "writes": false }]));
 
     ok(&["token", "delete", "all", "--data", data]);
     for token in [&all, "trellis.read.0", "trellis.nobody.0", "nonsense"] {
@@ -98,11 +81,7 @@ fn apply_configures_a_cluster_and_is_idempotent() {
     let declaration = "[[key]]\nname = \"backups\"\n[[bucket]]\nname = \"photos\"\nowner = \"backups\"\nread = [\"dev\"]\n\
                   [[node]]\nname = \"HOST\"\ncapacity = \"2TB\"\ntags = [\"attic\"]\n";
     let status = run_json(&["status", "--json", "--data", data]);
-    fs::write(
-        &file,
-        declaration.replace("HOST", status["nodes"][0]["host"].as_str().unwrap()),
-    )
-    .unwrap();
+    fs::write(&file, declaration.replace("HOST", status["nodes"][0]["host"].as_str().unwrap())).unwrap();
 
     let diff_errors = fails(2, &["apply", text(&file), "--diff", "--data", data]);
     assert_eq!(diff_errors, "");
@@ -144,11 +123,7 @@ fn without_a_quorum_operators_can_read_the_status_and_nothing_else() {
     first_node.wait_until("it listens", || get(&console, "/console/").is_some());
     let get = |key: &Value, path: &str| send_signed(&console, key, "GET", path, &Value::Null);
     let (code, status) = get(&operator, "/v1/status");
-    assert_eq!(
-        (code, &status["overall"]["state"]),
-        (200, &json!("unavailable")),
-        "{status}"
-    );
+    assert_eq!((code, &status["overall"]["state"]), (200, &json!("unavailable")), "{status}");
     let unreachable = &status["overall"]["problems"][1];
     assert_eq!(unreachable["kind"], "node-unreachable");
     assert_eq!(unreachable["node"], servers.id(2));
@@ -178,44 +153,21 @@ fn owners_share_their_buckets_without_an_operator() {
     let send = |key: &Value, method: &str, path: &str, body: Value| send_signed(console, key, method, path, &body);
 
     let (status, me) = send(&anna, "GET", "/v1/me", Value::Null);
-    assert_eq!(
-        (status, &me["name"], &me["operator"]),
-        (200, &json!("anna"), &json!(false))
-    );
+    assert_eq!((status, &me["name"], &me["operator"]), (200, &json!("anna"), &json!(false)));
     assert_eq!(me["buckets"][0]["owns"], true);
-    let (status, gallery) = send(
-        &anna,
-        "POST",
-        "/v1/buckets/photos/keys",
-        json!({ "name": "gallery", "writes": true }),
-    );
+    let (status, gallery) =
+        send(&anna, "POST", "/v1/buckets/photos/keys", json!({ "name": "gallery", "writes": true }));
     assert_eq!(status, 200, "{gallery}");
     let change = |change: &str| json!({ "key": "gallery", "change": change });
     let (_, photos) = send(&anna, "POST", "/v1/buckets/photos/rights", change("deny-write"));
-    assert_eq!(
-        photos["rights"],
-        json!([{ "key": gallery["id"], "name": "gallery", "writes": false }])
-    );
+    assert_eq!(photos["rights"], json!([{ "key": gallery["id"], "name": "gallery", "writes": false }]));
     let (_, buckets) = send(&anna, "GET", "/v1/buckets", Value::Null);
-    assert_eq!(
-        buckets.as_array().unwrap().len(),
-        1,
-        "the buckets of other owners are hidden"
-    );
-    assert_eq!(
-        send(&anna, "GET", "/v1/buckets/photos", Value::Null).1["name"],
-        "photos"
-    );
+    assert_eq!(buckets.as_array().unwrap().len(), 1, "the buckets of other owners are hidden");
+    assert_eq!(send(&anna, "GET", "/v1/buckets/photos", Value::Null).1["name"], "photos");
     let (_, me) = send(&gallery, "GET", "/v1/me", Value::Null);
-    assert_eq!(
-        (&me["buckets"][0]["reads"], &me["buckets"][0]["writes"]),
-        (&json!(true), &json!(false))
-    );
+    assert_eq!((&me["buckets"][0]["reads"], &me["buckets"][0]["writes"]), (&json!(true), &json!(false)));
 
-    assert_eq!(
-        send(&anna, "DELETE", "/v1/buckets/photos/keys/gallery", Value::Null).0,
-        200
-    );
+    assert_eq!(send(&anna, "DELETE", "/v1/buckets/photos/keys/gallery", Value::Null).0, 200);
     let status = send(&gallery, "GET", "/v1/me", Value::Null).0;
     assert!([401, 403].contains(&status), "{status}");
     ok(&["bucket", "allow", "photos", "--key", "other", "--read", "--data", data]);
@@ -227,27 +179,15 @@ fn owners_share_their_buckets_without_an_operator() {
         ("GET", "/v1/keys", Value::Null),
         ("POST", "/v1/keys", json!({ "name": "more", "operator": true })),
         ("POST", "/v1/buckets/secrets/keys", json!({ "name": "spy" })),
-        (
-            "POST",
-            "/v1/buckets/secrets/rights",
-            json!({ "key": anna["id"], "change": "allow-read" }),
-        ),
-        (
-            "POST",
-            "/v1/buckets/photos/rights",
-            json!({ "key": other["id"], "change": "own" }),
-        ),
+        ("POST", "/v1/buckets/secrets/rights", json!({ "key": anna["id"], "change": "allow-read" })),
+        ("POST", "/v1/buckets/photos/rights", json!({ "key": other["id"], "change": "own" })),
         ("GET", "/v1/buckets/secrets", Value::Null),
         ("DELETE", "/v1/buckets/secrets", Value::Null),
     ] {
         assert_eq!(send(&anna, method, path, body).0, 403, "{method} {path}");
     }
-    let (status, _) = send(
-        &anna,
-        "POST",
-        "/v1/buckets/photos/rights",
-        json!({ "key": "other", "change": "allow-read" }),
-    );
+    let (status, _) =
+        send(&anna, "POST", "/v1/buckets/photos/rights", json!({ "key": "other", "change": "allow-read" }));
     assert_eq!(status, 404, "an owner cannot discover the names of unrelated keys");
     let wrong_secret = json!({ "id": anna["id"], "secret": "wrong" });
     assert_eq!(send(&wrong_secret, "GET", "/v1/me", Value::Null).0, 403);

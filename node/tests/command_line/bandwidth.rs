@@ -20,17 +20,12 @@ fn limit_replaces_the_configured_one_on_every_node_and_survives_restarts() {
     let has_limit = |rate: u64| own_status()["background_limit_bytes_per_s"] == rate;
     let [mut first, second] = start();
     assert!(has_limit(125_000));
-    first.wait_until("traffic is counted", || {
-        own_status()["links"][0]["sent_bytes"].as_u64() > Some(0)
-    });
+    first.wait_until("traffic is counted", || own_status()["links"][0]["sent_bytes"].as_u64() > Some(0));
     assert!(status(&["--brief", "--config", &config]).contains("at most 1.0 Mbit/s"));
 
     let schedule = ["--during", "00:00-24:00=2Mbit/s", "--utc-offset", "-05:00"];
     let output = servers.run_on(1, &[&["bandwidth", "set", "unlimited"][..], &schedule].concat());
-    assert!(
-        output.contains("2.0 Mbit/s from 00:00 to 24:00 UTC-05:00, otherwise unlimited"),
-        "{output}"
-    );
+    assert!(output.contains("2.0 Mbit/s from 00:00 to 24:00 UTC-05:00, otherwise unlimited"), "{output}");
     first.wait_until("the other node has the limit", || has_limit(250_000));
 
     drop((first, second));
@@ -49,9 +44,7 @@ fn limit_replaces_the_configured_one_on_every_node_and_survives_restarts() {
         (2, "2Mbit/s --during 07:00-23:00=1Mbit/s", "--utc-offset"),
         (1, "2Mbit/s --during 7-23=1Mbit/s --utc-offset +01:00", "HH:MM"),
     ] {
-        let command = ["bandwidth", "set", "--config", &config]
-            .into_iter()
-            .chain(arguments.split(' '));
+        let command = ["bandwidth", "set", "--config", &config].into_iter().chain(arguments.split(' '));
         let error = fails(code, &command.collect::<Vec<_>>());
         assert!(error.contains(expected), "{error}");
     }

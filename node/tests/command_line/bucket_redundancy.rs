@@ -33,28 +33,19 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     let assert_diff_states = |bucket: &str, expected: &str| {
         let file = files.path().join("cluster.toml");
         fs::write(&file, format!("[[bucket]]\nowner = 'owner'\n{bucket}")).unwrap();
-        let effects = fails(
-            2,
-            &arguments(home.path(), &format!("apply {} --diff --json", text(&file))),
-        );
+        let effects = fails(2, &arguments(home.path(), &format!("apply {} --diff --json", text(&file))));
         assert!(effects.contains(expected), "{bucket}: {effects}");
     };
     assert_diff_states("name = 'photos'\nredundancy = 'coded'", "2 of its 3 nodes instead of 1");
     assert_diff_states("name = 'new'\nredundancy = 'coded'", "the loss of any 1 node");
     run(allow_offline_reads);
     assert_fails("bucket redundancy photos coded --yes", "offline reads");
-    assert_diff_states(
-        "name = 'photos'\nredundancy = 'coded'\nconsistency = {}",
-        "the loss of any 1 node",
-    );
+    assert_diff_states("name = 'photos'\nredundancy = 'coded'\nconsistency = {}", "the loss of any 1 node");
     assert_eq!(query("bucket redundancy photos")["redundancy"], "copies");
     run("bucket consistency photos --offline none");
     run("bucket redundancy photos coded --yes");
     assert_fails(allow_offline_reads, "cannot be coded");
-    assert_diff_states(
-        "name = 'photos'\nredundancy = 'copies'",
-        "1 of its 3 nodes instead of 2",
-    );
+    assert_diff_states("name = 'photos'\nredundancy = 'copies'", "1 of its 3 nodes instead of 2");
 
     // Other changes to the bucket's row keep the setting.
     run("bucket consistency photos --mode linearizable");
@@ -74,10 +65,7 @@ fn coding_needs_a_code_and_confirmation_and_excludes_offline_reads() {
     run("layout config --erasure-code none");
     run("layout apply --wait");
     assert!(!is_exported_as_coded("without-code.toml"));
-    assert_diff_states(
-        "name = 'photos'\n[layout]\nerasure_code = '2+1'",
-        "CODED AGAIN: photos.",
-    );
+    assert_diff_states("name = 'photos'\n[layout]\nerasure_code = '2+1'", "CODED AGAIN: photos.");
     run("layout config --erasure-code 2+1");
     assert!(run("layout preview").contains("CODED AGAIN: photos."));
 
@@ -146,9 +134,7 @@ fn import_restores_a_lost_block_and_skips_other_files() {
     assert!(s3.send(&owner, "GET /photos/cat", "").body == content);
     assert_eq!(query(&import)["not_needed"], 2);
 
-    let misplaced = disk
-        .path()
-        .join(format!("blocks/damaged/{}-0", BlockName::of(b"another block")));
+    let misplaced = disk.path().join(format!("blocks/damaged/{}-0", BlockName::of(b"another block")));
     fs::create_dir(misplaced.parent().unwrap()).unwrap();
     fs::rename(block_file(disk.path(), &content), misplaced).unwrap();
     fs::remove_file(block_file(&data_dir, &content)).unwrap();

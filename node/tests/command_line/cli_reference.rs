@@ -35,11 +35,7 @@ impl Help {
         let text = String::from_utf8(output.stdout).unwrap();
         let (about, rest) = text.split_once("\nUsage: ").unwrap();
         let (usage, rest) = rest.split_once("\n\n").unwrap();
-        let mut help = Help {
-            about: about.trim().to_owned(),
-            usage: usage.to_owned(),
-            ..Help::default()
-        };
+        let mut help = Help { about: about.trim().to_owned(), usage: usage.to_owned(), ..Help::default() };
         let mut section = "";
         for line in rest.lines() {
             if !line.is_empty() && !line.starts_with(' ') {
@@ -97,9 +93,7 @@ fn table(title: &str, rows: impl Iterator<Item = Entry>) -> String {
 }
 
 fn option_table<'a>(options: impl IntoIterator<Item = &'a Entry>) -> String {
-    let rows = options
-        .into_iter()
-        .map(|(name, text)| (format!("`{name}`"), text.clone()));
+    let rows = options.into_iter().map(|(name, text)| (format!("`{name}`"), text.clone()));
     table("Argument or option", rows)
 }
 
@@ -154,12 +148,7 @@ fn pages() -> BTreeMap<String, String> {
         let text = format!("{NOTICE}\n\n{}", describe(&[name], &common));
         (format!("cli/{name}.md"), text)
     };
-    groups
-        .iter()
-        .flat_map(|(_, commands)| commands)
-        .map(page)
-        .chain([("cli.md".to_owned(), index)])
-        .collect()
+    groups.iter().flat_map(|(_, commands)| commands).map(page).chain([("cli.md".to_owned(), index)]).collect()
 }
 
 #[test]

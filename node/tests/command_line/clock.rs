@@ -38,14 +38,8 @@ fn jump_is_reported_until_the_clock_is_corrected_or_confirmed() {
     let (home, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
     let _runtime_guard = runtime.enter();
     let real = Env::real();
-    let clock = Arc::new(SettableClock {
-        real: real.clock.clone(),
-        origin_us: AtomicU64::new(NOON_US[0]),
-    });
-    let env = Env {
-        clock: clock.clone(),
-        ..real
-    };
+    let clock = Arc::new(SettableClock { real: real.clock.clone(), origin_us: AtomicU64::new(NOON_US[0]) });
+    let env = Env { clock: clock.clone(), ..real };
     let options = DevOptions {
         nodes: None,
         partitions: None,
@@ -72,10 +66,7 @@ fn jump_is_reported_until_the_clock_is_corrected_or_confirmed() {
     );
     assert!(!warnings_at(NOON_US[0]).contains("clock"));
     let forward_warning = warnings_at(NOON_US[1]);
-    assert!(
-        forward_warning.contains("jumped forward") && forward_warning.contains("72 remain"),
-        "{forward_warning}"
-    );
+    assert!(forward_warning.contains("jumped forward") && forward_warning.contains("72 remain"), "{forward_warning}");
 
     assert!(fails(1, &confirm("today")).contains("YYYY-MM-DD"));
     assert!(fails(1, &confirm("2030-01-01")).contains("shows 2035-01-01 (UTC), not 2030-01-01"));

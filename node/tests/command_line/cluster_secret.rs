@@ -30,16 +30,7 @@ impl SingleNode {
 
     fn generate(&self) -> [&str; 8] {
         let home = text(self.home.path());
-        [
-            "config",
-            "generate",
-            "--nodes",
-            "1",
-            "--s3",
-            &self.address,
-            "--folder",
-            home,
-        ]
+        ["config", "generate", "--nodes", "1", "--s3", &self.address, "--folder", home]
     }
 
     fn path(&self, name: &str) -> String {
@@ -99,22 +90,10 @@ fn no_command_generates_a_secret_for_existing_data() {
         fs::remove_file(fixture.path(file)).unwrap();
     }
     let (data, home) = (fixture.path("node-1"), text(fixture.home.path()));
-    let up = [
-        "up",
-        "--prepare",
-        "--zone",
-        "a",
-        "--address",
-        "127.0.0.1",
-        "--data",
-        &data,
-    ];
+    let up = ["up", "--prepare", "--zone", "a", "--address", "127.0.0.1", "--data", &data];
     let dev = ["dev", "--data", home, "--s3", &fixture.address];
     for command in [&fixture.generate()[..], &up, &dev] {
-        assert!(
-            fails(1, command).contains("its cluster secret is missing"),
-            "{command:?}"
-        );
+        assert!(fails(1, command).contains("its cluster secret is missing"), "{command:?}");
         assert!(!fixture.home.path().join("cluster.secret").exists());
     }
 }

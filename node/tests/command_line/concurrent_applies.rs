@@ -33,10 +33,7 @@ fn apply_concurrently(home: &Path, version: u64) -> [Output; 2] {
 /// The tag of the first node in a layout.
 fn tag(layout: &Value, first: &str) -> String {
     let roles = layout["roles"].as_array().unwrap();
-    let role = roles
-        .iter()
-        .find(|role| role["id"].as_str().unwrap().starts_with(first))
-        .unwrap();
+    let role = roles.iter().find(|role| role["id"].as_str().unwrap().starts_with(first)).unwrap();
     role["tags"][0].as_str().unwrap_or_default().to_owned()
 }
 
@@ -52,15 +49,7 @@ fn one_of_two_concurrent_applies_commits_and_the_other_fails() {
         let version = round + 1;
         for node in APPLYING_NODES {
             let own_tag = format!("round-{round}-by-{node}");
-            ok(&[
-                "layout",
-                "assign",
-                &first,
-                "--tag",
-                &own_tag,
-                "--data",
-                &dir(home, node),
-            ]);
+            ok(&["layout", "assign", &first, "--tag", &own_tag, "--data", &dir(home, node)]);
         }
         let outputs = apply_concurrently(home, version);
         let succeeded = outputs.each_ref().map(|output| output.status.success());
@@ -71,9 +60,8 @@ fn one_of_two_concurrent_applies_commits_and_the_other_fails() {
         };
         wins[winner] += 1;
         let loser_error = String::from_utf8_lossy(&outputs[1 - winner].stderr).into_owned();
-        let names_conflict = ["layout was committed", "would now be version"]
-            .iter()
-            .any(|phrase| loser_error.contains(phrase));
+        let names_conflict =
+            ["layout was committed", "would now be version"].iter().any(|phrase| loser_error.contains(phrase));
         assert!(names_conflict && loser_error.contains("preview"), "{loser_error}");
         let expected = format!("round-{round}-by-{}", APPLYING_NODES[winner]);
         let is_settled = |node| {

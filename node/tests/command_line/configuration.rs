@@ -70,20 +70,14 @@ fn initial_layout_can_be_edited_only_until_data_is_stored() {
     let check_result = trellis(&["config", "check", &config]).output().unwrap();
     assert!(check_result.status.success());
     let warning = String::from_utf8(check_result.stderr).unwrap();
-    assert!(
-        warning.contains("9PB") && warning.contains("the size of its disk is only"),
-        "{warning}"
-    );
+    assert!(warning.contains("9PB") && warning.contains("the size of its disk is only"), "{warning}");
     let node = cluster.run(1);
     assert_eq!(cluster.zone(), "hoem");
     stop(node);
 
     cluster.edit(1, "hoem", "home");
     let check_output = ok(&["config", "check", &config]);
-    assert!(
-        check_output.contains("is valid") && check_output.contains("replaces the previous one"),
-        "{check_output}"
-    );
+    assert!(check_output.contains("is valid") && check_output.contains("replaces the previous one"), "{check_output}");
     let node = cluster.run(1);
     assert_eq!(cluster.zone(), "home");
     let check_output = ok(&["config", "check", &config]);
@@ -93,11 +87,7 @@ fn initial_layout_can_be_edited_only_until_data_is_stored() {
 
     cluster.edit(1, "\"home\"", "\"attic\"");
     let error = fails(1, &["server", "--config", &config]);
-    for expected in [
-        "was \"home\", not \"attic\"",
-        "first-layout.toml",
-        "trellis layout assign",
-    ] {
+    for expected in ["was \"home\", not \"attic\"", "first-layout.toml", "trellis layout assign"] {
         assert!(error.contains(expected), "no {expected:?} in: {error}");
     }
     assert_eq!(fails(1, &["config", "check", &config]), error);
@@ -111,21 +101,12 @@ fn initial_layout_can_be_edited_only_until_data_is_stored() {
     ok(&assign);
     ok(&["layout", "apply", "--config", &config]);
     assert_eq!(cluster.zone(), "attic");
-    let tiny_capacity_error = fails(
-        2,
-        &["layout", "assign", id.trim(), "--capacity", "2", "--config", &config],
-    );
-    assert!(
-        tiny_capacity_error.contains("2 bytes") && tiny_capacity_error.contains("2TB"),
-        "{tiny_capacity_error}"
-    );
+    let tiny_capacity_error = fails(2, &["layout", "assign", id.trim(), "--capacity", "2", "--config", &config]);
+    assert!(tiny_capacity_error.contains("2 bytes") && tiny_capacity_error.contains("2TB"), "{tiny_capacity_error}");
     let huge_capacity = ["layout", "assign", id.trim(), "--capacity", "8000000000000000"];
     let huge_capacity = trellis(&huge_capacity).args(["--config", &config]).output().unwrap();
     let warning = String::from_utf8(huge_capacity.stderr).unwrap();
-    assert!(
-        huge_capacity.status.success() && warning.contains("the size of its disk is only"),
-        "{warning}"
-    );
+    assert!(huge_capacity.status.success() && warning.contains("the size of its disk is only"), "{warning}");
     stop(node);
 }
 
@@ -138,10 +119,7 @@ fn new_node_accepts_the_initial_layout_of_an_older_cluster() {
     cluster.edit(1, "data_dir = \"node-1\"", "data_dir = \"new\"");
     let check_result = trellis(&["config", "check", &cluster.config(1)]).output().unwrap();
     let warning = String::from_utf8(check_result.stderr).unwrap();
-    assert!(
-        check_result.status.success() && warning.contains("2000 bytes"),
-        "{warning}"
-    );
+    assert!(check_result.status.success() && warning.contains("2000 bytes"), "{warning}");
 }
 
 #[test]
@@ -152,20 +130,13 @@ fn configuration_accepts_crlf_byte_order_marks_and_utf16() {
     let check_output = ok(&check);
     let dos = plain.replace('\n', "\r\n");
     let utf16 = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
-    for encoded in [
-        dos.clone().into_bytes(),
-        format!("\u{feff}{dos}").into_bytes(),
-        utf16(&format!("\u{feff}{dos}")),
-    ] {
+    for encoded in [dos.clone().into_bytes(), format!("\u{feff}{dos}").into_bytes(), utf16(&format!("\u{feff}{dos}"))] {
         fs::write(&config, encoded).unwrap();
         assert_eq!(ok(&check), check_output);
     }
     fs::write(&config, utf16(&dos)).unwrap();
     let error = fails(1, &check);
-    assert!(
-        error.contains(&config) && error.contains("save the file as UTF-8"),
-        "{error}"
-    );
+    assert!(error.contains(&config) && error.contains("save the file as UTF-8"), "{error}");
     fs::write(&config, plain.replace("\"zone-1\"", "“zone-1”")).unwrap();
     let error = fails(1, &check);
     assert!(error.contains("“, a typographic quotation mark"), "{error}");
@@ -203,10 +174,7 @@ fn options_take_precedence_over_variables_that_select_the_node() {
     assert!(error_with(&[by_data], &["--config", "/elsewhere.toml"]).contains("/elsewhere.toml"));
     for command in [&["status"][..], &["layout", "assign"], &["repair", "replace-folder"]] {
         let help = ok(&[command, &["--help"]].concat());
-        assert!(
-            help.contains("TRELLIS_DATA") && help.contains("TRELLIS_CONFIG"),
-            "{help}"
-        );
+        assert!(help.contains("TRELLIS_DATA") && help.contains("TRELLIS_CONFIG"), "{help}");
     }
     stop(node);
 }
@@ -259,11 +227,7 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
     ok(&["key", "create", "kept", "--config", &cluster.config(2)]);
     // Pause the original. After a further write, the copy would be rejected as outdated, and not as a duplicate.
     original.signal(Signal::STOP).unwrap();
-    let copied = Command::new("cp")
-        .arg("-a")
-        .arg(cluster.path("node-2"))
-        .arg(cluster.path("copy"))
-        .status();
+    let copied = Command::new("cp").arg("-a").arg(cluster.path("node-2")).arg(cluster.path("copy")).status();
     assert!(copied.unwrap().success());
     let (config, ports) = (fs::read_to_string(cluster.config(2)).unwrap(), free_ports(2));
     let copy_config = config
@@ -298,11 +262,7 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
     assert!(status_output.contains("- duplicate node"), "{status_output}");
     original.wait_for_log("this rejected copy disconnects");
     original.wait_until("it has no connections", || {
-        status()["nodes"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .all(|node| node["state"] != "connected")
+        status()["nodes"].as_array().unwrap().iter().all(|node| node["state"] != "connected")
     });
     copy.wait_until_healthy(&format!("http://127.0.0.1:{ports}"));
     stop(original);
@@ -317,27 +277,15 @@ fn startup_errors_name_their_cause() {
     let occupied_listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = occupied_listener.local_addr().unwrap().to_string();
     let in_use = fails(1, &["dev", "--data", &path("a"), "--s3", &address]);
-    assert!(
-        in_use.contains(&format!("cannot listen on {address} for S3")),
-        "{in_use}"
-    );
+    assert!(in_use.contains(&format!("cannot listen on {address} for S3")), "{in_use}");
 
-    let port_error = fails(
-        1,
-        &["dev", "--nodes", "3", "--data", &path("c"), "--s3", "127.0.0.1:65535"],
-    );
-    assert!(
-        port_error.contains("3 nodes need 3 consecutive ports starting at 65535"),
-        "{port_error}"
-    );
+    let port_error = fails(1, &["dev", "--nodes", "3", "--data", &path("c"), "--s3", "127.0.0.1:65535"]);
+    assert!(port_error.contains("3 nodes need 3 consecutive ports starting at 65535"), "{port_error}");
 
     fs::create_dir_all(home.path().join("b/node-1")).unwrap();
     fs::write(home.path().join("b/node-1/format"), "trellis data folder, format 99\n").unwrap();
     let format_error = fails(1, &["dev", "--data", &path("b")]);
-    assert!(
-        format_error.contains("format 99") && format_error.contains("newer version"),
-        "{format_error}"
-    );
+    assert!(format_error.contains("format 99") && format_error.contains("newer version"), "{format_error}");
 
     fs::write(home.path().join("file"), "").unwrap();
     let not_a_dir = fails(1, &["dev", "--data", &path("file")]);
@@ -353,15 +301,9 @@ fn startup_errors_name_their_cause() {
     }
 
     let file_error = fails(1, &["key", "list", "--data", &path("file")]);
-    assert!(
-        file_error.contains("is a file") && file_error.contains("--config"),
-        "{file_error}"
-    );
+    assert!(file_error.contains("is a file") && file_error.contains("--config"), "{file_error}");
     let no_node_error = fails(1, &["key", "list", "--data", &path("none")]);
-    assert!(
-        no_node_error.contains("no node is running") && no_node_error.contains("--data"),
-        "{no_node_error}"
-    );
+    assert!(no_node_error.contains("no node is running") && no_node_error.contains("--data"), "{no_node_error}");
     let read_error = fails(1, &["server", "--config", &path("none.toml")]);
     assert!(
         read_error.contains("cannot read the configuration") && read_error.contains("the path is correct"),
@@ -388,30 +330,18 @@ fn node_detects_a_disk_that_was_unmounted_only_on_the_host() {
     let as_root = ["--user", "--map-root-user"];
     let variants = [&namespaces[..], &[&as_root[..], &namespaces].concat()].map(<[_]>::to_vec);
     let works = |variant: &&Vec<&str>| {
-        let attempt = Command::new("unshare")
-            .args(*variant)
-            .args(["mount", "-t", "tmpfs", "none", "/mnt"])
-            .output();
+        let attempt = Command::new("unshare").args(*variant).args(["mount", "-t", "tmpfs", "none", "/mnt"]).output();
         attempt.is_ok_and(|attempt| attempt.status.success())
     };
-    let variant = variants
-        .iter()
-        .find(works)
-        .expect("this test needs root or user namespaces");
+    let variant = variants.iter().find(works).expect("this test needs root or user namespaces");
     let name = "configuration::node_detects_a_disk_that_was_unmounted_only_on_the_host";
     let mut child_test = Command::new("unshare");
-    child_test
-        .args(variant)
-        .arg(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--nocapture"]);
+    child_test.args(variant).arg(std::env::current_exe().unwrap()).args(["--exact", name, "--nocapture"]);
     assert!(child_test.env(IN_NAMESPACE_VARIABLE, "1").status().unwrap().success());
 }
 
 fn run_checked(command: &str, arguments: &[&str]) {
-    assert!(
-        Command::new(command).args(arguments).status().unwrap().success(),
-        "{command} {arguments:?}"
-    );
+    assert!(Command::new(command).args(arguments).status().unwrap().success(), "{command} {arguments:?}");
 }
 
 fn check_unmount_detection() {
@@ -481,16 +411,11 @@ fn metrics_are_served_on_the_configured_port() {
         "trellis_serving 1",
         "trellis_takes_new_data 1",
     ] {
-        assert!(
-            metrics.lines().any(|actual| actual == line),
-            "{line} is not in\n{metrics}"
-        );
+        assert!(metrics.lines().any(|actual| actual == line), "{line} is not in\n{metrics}");
     }
     let manual = include_str!("../../../docs/reference/metrics.md");
     let is_documented = |name: &str| manual.contains(&format!("`{name}")) || manual.contains(&format!(" `{name}`"));
-    let names = metrics
-        .lines()
-        .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
+    let names = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let unknown: Vec<&str> = names.filter(|name| !is_documented(name)).collect();
     assert!(unknown.is_empty(), "the manual does not name {unknown:?}");
     assert_eq!(get(&prometheus, "/").unwrap().0, 404);

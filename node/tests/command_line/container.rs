@@ -63,10 +63,7 @@ impl Container {
 
     /// Runs a command of `trellis` through the entry point.
     fn run(&self, command: &str) -> String {
-        let output = container(self.volume.path(), self.port)
-            .args(command.split(' '))
-            .output()
-            .unwrap();
+        let output = container(self.volume.path(), self.port).args(command.split(' ')).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
@@ -83,40 +80,27 @@ impl Container {
     fn ignored(&self) -> Vec<&'static str> {
         let status = self.run("status --json");
         let names = ["TRELLIS_JOIN was", "TRELLIS_ZONE is", "TRELLIS_ADDRESS is"].into_iter();
-        names
-            .filter(|name| status.contains(name))
-            .map(|name| name.split(' ').next().unwrap())
-            .collect()
+        names.filter(|name| status.contains(name)).map(|name| name.split(' ').next().unwrap()).collect()
     }
 
     /// The results of the health checks of the image and of both Compose files, with the `trellis` in `bin`.
     fn health_checks(&self, bin: &Path) -> [bool; 3] {
-        [
-            ("Containerfile", " CMD "),
-            ("compose.single.yaml", "test: >-\n"),
-            ("compose.yaml", "test: >-\n"),
-        ]
-        .map(|(file, prefix)| {
-            let file = fs::read_to_string(Path::new(START_SCRIPT).with_file_name(file)).unwrap();
-            let check = file.split_once(prefix).unwrap().1.lines().next().unwrap();
-            let mut shell = Command::new("/bin/sh");
-            shell
-                .arg("-c")
-                .arg(check.replace("/var/lib/trellis", text(self.volume.path())));
-            shell
-                .env_clear()
-                .env("PATH", format!("{}:/usr/bin:/bin", bin.display()));
-            shell.env("TRELLIS_CONFIG", self.path("trellis.toml"));
-            shell.output().unwrap().status.success()
-        })
+        [("Containerfile", " CMD "), ("compose.single.yaml", "test: >-\n"), ("compose.yaml", "test: >-\n")].map(
+            |(file, prefix)| {
+                let file = fs::read_to_string(Path::new(START_SCRIPT).with_file_name(file)).unwrap();
+                let check = file.split_once(prefix).unwrap().1.lines().next().unwrap();
+                let mut shell = Command::new("/bin/sh");
+                shell.arg("-c").arg(check.replace("/var/lib/trellis", text(self.volume.path())));
+                shell.env_clear().env("PATH", format!("{}:/usr/bin:/bin", bin.display()));
+                shell.env("TRELLIS_CONFIG", self.path("trellis.toml"));
+                shell.output().unwrap().status.success()
+            },
+        )
     }
 }
 
 fn caller(key: &str) -> Caller {
-    Caller::Key {
-        id: key.to_owned(),
-        secret: SECRET.to_owned(),
-    }
+    Caller::Key { id: key.to_owned(), secret: SECRET.to_owned() }
 }
 
 fn stop(node: Process) {
@@ -129,10 +113,7 @@ fn first_start_with_the_command_server_logs_only_in_the_configured_format() {
     container.command.args(["server", "--log-format", "json"]);
     stop(container.start(&[("PUID", "54321"), ("PGID", "100"), ("MINIO_BROWSER", "off")]));
     let log = container.read("log");
-    assert!(
-        log.lines().all(|line| serde_json::from_str::<Value>(line).is_ok()),
-        "{log}"
-    );
+    assert!(log.lines().all(|line| serde_json::from_str::<Value>(line).is_ok()), "{log}");
     for expected in ["\"listening\"", "\"stopped\"", "--user 54321:100", "MINIO_BROWSER"] {
         assert!(log.contains(expected), "{expected} is not in:\n{log}");
     }
@@ -207,12 +188,7 @@ fn second_container_on_a_volume_waits_for_the_setup_and_changes_nothing() {
 fn signal_during_the_setup_is_handled() {
     let (mut container, silent_host) = (Container::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     silent_host.set_nonblocking(true).unwrap();
-    let invitation = format!(
-        "{}.{}@{}",
-        "1".repeat(32),
-        "2".repeat(64),
-        silent_host.local_addr().unwrap()
-    );
+    let invitation = format!("{}.{}@{}", "1".repeat(32), "2".repeat(64), silent_host.local_addr().unwrap());
     container.command.env("TRELLIS_JOIN", invitation);
     let (mut node, mut connections) = (container.spawn(), Vec::new());
     node.wait_until("the container presents its invitation", || {
@@ -235,22 +211,12 @@ fn process_1_starts_without_a_network_and_collects_orphans() {
     }
     let (container, mut command) = (Container::new(), unshare());
     // The entry point inherits the child of the shell that it replaces.
-    command
-        .args(["/bin/sleep 600 & exec \"$0\"", START_SCRIPT])
-        .env_clear()
-        .env("PATH", bin());
-    command
-        .env("TRELLIS_CONFIG", container.path("trellis.toml"))
-        .env("TRELLIS_DATA_DIR", container.path("data"));
+    command.args(["/bin/sleep 600 & exec \"$0\"", START_SCRIPT]).env_clear().env("PATH", bin());
+    command.env("TRELLIS_CONFIG", container.path("trellis.toml")).env("TRELLIS_DATA_DIR", container.path("data"));
     let mut outer = Process::spawn(&mut command, &container.path("log"));
     outer.wait_until("the container is healthy", || container.health_checks(bin())[0]);
-    let child = |pid: i32| {
-        fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))
-            .unwrap()
-            .trim()
-            .parse::<i32>()
-            .ok()
-    };
+    let child =
+        |pid: i32| fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap().trim().parse::<i32>().ok();
     let node = child(outer.id().unwrap().as_raw_nonzero().get()).unwrap();
     let terminate = |pid| kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
     terminate(child(node).unwrap());
@@ -292,20 +258,11 @@ fn variables_of_the_first_start_take_effect_later_or_are_reported() {
     let (invitation, node) = (home.invitation(), office.start(&[]));
     assert_eq!(office.send("app", "PUT /uploads/note"), 200);
     stop(node);
-    let mut node = office.start(&[
-        ("TRELLIS_JOIN", &invitation),
-        ("TRELLIS_ZONE", "office"),
-        ("TRELLIS_ADDRESS", "localhost"),
-    ]);
-    node.wait_until("the status reports both", || {
-        office.ignored() == ["TRELLIS_JOIN", "TRELLIS_ZONE"]
-    });
+    let mut node =
+        office.start(&[("TRELLIS_JOIN", &invitation), ("TRELLIS_ZONE", "office"), ("TRELLIS_ADDRESS", "localhost")]);
+    node.wait_until("the status reports both", || office.ignored() == ["TRELLIS_JOIN", "TRELLIS_ZONE"]);
     assert_eq!(office.send("app", "GET /uploads/note"), 200);
-    assert!(
-        office
-            .invitation()
-            .ends_with(&format!("@localhost:{}", office.port + 1))
-    );
+    assert!(office.invitation().ends_with(&format!("@localhost:{}", office.port + 1)));
     office.run(&format!(
         "layout assign {} --zone office",
         ok(&["node", "id", "--data", text(&office.path("data"))]).trim()
@@ -315,9 +272,7 @@ fn variables_of_the_first_start_take_effect_later_or_are_reported() {
 
     stop(garden.start(&[("TRELLIS_JOIN", &invitation), ("TRELLIS_ADDRESS", "127.0.0.1")]));
     let mut node = garden.start(&[("TRELLIS_ADDRESS", "localhost")]);
-    node.wait_until("only the address is reported", || {
-        garden.ignored() == ["TRELLIS_ADDRESS"]
-    });
+    node.wait_until("only the address is reported", || garden.ignored() == ["TRELLIS_ADDRESS"]);
 }
 
 #[test]
@@ -326,10 +281,7 @@ fn new_key_id_gets_the_buckets_of_the_previous_first_key_once() {
     let node = container.start(&[("TRELLIS_BUCKETS", "uploads,private,shared")]);
     // Only a key that is not an operator key has child keys.
     container.run("key deny app --operator");
-    let (admin, body) = (
-        Endpoint::new(&url(container.port + 3)),
-        r#"{"name":"child","writes":true}"#,
-    );
+    let (admin, body) = (Endpoint::new(&url(container.port + 3)), r#"{"name":"child","writes":true}"#);
     let response = admin.send(&caller("app"), "POST /v1/buckets/shared/keys", body);
     let child = Caller::of_key(&serde_json::from_str(&response.body).unwrap());
     assert_eq!(container.send("app", "PUT /uploads/note"), 200);
@@ -338,18 +290,10 @@ fn new_key_id_gets_the_buckets_of_the_previous_first_key_once() {
     stop(node);
 
     let mut node = container.start(&[("TRELLIS_ACCESS_KEY_ID", "production")]);
-    assert_eq!(
-        ["app", "production"].map(|key| container.send(key, "GET /uploads/note")),
-        [403, 200]
-    );
+    assert_eq!(["app", "production"].map(|key| container.send(key, "GET /uploads/note")), [403, 200]);
     assert_eq!(container.send("production", "PUT /private/note"), 403);
     assert_eq!(container.send("production", "PUT /shared/note"), 200);
-    assert_eq!(
-        Endpoint::new(&url(container.port))
-            .send(&child, "GET /shared/note", "")
-            .status,
-        200
-    );
+    assert_eq!(Endpoint::new(&url(container.port)).send(&child, "GET /shared/note", "").status, 200);
     node.wait_for_log("belongs to another access key");
     assert!(container.run("key show first --json").contains("\"app\""));
     assert!(container.run("key show first-2 --json").contains("\"production\""));
@@ -397,11 +341,7 @@ fn nodes_that_change_their_first_key_one_after_another_apply_each_change_once() 
     let mut nodes = [Some(home.start(&[no_cache])), None];
     let invitation = home.invitation();
     // The invitation admits a further machine, so the second node stays without a role.
-    nodes[1] = Some(office.start(&[
-        no_cache,
-        ("TRELLIS_JOIN", &invitation),
-        ("TRELLIS_ACCESS_KEY_ID", "own"),
-    ]));
+    nodes[1] = Some(office.start(&[no_cache, ("TRELLIS_JOIN", &invitation), ("TRELLIS_ACCESS_KEY_ID", "own")]));
     let mut containers = [home, office];
     let mut restart = |index: usize, id: &str| {
         stop(nodes[index].take().unwrap());
@@ -432,19 +372,13 @@ fn changed_variables_that_cannot_take_effect_are_reported_with_the_next_step() {
 
     container.command.env("TRELLIS_CLUSTER_SECRET", "12".repeat(32));
     let error = container.error();
-    assert!(
-        error.contains("Remove the variable") && !error.contains("config secret"),
-        "{error}"
-    );
+    assert!(error.contains("Remove the variable") && !error.contains("config secret"), "{error}");
     container.command.env_remove("TRELLIS_CLUSTER_SECRET");
 
     let (data, other) = (container.path("data"), container.path("other"));
     container.command.env("TRELLIS_DATA_DIR", other);
     let error = container.error();
-    assert!(
-        error.contains("TRELLIS_DATA_DIR, revert") && !error.contains("node init"),
-        "{error}"
-    );
+    assert!(error.contains("TRELLIS_DATA_DIR, revert") && !error.contains("node init"), "{error}");
 
     for name in ["ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "BUCKETS", "PUBLIC_BUCKETS"] {
         container.command.env_remove(format!("TRELLIS_{name}"));

@@ -84,10 +84,7 @@ fn command_keeps_its_streams_and_its_exit_status() {
     let mut command = fixture.dev(&["--nodes", "3"], script);
     let result = run(command.stdin(fs::File::open(&input).unwrap()));
     assert_eq!(result, (Some(7), "content".to_owned(), "problem\n".to_owned()));
-    assert_eq!(
-        run(&mut fixture.dev(&[], "true")),
-        (Some(0), String::new(), String::new())
-    );
+    assert_eq!(run(&mut fixture.dev(&[], "true")), (Some(0), String::new(), String::new()));
     assert_eq!(run(&mut fixture.dev(&[], "kill -KILL $$")).0, Some(137));
     for (program, expected) in [("./missing", 127), ("./input", 126)] {
         let (code, _, errors) = run(fixture.command(BINARY).args(["dev", "--", program]));
@@ -126,10 +123,7 @@ fn command_sees_only_the_fresh_store() {
     assert_eq!(code, Some(0), "{errors}");
     let mut variables: BTreeMap<&str, &str> = output.lines().filter_map(|line| line.split_once('=')).collect();
     assert_eq!(variables["OTHER"], "kept");
-    assert_eq!(
-        [variables["no_proxy"], variables["NO_PROXY"]],
-        ["intranet,127.0.0.1"; 2]
-    );
+    assert_eq!([variables["no_proxy"], variables["NO_PROXY"]], ["intranet,127.0.0.1"; 2]);
     assert!(Path::new(variables["TRELLIS_DATA"]).starts_with(fixture.path().join("tmp")));
     assert!(!variables.contains_key("TRELLIS_CONFIG") && !variables.contains_key("TRELLIS_DATA_DIR"));
     let endpoint = variables.remove("AWS_ENDPOINT_URL").unwrap();
@@ -157,10 +151,7 @@ fn concurrent_runs_have_separate_stores() {
         s3 ''"#;
     let (code, output, errors) = run(&mut fixture.dev(&[], script));
     assert_eq!(code, Some(0), "{errors}");
-    assert!(
-        output.contains("<Name>media<") && !output.contains("<Name>inner<"),
-        "{output}"
-    );
+    assert!(output.contains("<Name>media<") && !output.contains("<Name>inner<"), "{output}");
     fixture.assert_cleaned_up();
 }
 
@@ -195,10 +186,7 @@ fn signals_reach_the_command_while_the_store_still_serves() {
 #[test]
 fn trellis_dies_of_sigint_only_if_the_command_has() {
     let fixture = Fixture::new();
-    for (script, signal, code) in [
-        ("kill -INT $$", Some(Signal::INT.as_raw()), None),
-        ("exit 130", None, Some(130)),
-    ] {
+    for (script, signal, code) in [("kill -INT $$", Some(Signal::INT.as_raw()), None), ("exit 130", None, Some(130))] {
         let mut command = fixture.command("env");
         command.args(["--default-signal", BINARY, "dev", "--", "sh", "-c", script]);
         let status = command.status().unwrap();
@@ -274,8 +262,5 @@ fn store_without_space_for_an_object_is_never_ready() {
     let mut process = Process::spawn(&mut command, &fixture.path().join("log"));
     process.wait_for_log("Press Ctrl-C");
     let log = process.log();
-    assert!(
-        log.contains("cannot store objects") && !log.contains("is ready"),
-        "{log}"
-    );
+    assert!(log.contains("cannot store objects") && !log.contains("is ready"), "{log}");
 }

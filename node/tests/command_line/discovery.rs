@@ -101,11 +101,7 @@ fn new_node_finds_a_cluster_whose_initial_nodes_have_all_been_replaced() {
     let newcomer = third.serve(&layout);
     assert!(third.run(&["key", "list"]).contains("kept"));
     newcomer.kill();
-    assert_eq!(
-        ok(&third.discover(&first.address, "1")),
-        layout,
-        "no peer is needed again"
-    );
+    assert_eq!(ok(&third.discover(&first.address, "1")), layout, "no peer is needed again");
 }
 
 #[test]

@@ -15,10 +15,7 @@ const SECRET: &str = "application/secret+1";
 const CLUSTER_SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 fn application() -> Caller {
-    Caller::Key {
-        id: "application".to_owned(),
-        secret: SECRET.to_owned(),
-    }
+    Caller::Key { id: "application".to_owned(), secret: SECRET.to_owned() }
 }
 
 /// Writes a world-readable file, as Docker mounts a secret, in the form in which a Windows editor saves it.
@@ -57,9 +54,7 @@ pub(crate) fn container(volume: &Path, port: u16) -> Command {
 fn bucket_names(data: &Path) -> Vec<String> {
     let buckets = json(&["bucket", "list", "--json", "--data", text(data)]);
     let buckets = buckets.as_array().unwrap().iter();
-    buckets
-        .map(|bucket| bucket["name"].as_str().unwrap().to_owned())
-        .collect()
+    buckets.map(|bucket| bucket["name"].as_str().unwrap().to_owned()).collect()
 }
 
 /// Waits until the first access key exists, as an operator key.
@@ -77,14 +72,8 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
     let mut command = container(&volume, port);
     command.envs([
         ("TRELLIS_ACCESS_KEY_ID", "application"),
-        (
-            "TRELLIS_SECRET_ACCESS_KEY_FILE",
-            &mounted_secret(home.path(), "key", SECRET),
-        ),
-        (
-            "TRELLIS_CLUSTER_SECRET_FILE",
-            &mounted_secret(home.path(), "cluster", CLUSTER_SECRET),
-        ),
+        ("TRELLIS_SECRET_ACCESS_KEY_FILE", &mounted_secret(home.path(), "key", SECRET)),
+        ("TRELLIS_CLUSTER_SECRET_FILE", &mounted_secret(home.path(), "cluster", CLUSTER_SECRET)),
         ("TRELLIS_BUCKETS", "uploads, thumbnails"),
         ("TRELLIS_LOG_FILTER", "debug"),
         ("TRELLIS_PORT", "tcp://10.0.0.1:3900"),
@@ -104,30 +93,18 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
     assert_eq!(s3.send(&application(), "DELETE /thumbnails", "").status, 204);
     assert!(node.stop_by(Signal::TERM).success());
     command.env("TRELLIS_BUCKETS", "uploads,thumbnails,videos");
-    command.env(
-        "TRELLIS_SECRET_ACCESS_KEY_FILE",
-        mounted_secret(home.path(), "new", "another-secret"),
-    );
+    command.env("TRELLIS_SECRET_ACCESS_KEY_FILE", mounted_secret(home.path(), "new", "another-secret"));
     let mut node = Process::spawn(&mut command, &log);
     node.wait_until_healthy(&url(port));
-    let changed = Caller::Key {
-        id: "application".to_owned(),
-        secret: "another-secret".to_owned(),
-    };
+    let changed = Caller::Key { id: "application".to_owned(), secret: "another-secret".to_owned() };
     assert_eq!(s3.send(&changed, "GET /uploads/note", "").body, "hello");
     assert_eq!(s3.send(&application(), "GET /uploads/note", "").status, 403);
     assert_eq!(bucket_names(&data), ["uploads", "videos"]);
 
     let invite_output = ok(&["invite", "--machines", "2", "--data", text(&data)]);
-    let invitation = invite_output
-        .split_whitespace()
-        .find(|word| word.contains('@'))
-        .unwrap();
+    let invitation = invite_output.split_whitespace().find(|word| word.contains('@')).unwrap();
     let mut command = container(&home.path().join("second"), port + 4);
-    command.env(
-        "TRELLIS_JOIN_FILE",
-        mounted_secret(home.path(), "invitation", invitation),
-    );
+    command.env("TRELLIS_JOIN_FILE", mounted_secret(home.path(), "invitation", invitation));
     let mut second = Process::spawn(&mut command, &log);
     second.wait_until_healthy(&url(port + 4));
     let through_second = Endpoint::new(&url(port + 4)).send(&changed, "GET /uploads/note", "");
@@ -155,9 +132,7 @@ fn container_with_a_separate_data_volume_needs_its_secret_from_a_variable() {
     let (port, log) = (free_ports(4), home.path().join("container.log"));
     let recreate = |name: &str, secret: &str| {
         let mut command = container(&mount.path().join(name), port);
-        command
-            .env("TRELLIS_DATA_DIR", home.path().join("data"))
-            .env("TRELLIS_ZONE", name);
+        command.env("TRELLIS_DATA_DIR", home.path().join("data")).env("TRELLIS_ZONE", name);
         command.envs([
             ("TRELLIS_CLUSTER_SECRET", secret),
             ("TRELLIS_ACCESS_KEY_ID", "application"),
@@ -212,17 +187,8 @@ fn check_unmounted_volume(cluster_secret: Option<&str>) {
 
     let first = start_ready("disk");
     assert_eq!(send("PUT /uploads/note", "hello").status, 200);
-    let invite_output = ok(&[
-        "invite",
-        "--machines",
-        "2",
-        "--data",
-        text(&home.path().join("disk/data")),
-    ]);
-    let invitation = invite_output
-        .split_whitespace()
-        .find(|word| word.contains('@'))
-        .unwrap();
+    let invite_output = ok(&["invite", "--machines", "2", "--data", text(&home.path().join("disk/data"))]);
+    let invitation = invite_output.split_whitespace().find(|word| word.contains('@')).unwrap();
     let mut joining = container(&home.path().join("second"), port + 4);
     let mut second = Process::spawn(joining.env("TRELLIS_JOIN", invitation), &log);
     second.wait_until_healthy(&url(port + 4));
@@ -276,21 +242,12 @@ fn invalid_variable_stops_the_first_start_before_it_writes_a_configuration() {
     for (variables, expected) in [
         (&key[..], "TRELLIS_SECRET_ACCESS_KEY: a secret must have 8"),
         (&key[..1], "TRELLIS_SECRET_ACCESS_KEY: required"),
-        (
-            &[("BUCKETS", "one two")],
-            "TRELLIS_BUCKETS: \"one two\" is not a valid bucket name",
-        ),
+        (&[("BUCKETS", "one two")], "TRELLIS_BUCKETS: \"one two\" is not a valid bucket name"),
         (&[("CLUSTER_SECRET", "hidden")], "64 hexadecimal digits"),
         (&[("LIMITS_HEDGE_MS", "0")], "TRELLIS_LIMITS_HEDGE_MS: 0 is not between"),
-        (
-            &[("SECRET_ACCESS_KEY", "'hidden-secret'")],
-            "TRELLIS_SECRET_ACCESS_KEY: the quotes",
-        ),
+        (&[("SECRET_ACCESS_KEY", "'hidden-secret'")], "TRELLIS_SECRET_ACCESS_KEY: the quotes"),
         (&[("LOG_FILTER", "wran")], "not a log level"),
-        (
-            &[("BUCKETS", "one"), ("CORS_ORIGINS", "example.org")],
-            "is not an origin",
-        ),
+        (&[("BUCKETS", "one"), ("CORS_ORIGINS", "example.org")], "is not an origin"),
         (&[("JOIN", "hidden")], "TRELLIS_JOIN: invalid invitation"),
     ] {
         let home = tempfile::tempdir().unwrap();
@@ -324,10 +281,7 @@ fn nodes_without_files_create_the_key_and_buckets_once_they_have_a_quorum() {
         set(&format!("{entry}_ID"), &id);
         set(&format!("{entry}_ZONE"), &node.to_string());
         set(&format!("{entry}_CAPACITY_BYTES"), "1GB");
-        set(
-            &format!("{entry}_ADDRESS"),
-            &format!("127.0.0.1:{}", first_port + 3 + node),
-        );
+        set(&format!("{entry}_ADDRESS"), &format!("127.0.0.1:{}", first_port + 3 + node));
     }
     let command = |node: u16, arguments: &[&str]| {
         let mut command = trellis(arguments);
@@ -337,17 +291,12 @@ fn nodes_without_files_create_the_key_and_buckets_once_they_have_a_quorum() {
         command
     };
     let start = |node: u16| Process::spawn(&mut command(node, &["server"]), &data(node).with_extension("log"));
-    let check_output = command(0, &["config", "check"])
-        .env("TRELLIS_BUCKET", "typo")
-        .output()
-        .unwrap();
+    let check_output = command(0, &["config", "check"]).env("TRELLIS_BUCKET", "typo").output().unwrap();
     assert!(check_output.status.success(), "{check_output:?}");
     assert!(String::from_utf8_lossy(&check_output.stderr).contains("TRELLIS_BUCKET is unknown"));
 
     let mut first = start(0);
-    first.wait_until("the node is alive", || {
-        status_of(first_port, "/health/live") == Some(200)
-    });
+    first.wait_until("the node is alive", || status_of(first_port, "/health/live") == Some(200));
     assert_eq!(status_of(first_port, "/minio/health/live"), Some(200));
     assert_eq!(status_of(first_port, "/health/ready"), Some(503));
     assert_eq!(command(0, &["status"]).output().unwrap().status.code(), Some(4));
@@ -376,11 +325,7 @@ fn dev_creates_the_requested_key_and_buckets() {
     node.wait_until_healthy(&url(port));
     let s3 = Endpoint::new(&url(port));
     assert_eq!(s3.send(&application(), "PUT /uploads/note", "hello").status, 200);
-    assert!(
-        fs::read_to_string(data.join("credentials.env"))
-            .unwrap()
-            .contains(SECRET)
-    );
+    assert!(fs::read_to_string(data.join("credentials.env")).unwrap().contains(SECRET));
     wait_until_key_is_operator(&mut node, &data);
 }
 
@@ -393,21 +338,11 @@ fn up_writes_its_listen_options_to_the_configuration() {
     command.arg("--data").arg(home.path().join("data"));
     let conflict = command.env("TRELLIS_S3_LISTEN", "0.0.0.0:1").output().unwrap();
     assert!(String::from_utf8_lossy(&conflict.stderr).contains("TRELLIS_S3_LISTEN: differs from --s3"));
-    assert!(
-        command
-            .env_remove("TRELLIS_S3_LISTEN")
-            .output()
-            .unwrap()
-            .status
-            .success()
-    );
+    assert!(command.env_remove("TRELLIS_S3_LISTEN").output().unwrap().status.success());
 
     let read = |file: &str| fs::read_to_string(home.path().join(file)).unwrap();
     let config: toml::Table = read("trellis.toml").parse().unwrap();
     let listeners = ["s3", "admin", "metrics", "website", "k2v"].map(|table| config[table]["listen"].as_str().unwrap());
-    assert_eq!(
-        listeners.join(" "),
-        "0.0.0.0:9000 0.0.0.0:9001 [::]:9002 0.0.0.0:9003 0.0.0.0:9004"
-    );
+    assert_eq!(listeners.join(" "), "0.0.0.0:9000 0.0.0.0:9001 [::]:9002 0.0.0.0:9003 0.0.0.0:9004");
     assert!(read("credentials.env").contains("AWS_ENDPOINT_URL=http://nas.example.org:9000\n"));
 }

@@ -72,16 +72,7 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
             && servers.is_connected(1, &servers.short_id(2))
     });
     // The run fails for lack of a profile, but is recorded with its node.
-    let mut backup = trellis(&[
-        "backup",
-        "create",
-        "cluster",
-        "offsite/usb",
-        "--key-file",
-        "key",
-        "--record",
-        "usb",
-    ]);
+    let mut backup = trellis(&["backup", "create", "cluster", "offsite/usb", "--key-file", "key", "--record", "usb"]);
     backup.env_clear().env("TRELLIS_CONFIG", servers.config(3));
     third.wait_until("the backup is recorded", || {
         backup.output().unwrap();
@@ -90,16 +81,12 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
     assert!(third.stop_by(Signal::TERM).success());
     servers.create_fourth();
     let (new_id, mut fourth) = (servers.short_id(4), servers.start(4));
-    let conflict_message = format!(
-        "node {old_id} is no longer at 127.0.0.1:{}: node {new_id} responds there. ",
-        servers.ports + 5
-    );
+    let conflict_message =
+        format!("node {old_id} is no longer at 127.0.0.1:{}: node {new_id} responds there. ", servers.ports + 5);
     let status_of = |number: u16| status(&["--config", &servers.config(number)]);
     first.wait_until("the status reports the address conflict", || {
         let next = format!("trellis node replace {old_id} {new_id} --config");
-        status_of(1).contains(&format!(
-            "{conflict_message}To make that node its replacement, run: {next}"
-        ))
+        status_of(1).contains(&format!("{conflict_message}To make that node its replacement, run: {next}"))
     });
     let error = servers.run_failing(&["node", "forget", &old_id]);
     assert!(
@@ -155,9 +142,7 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
     servers.move_third();
     let mut third = servers.start(3);
     third.wait_until("all nodes are connected to it", || {
-        [1, 2, 4]
-            .iter()
-            .all(|observer| servers.is_connected(*observer, &old_id))
+        [1, 2, 4].iter().all(|observer| servers.is_connected(*observer, &old_id))
     });
     assert_eq!(servers.log_lines(3, "has rejoined the cluster"), 1);
     let warning = format!("node {old_id} was removed from the layout, but has connected again");

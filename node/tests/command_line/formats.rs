@@ -30,9 +30,7 @@ fn new_cluster_accepts_the_first_use_of_features_while_a_node_is_offline() {
     let run = |command: &str| servers.run_on(1, &Vec::from_iter(command.split(' ')));
     run("wait --timeout 60s");
     let create = ["bucket", "create", "first", "--owner", "first", "--config", &config];
-    first.wait_until("the first key can own a bucket", || {
-        trellis(&create).output().unwrap().status.success()
-    });
+    first.wait_until("the first key can own a bucket", || trellis(&create).output().unwrap().status.success());
     let owner = Caller::of_key(&serde_json::from_str(&run("key create owner --json")).unwrap());
     run("bucket create photos --owner owner");
     third.kill();

@@ -48,14 +48,7 @@ impl Node {
         process.wait_until("the node serves its first key", || {
             get_health(s3, "HTTP/1.1\r\nHost: 127.0.0.1").is_some_and(|response| response.contains(" 200 "))
         });
-        Node {
-            _process: process,
-            home,
-            s3,
-            https,
-            k2v,
-            admin,
-        }
+        Node { _process: process, home, s3, https, k2v, admin }
     }
 }
 
@@ -76,36 +69,20 @@ fn backup_keeps_its_endpoints_while_both_s3_ports_serve_tls() {
     let settings = credentials.lines().map(|line| line.split_once('=').unwrap());
     let settings = settings.map(|(name, value)| format!("{} = {value}\n", name.to_lowercase()));
     let local = String::from_iter(settings).replace("aws_endpoint", "endpoint");
-    let mut config = format!(
-        "[profile cluster]\n{local}k2v_endpoint_url = http://127.0.0.1:{}\n",
-        node.k2v
-    );
+    let mut config = format!("[profile cluster]\n{local}k2v_endpoint_url = http://127.0.0.1:{}\n", node.k2v);
     for (name, port) in [("s3", node.s3), ("https", node.https)] {
-        let profile = local.replace(
-            &format!("http://127.0.0.1:{}", node.s3),
-            &format!("https://localhost:{port}"),
-        );
+        let profile = local.replace(&format!("http://127.0.0.1:{}", node.s3), &format!("https://localhost:{port}"));
         assert_ne!(profile, local);
-        config += &format!(
-            "[profile {name}]\n{profile}ca_bundle = {}\n",
-            text(&path("fullchain.pem"))
-        );
+        config += &format!("[profile {name}]\n{profile}ca_bundle = {}\n", text(&path("fullchain.pem")));
     }
     fs::write(path("backup.conf"), config).unwrap();
     let run = |arguments: &str| {
         let mut command = trellis(&Vec::from_iter(arguments.split(' ')));
-        command
-            .current_dir(node.home.path())
-            .env("AWS_CONFIG_FILE", "backup.conf");
-        let output = command
-            .env("AWS_SHARED_CREDENTIALS_FILE", "/dev/null")
-            .output()
-            .unwrap();
+        command.current_dir(node.home.path()).env("AWS_CONFIG_FILE", "backup.conf");
+        let output = command.env("AWS_SHARED_CREDENTIALS_FILE", "/dev/null").output().unwrap();
         assert!(output.status.success(), "{arguments}: {output:?}");
     };
-    let owner = credentials
-        .lines()
-        .find_map(|line| line.strip_prefix("AWS_ACCESS_KEY_ID="));
+    let owner = credentials.lines().find_map(|line| line.strip_prefix("AWS_ACCESS_KEY_ID="));
     run(&format!("bucket create photos --data data --owner {}", owner.unwrap()));
     for profile in ["cluster", "s3", "https"] {
         let repository = format!("./{profile}-snapshots --key-file {profile}.key");
@@ -137,11 +114,7 @@ fn config_check_warns_if_the_certificate_may_break_the_websites() {
     for (listen, domain, warning) in [
         ("off", "", None),
         ("0.0.0.0:3902", "web.example.org", None),
-        (
-            "0.0.0.0:3902",
-            "example.net",
-            Some("No certificate covers *.example.net"),
-        ),
+        ("0.0.0.0:3902", "example.net", Some("No certificate covers *.example.net")),
         ("0.0.0.0:3902", "", Some("covers the host name of each website")),
         ("127.0.0.1:3902", "web.example.org", Some("from a reverse proxy")),
     ] {
@@ -150,11 +123,7 @@ fn config_check_warns_if_the_certificate_may_break_the_websites() {
         let output = trellis(&["config", "check", text(&config)]).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert_eq!(
-            printed.contains("the website port"),
-            warning.is_some(),
-            "{website}{printed}"
-        );
+        assert_eq!(printed.contains("the website port"), warning.is_some(), "{website}{printed}");
         assert!(printed.contains(warning.unwrap_or_default()), "{website}{printed}");
     }
 }
@@ -167,13 +136,7 @@ fn plain_http_is_rejected_if_the_request_may_come_through_a_proxy() {
         response.contains(" 400 ") && response.contains("use https://")
     };
     for port in [node.s3, node.https, node.k2v, node.admin] {
-        for host in [
-            "127.0.0.1:3900",
-            "[::1]:3900",
-            "[::1]",
-            "localhost",
-            "photos.LocalHost:9000",
-        ] {
+        for host in ["127.0.0.1:3900", "[::1]:3900", "[::1]", "localhost", "photos.LocalHost:9000"] {
             assert!(!is_rejected(port, &format!("HTTP/1.1\r\nHost: {host}")), "{host}");
         }
         for head in [
@@ -185,51 +148,26 @@ fn plain_http_is_rejected_if_the_request_may_come_through_a_proxy() {
         ] {
             assert!(is_rejected(port, head), "{head}");
         }
-        for header in [
-            "X-Forwarded-For",
-            "X-Forwarded-Proto",
-            "X-Forwarded-Host",
-            "X-Real-IP",
-            "Forwarded",
-            "Via",
-        ] {
-            assert!(
-                is_rejected(port, &format!("HTTP/1.1\r\nHost: 127.0.0.1\r\n{header}: a")),
-                "{header}"
-            );
+        for header in ["X-Forwarded-For", "X-Forwarded-Proto", "X-Forwarded-Host", "X-Real-IP", "Forwarded", "Via"] {
+            assert!(is_rejected(port, &format!("HTTP/1.1\r\nHost: 127.0.0.1\r\n{header}: a")), "{header}");
         }
     }
 
     // A proxy reuses its connection, so every request is checked.
     let head = "HTTP/1.1\r\nHost: localhost\r\n\r\nGET /health HTTP/1.1\r\nHost: s3.example.org";
     let responses = get_health(node.s3, head).unwrap();
-    assert!(
-        responses.contains(" 200 ") && responses.contains("use https://"),
-        "{responses}"
-    );
+    assert!(responses.contains(" 200 ") && responses.contains("use https://"), "{responses}");
 }
 
 #[test]
 fn https_listener_needs_a_certificate_and_its_own_address() {
     let home = tempfile::tempdir().unwrap();
     let (data, config) = (home.path().join("data"), home.path().join("trellis.toml"));
-    ok(&[
-        "up",
-        "--prepare",
-        "--zone",
-        "home",
-        "--address",
-        "127.0.0.1",
-        "--data",
-        text(&data),
-    ]);
+    ok(&["up", "--prepare", "--zone", "home", "--address", "127.0.0.1", "--data", text(&data)]);
     let mut content = fs::read_to_string(&config).unwrap();
     for (addition, problem) in [
         ("[https]\nlisten = \"127.0.0.1:3900\"\n", "requires a [[certificate]]"),
-        (
-            "[[certificate]]\nfile = \"a\"\nkey = \"b\"\n",
-            "also the address of s3.listen",
-        ),
+        ("[[certificate]]\nfile = \"a\"\nkey = \"b\"\n", "also the address of s3.listen"),
     ] {
         content += addition;
         fs::write(&config, &content).unwrap();

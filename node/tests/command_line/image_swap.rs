@@ -11,10 +11,7 @@ use super::environment::{START_SCRIPT, bin, container, url};
 use super::support::{Process, free_ports, get, json, ok, text};
 
 fn shop(secret: &str) -> Caller {
-    Caller::Key {
-        id: "shop".to_owned(),
-        secret: secret.to_owned(),
-    }
+    Caller::Key { id: "shop".to_owned(), secret: secret.to_owned() }
 }
 
 /// Runs a container that must stop without writing a configuration, and returns its error output.
@@ -33,19 +30,12 @@ fn service_for_minio_stops_with_the_lines_to_change() {
     std::os::unix::fs::symlink(START_SCRIPT, &alias).unwrap();
     for (program, arguments, console) in [
         (Path::new(START_SCRIPT), "server /data --console-address :8900", "8900"),
-        (
-            Path::new(START_SCRIPT),
-            "minio server /data --console-address=:9090",
-            "9090",
-        ),
+        (Path::new(START_SCRIPT), "minio server /data --console-address=:9090", "9090"),
         (alias.as_path(), "server /data", "9001"),
         (Path::new(START_SCRIPT), "", "9001"),
     ] {
         let mut command = Command::new(program);
-        command
-            .env_clear()
-            .env("PATH", bin())
-            .args(arguments.split_whitespace());
+        command.env_clear().env("PATH", bin()).args(arguments.split_whitespace());
         command.env("TRELLIS_CONFIG", home.path().join("trellis.toml"));
         command.env("TRELLIS_DATA_DIR", home.path().join("data"));
         command.envs([
@@ -125,11 +115,7 @@ fn changed_variables_take_effect_and_unchanged_ones_do_not_undo_commands() {
     let cors = |secret: &str| s3.send(&shop(secret), "GET /uploads?cors=", "");
     assert!(cors("first-secret").body.contains(">https://shop.example.org<"));
     assert!(get(&url(port + 2), "/metrics").is_none());
-    assert!(
-        !fs::read_to_string(volume.join("trellis.toml"))
-            .unwrap()
-            .contains("\nregion")
-    );
+    assert!(!fs::read_to_string(volume.join("trellis.toml")).unwrap().contains("\nregion"));
     let rotated = json(&["key", "rotate", "shop", "--json", "--data", text(&data)]);
     let rotated = rotated["secret"].as_str().unwrap();
     ok(&["bucket", "deny", "logos", "--everyone", "--data", text(&data)]);
@@ -138,11 +124,7 @@ fn changed_variables_take_effect_and_unchanged_ones_do_not_undo_commands() {
     // Kubernetes applies `fsGroup` like this. An existing node starts despite variables that would stop a new one.
     let chmod = Command::new("chmod").args(["-R", "g+rwX"]).arg(&volume).status();
     assert!(chmod.unwrap().success());
-    command.envs([
-        ("MINIO_REGION", "eu"),
-        ("TRELLIS_CORS_ORIGINS", "shop"),
-        ("TRELLIS_LOG_FILTER", "wran"),
-    ]);
+    command.envs([("MINIO_REGION", "eu"), ("TRELLIS_CORS_ORIGINS", "shop"), ("TRELLIS_LOG_FILTER", "wran")]);
     let node = start(&mut command);
     assert_eq!([rotated, "first-secret"].map(is_valid), [true, false]);
     assert_eq!(["assets", "logos"].map(is_public), [true, false]);
@@ -150,10 +132,7 @@ fn changed_variables_take_effect_and_unchanged_ones_do_not_undo_commands() {
     assert!(node.log().contains("not a log level"));
     assert!(node.stop_by(Signal::TERM).success());
 
-    command
-        .env_remove("TRELLIS_LOG_FILTER")
-        .env_remove("TRELLIS_PUBLIC_BUCKETS")
-        .env_remove("TRELLIS_CORS_ORIGINS");
+    command.env_remove("TRELLIS_LOG_FILTER").env_remove("TRELLIS_PUBLIC_BUCKETS").env_remove("TRELLIS_CORS_ORIGINS");
     let mut node = start(command.env("TRELLIS_SECRET_ACCESS_KEY", "second-secret"));
     node.wait_for_log("MINIO_REGION is a variable of MinIO");
     assert_eq!([rotated, "second-secret"].map(is_valid), [false, true]);

@@ -10,20 +10,11 @@ fn invitation_with_another_address_admits_a_machine_that_cannot_reach_the_config
     let (_first, output) = start(home.path(), "home", &["up", "--address", &closed_address]);
     let note = format!("loopback address {closed_address}");
     assert!(output.contains(&note), "{output}");
-    assert!(
-        output.contains("trellis invite --address PUBLIC_HOST --machines 2"),
-        "{output}"
-    );
+    assert!(output.contains("trellis invite --address PUBLIC_HOST --machines 2"), "{output}");
 
     let failed = home.path().join("failed/data");
-    let error = fails(
-        1,
-        &["join", invitation(&output), "--zone", "a", "--data", text(&failed)],
-    );
-    assert!(
-        error.contains("loopback address") && !error.contains("firewall"),
-        "{error}"
-    );
+    let error = fails(1, &["join", invitation(&output), "--zone", "a", "--data", text(&failed)]);
+    assert!(error.contains("loopback address") && !error.contains("firewall"), "{error}");
 
     let data = home.path().join("home/data");
     let invite = |address| ["invite", "--json", "--data", text(&data), "--address", address];
@@ -38,10 +29,7 @@ fn invitation_with_another_address_admits_a_machine_that_cannot_reach_the_config
     let output = trellis(&invite("localhost")).output().unwrap();
     let response: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let line = response["invitation"].as_str().unwrap();
-    assert!(
-        line.ends_with(&closed_address.replace("127.0.0.1", "@localhost")),
-        "{line}"
-    );
+    assert!(line.ends_with(&closed_address.replace("127.0.0.1", "@localhost")), "{line}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("only on this machine"));
     assert!(fails(2, &invite("https://localhost")).contains("HOST or HOST:PORT"));
 }

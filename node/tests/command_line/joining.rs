@@ -43,11 +43,7 @@ impl Servers {
     fn connected_at(&self, number: u16, to: u16) -> Option<String> {
         let nodes = json(&["node", "list", "--json", "--config", &self.config(number)]);
         let id = self.id(to);
-        let entry = nodes
-            .as_array()
-            .unwrap()
-            .iter()
-            .find(|node| node["id"] == id.as_str())?;
+        let entry = nodes.as_array().unwrap().iter().find(|node| node["id"] == id.as_str())?;
         let is_connected = entry["state"] == "connected";
         is_connected.then(|| entry["address"].as_str().unwrap().to_owned())
     }
@@ -76,10 +72,7 @@ fn node_init_is_idempotent_and_rejects_a_directory_with_other_files() {
     let path = |name: &str| text(&home.path().join(name)).to_owned();
     let init = |name: &str| trellis(&["node", "init", "--data", &path(name)]).output().unwrap();
     let (created, repeated) = (init("node"), init("node"));
-    assert!(
-        created.status.success() && repeated.status.success(),
-        "{created:?} {repeated:?}"
-    );
+    assert!(created.status.success() && repeated.status.success(), "{created:?} {repeated:?}");
     assert_eq!(created.stdout, repeated.stdout, "the same id");
     assert_eq!(String::from_utf8_lossy(&created.stderr), "");
     let output = String::from_utf8_lossy(&repeated.stderr);
@@ -88,10 +81,7 @@ fn node_init_is_idempotent_and_rejects_a_directory_with_other_files() {
     fs::create_dir(path("photos")).unwrap();
     fs::write(path("photos/summer.jpg"), "").unwrap();
     let error = fails(1, &["node", "init", "--data", &path("photos")]);
-    assert!(
-        error.contains("such as summer.jpg") && error.contains("empty"),
-        "{error}"
-    );
+    assert!(error.contains("such as summer.jpg") && error.contains("empty"), "{error}");
     assert_eq!(fs::read_dir(path("photos")).unwrap().count(), 1, "nothing was changed");
 }
 
@@ -143,10 +133,7 @@ fn node_connect_introduces_a_node_without_valid_addresses() {
         reason.contains(&format!("trellis node connect {}@HOST:PORT", pair.id(3)))
     });
     let (_, health_body) = super::support::health(&format!("http://127.0.0.1:{}", pair.ports + 4)).unwrap();
-    assert!(
-        health_body.contains("trellis node connect ID@HOST:PORT"),
-        "{health_body}"
-    );
+    assert!(health_body.contains("trellis node connect ID@HOST:PORT"), "{health_body}");
     let output = ok(&["node", "connect", &connect_target, "--config", &pair.config(1)]);
     assert!(output.contains("127.0.0.1"), "{output}");
     pair.wait_until_third_is_connected(&mut nodes[2], peer_port);
@@ -205,9 +192,7 @@ fn cluster_outlives_all_its_initial_nodes() {
     first.wait_until_healthy(&endpoints[0]);
     run_on(1, &["key", "create", "kept"]);
     let mut second = start(2);
-    first.wait_until("the second is known", || {
-        run_on(1, &["node", "list"]).contains(&id(2)[..16])
-    });
+    first.wait_until("the second is known", || run_on(1, &["node", "list"]).contains(&id(2)[..16]));
     let staged = run_on(1, &["node", "replace", &id(1)[..16], &id(2)[..16]]);
     assert!(
         staged.contains(&format!("remove node {}", &id(1)[..16])) && staged.contains("trellis layout preview"),
@@ -216,22 +201,16 @@ fn cluster_outlives_all_its_initial_nodes() {
     second.wait_until("the first sees the second", || {
         run_on(1, &["layout", "preview"]).contains("256 partition replicas")
     });
-    first.wait_until("the second is connected", || {
-        !run_on(1, &["layout", "preview"]).contains("NOT CONNECTED")
-    });
+    first.wait_until("the second is connected", || !run_on(1, &["layout", "preview"]).contains("NOT CONNECTED"));
     run_on(1, &["layout", "apply", "--version", "2"]);
     let is_migrated = || layout(2)["version"] == 2 && layout(2)["state"] == "settled";
-    second.wait_until("the second node is synced", || {
-        is_migrated() && layout(2)["shares_synced"] == 512
-    });
+    second.wait_until("the second node is synced", || is_migrated() && layout(2)["shares_synced"] == 512);
     first.wait_until("the first knows it", || layout(1)["state"] == "settled");
     let has_advice = |text: &str| {
         let next = format!("trellis layout assign {}", &id(1)[..16]);
         text.contains("was removed from the layout") && text.contains(&next)
     };
-    first.wait_until("its log contains the next step", || {
-        has_advice(&fs::read_to_string(path("node-1.log")).unwrap())
-    });
+    first.wait_until("its log contains the next step", || has_advice(&fs::read_to_string(path("node-1.log")).unwrap()));
     let status = status(&["--data", &path("node-1")]);
     assert!(has_advice(&status), "{status}");
     assert!(first.stop_by(Signal::TERM).success());
@@ -246,9 +225,8 @@ fn cluster_outlives_all_its_initial_nodes() {
     assert!(run_on(3, &["key", "list"]).contains("kept"));
     run_on(3, &["layout", "assign", &id(3), "--zone", "newer", "--gateway"]);
     run_on(3, &["layout", "apply"]);
-    third.wait_until("the others receive the layout", || {
-        run_on(2, &["node", "list"]).contains("gateway in zone newer")
-    });
+    third
+        .wait_until("the others receive the layout", || run_on(2, &["node", "list"]).contains("gateway in zone newer"));
     let gateway = path("node-3");
     let error = fails(1, &["repair", "compare", "--wait", "--data", &gateway]);
     assert!(error.contains("stores no replicas"), "{error}");

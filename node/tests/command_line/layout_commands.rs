@@ -53,10 +53,7 @@ impl Cluster {
         let output = trellis(&[&["layout"], arguments, &["--wait", "--data", &self.dir(node)]].concat()).output();
         let output = output.unwrap();
         assert!(output.status.success(), "{output:?}");
-        (
-            String::from_utf8(output.stdout).unwrap(),
-            String::from_utf8(output.stderr).unwrap(),
-        )
+        (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
     }
 
     fn run_failing(&self, node: usize, arguments: &[&str]) -> String {
@@ -70,8 +67,7 @@ impl Cluster {
             let layout = json(&["layout", "show", "--json", "--data", dir]);
             layout["version"] == version && layout["state"] == "settled" && layout["shares_synced"] == layout["shares"]
         };
-        self.dev
-            .wait_until("the layout is settled", || dirs.iter().all(is_settled));
+        self.dev.wait_until("the layout is settled", || dirs.iter().all(is_settled));
     }
 }
 
@@ -92,39 +88,16 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
     let mut cluster = Cluster::start(4);
     let (first, last) = (cluster.id(1), cluster.id(4));
     let output = cluster.run(1, &["show"]);
-    assert_contains_all(
-        &output,
-        &[
-            "layout  1",
-            "3 replicas, in as many zones",
-            "192 ",
-            &first,
-            "zone-4",
-            "1.0 TiB",
-        ],
-    );
+    assert_contains_all(&output, &["layout  1", "3 replicas, in as many zones", "192 ", &first, "zone-4", "1.0 TiB"]);
 
     let staged = cluster.run(1, &["remove", &last]);
-    assert_contains_all(
-        &staged,
-        &[
-            "remove node",
-            "Nothing has changed yet",
-            "trellis layout preview --data",
-        ],
-    );
+    assert_contains_all(&staged, &["remove node", "Nothing has changed yet", "trellis layout preview --data"]);
     let other_node_error = cluster.run_failing(2, &["preview"]);
     assert_contains_all(&other_node_error, &["nothing is staged on this node"]);
     let preview = cluster.run(1, &["preview"]);
     assert_contains_all(
         &preview,
-        &[
-            "layout  2, if applied",
-            "192 -> 0",
-            "removed",
-            "192 partition replicas",
-            "currently 1.3 TiB",
-        ],
+        &["layout  2, if applied", "192 -> 0", "removed", "192 partition replicas", "currently 1.3 TiB"],
     );
     assert_contains_all(&preview, &["Next: trellis layout apply --version 2 --hash "]);
     // A preview triggers the count of the data to move.
@@ -136,46 +109,16 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
     let version_error = cluster.run_failing(1, &["apply", "--version", "3"]);
     assert_contains_all(&version_error, &["would now be version 2", "Nothing was changed"]);
     let applied = cluster.run(1, &["apply", "--version", "2"]);
-    assert_contains_all(
-        &applied,
-        &[
-            "layout 2 was applied",
-            "192 partition replicas",
-            "trellis layout history",
-        ],
-    );
+    assert_contains_all(&applied, &["layout 2 was applied", "192 partition replicas", "trellis layout history"]);
     cluster.wait_until_settled(2);
     let layout = cluster.json(3, &["show"]);
-    assert_eq!(
-        (partitions(&layout, &first), partitions(&layout, &last)),
-        (Some(256), None)
-    );
+    assert_eq!((partitions(&layout, &first), partitions(&layout, &last)), (Some(256), None));
     assert_eq!(cluster.json(1, &["show"])["staged"]["nodes"], Value::Array(Vec::new()));
     let show_output = cluster.run(2, &["show"]);
-    assert_contains_all(
-        &show_output,
-        &["Without a role:", &format!("trellis layout assign {last}")],
-    );
+    assert_contains_all(&show_output, &["Without a role:", &format!("trellis layout assign {last}")]);
 
-    cluster.run(
-        3,
-        &[
-            "assign",
-            &last,
-            "--zone",
-            "attic",
-            "--capacity",
-            "1TiB",
-            "--tag",
-            "old",
-            "--tag",
-            "loud",
-        ],
-    );
-    assert_contains_all(
-        &cluster.run(3, &["show"]),
-        &["in zone attic (old loud)", "Next: trellis layout preview"],
-    );
+    cluster.run(3, &["assign", &last, "--zone", "attic", "--capacity", "1TiB", "--tag", "old", "--tag", "loud"]);
+    assert_contains_all(&cluster.run(3, &["show"]), &["in zone attic (old loud)", "Next: trellis layout preview"]);
     let (result, progress) = cluster.run_waiting(3, &["apply"]);
     assert_contains_all(&result, &["layout 3 was applied, and the migration has finished"]);
     assert!(!progress.contains('\r'), "no terminal: {progress:?}");
@@ -184,31 +127,21 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
     assert_eq!(history_versions[0]["shares_synced"], history_versions[0]["shares"]);
     cluster.wait_until_settled(3);
     let layout = cluster.json(2, &["show"]);
-    assert_eq!(
-        (partitions(&layout, &last), &layout["placement"]),
-        (Some(192), &"proven".into())
-    );
+    assert_eq!((partitions(&layout, &last), &layout["placement"]), (Some(192), &"proven".into()));
     let history = cluster.run(2, &["history"]);
     assert_contains_all(&history, &["retired", "active", "100%", "No migration is in progress."]);
     assert_contains_all(&history, &["APPLIED", "initial", "retired 20"]);
     let versions = cluster.versions(1);
     let dates = |version: usize| ["decided_ms", "retired_ms"].map(|date| versions[version][date].as_u64());
     assert_eq!((dates(0)[1], dates(2)[0]), (None, None), "{versions}");
-    assert!(
-        dates(0)[0] > dates(1)[0] && dates(1)[1] > dates(1)[0] && dates(1)[0].is_some(),
-        "{versions}"
-    );
+    assert!(dates(0)[0] > dates(1)[0] && dates(1)[1] > dates(1)[0] && dates(1)[0].is_some(), "{versions}");
     assert_eq!(
         versions[0]["decided_ms"],
         cluster.versions(4)[0]["decided_ms"],
         "the commit time spreads with the layout"
     );
-    let versions: Vec<u64> = versions
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|entry| entry["version"].as_u64().unwrap())
-        .collect();
+    let versions: Vec<u64> =
+        versions.as_array().unwrap().iter().map(|entry| entry["version"].as_u64().unwrap()).collect();
     assert_eq!(versions, [3, 2, 1]);
 }
 
@@ -218,10 +151,7 @@ fn replication_settings_change_and_invalid_changes_are_explained() {
     let [first_id, second_id] = [1, 2].map(|node| cluster.id(node));
     let unknown = cluster.run_failing(1, &["assign", "fffffffffff", "--zone", "z", "--gateway"]);
     assert_contains_all(&unknown, &["trellis node list", "trellis node connect ID@HOST:PORT"]);
-    assert_contains_all(
-        &cluster.run_failing(1, &["assign", "", "--gateway"]),
-        &["use a longer prefix", &first_id],
-    );
+    assert_contains_all(&cluster.run_failing(1, &["assign", "", "--gateway"]), &["use a longer prefix", &first_id]);
     assert_contains_all(&cluster.run_failing(1, &["apply"]), &["nothing is staged"]);
     assert_contains_all(&cluster.run_failing(1, &["config"]), &["--replication-factor N"]);
     fails(2, &["layout", "assign", &first_id, "--capacity", "2T"]);
@@ -232,34 +162,17 @@ fn replication_settings_change_and_invalid_changes_are_explained() {
     let too_few = cluster.run_failing(1, &["apply"]);
     assert_contains_all(
         &too_few,
-        &[
-            "3 replicas cannot be stored on 2 storage nodes",
-            "add nodes or lower the replication factor",
-        ],
+        &["3 replicas cannot be stored on 2 storage nodes", "add nodes or lower the replication factor"],
     );
     cluster.run(1, &["config", "--replication-factor", "2"]);
-    let (data, mut staged_changes) = (
-        cluster.home.path().to_owned(),
-        cluster.json(1, &["show"])["staged"].take(),
-    );
+    let (data, mut staged_changes) = (cluster.home.path().to_owned(), cluster.json(1, &["show"])["staged"].take());
     assert_eq!(
-        (
-            staged_changes["nodes"].as_array().unwrap().len(),
-            &staged_changes["replication_factor"]
-        ),
+        (staged_changes["nodes"].as_array().unwrap().len(), &staged_changes["replication_factor"]),
         (1, &Value::from(2))
     );
     assert_eq!(cluster.dev.stop_by(Signal::TERM).code(), Some(0));
-    cluster = Cluster {
-        dev: start_dev(&data, &[]),
-        nodes: cluster.nodes,
-        home: cluster.home,
-    };
-    assert_eq!(
-        cluster.json(1, &["show"])["staged"].take(),
-        staged_changes,
-        "staged changes are durable"
-    );
+    cluster = Cluster { dev: start_dev(&data, &[]), nodes: cluster.nodes, home: cluster.home };
+    assert_eq!(cluster.json(1, &["show"])["staged"].take(), staged_changes, "staged changes are durable");
     let revert_output = cluster.run(1, &["revert"]);
     assert_contains_all(&revert_output, &["Discarded", "remove node", "replication factor 2"]);
     staged_changes = cluster.json(1, &["show"])["staged"].take();
@@ -269,17 +182,11 @@ fn replication_settings_change_and_invalid_changes_are_explained() {
     let zones = ["config", "--zone-redundancy", "2", "--replication-factor", "2"];
     cluster.run(2, &zones);
     let preview = cluster.json(2, &["preview"]);
-    assert_eq!(
-        (&preview["version"], &preview["zone_redundancy"]),
-        (&Value::from(2), &Value::from(2))
-    );
+    assert_eq!((&preview["version"], &preview["zone_redundancy"]), (&Value::from(2), &Value::from(2)));
     cluster.run(2, &["apply"]);
     cluster.wait_until_settled(2);
     let layout = cluster.json(3, &["show"]);
-    assert_eq!(
-        (&layout["replication_factor"], &layout["zone_redundancy"]),
-        (&Value::from(2), &Value::from(2))
-    );
+    assert_eq!((&layout["replication_factor"], &layout["zone_redundancy"]), (&Value::from(2), &Value::from(2)));
     assert!(has_keys(&data), "existing keys are kept");
 }
 
@@ -292,12 +199,7 @@ fn has_keys(data: &Path) -> bool {
 fn background_work_is_listed_and_can_be_awaited() {
     let mut cluster = Cluster::start(3);
     let dir = cluster.dir(2);
-    let is_compared = || {
-        trellis(&["repair", "compare", "--wait", "--data", &dir])
-            .status()
-            .unwrap()
-            .success()
-    };
+    let is_compared = || trellis(&["repair", "compare", "--wait", "--data", &dir]).status().unwrap().success();
     // Until all nodes are connected, some partitions cannot be compared, and the command fails.
     cluster.dev.wait_until("all partitions are compared", is_compared);
     let reconcile_error = fails(1, &["repair", "reconcile", "--data", &dir]);
@@ -310,22 +212,13 @@ fn background_work_is_listed_and_can_be_awaited() {
         reports.iter().find(|worker| worker["worker"] == name).unwrap().clone()
     };
     let comparison = worker("comparison");
-    assert!(
-        comparison["runs"].as_u64() >= Some(1) && comparison["steps"].as_u64() >= Some(1),
-        "{comparison}"
-    );
+    assert!(comparison["runs"].as_u64() >= Some(1) && comparison["steps"].as_u64() >= Some(1), "{comparison}");
     assert!(worker("scrub")["runs"].as_u64() >= Some(1));
     assert_eq!(worker("membership")["steps"], 2);
     assert_eq!(worker("migration")["jobs"]["handover"]["state"], "idle");
     let table = ok(&["worker", "list", "--data", &dir]);
-    assert_contains_all(
-        &table,
-        &["\nhandover ", "\nconversion ", "\nusage-scan ", "\nsharding "],
-    );
-    assert_contains_all(
-        &table,
-        &["WORKER", "comparison", " partitions", "2 of 2 nodes connected"],
-    );
+    assert_contains_all(&table, &["\nhandover ", "\nconversion ", "\nusage-scan ", "\nsharding "]);
+    assert_contains_all(&table, &["WORKER", "comparison", " partitions", "2 of 2 nodes connected"]);
     let redundancy = json(&["status", "--json", "--data", &dir])["copies"].take();
     assert!(redundancy["below"].is_array() && redundancy["missing"]["at_least"]["bytes"].is_u64());
 }
@@ -333,9 +226,7 @@ fn background_work_is_listed_and_can_be_awaited() {
 /// The arguments of `trellis layout force` that declare these nodes lost, for the node in the given directory.
 fn force_arguments(dir: &str, lost: &[&str], options: &[&str]) -> Vec<String> {
     let lost = lost.iter().flat_map(|id| ["--lost", id]);
-    let arguments = ["layout", "force", "--epoch", "1", "--data", dir]
-        .into_iter()
-        .chain(lost);
+    let arguments = ["layout", "force", "--epoch", "1", "--data", dir].into_iter().chain(lost);
     arguments.chain(options.iter().copied()).map(str::to_owned).collect()
 }
 
@@ -354,18 +245,9 @@ fn layout_is_forced_only_if_necessary_and_confirmed() {
     };
     let allow_recent = "--allow-recently-seen";
     let too_soon = run_failing(&[&second_id, &third_id], &[]);
-    assert_contains_all(
-        &too_soon,
-        &["less than 60 seconds ago", &second_id, "--allow-recently-seen"],
-    );
-    assert_contains_all(
-        &run_failing(&[&second_id], &[allow_recent]),
-        &["no quorum is lost", "trellis node replace"],
-    );
-    assert_contains_all(
-        &run_failing(&[&first_id, &second_id], &[allow_recent]),
-        &["is this node"],
-    );
+    assert_contains_all(&too_soon, &["less than 60 seconds ago", &second_id, "--allow-recently-seen"]);
+    assert_contains_all(&run_failing(&[&second_id], &[allow_recent]), &["no quorum is lost", "trellis node replace"]);
+    assert_contains_all(&run_failing(&[&first_id, &second_id], &[allow_recent]), &["is this node"]);
     let too_few = run_failing(&[&second_id, &third_id], &[allow_recent]);
     assert_contains_all(&too_few, &["--replication-factor", "Nothing was changed"]);
 
@@ -377,26 +259,17 @@ fn layout_is_forced_only_if_necessary_and_confirmed() {
     let output = run(&[&second_id, &third_id], &[allow_recent]);
     let expected = ["1 of 3 storage nodes", "MAY BE LOST", "--version 2 --yes-lose-data"];
     assert_contains_all(&output, &expected);
-    let buckets = [
-        "names and access keys are kept, except",
-        "photos  stays readable as of 20",
-    ];
+    let buckets = ["names and access keys are kept, except", "photos  stays readable as of 20"];
     assert_contains_all(&output, &buckets);
     assert_eq!(cluster.json(1, &["show"])["version"], 1, "a preview changes nothing");
-    let version_error = run_failing(
-        &[&second_id, &third_id],
-        &[allow_recent, "--version", "3", "--yes-lose-data"],
-    );
+    let version_error = run_failing(&[&second_id, &third_id], &[allow_recent, "--version", "3", "--yes-lose-data"]);
     assert_contains_all(&version_error, &["version 2"]);
 
     let unnumbered = force_arguments(&own_dir, &[&second_id, &third_id], &[allow_recent, "--yes-lose-data"]);
     let unnumbered: Vec<&str> = unnumbered.iter().map(String::as_str).collect();
     assert_contains_all(&fails(2, &unnumbered), &["--version"]);
 
-    let force_output = run(
-        &[&second_id, &third_id],
-        &[allow_recent, "--version", "2", "--yes-lose-data"],
-    );
+    let force_output = run(&[&second_id, &third_id], &[allow_recent, "--version", "2", "--yes-lose-data"]);
     assert_contains_all(&force_output, &["layout 2 was forced, epoch 1"]);
     let is_settled = || {
         let layout = json(&["layout", "show", "--json", "--data", &own_dir]);
@@ -449,9 +322,6 @@ fn assign_succeeds_even_if_the_capacity_warning_cannot_be_fetched() {
     let node = thread::spawn(move || stage_and_disconnect(&listener));
     let assign = ["layout", "assign", "0123abcd", "--zone", "attic", "--capacity", "2TB"];
     let staged = ok(&[&assign[..], &["--data", text(home.path())]].concat());
-    assert!(
-        staged.contains("attic") && staged.contains("Nothing has changed yet"),
-        "{staged}"
-    );
+    assert!(staged.contains("attic") && staged.contains("Nothing has changed yet"), "{staged}");
     node.join().unwrap();
 }

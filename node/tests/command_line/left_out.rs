@@ -35,10 +35,7 @@ impl Servers {
         let wait_error = fails(1, &["layout", "apply", "--wait", "--config", &config]);
         let (history, status) = (self.run_on(1, &["layout", "history"]), self.status_text());
         for output in [wait_error, history] {
-            assert!(
-                output.contains(&format!("Waiting for {fourth}, which is unreachable")),
-                "{output}"
-            );
+            assert!(output.contains(&format!("Waiting for {fourth}, which is unreachable")), "{output}");
         }
         let layout = status.lines().find(|line| line.starts_with("layout")).unwrap();
         assert!(layout.contains("waiting for") && layout.contains(fourth), "{layout}");
@@ -70,36 +67,22 @@ fn offline_node_is_left_out_and_regains_its_role_when_it_returns() {
     let error = fails(1, &["layout", "preview", "--config", &servers.config(1)]);
     assert!(error.contains("match the current layout"), "{error}");
     servers.run_on(1, &["layout", "revert"]);
-    let error = fails(
-        1,
-        &["layout", "apply", "--hash", "no-such", "--config", &servers.config(1)],
-    );
+    let error = fails(1, &["layout", "apply", "--hash", "no-such", "--config", &servers.config(1)]);
     assert!(error.contains("not the previewed layout"), "{error}");
     let applied = servers.run_on(1, &["layout", "apply", "--wait"]);
     assert!(applied.contains("the migration has finished"), "{applied}");
-    running[0].wait_until("redundancy is full", || {
-        servers.status_text().contains("replicas in sync:")
-    });
+    running[0].wait_until("redundancy is full", || servers.status_text().contains("replicas in sync:"));
 
     let mut returned_node = servers.start(4);
     running[0].wait_until("it is back", || servers.reachable() == 4);
     let output = servers.run_on(1, &["layout", "show"]);
-    assert!(
-        output.contains("LEFT OUT") && output.contains("Online again after being left out"),
-        "{output}"
-    );
+    assert!(output.contains("LEFT OUT") && output.contains("Online again after being left out"), "{output}");
     let status = servers.status_text();
-    assert!(
-        status.contains("was left out of the layout while it was offline"),
-        "{status}"
-    );
+    assert!(status.contains("was left out of the layout while it was offline"), "{status}");
     let applied = servers.run_on(1, &["layout", "apply", "--wait"]);
     assert!(applied.contains("the migration has finished"), "{applied}");
     let output = servers.run_on(1, &["layout", "show"]);
     assert!(!output.contains("LEFT OUT"), "{output}");
     returned_node.wait_until("it is synced", || servers.status_text().contains("replicas in sync:"));
-    running
-        .into_iter()
-        .chain([returned_node])
-        .for_each(|node| assert!(node.stop_by(Signal::TERM).success()));
+    running.into_iter().chain([returned_node]).for_each(|node| assert!(node.stop_by(Signal::TERM).success()));
 }

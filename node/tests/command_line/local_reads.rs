@@ -30,10 +30,7 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
     }
     let run = |command: &str| ok(&command.split(' ').chain(["--config", &config]).collect::<Vec<_>>());
     let owner = Caller::of_key(&json(&["key", "create", "owner", "--json", "--config", &config]));
-    let (s3, website) = (
-        Endpoint::new(&servers.endpoints[0]),
-        Endpoint::new(&format!("http://{website}")),
-    );
+    let (s3, website) = (Endpoint::new(&servers.endpoints[0]), Endpoint::new(&format!("http://{website}")));
     let visit = |path: &str| {
         let headers = [("host", "blog.localhost")];
         website.send_with(&Caller::Anonymous, &format!("GET {path}"), &headers, "")
@@ -43,10 +40,7 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
     for bucket in ["blog", "strict"] {
         run(&format!("bucket create {bucket} --owner owner"));
         run(&format!("bucket allow {bucket} --everyone --read"));
-        assert_eq!(
-            s3.send(&owner, &format!("PUT /{bucket}/index.html"), "home").status,
-            200
-        );
+        assert_eq!(s3.send(&owner, &format!("PUT /{bucket}/index.html"), "home").status, 200);
     }
     run("bucket consistency blog --mode bounded --offline 1h");
     for (target, body) in [("?website", WEBSITE), ("?cors", CORS), ("/404.html", "lost")] {
@@ -68,9 +62,7 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
 
     nodes.drain(1..).for_each(Process::kill);
     // A signed request fails once the cached bucket and key have expired.
-    nodes[0].wait_until("signed requests fail", || {
-        s3.send(&owner, "GET /blog/index.html", "").status == 503
-    });
+    nodes[0].wait_until("signed requests fail", || s3.send(&owner, "GET /blog/index.html", "").status == 503);
 
     let probe = |path| get(&servers.endpoints[0], path).unwrap().0;
     assert_eq!((probe("/health/ready"), probe("/health/serving")), (503, 200));

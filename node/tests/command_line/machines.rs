@@ -11,18 +11,7 @@ fn machine(home: &Path, name: &str) -> Vec<String> {
     let data = home.join(name).join("data");
     let port = free_ports(2);
     let (s3, links) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1));
-    let options = [
-        "--data",
-        text(&data),
-        "--s3",
-        &s3,
-        "--links",
-        &links,
-        "--capacity",
-        "1GB",
-        "--zone",
-        name,
-    ];
+    let options = ["--data", text(&data), "--s3", &s3, "--links", &links, "--capacity", "1GB", "--zone", name];
     options.map(str::to_owned).to_vec()
 }
 
@@ -33,11 +22,7 @@ pub(crate) fn start(home: &Path, name: &str, command: &[&str]) -> (Process, Stri
         // Capacity and zone are inherited.
         options.truncate(options.len() - 4);
     }
-    let arguments: Vec<&str> = command
-        .iter()
-        .copied()
-        .chain(options.iter().map(String::as_str))
-        .collect();
+    let arguments: Vec<&str> = command.iter().copied().chain(options.iter().map(String::as_str)).collect();
     let mut running = spawn(&arguments, &home.join(format!("{name}.log")));
     let output = || std::fs::read_to_string(home.join(format!("{name}.log"))).unwrap();
     running.wait_until("the command has finished", || output().contains("Ctrl-C"));
@@ -45,9 +30,7 @@ pub(crate) fn start(home: &Path, name: &str, command: &[&str]) -> (Process, Stri
 }
 
 pub(crate) fn invitation(output: &str) -> &str {
-    let line = output
-        .lines()
-        .find_map(|line| line.trim().strip_prefix("trellis join "));
+    let line = output.lines().find_map(|line| line.trim().strip_prefix("trellis join "));
     line.unwrap().split(' ').next().unwrap()
 }
 
@@ -66,10 +49,7 @@ fn join_replaces_a_failed_node_and_never_applies_a_layout_that_keeps_it() {
     run(&["key", "create", "kept"]);
     let config = home.path().join("office").join("trellis.toml");
     let check_output = ok(&["config", "check", text(&config)]);
-    assert!(
-        check_output.contains("3 nodes, 3 replicas, 256 partitions"),
-        "{check_output}"
-    );
+    assert!(check_output.contains("3 nodes, 3 replicas, 256 partitions"), "{check_output}");
 
     // The only node of the initial layout fails.
     let old = layout()["roles"][1]["id"].as_str().unwrap()[..16].to_owned();
@@ -79,10 +59,7 @@ fn join_replaces_a_failed_node_and_never_applies_a_layout_that_keeps_it() {
         status.contains("health   DEGRADED") && status.contains(&format!("node home ({old}) is unreachable"))
     });
     let invite_output = run(&["invite", "--machines", "2"]);
-    let (_mistyped, output) = start(
-        "mistyped",
-        &["join", invitation(&invite_output), "--replace", "hoem", "--yes"],
-    );
+    let (_mistyped, output) = start("mistyped", &["join", invitation(&invite_output), "--replace", "hoem", "--yes"]);
     assert!(output.contains("no node of the layout matches \"hoem\""), "{output}");
     let (_added, output) = start("cellar", &["join", invitation(&invite_output), "--yes"]);
     let expected = ["cannot complete", &format!("trellis node replace {old}")];
@@ -117,40 +94,17 @@ fn up_and_two_joins_create_a_cluster_of_three_nodes() {
     let data = home.path().join("office").join("data");
     let layout = json(&["layout", "show", "--json", "--data", text(&data)]);
     assert_eq!(layout["replication_factor"], 3);
-    let zones = layout["roles"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|role| role["zone"].as_str().unwrap());
+    let zones = layout["roles"].as_array().unwrap().iter().map(|role| role["zone"].as_str().unwrap());
     assert_eq!(zones.collect::<Vec<_>>(), ["garden", "home", "office"]);
     let staged = json(&["layout", "remove", "garden", "--json", "--data", text(&data)]);
-    assert_eq!(
-        staged["nodes"].as_array().unwrap().len(),
-        1,
-        "addressed by its zone: {staged}"
-    );
+    assert_eq!(staged["nodes"].as_array().unwrap().len(), 1, "addressed by its zone: {staged}");
 
     let fourth = machine(home.path(), "fourth");
-    let arguments: Vec<&str> = ["join", invitation]
-        .into_iter()
-        .chain(fourth.iter().map(String::as_str))
-        .collect();
+    let arguments: Vec<&str> = ["join", invitation].into_iter().chain(fourth.iter().map(String::as_str)).collect();
     let error = fails(1, &arguments);
     assert!(error.contains("`trellis invite` prints a new one"), "{error}");
-    let repeated_up_error = fails(
-        1,
-        &[
-            "up",
-            "--zone",
-            "home",
-            "--data",
-            text(&home.path().join("home").join("data")),
-        ],
-    );
-    assert!(
-        repeated_up_error.contains("already exists and was not overwritten"),
-        "{repeated_up_error}"
-    );
+    let repeated_up_error = fails(1, &["up", "--zone", "home", "--data", text(&home.path().join("home").join("data"))]);
+    assert!(repeated_up_error.contains("already exists and was not overwritten"), "{repeated_up_error}");
 }
 
 #[test]

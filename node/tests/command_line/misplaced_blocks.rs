@@ -43,17 +43,9 @@ fn block_directory(home: &Path) -> PathBuf {
 
 /// The paths and contents of the files that are two levels below a block directory.
 fn block_files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let entries = |path: PathBuf| {
-        fs::read_dir(path)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|entry| entry.path())
-    };
+    let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
     let files = entries(directory.to_owned()).flat_map(entries).flat_map(entries);
-    files
-        .filter_map(|path| Some((path.clone(), fs::read(path).ok()?)))
-        .collect()
+    files.filter_map(|path| Some((path.clone(), fs::read(path).ok()?))).collect()
 }
 
 fn assert_swapped_files_are_not_served_and_are_repaired(is_coded: bool) {
@@ -92,10 +84,7 @@ fn assert_swapped_files_are_not_served_and_are_repaired(is_coded: bool) {
         for number in 0..OBJECTS {
             let response = s3.send(&owner, &format!("GET /photos/{number}"), "");
             assert_eq!(response.status, 200);
-            assert!(
-                response.body == content(number),
-                "object {number} has the wrong content"
-            );
+            assert!(response.body == content(number), "object {number} has the wrong content");
         }
     }
     if is_coded {
@@ -141,15 +130,11 @@ fn scrub_succeeds_only_once_a_corrupt_block_is_replaced() {
     let mut dev = start_dev(home, &["--nodes", "3", "--partitions", "4"]);
     put(home, &create_bucket(home), 1);
     let blocks = [1, 2, 3].map(|node| home.join(format!("node-{node}/blocks")));
-    dev.wait_until("all nodes have the block", || {
-        blocks.iter().all(|blocks| block_files(blocks).len() == 1)
-    });
+    dev.wait_until("all nodes have the block", || blocks.iter().all(|blocks| block_files(blocks).len() == 1));
     ok(&arguments(home, "wait"));
     let intact = block_files(&blocks[0]);
     fs::write(intact.keys().next().unwrap(), content(2)).unwrap();
-    let output = trellis(&arguments(&home.join("node-1"), "repair scrub --wait"))
-        .output()
-        .unwrap();
+    let output = trellis(&arguments(&home.join("node-1"), "repair scrub --wait")).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(block_files(&blocks[0]) == intact);
 }

@@ -14,13 +14,8 @@ const NODE_RULES: &str = "9NodeRules";
 fn flaws() -> BTreeSet<&'static str> {
     let source = include_str!("../../../spec/src/flaw.rs");
     let variants = source.split("flaws! {\n").nth(1).unwrap().split('}').next().unwrap();
-    let names = variants
-        .lines()
-        .map(str::trim)
-        .filter_map(|line| line.strip_suffix(','));
-    names
-        .filter(|name| !name.is_empty() && name.chars().all(char::is_alphanumeric))
-        .collect()
+    let names = variants.lines().map(str::trim).filter_map(|line| line.strip_suffix(','));
+    names.filter(|name| !name.is_empty() && name.chars().all(char::is_alphanumeric)).collect()
 }
 
 /// The names that occur in the binary. `grep` searches for all of them at once; unoptimised code would take minutes.
@@ -40,10 +35,7 @@ fn in_binary<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet<String> {
 #[test]
 fn binary_contains_no_mutants_or_seeded_bugs() {
     let rules = if cfg!(debug_assertions) { NODE_RULES } else { "5Sound" };
-    assert!(
-        !in_binary([rules]).is_empty(),
-        "the binary has no symbols, so this test cannot check it"
-    );
+    assert!(!in_binary([rules]).is_empty(), "the binary has no symbols, so this test cannot check it");
     // Deliberately seeded bugs and clock skew belong only in the builds that check whether the test suite detects them.
     let variables = ["TRELLIS_SEEDED_BUG", "TRELLIS_CLOCK_SKEW_MS", "promises-forgotten"];
     assert_eq!(in_binary(variables), BTreeSet::new());
@@ -58,19 +50,10 @@ fn binary_contains_no_mutants_or_seeded_bugs() {
 /// Guards that have no function in `spec`, because they concern how a replica combines the rules. The model and the
 /// node's driver each implement them.
 const DRIVER_GUARDS: [(&str, &str); 9] = [
-    (
-        "PullDoesNotWedge",
-        "a replica adopts the view of the node that pulls before it responds",
-    ),
+    ("PullDoesNotWedge", "a replica adopts the view of the node that pulls before it responds"),
     ("FloorTakenForReport", "a replica reports the rows that it has on disk"),
-    (
-        "BatchNotDurable",
-        "a replica syncs the changes of items before it responds",
-    ),
-    (
-        "VectorCommittedAlone",
-        "a replica commits its vector and the items in one batch",
-    ),
+    ("BatchNotDurable", "a replica syncs the changes of items before it responds"),
+    ("VectorCommittedAlone", "a replica commits its vector and the items in one batch"),
     ("CutUnsynced", "a replica syncs its share before it confirms it"),
     ("TrimUnlocked", "a trim holds the lock of its block"),
     ("SyncUnlocked", "a sync looks for a block's files under its lock"),
@@ -95,18 +78,10 @@ fn the_node_runs_the_guards_that_the_model_checks() {
     }
     rules.retain(|character| !character.is_whitespace());
     let is_in_spec = |flaw: &str| {
-        let uses = [
-            format!("Flaw::{flaw})"),
-            format!("=>Flaw::{flaw},"),
-            format!("guard(Flaw::{flaw},"),
-        ];
+        let uses = [format!("Flaw::{flaw})"), format!("=>Flaw::{flaw},"), format!("guard(Flaw::{flaw},")];
         uses.iter().any(|text| rules.contains(text))
     };
     let outside_spec: Vec<&str> = flaws().into_iter().filter(|flaw| !is_in_spec(flaw)).collect();
     let expected = DRIVER_GUARDS.map(|(flaw, _)| flaw);
-    assert_eq!(
-        BTreeSet::from_iter(outside_spec),
-        BTreeSet::from(expected),
-        "guards that only the model has"
-    );
+    assert_eq!(BTreeSet::from_iter(outside_spec), BTreeSet::from(expected), "guards that only the model has");
 }

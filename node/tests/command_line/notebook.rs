@@ -20,9 +20,7 @@ const SECRET: &str = "confidential";
 static EXAMPLE: LazyLock<PathBuf> = LazyLock::new(|| {
     let path = Path::new(env!("CARGO_BIN_EXE_trellis")).with_file_name("examples/notebook");
     if !path.exists() {
-        let status = Command::new(env!("CARGO"))
-            .args(["build", "--profile", "test", "--example", "notebook"])
-            .status();
+        let status = Command::new(env!("CARGO")).args(["build", "--profile", "test", "--example", "notebook"]).status();
         assert!(status.unwrap().success());
     }
     path
@@ -64,10 +62,7 @@ impl Device {
 
     fn output(&self, arguments: &[&str], input: &str) -> Output {
         let mut command = self.command(arguments);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
         child.wait_with_output().unwrap()
@@ -152,11 +147,7 @@ fn devices_lose_no_edit_and_the_server_stores_no_plaintext() {
     }
     laptop.run(&["sync"]);
     let wrong_key = format!("{}=\n", "A".repeat(43));
-    assert!(
-        phone
-            .fails(&["join", BUCKET], &wrong_key)
-            .contains("no notebook for this key")
-    );
+    assert!(phone.fails(&["join", BUCKET], &wrong_key).contains("no notebook for this key"));
     phone.join(&laptop);
 
     offline_edits_merge(&laptop, &phone);
@@ -184,21 +175,14 @@ fn offline_edits_merge(laptop: &Device, phone: &Device) {
     laptop.run(&["delete", &title("edited")]);
     laptop.run(&["delete", &title("deleted")]);
     laptop.run(&["compact"]);
-    assert_eq!(
-        phone.run(&["sync"]),
-        "Operations sent: 2. Notes changed: 2. Log entries: 2.\n"
-    );
+    assert_eq!(phone.run(&["sync"]), "Operations sent: 2. Notes changed: 2. Log entries: 2.\n");
     laptop.run(&["sync"]);
     for device in [laptop, phone] {
         assert_eq!(device.versions("both"), ["laptop", "phone"]);
         let expected = format!("{} (2 conflicting versions)\n{}\n", title("both"), title("edited"));
         assert_eq!(device.run(&["list"]), expected);
     }
-    assert!(
-        phone
-            .fails(&["write", &title("both"), "unseen"], "")
-            .contains("--resolve")
-    );
+    assert!(phone.fails(&["write", &title("both"), "unseen"], "").contains("--resolve"));
     phone.run(&["write", "--resolve", &title("both"), &title("resolved")]);
     phone.run(&["sync"]);
     laptop.run(&["sync"]);

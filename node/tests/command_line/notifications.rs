@@ -53,11 +53,7 @@ impl Receiver {
         let (receiver, file) = (Receiver::start(), servers.path("url"));
         fs::write(&file, format!("\u{feff}\r\n{} \r\n", receiver.url)).unwrap();
         let mut command = trellis(&["notify", "add", "--config", &servers.config(1)]);
-        let output = command
-            .args(arguments.split(' '))
-            .stdin(File::open(file).unwrap())
-            .output()
-            .unwrap();
+        let output = command.args(arguments.split(' ')).stdin(File::open(file).unwrap()).output().unwrap();
         assert!(output.status.success(), "{output:?}");
         assert!(!receiver.accepted().is_empty(), "no test was sent");
         receiver
@@ -77,16 +73,11 @@ impl Receiver {
             let message: Value = serde_json::from_str(&body).unwrap();
             message[list].as_array().unwrap().clone()
         });
-        problems
-            .map(|problem| problem[field].as_str().unwrap_or_default().to_owned())
-            .collect()
+        problems.map(|problem| problem[field].as_str().unwrap_or_default().to_owned()).collect()
     }
 
     fn count(&self, list: &str, code: &str) -> usize {
-        self.reported(list, "code")
-            .iter()
-            .filter(|other| *other == code)
-            .count()
+        self.reported(list, "code").iter().filter(|other| *other == code).count()
     }
 
     fn wait_for(&self, node: &mut Process, list: &str, code: &str) {
@@ -108,8 +99,7 @@ impl ReceiverState {
             return Some(());
         };
         if status == 200 {
-            self.accepted
-                .push((head.first()?.clone(), String::from_utf8(body).unwrap()));
+            self.accepted.push((head.first()?.clone(), String::from_utf8(body).unwrap()));
         }
         write!(stream, "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{content}").ok()
     }
@@ -119,11 +109,7 @@ fn record_old_backup(servers: &Servers, number: u16) {
     for (step, body) in [("start", ""), ("complete", r#"{"started_ms": 1735689600000}"#)] {
         let mut socket = UnixStream::connect(servers.path(&format!("node-{number}/admin.sock"))).unwrap();
         let headers = format!("host: node\r\nconnection: close\r\ncontent-length: {}", body.len());
-        write!(
-            socket,
-            "POST /v1/backups/offsite/{step} HTTP/1.1\r\n{headers}\r\n\r\n{body}"
-        )
-        .unwrap();
+        write!(socket, "POST /v1/backups/offsite/{step} HTTP/1.1\r\n{headers}\r\n\r\n{body}").unwrap();
         let response = std::io::read_to_string(socket).unwrap();
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     }
@@ -153,30 +139,20 @@ fn dead_sender_and_lost_quorum_are_reported_but_a_quick_restart_is_not() {
     receiver.wait_for(&mut second, "started", "backup-old");
     assert_eq!(receiver.reported("started", "code"), ["backup-old"]);
 
-    second.wait_until("the record has spread", || {
-        saved_state(&servers, numbers[1]).contains("backup-old")
-    });
+    second.wait_until("the record has spread", || saved_state(&servers, numbers[1]).contains("backup-old"));
     first.kill();
     servers.run_on(numbers[1], &["backup", "forget", "offsite"]);
     receiver.wait_for(&mut second, "started", "node-unreachable");
     receiver.wait_for(&mut second, "ended", "backup-old");
     assert_eq!(receiver.reported("started", "code"), ["backup-old", "node-unreachable"]);
 
-    second.wait_until("the record is saved", || {
-        saved_state(&servers, numbers[1]).contains("node-unreachable")
-    });
+    second.wait_until("the record is saved", || saved_state(&servers, numbers[1]).contains("node-unreachable"));
     third.kill();
     second.kill();
     let mut second = servers.spawn(numbers[1]);
-    second.wait_until("the second outage is reported", || {
-        receiver.count("started", "node-unreachable") > 1
-    });
+    second.wait_until("the second outage is reported", || receiver.count("started", "node-unreachable") > 1);
     assert_eq!(receiver.count("started", "node-unreachable"), 2);
-    assert!(
-        receiver
-            .reported("started", "severity")
-            .contains(&"critical".to_owned())
-    );
+    assert!(receiver.reported("started", "severity").contains(&"critical".to_owned()));
 }
 
 #[test]
@@ -197,34 +173,16 @@ fn disk_problems_arrive_once_while_other_receivers_hang_or_fail() {
     fs::rename(servers.path("b"), servers.path("unplugged")).unwrap();
     receiver.wait_for(&mut node, "started", "disk-failed");
     node.wait_until("a delivery hangs", || !hanging.state.lock().hanging.is_empty());
-    let owner = Caller::of_key(&json(&[
-        "key",
-        "create",
-        "owner",
-        "--json",
-        "--config",
-        &servers.config(1),
-    ]));
+    let owner = Caller::of_key(&json(&["key", "create", "owner", "--json", "--config", &servers.config(1)]));
     for request in ["PUT /photos", "PUT /photos/cat", "GET /photos/cat"] {
-        assert_eq!(
-            Endpoint::new(&servers.endpoints[0]).send(&owner, request, "").status,
-            200
-        );
+        assert_eq!(Endpoint::new(&servers.endpoints[0]).send(&owner, request, "").status, 200);
     }
-    assert!(
-        !node.log().contains("no response within"),
-        "the first delivery still hangs"
-    );
+    assert!(!node.log().contains("no response within"), "the first delivery still hangs");
 
     receiver.wait_for(&mut node, "started", "notification-failing");
     let list = servers.run_on(1, &["notify", "list"]);
     assert!(list.contains("the server returned 500"), "{list}");
-    let outputs = [
-        list,
-        servers.status(1).to_string(),
-        saved_state(&servers, 1),
-        node.log(),
-    ];
+    let outputs = [list, servers.status(1).to_string(), saved_state(&servers, 1), node.log()];
     assert_eq!(outputs.iter().find(|output| output.contains(SECRET)), None);
     failing.respond(Some((200, "ok")));
     receiver.wait_for(&mut node, "ended", "notification-failing");
@@ -243,9 +201,7 @@ fn disk_problems_arrive_once_while_other_receivers_hang_or_fail() {
         let storage = format!("[storage]\nmin_free_bytes = {}\n", free - (512 << 20));
         fs::write(servers.config(1), format!("{original}{storage}")).unwrap();
         let mut node = servers.spawn(1);
-        node.wait_until("the filling disk is reported", || {
-            is_reported() || free_bytes().abs_diff(free) > 256 << 20
-        });
+        node.wait_until("the filling disk is reported", || is_reported() || free_bytes().abs_diff(free) > 256 << 20);
         if is_reported() {
             break node;
         }

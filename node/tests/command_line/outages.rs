@@ -54,11 +54,7 @@ fn node_keeps_serving_unless_the_partition_of_buckets_and_keys_is_unavailable() 
     let config = |index: u16| servers.config(index + 1);
     for path in [config(0), config(1)] {
         let original = fs::read_to_string(&path).unwrap();
-        fs::write(
-            path,
-            original.replace("replication_factor = 2", "replication_factor = 1"),
-        )
-        .unwrap();
+        fs::write(path, original.replace("replication_factor = 2", "replication_factor = 1")).unwrap();
     }
     let start = |index: u16| servers.spawn(index + 1);
     let mut nodes = vec![start(0), start(1)];
@@ -110,9 +106,8 @@ fn await_strict_probe(node: &mut Process, endpoint: &str, code: u16, state: &str
 fn start_small(count: u16, capacity_bytes: &str) -> (Servers, Vec<Process>) {
     let servers = Servers::generate(count, 2 * count);
     for path in (1..=count).map(|number| servers.config(number)) {
-        let config = fs::read_to_string(&path)
-            .unwrap()
-            .replace("\nreplication_factor", "\npartitions = 16\nreplication_factor");
+        let config =
+            fs::read_to_string(&path).unwrap().replace("\nreplication_factor", "\npartitions = 16\nreplication_factor");
         fs::write(path, config.replacen("1_000_000_000_000", capacity_bytes, 1)).unwrap();
     }
     let mut nodes = Vec::from_iter((1..=count).map(|number| servers.spawn(number)));
@@ -134,9 +129,7 @@ fn dead_node_fails_only_the_strict_probe_and_lowers_the_stated_tolerance() {
     assert_eq!(tolerated(), 0);
     nodes[0].wait_until("the duration of the absence is shown", || {
         let lines = status_on_terminal(&servers.config(1), "");
-        lines
-            .iter()
-            .any(|line| line.contains("is unreachable (no response for "))
+        lines.iter().any(|line| line.contains("is unreachable (no response for "))
     });
 }
 
@@ -149,10 +142,7 @@ fn on_terminal(columns: u16, arguments: &str) -> Vec<String> {
     let binary = env!("CARGO_BIN_EXE_trellis");
     let command = format!("stty cols {columns}; NO_COLOR=1 '{binary}' {arguments}");
     let mut script = Command::new("script");
-    let output = script
-        .args(["-qc", &command, "/dev/null"])
-        .stdin(Stdio::null())
-        .output();
+    let output = script.args(["-qc", &command, "/dev/null"]).stdin(Stdio::null()).output();
     let text = String::from_utf8(output.unwrap().stdout).unwrap();
     text.lines().map(str::to_owned).collect()
 }
@@ -164,10 +154,7 @@ fn status_on_a_terminal_is_short_and_names_the_cause_of_an_outage_once() {
     servers.run_on(1, &["wait"]);
     let lines = status_on_terminal(&config, "");
     assert_eq!(lines[0], "health   healthy");
-    assert!(
-        lines[1].starts_with("failures Keeps serving") && lines.len() <= 10,
-        "{lines:#?}"
-    );
+    assert!(lines[1].starts_with("failures Keeps serving") && lines.len() <= 10, "{lines:#?}");
     let full = status_on_terminal(&config, "--full").join("\n");
     for text in [full, status(&["--config", &config])] {
         assert!(text.contains("\nstorage ") && text.contains("DISCONNECTS"), "{text}");
@@ -178,26 +165,16 @@ fn status_on_a_terminal_is_short_and_names_the_cause_of_an_outage_once() {
         codes(&servers, 1) == ["no-quorum", "node-unreachable", "node-unreachable"]
     });
     let lines = status_on_terminal(&config, "");
-    let advice = lines
-        .iter()
-        .filter(|line| line.contains("own network connection first"));
+    let advice = lines.iter().filter(|line| line.contains("own network connection first"));
     assert_eq!(advice.count(), 1, "{lines:#?}");
     assert!(lines.iter().all(|line| line.len() < 200), "{lines:#?}");
     let text = status(&["--config", &config]);
-    assert!(
-        !text.contains("layout force") && !text.contains("layout remove"),
-        "{text}"
-    );
+    assert!(!text.contains("layout force") && !text.contains("layout remove"), "{text}");
 }
 
 #[test]
 fn messages_and_help_are_wrapped_on_a_terminal_but_documents_are_not() {
-    for arguments in [
-        "status --help",
-        "bucket",
-        "wait --timeout never",
-        "status --data /nonexistent",
-    ] {
+    for arguments in ["status --help", "bucket", "wait --timeout never", "status --data /nonexistent"] {
         let lines = on_terminal(60, arguments);
         // Examples and exit codes are indented, and are not wrapped.
         let is_literal = |line: &str| {
@@ -216,25 +193,12 @@ fn old_backup_and_exceeded_capacity_are_warnings_on_every_node() {
     let (servers, mut nodes) = start_small(2, "17_000_000");
     let text = status(&["--config", &servers.config(1)]);
     assert!(text.contains("stop when either fails"), "{text}");
-    let owner = Caller::of_key(&json(&[
-        "key",
-        "create",
-        "owner",
-        "--json",
-        "--config",
-        &servers.config(1),
-    ]));
+    let owner = Caller::of_key(&json(&["key", "create", "owner", "--json", "--config", &servers.config(1)]));
     for (request, body) in [
         ("PUT /photos", String::new()),
-        (
-            "PUT /photos/cat",
-            ('a'..='q').map(|letter| letter.to_string().repeat(1 << 20)).collect(),
-        ),
+        ("PUT /photos/cat", ('a'..='q').map(|letter| letter.to_string().repeat(1 << 20)).collect()),
     ] {
-        assert_eq!(
-            Endpoint::new(&servers.endpoints[0]).send(&owner, request, &body).status,
-            200
-        );
+        assert_eq!(Endpoint::new(&servers.endpoints[0]).send(&owner, request, &body).status, 200);
     }
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut client = Client::connect(&servers.path("node-1")).await.unwrap();
@@ -244,16 +208,12 @@ fn old_backup_and_exceeded_capacity_are_warnings_on_every_node() {
     });
     servers.run_on(1, &["repair", "compare", "--wait"]);
     for number in [1, 2] {
-        nodes[0].wait_until("both warnings appear", || {
-            codes(&servers, number) == ["backup-old", "capacity-exceeded"]
-        });
+        nodes[0].wait_until("both warnings appear", || codes(&servers, number) == ["backup-old", "capacity-exceeded"]);
     }
     fails(3, &["status", "--config", &servers.config(2)]);
     await_strict_probe(&mut nodes[1], &servers.endpoints[1], 503, "degraded");
     assert_eq!(probes(&servers.endpoints[1]), [Some(200); 2]);
     servers.run_on(2, &["wait", "--timeout", "120s"]);
     servers.run_on(1, &["backup", "forget", "offsite"]);
-    nodes[0].wait_until("the backup is forgotten", || {
-        codes(&servers, 2) == ["capacity-exceeded"]
-    });
+    nodes[0].wait_until("the backup is forgotten", || codes(&servers, 2) == ["capacity-exceeded"]);
 }

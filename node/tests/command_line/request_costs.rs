@@ -55,10 +55,7 @@ fn small_requests_stay_within_their_limits() {
             is_within &= cost.messages == limit[0] && cost.allocations <= limit[1] && kib <= limit[2];
         }
     }
-    assert!(
-        is_within,
-        "the cost of a request has changed; avoid the work, or edit {LIMITS}"
-    );
+    assert!(is_within, "the cost of a request has changed; avoid the work, or edit {LIMITS}");
 }
 
 async fn measure(simulation: Simulation, nodes: u8) -> Vec<(&'static str, Cost)> {
@@ -71,18 +68,9 @@ async fn measure(simulation: Simulation, nodes: u8) -> Vec<(&'static str, Cost)>
         stores.push(start_node(process, me, &members, &network, &meter));
     }
     let key = stores[0].create_key("client", true).await.unwrap();
-    let config = S3ServerConfig {
-        clock: Arc::new(|| WallTime::from_seconds(0)),
-        ..S3ServerConfig::default()
-    };
+    let config = S3ServerConfig { clock: Arc::new(|| WallTime::from_seconds(0)), ..S3ServerConfig::default() };
     let (region, time) = (config.region.clone(), sign::timestamp(OffsetDateTime::UNIX_EPOCH));
-    let signer = Signer {
-        key_id: key.id.as_str(),
-        secret: &key.secret.0,
-        region: &region,
-        service: "s3",
-        time: &time,
-    };
+    let signer = Signer { key_id: key.id.as_str(), secret: &key.secret.0, region: &region, service: "s3", time: &time };
     let (server, (mut client, socket)) = (S3Server::new(Arc::new(stores.remove(0)), config), duplex(64 << 10));
     let requests = async {
         send(&mut client, &signer, "PUT", "/costs", "").await;
@@ -121,10 +109,7 @@ fn start_node(
         segment_bytes: 256 << 10,
         ..RowsConfig::default()
     });
-    let flush = Flush::After {
-        least: latency,
-        most: latency,
-    };
+    let flush = Flush::After { least: latency, most: latency };
     let (rows, opened) = MemoryRows::open(&disk, env.clone(), flush).unwrap();
     let parts = NodeParts {
         id: me.id,
@@ -146,11 +131,7 @@ fn start_node(
 
 async fn send(client: &mut DuplexStream, signer: &Signer<'_>, method: &str, path: &str, body: &str) {
     let hash = sign::sha256_hex(body);
-    let headers = [
-        ("host", "node"),
-        ("x-amz-content-sha256", hash.as_str()),
-        ("x-amz-date", signer.time),
-    ];
+    let headers = [("host", "node"), ("x-amz-content-sha256", hash.as_str()), ("x-amz-date", signer.time)];
     let authorization = signer.authorization(&sign::Message {
         method,
         path,

@@ -40,18 +40,14 @@ fn retained_blocks_are_reported_until_an_operator_frees_them() {
     };
     dev.wait_until("the former owner warns", warns);
     assert!(report()["retained"][0]["partitions"][0].as_u64().unwrap() < 4);
-    dev.wait_until("it has counted its blocks", || {
-        report()["retained"][0]["bytes"].as_u64() >= Some(80_000)
-    });
+    dev.wait_until("it has counted its blocks", || report()["retained"][0]["bytes"].as_u64() >= Some(80_000));
     assert!(status(&["--data", text(&dirs[1])]).contains(&format!("trellis {FREE}")));
 
     let unconfirmed = fails(1, &arguments(&dirs[1], "repair free-retained"));
     assert!(unconfirmed.contains("--yes-lose-data") && warns(), "{unconfirmed}");
     let mut freed = Value::Null;
     dev.wait_until("the recovery has ended", || {
-        let output = trellis(&arguments(&dirs[1], &format!("{FREE} --json")))
-            .output()
-            .unwrap();
+        let output = trellis(&arguments(&dirs[1], &format!("{FREE} --json"))).output().unwrap();
         freed = serde_json::from_slice(&output.stdout).unwrap_or_default();
         output.status.success()
     });

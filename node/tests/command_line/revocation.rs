@@ -16,10 +16,8 @@ use super::machines::invitation;
 use super::support::{Process, fails, health, json, ok, status, text, trellis};
 
 const SSE_S3: &[(&str, &str)] = &[("x-amz-server-side-encryption", "AES256")];
-const SSE_KMS: &[(&str, &str)] = &[
-    ("x-amz-server-side-encryption", "aws:kms"),
-    ("x-amz-server-side-encryption-aws-kms-key-id", "office"),
-];
+const SSE_KMS: &[(&str, &str)] =
+    &[("x-amz-server-side-encryption", "aws:kms"), ("x-amz-server-side-encryption-aws-kms-key-id", "office")];
 /// The pause between the requests of a client, which bounds the load on the test machine.
 const THINK_TIME: Duration = Duration::from_millis(20);
 
@@ -38,10 +36,8 @@ impl Cluster {
             let config = fs::read_to_string(servers.config(number)).unwrap();
             let is_kept = |line: &&str| !line.starts_with("cluster_secret_file") && !line.starts_with("first_access");
             let config = config.lines().filter(is_kept).collect::<Vec<_>>().join("\n");
-            let config = config.replace(
-                "replication_factor = 3",
-                &format!("replication_factor = {nodes}\npartitions = 16"),
-            );
+            let config =
+                config.replace("replication_factor = 3", &format!("replication_factor = {nodes}\npartitions = 16"));
             let admin = match number {
                 1 => format!("127.0.0.1:{}", servers.ports + 2 * nodes),
                 _ => "off".to_owned(),
@@ -50,19 +46,11 @@ impl Cluster {
             fs::write(servers.config(number), config + &sections).unwrap();
         }
         let first_secret = fs::read_to_string(servers.path("cluster.secret")).unwrap();
-        Cluster {
-            servers,
-            nodes,
-            first_secret,
-        }
+        Cluster { servers, nodes, first_secret }
     }
 
     fn url(&self, number: u16) -> String {
-        let offset = if number > self.nodes {
-            2 * self.nodes + 1
-        } else {
-            number - 1
-        };
+        let offset = if number > self.nodes { 2 * self.nodes + 1 } else { number - 1 };
         format!("http://127.0.0.1:{}", self.servers.ports + offset)
     }
 
@@ -130,10 +118,7 @@ impl Cluster {
     fn write_objects(&self, number: u16, owner: &Caller, prefix: &str) -> Vec<StoredObject> {
         let s3 = Endpoint::new(&self.url(number));
         let write = |(index, (headers, repeats)): (usize, (&[_], usize))| {
-            let (path, body) = (
-                format!("/photos/{prefix}-{index}"),
-                format!("{prefix:>10}").repeat(repeats),
-            );
+            let (path, body) = (format!("/photos/{prefix}-{index}"), format!("{prefix:>10}").repeat(repeats));
             let response = s3.send_with(owner, &format!("PUT {path}"), headers, &body);
             assert_eq!(response.status, 200, "{}", response.body);
             let etag = response.header("etag").unwrap().to_owned();
@@ -148,11 +133,7 @@ impl Cluster {
         let listing = s3.send(owner, "GET /photos?list-type=2&prefix=kept", "").body;
         for StoredObject { path, body, etag } in objects {
             let response = s3.send(owner, &format!("GET {path}"), "");
-            assert!(
-                response.body == *body,
-                "{path} through node {number}: {}",
-                response.status
-            );
+            assert!(response.body == *body, "{path} through node {number}: {}", response.status);
             assert_eq!(response.header("etag"), Some(etag.as_str()));
             assert!(listing.contains(etag.trim_matches('"')), "{listing}");
         }
@@ -219,44 +200,24 @@ fn revoked_node_is_excluded_under_load_while_a_member_is_offline() {
     let owner = cluster.create_bucket();
     let mut objects = cluster.write_objects(1, &owner, "kept-0");
     let operator = Caller::of_key(&cluster.json(5, "key create thief --operator"));
-    let token = Caller::Token(
-        cluster.json(5, "token create thief --scope all")["token"]
-            .as_str()
-            .unwrap()
-            .to_owned(),
-    );
+    let token = Caller::Token(cluster.json(5, "token create thief --scope all")["token"].as_str().unwrap().to_owned());
     let earlier_invitation = cluster.run(1, "invite");
     let [offline_id, stolen_id] = [4, 5].map(|number| servers.id(number)[..16].to_owned());
 
     assert!(cluster.error(1, &format!("node revoke {stolen_id}")).contains("--yes"));
-    assert!(
-        cluster
-            .error(5, &format!("node revoke {stolen_id} --yes"))
-            .contains("cannot revoke itself")
-    );
+    assert!(cluster.error(5, &format!("node revoke {stolen_id} --yes")).contains("cannot revoke itself"));
     offline.kill();
     let report = cluster.run_under_load(&owner, &format!("node revoke {stolen_id} --yes"));
-    for step in [
-        &format!("Reconnect node {offline_id}"),
-        "thief  (operator)  known to a revoked node",
-        "TLS",
-    ] {
+    for step in [&format!("Reconnect node {offline_id}"), "thief  (operator)  known to a revoked node", "TLS"] {
         assert!(report.contains(step), "{report}");
     }
     let warnings = cluster.warnings(2);
-    for warning in [
-        "is not known to have switched",
-        "is revoked, but",
-        "access keys: 2, tokens: 1",
-        "earlier cluster",
-    ] {
+    for warning in ["is not known to have switched", "is revoked, but", "access keys: 2, tokens: 1", "earlier cluster"]
+    {
         assert!(warnings.contains(warning), "{warnings}");
     }
     let summary = status(&["--config", &servers.config(2)]);
-    assert!(
-        summary.contains("replace it, or remove it from the layout"),
-        "{summary}"
-    );
+    assert!(summary.contains("replace it, or remove it from the layout"), "{summary}");
     // Only the offline member is to be started, according to the verdict and to the state of the replicas.
     let mut advice = summary.lines().filter(|line| line.contains("start it or check"));
     assert!(advice.all(|line| line.contains(&offline_id)), "{summary}");
@@ -269,12 +230,7 @@ fn revoked_node_is_excluded_under_load_while_a_member_is_offline() {
     for (thief, number) in [(&mut stolen, 5), (&mut impostor, outsider)] {
         thief.wait_until("the remaining nodes have rejected the thief", || {
             let is_listening = health(&cluster.url(number)).is_some();
-            is_listening
-                && cluster
-                    .run(number, "node list --json")
-                    .matches("\"cluster-secret\"")
-                    .count()
-                    == 3
+            is_listening && cluster.run(number, "node list --json").matches("\"cluster-secret\"").count() == 3
         });
     }
     std::thread::scope(|scope| {
@@ -291,27 +247,12 @@ fn revoked_node_is_excluded_under_load_while_a_member_is_offline() {
     let admin = Endpoint::new(&format!("http://127.0.0.1:{}", servers.ports + 10));
     for caller in [&operator, &token] {
         let response = admin.send(caller, "POST /v1/invitations", r#"{"machines": 1, "valid_s": 60}"#);
-        assert!(
-            response.status >= 400 && response.body.contains("revo"),
-            "{}",
-            response.body
-        );
+        assert!(response.status >= 400 && response.body.contains("revo"), "{}", response.body);
     }
     drop((stolen, impostor));
     let (data, links) = (servers.path("joiner/data"), format!("127.0.0.1:{}", servers.ports + 12));
     let s3 = cluster.url(outsider).replace("http://", "");
-    let options = [
-        "--data",
-        text(&data),
-        "--links",
-        &links,
-        "--s3",
-        &s3,
-        "--zone",
-        "z",
-        "--capacity",
-        "1GB",
-    ];
+    let options = ["--data", text(&data), "--links", &links, "--s3", &s3, "--zone", "z", "--capacity", "1GB"];
     let error = fails(1, &[&["join", invitation(&earlier_invitation)][..], &options].concat());
     assert!(error.contains("invalid or has expired"), "{error}");
 
@@ -346,37 +287,24 @@ fn revoked_node_is_excluded_under_load_while_a_member_is_offline() {
     let response = admin.send(&operator, "DELETE /v1/layout/staged", "");
     assert_eq!(response.status, 200, "{}", response.body);
     let warnings = cluster.warnings(4);
-    assert!(
-        warnings.matches(". ").count() == 1 && warnings.contains("still has a role"),
-        "{warnings}"
-    );
+    assert!(warnings.matches(". ").count() == 1 && warnings.contains("still has a role"), "{warnings}");
     drop((second, third));
 }
 
 #[test]
 fn single_node_keeps_its_data_with_either_secret_and_one_copy_of_its_keychain() {
     let cluster = Cluster::generate(1);
-    let (first_secret, path) = (&cluster.first_secret, |name: &str| {
-        cluster.servers.path("node-1").join(name)
-    });
+    let (first_secret, path) = (&cluster.first_secret, |name: &str| cluster.servers.path("node-1").join(name));
     let node = cluster.start(1, first_secret);
     let owner = cluster.create_bucket();
     let mut objects = cluster.write_objects(1, &owner, "kept-0");
     let s3 = Endpoint::new(&cluster.url(1));
     let [completed, open] = ["completed", "open"].map(|name| {
-        let created = s3
-            .send_with(&owner, &format!("POST /photos/{name}?uploads"), SSE_S3, "")
-            .body;
+        let created = s3.send_with(&owner, &format!("POST /photos/{name}?uploads"), SSE_S3, "").body;
         let target = format!("/photos/{name}?uploadId={}", element(&created, "UploadId"));
         let part = s3.send(&owner, &format!("PUT {target}&partNumber=1"), name);
-        let part = format!(
-            "<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>",
-            part.header("etag").unwrap()
-        );
-        (
-            format!("POST {target}"),
-            format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>"),
-        )
+        let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", part.header("etag").unwrap());
+        (format!("POST {target}"), format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>"))
     });
     let complete =
         |(request, body): &(String, String)| element(&s3.send(&owner, request, body).body, "ETag").to_owned();
@@ -386,30 +314,18 @@ fn single_node_keeps_its_data_with_either_secret_and_one_copy_of_its_keychain() 
     assert_eq!(complete(&completed), etag, "a retry is recognised after the rotation");
     complete(&open);
     assert_eq!(s3.send(&owner, "GET /photos/open", "").body, "open");
-    let keys = json(&[
-        "encryption-key",
-        "list",
-        "--json",
-        "--config",
-        &cluster.servers.config(1),
-    ]);
+    let keys = json(&["encryption-key", "list", "--json", "--config", &cluster.servers.config(1)]);
     assert!(keys.as_array().unwrap().iter().all(|key| key["version"] == 2), "{keys}");
     assert!(fs::read_to_string(path("format")).unwrap().contains("format 12"));
     objects.extend(cluster.write_objects(1, &owner, "kept-1"));
     let second_secret = cluster.run(1, "cluster-secret export");
     node.kill();
 
-    for (secret, corrupt_file) in [
-        (first_secret, "cluster-secrets"),
-        (&second_secret, "cluster-secrets.copy"),
-    ] {
+    for (secret, corrupt_file) in [(first_secret, "cluster-secrets"), (&second_secret, "cluster-secrets.copy")] {
         fs::write(path(corrupt_file), "corrupt").unwrap();
         let node = cluster.start(1, secret);
         cluster.assert_readable(1, &owner, &objects);
-        assert_eq!(
-            cluster.warnings(1).contains("earlier cluster secret"),
-            secret == first_secret
-        );
+        assert_eq!(cluster.warnings(1).contains("earlier cluster secret"), secret == first_secret);
         assert!(node.stop_by(Signal::TERM).success());
     }
     assert!(cluster.rejection(1, first_secret).contains("does not decrypt"));

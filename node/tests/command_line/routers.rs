@@ -37,11 +37,7 @@ fn machine_that_only_dials_out_joins_and_forms_a_majority_with_one_other() {
     let invitation = invitation(&output);
     let (second, _) = start(home.path(), "office", &["join", invitation]);
     let closed_address = format!("127.0.0.1:{}", free_ports(1));
-    let (_third, output) = start(
-        home.path(),
-        "garden",
-        &["join", invitation, "--yes", "--address", &closed_address],
-    );
+    let (_third, output) = start(home.path(), "garden", &["join", invitation, "--yes", "--address", &closed_address]);
     assert!(output.contains("Every object will have 3 replicas"), "{output}");
     run("garden", &["wait", "--timeout", "10m"]);
     first.wait_until("all nodes are healthy", || {
@@ -114,9 +110,7 @@ fn node_with_an_ipv6_address_listens_on_ipv6_and_ipv4() {
     assert!(content.contains("listen = \"[::]:3901\""), "{content}");
 
     let port = free_ports(1);
-    servers.set_links(1, &format!("0.0.0.0:{port}"), |_| {
-        format!("advertise = \"[::1]:{port}\"")
-    });
+    servers.set_links(1, &format!("0.0.0.0:{port}"), |_| format!("advertise = \"[::1]:{port}\""));
     let mut node = servers.spawn(1);
     node.wait_until("it listens", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());
     let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();

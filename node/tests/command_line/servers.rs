@@ -62,11 +62,7 @@ fn dev_keeps_its_data_after_sigkill_and_rejects_another_node_count() {
     let dev = start_dev(data, &[]);
     assert_eq!(json(&list), keys);
     assert_eq!(ids(&keys).len(), 2);
-    assert_eq!(
-        key_line(&credentials()),
-        key_line(&first_credentials),
-        "the same key as before"
-    );
+    assert_eq!(key_line(&credentials()), key_line(&first_credentials), "the same key as before");
     assert_eq!(dev.stop_by(Signal::INT).code(), Some(0));
 }
 
@@ -81,40 +77,22 @@ fn bucket_permissions_are_granted_and_revoked() {
     let anna = run(&["key", "create", "anna", "--no-buckets"]);
     let keys = run(&["key", "list"]);
     let is_anna = |key: &&Value| key["name"] == "anna";
-    assert_eq!(
-        keys.as_array().unwrap().iter().find(is_anna).unwrap()["creates_buckets"],
-        false
-    );
-    assert_eq!(
-        run(&["key", "allow", "anna", "--create-buckets"])["creates_buckets"],
-        true
-    );
-    assert_eq!(
-        run(&["bucket", "create", "photos", "--owner", "dev"])["owner_name"],
-        "dev"
-    );
+    assert_eq!(keys.as_array().unwrap().iter().find(is_anna).unwrap()["creates_buckets"], false);
+    assert_eq!(run(&["key", "allow", "anna", "--create-buckets"])["creates_buckets"], true);
+    assert_eq!(run(&["bucket", "create", "photos", "--owner", "dev"])["owner_name"], "dev");
 
     let allowed = run(&["bucket", "allow", "photos", "--key", "anna", "--write"]);
     assert_eq!(allowed["rights"][0]["key"], anna["id"]);
     assert_eq!(allowed["rights"][0]["writes"], true);
-    assert_eq!(
-        run(&["bucket", "allow", "photos", "--everyone", "--read"])["is_public"],
-        true
-    );
+    assert_eq!(run(&["bucket", "allow", "photos", "--everyone", "--read"])["is_public"], true);
     let list = ok(&["bucket", "list", "--data", data]);
     assert!(list.contains("everyone (public), anna writes"), "{list}");
 
     let public_write = run_failing(&["bucket", "allow", "photos", "--everyone", "--write"]);
-    assert!(
-        public_write.contains("can only be granted read access"),
-        "{public_write}"
-    );
+    assert!(public_write.contains("can only be granted read access"), "{public_write}");
     let owner = run_failing(&["bucket", "deny", "photos", "--key", "dev"]);
     assert!(owner.contains("owns the bucket"), "{owner}");
-    assert_eq!(
-        run(&["bucket", "allow", "photos", "--key", "anna", "--owner"])["owner_name"],
-        "anna"
-    );
+    assert_eq!(run(&["bucket", "allow", "photos", "--key", "anna", "--owner"])["owner_name"], "anna");
     assert_eq!(run(&["bucket", "deny", "photos", "--everyone"])["is_public"], false);
     run(&["bucket", "deny", "photos", "--key", "dev"]);
     assert_eq!(
@@ -144,10 +122,7 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
     let duplicate_error = run_failing(&["bucket", "create", "photos", "--owner", id]);
     assert!(duplicate_error.contains("already own this bucket"), "{duplicate_error}");
     let unknown_key_error = run_failing(&["bucket", "create", "films", "--owner", "TKNOBODY"]);
-    assert!(
-        unknown_key_error.contains("no access key TKNOBODY"),
-        "{unknown_key_error}"
-    );
+    assert!(unknown_key_error.contains("no access key TKNOBODY"), "{unknown_key_error}");
     let name = run_failing(&["bucket", "create", "Films", "--owner", id]);
     assert!(name.contains("a-z"), "{name}");
 
@@ -156,15 +131,9 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
     let new = rotated["secret"].as_str().unwrap();
     assert!(new.len() == 40 && new != secret, "{new}");
     let text_output = ok(&["key", "rotate", id, "--data", data]);
-    assert!(
-        text_output.starts_with(&format!("access key  {id}\nsecret  ")),
-        "{text_output}"
-    );
+    assert!(text_output.starts_with(&format!("access key  {id}\nsecret  ")), "{text_output}");
     let unknown_key_error = run_failing(&["key", "rotate", "TKNOBODY"]);
-    assert!(
-        unknown_key_error.contains("no access key TKNOBODY"),
-        "{unknown_key_error}"
-    );
+    assert!(unknown_key_error.contains("no access key TKNOBODY"), "{unknown_key_error}");
 
     let other = run(&["key", "create", "Anna's laptop / 50%41"]);
     assert_eq!(run(&["key", "rotate", "Anna's laptop / 50%41"])["id"], other["id"]);
@@ -189,10 +158,7 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
         "{not_found_error}"
     );
     let not_found_error = run_failing(&["bucket", "delete", "photos"]);
-    assert!(
-        not_found_error.contains("there is no bucket photos"),
-        "{not_found_error}"
-    );
+    assert!(not_found_error.contains("there is no bucket photos"), "{not_found_error}");
 }
 
 #[test]
@@ -208,36 +174,18 @@ fn cluster_of_three_servers_survives_one_failure() {
     nodes[0].wait_until("all replicas are verified", || {
         let (code, report) = health_report(&servers.endpoints[1]);
         let redundancy = &report["redundancy"];
-        assert_eq!(
-            redundancy["full_until_ms"].is_null(),
-            redundancy["state"] != "full",
-            "{report}"
-        );
+        assert_eq!(redundancy["full_until_ms"].is_null(), redundancy["state"] != "full", "{report}");
         code == 200 && redundancy["state"] == "full" && redundancy["partitions"] == 512
     });
     let wait_result = json(&["wait", "--json", "--config", &servers.config(3)]);
-    assert!(
-        wait_result["full"] == true && wait_result["partitions_below"] == 0,
-        "{wait_result}"
-    );
+    assert!(wait_result["full"] == true && wait_result["partitions_below"] == 0, "{wait_result}");
     let table = status(&["--data", text(servers.home.path())]);
-    assert!(
-        table.contains("this node") && table.matches("connected").count() == 2,
-        "{table}"
-    );
+    assert!(table.contains("this node") && table.matches("connected").count() == 2, "{table}");
     for number in 1..=3 {
         let reported = servers.status(number)["disks"].take();
         let has_disks = |node: &Value| !node["disks"].as_array().unwrap().is_empty();
-        let nodes_with_disks = reported
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter(|node| has_disks(node))
-            .count();
-        assert_eq!(
-            nodes_with_disks, 3,
-            "node {number} reports the disks of all nodes: {reported}"
-        );
+        let nodes_with_disks = reported.as_array().unwrap().iter().filter(|node| has_disks(node)).count();
+        assert_eq!(nodes_with_disks, 3, "node {number} reports the disks of all nodes: {reported}");
     }
     let exits_with = |code: i32| {
         let output = trellis(&["status", "--config", &servers.config(1)]).output().unwrap();
@@ -259,11 +207,7 @@ fn cluster_of_three_servers_survives_one_failure() {
     ok(&["key", "create", "while one is away", "--config", &servers.config(1)]);
     ok(&["key", "delete", &first, "--config", &servers.config(2)]);
     let (code, degraded) = health_report(&servers.endpoints[0]);
-    assert_eq!(
-        (code, &degraded["serving"]),
-        (200, &Value::Bool(true)),
-        "it serves with two replicas"
-    );
+    assert_eq!((code, &degraded["serving"]), (200, &Value::Bool(true)), "it serves with two replicas");
     let redundancy = &degraded["redundancy"];
     assert_ne!(redundancy["state"], "full", "{degraded}");
     assert_eq!(redundancy["full_until_ms"], Value::Null);
@@ -281,11 +225,7 @@ fn cluster_of_three_servers_survives_one_failure() {
     nodes.remove(1).kill();
     let survivor_health = || health(&servers.endpoints[0]).unwrap();
     nodes[0].wait_until("one of three is not enough", || survivor_health().0 == 503);
-    assert!(
-        survivor_health().1.contains("256 of 256 partitions have no quorum"),
-        "{}",
-        survivor_health().1
-    );
+    assert!(survivor_health().1.contains("256 of 256 partitions have no quorum"), "{}", survivor_health().1);
     assert!(exits_with(4), "it does not serve");
 
     // A minority cannot commit any layout, not even one that removes the others. The error names the unreachable nodes.
@@ -295,13 +235,7 @@ fn cluster_of_three_servers_survives_one_failure() {
     run_layout(&["remove", &second]);
     run_layout(&["remove", &third]);
     let error = fails(1, &["layout", "apply", "--config", &servers.config(1)]);
-    for word in [
-        "only a minority: 2 of the 3",
-        "only 1 can be reached",
-        "Nothing was changed",
-        &second,
-        &third,
-    ] {
+    for word in ["only a minority: 2 of the 3", "only 1 can be reached", "Nothing was changed", &second, &third] {
         assert!(error.contains(word), "no {word:?} in: {error}");
     }
     run_layout(&["revert"]);
@@ -351,9 +285,7 @@ fn server_on_an_older_copy_of_its_directory_does_not_serve() {
     // The copy will open its commit log at the same position as this run did.
     let opened_at = servers.status(3)["storage"]["commit_counter"].as_u64().unwrap();
     nodes[0].wait_until("the peers have persisted a later position", || {
-        [1, 2]
-            .iter()
-            .all(|observer| persisted_position(&servers, *observer, 3) > Some(opened_at))
+        [1, 2].iter().all(|observer| persisted_position(&servers, *observer, 3) > Some(opened_at))
     });
     nodes.remove(2).kill();
     fs::remove_dir_all(&dir).unwrap();
@@ -379,16 +311,10 @@ fn server_on_an_older_copy_of_its_directory_does_not_serve() {
 #[test]
 fn configuration_mistakes_are_reported() {
     let servers = Servers::generate(3, 6);
-    let (config, check) = (
-        servers.config(1),
-        ["config", "check", &servers.config(1)].map(str::to_owned),
-    );
+    let (config, check) = (servers.config(1), ["config", "check", &servers.config(1)].map(str::to_owned));
     let check = check.each_ref().map(String::as_str);
     let check_output = ok(&check);
-    assert!(
-        check_output.contains("3 nodes, 3 replicas") && check_output.contains("zone-1"),
-        "{check_output}"
-    );
+    assert!(check_output.contains("3 nodes, 3 replicas") && check_output.contains("zone-1"), "{check_output}");
     let text_before = fs::read_to_string(&config).unwrap();
     let error_with = |from: &str, to: &str| {
         assert!(text_before.contains(from), "{text_before}");
@@ -407,10 +333,7 @@ fn configuration_mistakes_are_reported() {
     let other = text_before.replace("data_dir = \"node-1\"", "data_dir = \"other\"");
     fs::write(&config, other).unwrap();
     let (newcomer, id) = (ok(&check), ok(&["node", "id", "--data", text(&servers.path("other"))]));
-    assert!(
-        newcomer.contains("does not include this node") && newcomer.contains(id.trim()),
-        "{newcomer}"
-    );
+    assert!(newcomer.contains("does not include this node") && newcomer.contains(id.trim()), "{newcomer}");
     fs::write(&config, &text_before).unwrap();
 
     let secret = servers.path("cluster.secret");
@@ -434,9 +357,7 @@ fn cluster_secret_must_have_exactly_one_source() {
     let error = String::from_utf8_lossy(&both.stderr);
     assert!(error.contains("both are set"), "{error}");
     let config = servers.config(1);
-    let without = fs::read_to_string(&config)
-        .unwrap()
-        .replace("cluster_secret_file", "# cluster_secret_file");
+    let without = fs::read_to_string(&config).unwrap().replace("cluster_secret_file", "# cluster_secret_file");
     fs::write(&config, without).unwrap();
     assert!(check(&"ab".repeat(32)).status.success());
     assert!(!check("secret").status.success());

@@ -46,10 +46,7 @@ fn objects_stay_readable_through_splits_and_merges() {
     let s3 = Endpoint::new(endpoints.lines().last().unwrap());
     let assert_intact = || {
         let listing = s3.send(&owner, "GET /photos?list-type=2", "").body;
-        let listed_keys = listing
-            .split("<Key>")
-            .skip(1)
-            .map(|rest| rest.split_once('<').unwrap().0);
+        let listed_keys = listing.split("<Key>").skip(1).map(|rest| rest.split_once('<').unwrap().0);
         assert_eq!(listed_keys.collect::<Vec<_>>(), KEYS, "{listing}");
         for key in KEYS {
             assert_eq!(s3.send(&owner, &format!("GET /photos/{key}"), "").body, key);
@@ -70,10 +67,7 @@ fn objects_stay_readable_through_splits_and_merges() {
         column(report, "objects") == [2, 2] && column(report, "row_bytes").iter().all(|size| size.as_u64() > Some(0))
     });
     let output = run("bucket show photos");
-    assert!(
-        output.contains(r#""m\u{1b}""#) && !output.contains('\u{1b}'),
-        "{output:?}"
-    );
+    assert!(output.contains(r#""m\u{1b}""#) && !output.contains('\u{1b}'), "{output:?}");
     assert_intact();
 
     assert_fails("bucket split photos --at m\u{1b}", "a shard already starts at");
@@ -83,9 +77,7 @@ fn objects_stay_readable_through_splits_and_merges() {
 
     let merge = query("bucket merge photos --at m\u{1b} --no-wait");
     assert_eq!(merge["move"]["is_merge"], true);
-    dev.wait_until("the status lists no move", || {
-        query("status")["moves"].as_array().is_some_and(Vec::is_empty)
-    });
+    dev.wait_until("the status lists no move", || query("status")["moves"].as_array().is_some_and(Vec::is_empty));
     assert_eq!(query("bucket show photos")["is_sharded"], false);
     assert_intact();
 }
@@ -100,19 +92,12 @@ fn fully_replicated_cluster_reports_one_shard_and_rejects_splits() {
 
     let report = admin.send(&operator, "GET /v1/buckets/photos/shards", "").body;
     let report: Value = serde_json::from_str(&report).unwrap();
-    assert!(
-        matches!(&column(&report, "row_bytes")[..], [size] if size.is_u64()),
-        "{report}"
-    );
+    assert!(matches!(&column(&report, "row_bytes")[..], [size] if size.is_u64()), "{report}");
     assert_eq!(report["shards"][0]["nodes"][0], status["id"]);
 
     let split = |body: &str| admin.send(&operator, "POST /v1/buckets/photos/shards/split", body);
     assert_eq!(split(r#"{"key": "m"}"#).status, 400);
     let rejected = split(r#"{"at": "m"}"#);
     assert_eq!(rejected.status, 409);
-    assert!(
-        rejected.body.contains("every node stores the whole bucket"),
-        "{}",
-        rejected.body
-    );
+    assert!(rejected.body.contains("every node stores the whole bucket"), "{}", rejected.body);
 }

@@ -36,10 +36,7 @@ impl Machine {
             ("TRELLIS_BUCKETS", "files"),
             ("TRELLIS_ENCRYPTION_DEFAULT", "AES256"),
             ("TRELLIS_WEBHOOK_NAME", "app"),
-            (
-                "TRELLIS_WEBHOOK_URL",
-                &format!("http://app:{PASSWORD}@127.0.0.1:{webhook_port}/"),
-            ),
+            ("TRELLIS_WEBHOOK_URL", &format!("http://app:{PASSWORD}@127.0.0.1:{webhook_port}/")),
         ];
         let node = machine.set_up(up, &variables);
         (machine, node)
@@ -62,24 +59,14 @@ impl Machine {
     fn set_up(&self, command: &str, variables: &[(&str, &str)]) -> Process {
         let mut command = trellis(&command.split(' ').collect::<Vec<_>>());
         command.args(["--data", text(&self.path("data")), "--capacity", "1GB", "--foreground"]);
-        command.args([
-            "--s3",
-            &self.address(0),
-            "--links",
-            &self.address(1),
-            "--admin",
-            &self.address(2),
-        ]);
+        command.args(["--s3", &self.address(0), "--links", &self.address(1), "--admin", &self.address(2)]);
         let mut node = Process::spawn(command.envs(variables.iter().copied()), &self.path("log"));
         node.wait_until("the command has finished", || self.log().contains("Ctrl-C"));
         node
     }
 
     fn serve(&self) -> Process {
-        let mut node = spawn(
-            &["server", "--config", text(&self.path("trellis.toml"))],
-            &self.path("log"),
-        );
+        let mut node = spawn(&["server", "--config", text(&self.path("trellis.toml"))], &self.path("log"));
         node.wait_until_healthy(&format!("http://{}", self.address(0)));
         node
     }
@@ -95,10 +82,7 @@ impl Machine {
     fn differences(&self) -> Vec<String> {
         let status = run_json(&["status", "--json", "--data", text(&self.path("data"))]);
         let warnings = status["warnings"].as_array().unwrap().iter().filter_map(Value::as_str);
-        warnings
-            .filter(|text| text.starts_with("the setting"))
-            .map(str::to_owned)
-            .collect()
+        warnings.filter(|text| text.starts_with("the setting")).map(str::to_owned).collect()
     }
 }
 
@@ -112,25 +96,13 @@ fn replacement_encrypts_and_sends_events_and_remembers_the_old_listen_addresses(
     let (old, old_node) = Machine::first(webhook.local_addr().unwrap().port());
     let rules = "<NotificationConfiguration><QueueConfiguration><Queue>arn:minio:sqs::app:webhook</Queue>\
                  <Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>";
-    assert_eq!(
-        old.endpoint(0).send(&app(), "PUT /files?notification", rules).status,
-        200
-    );
+    assert_eq!(old.endpoint(0).send(&app(), "PUT /files?notification", rules).status, 200);
 
     // The options that `set_up` appends override the listen address, as they would in a command from the console.
     let (new, line) = (Machine::new(), old.run(&["invite"]));
-    let join = format!(
-        "join {} --replace home --yes --s3 {}",
-        invitation(&line),
-        old.address(0)
-    );
+    let join = format!("join {} --replace home --yes --s3 {}", invitation(&line), old.address(0));
     let node = new.set_up(&join, &[]);
-    assert!(
-        new.log()
-            .contains("inherits the cluster's settings for encryption.default, webhook"),
-        "{}",
-        new.log()
-    );
+    assert!(new.log().contains("inherits the cluster's settings for encryption.default, webhook"), "{}", new.log());
     assert!(old.log().contains("action=\"join by invitation\""), "{}", old.log());
     new.run(&["wait", "--timeout", "10m"]);
     assert_eq!([old.differences(), new.differences()].concat(), [""; 0]);
@@ -139,12 +111,7 @@ fn replacement_encrypts_and_sends_events_and_remembers_the_old_listen_addresses(
 
     let mut node = new.serve();
     let put = new.endpoint(0).send(&app(), "PUT /files/payroll", "plain text");
-    assert_eq!(
-        put.header("x-amz-server-side-encryption"),
-        Some("AES256"),
-        "{}",
-        put.body
-    );
+    assert_eq!(put.header("x-amz-server-side-encryption"), Some("AES256"), "{}", put.body);
     webhook.set_nonblocking(true).unwrap();
     let mut connection = None;
     node.wait_until("the webhook is called", || {
@@ -174,10 +141,7 @@ fn differences_are_reported_on_all_nodes_without_secrets_until_they_are_correcte
     let variables = [
         ("TRELLIS_ENCRYPTION_DEFAULT", "none"),
         ("TRELLIS_WEBHOOK_NAME", "app"),
-        (
-            "TRELLIS_WEBHOOK_URL",
-            &format!("http://127.0.0.1:{}/{PASSWORD}", free_ports(1)),
-        ),
+        ("TRELLIS_WEBHOOK_URL", &format!("http://127.0.0.1:{}/{PASSWORD}", free_ports(1))),
     ];
     let node = second.set_up(&format!("join {} --zone office", invitation(&line)), &variables);
     let expected = r#"encryption.default differs between nodes: "AES256" on the inviting node; "none" on this node"#;
@@ -224,11 +188,6 @@ fn discovery_writes_the_layout_and_the_settings_to_the_configuration() {
     }
     let _node = new.serve();
     let put = new.endpoint(0).send(&app(), "PUT /files/payroll", "plain text");
-    assert_eq!(
-        put.header("x-amz-server-side-encryption"),
-        Some("AES256"),
-        "{}",
-        put.body
-    );
+    assert_eq!(put.header("x-amz-server-side-encryption"), Some("AES256"), "{}", put.body);
     assert!(new.run(&["webhook", "list"]).contains("app"));
 }

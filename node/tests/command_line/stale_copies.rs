@@ -24,13 +24,7 @@ fn copy(servers: &Servers, from: &str, to: &str) {
     if to.exists() {
         fs::remove_dir_all(&to).unwrap();
     }
-    assert!(
-        Command::new("cp")
-            .args(["-a", text(&from), text(&to)])
-            .status()
-            .unwrap()
-            .success()
-    );
+    assert!(Command::new("cp").args(["-a", text(&from), text(&to)]).status().unwrap().success());
 }
 
 fn start_healthy(servers: &Servers, number: u16) -> Process {
@@ -58,9 +52,7 @@ fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() 
     let third = start_healthy(&servers, 3);
     create_key(3, "acknowledged");
     let opened_at = opened_at(&servers, 3);
-    first.wait_until("node 1 has persisted the position", || {
-        persisted_position(&servers, 1, 3) > opened_at
-    });
+    first.wait_until("node 1 has persisted the position", || persisted_position(&servers, 1, 3) > opened_at);
     assert!(first.stop_by(Signal::TERM).success());
     third.kill();
     let newest = persisted_position(&servers, 1, 3);
@@ -114,9 +106,7 @@ fn adopted_majority_serves_the_newer_rows_of_the_surviving_node_and_a_second_res
     let mut first = servers.spawn(1);
     let await_position = |first: &mut Process, number| {
         let opened_at = opened_at(&servers, number);
-        first.wait_until("node 1 has persisted the position", || {
-            persisted_position(&servers, 1, number) > opened_at
-        });
+        first.wait_until("node 1 has persisted the position", || persisted_position(&servers, 1, number) > opened_at);
     };
     for number in [2, 3] {
         assert!(start_healthy(&servers, number).stop_by(Signal::TERM).success());
@@ -147,10 +137,7 @@ fn adopted_majority_serves_the_newer_rows_of_the_surviving_node_and_a_second_res
     await_position(&mut first, 3);
     first.kill();
     let keys = run(3, &["key", "list"]);
-    assert!(
-        keys.contains("after-backup-2") && keys.contains("after-backup-3"),
-        "{keys}"
-    );
+    assert!(keys.contains("after-backup-2") && keys.contains("after-backup-3"), "{keys}");
 
     third.kill();
     restore(3);

@@ -47,30 +47,19 @@ impl FailureCase {
 }
 
 fn case(name: &'static str, setup: fn(&mut Fixture), expected: &'static [&'static str]) -> FailureCase {
-    FailureCase {
-        name,
-        user: User::Anyone,
-        setup,
-        expected,
-        is_checked: true,
-    }
+    FailureCase { name, user: User::Anyone, setup, expected, is_checked: true }
 }
 
 fn unprivileged_case(name: &'static str, setup: fn(&mut Fixture), expected: &'static [&'static str]) -> FailureCase {
     let user = User::NotRoot;
-    FailureCase {
-        user,
-        ..case(name, setup, expected)
-    }
+    FailureCase { user, ..case(name, setup, expected) }
 }
 
 /// Transfers all files to the unprivileged user, if the test runs as root.
 fn chown_to_nobody(fixture: &Fixture) {
     if rustix::process::getuid().is_root() {
-        let chown_status = Command::new("chown")
-            .args(["-R", &format!("{NOBODY_ID}:{NOBODY_ID}")])
-            .arg(fixture.path(""))
-            .status();
+        let chown_status =
+            Command::new("chown").args(["-R", &format!("{NOBODY_ID}:{NOBODY_ID}")]).arg(fixture.path("")).status();
         assert!(chown_status.unwrap().success());
     }
 }
@@ -82,21 +71,13 @@ fn configuration_cases() -> Vec<FailureCase> {
             |fixture| fs::remove_file(fixture.path("node-1.toml")).unwrap(),
             &["cannot read the configuration", "node-1.toml"],
         ),
-        case(
-            "no TOML",
-            |fixture| fixture.edit("[s3]", "[s3"),
-            &["node-1.toml", "line 6"],
-        ),
+        case("no TOML", |fixture| fixture.edit("[s3]", "[s3"), &["node-1.toml", "line 6"]),
         case(
             "an unknown key",
             |fixture| fixture.edit("# region =", "regoin ="),
             &["line 8", "unknown field `regoin`", "`region`"],
         ),
-        case(
-            "an unknown table",
-            |fixture| fixture.edit("[links]", "[link]"),
-            &["line 10", "unknown field `link`"],
-        ),
+        case("an unknown table", |fixture| fixture.edit("[links]", "[link]"), &["line 10", "unknown field `link`"]),
         case(
             "a value of the wrong kind",
             |fixture| fixture.edit("replication_factor = 1", "replication_factor = \"1\""),
@@ -140,10 +121,7 @@ fn configuration_cases() -> Vec<FailureCase> {
         case(
             "credentials that others can read",
             |fixture| fixture.chmod("credentials.env", 0o604),
-            &[
-                "credentials.env is accessible to users other than its owner",
-                "chmod 600",
-            ],
+            &["credentials.env is accessible to users other than its owner", "chmod 600"],
         ),
         unprivileged_case(
             "a secret that cannot be read",
@@ -160,24 +138,12 @@ fn conflict_cases() -> Vec<FailureCase> {
     vec![
         case(
             "the S3 port is in use",
-            |fixture| {
-                fixture
-                    .resources
-                    .push(Box::new(TcpListener::bind(("127.0.0.1", fixture.s3)).unwrap()))
-            },
-            &[
-                "cannot listen on 127.0.0.1:",
-                "for S3",
-                "stop the process that uses this address, or choose another",
-            ],
+            |fixture| fixture.resources.push(Box::new(TcpListener::bind(("127.0.0.1", fixture.s3)).unwrap())),
+            &["cannot listen on 127.0.0.1:", "for S3", "stop the process that uses this address, or choose another"],
         ),
         case(
             "the peer port is in use",
-            |fixture| {
-                fixture
-                    .resources
-                    .push(Box::new(TcpListener::bind(("127.0.0.1", fixture.s3 + 1)).unwrap()))
-            },
+            |fixture| fixture.resources.push(Box::new(TcpListener::bind(("127.0.0.1", fixture.s3 + 1)).unwrap())),
             &["cannot listen on 127.0.0.1:", "for peer connections", "choose another"],
         ),
         case(
@@ -192,10 +158,7 @@ fn conflict_cases() -> Vec<FailureCase> {
         case(
             "the machine lacks the listen address",
             |fixture| fixture.append("[metrics]\nlisten = \"192.0.2.1:3903\"\n"),
-            &[
-                "cannot listen on 192.0.2.1:3903",
-                "this machine does not have that IP address",
-            ],
+            &["cannot listen on 192.0.2.1:3903", "this machine does not have that IP address"],
         ),
         case(
             "one port for two purposes",
@@ -205,17 +168,11 @@ fn conflict_cases() -> Vec<FailureCase> {
         case(
             "another process holds the lock",
             |fixture| {
-                let lock = fs::File::options()
-                    .write(true)
-                    .open(fixture.path("node-1/lock"))
-                    .unwrap();
+                let lock = fs::File::options().write(true).open(fixture.path("node-1/lock")).unwrap();
                 lock.try_lock().unwrap();
                 fixture.resources.push(Box::new(lock));
             },
-            &[
-                "node-1 is in use by another process",
-                "stop that process, or choose another data directory",
-            ],
+            &["node-1 is in use by another process", "stop that process, or choose another data directory"],
         )
         .unchecked(),
     ]
@@ -226,11 +183,7 @@ fn data_directory_cases() -> Vec<FailureCase> {
         case(
             "no data directory",
             |fixture| fs::remove_dir_all(fixture.path("node-1")).unwrap(),
-            &[
-                "node-1 is not the data directory of a node",
-                "its disk is mounted",
-                "trellis node init",
-            ],
+            &["node-1 is not the data directory of a node", "its disk is mounted", "trellis node init"],
         ),
         case(
             "an empty data directory",
@@ -265,39 +218,22 @@ fn data_directory_cases() -> Vec<FailureCase> {
                 ok(&["node", "init", "--data", text(&fixture.path("node-1"))]);
                 fs::write(fixture.path("node-1/node.key"), key).unwrap();
             },
-            &[
-                "this node's key with a different disk ID",
-                "cannot resume its role",
-                "trellis node init",
-            ],
+            &["this node's key with a different disk ID", "cannot resume its role", "trellis node init"],
         ),
         case(
             "another cluster's layout",
             |fixture| fixture.edit("zone-1", "zone-2"),
-            &[
-                "differs from the one that the node in",
-                "first started with",
-                "Undo the change",
-            ],
+            &["differs from the one that the node in", "first started with", "Undo the change"],
         ),
         case(
             "a missing disk ID",
             |fixture| fs::remove_file(fixture.path("node-1/disk-id")).unwrap(),
-            &[
-                "node-1 contains the rows of a node",
-                "disk-id is missing",
-                "restore these two files",
-            ],
+            &["node-1 contains the rows of a node", "disk-id is missing", "restore these two files"],
         ),
         case(
             "a missing row store",
             |fixture| fs::remove_dir_all(fixture.path("node-1/rows")).unwrap(),
-            &[
-                "are missing",
-                "node-1/rows/log",
-                "trellis join LINE --replace NODE",
-                "trellis salvage",
-            ],
+            &["are missing", "node-1/rows/log", "trellis join LINE --replace NODE", "trellis salvage"],
         ),
         case(
             "a log that was emptied",
@@ -325,11 +261,7 @@ fn data_directory_cases() -> Vec<FailureCase> {
         case(
             "a newer format",
             |fixture| fs::write(fixture.path("node-1/format"), "trellis data folder, format 99\n").unwrap(),
-            &[
-                "node-1 has format 99",
-                "this version supports formats up to",
-                "run a newer version",
-            ],
+            &["node-1 has format 99", "this version supports formats up to", "run a newer version"],
         ),
         case(
             "no format",
@@ -339,18 +271,10 @@ fn data_directory_cases() -> Vec<FailureCase> {
         case(
             "a truncated log",
             |fixture| {
-                let log = fs::File::options()
-                    .write(true)
-                    .open(fixture.path("node-1/rows/log/00000001.log"))
-                    .unwrap();
+                let log = fs::File::options().write(true).open(fixture.path("node-1/rows/log/00000001.log")).unwrap();
                 log.set_len(150).unwrap();
             },
-            &[
-                "rows is damaged",
-                "the log ends at commit",
-                "was closed at",
-                "trellis salvage",
-            ],
+            &["rows is damaged", "the log ends at commit", "was closed at", "trellis salvage"],
         ),
         unprivileged_case(
             "an unreadable directory",
@@ -383,36 +307,19 @@ fn assert_start_fails(case: &FailureCase) {
     if case.is_checked {
         let check_output = fixture.run_as(case.user, &["config", "check"]);
         let check_error = String::from_utf8_lossy(&check_output.stderr);
-        assert_eq!(
-            (check_output.status.code(), &*check_error),
-            (Some(1), &*error),
-            "{name}"
-        );
+        assert_eq!((check_output.status.code(), &*check_error), (Some(1), &*error), "{name}");
     }
     assert_eq!(output.status.code(), Some(1), "{name}: {error}");
     for part in case.expected {
         assert!(error.contains(part), "{name}: no {part:?} in: {error}");
     }
     let paragraph = error.trim_end();
-    assert!(
-        paragraph.starts_with("error: ") || paragraph.starts_with("trellis: "),
-        "{name}: {error}"
-    );
-    assert!(
-        !error.contains("panicked") && !paragraph.contains("\n\n"),
-        "{name}: {error}"
-    );
+    assert!(paragraph.starts_with("error: ") || paragraph.starts_with("trellis: "), "{name}: {error}");
+    assert!(!error.contains("panicked") && !paragraph.contains("\n\n"), "{name}: {error}");
     let after = fixture.content();
-    let modified_paths = before
-        .iter()
-        .filter(|(path, state)| after.get(*path) != Some(state))
-        .map(|(path, _)| path);
+    let modified_paths = before.iter().filter(|(path, state)| after.get(*path) != Some(state)).map(|(path, _)| path);
     let new_paths = after.keys().filter(|path| !before.contains_key(*path));
-    assert_eq!(
-        modified_paths.chain(new_paths).collect::<Vec<&PathBuf>>(),
-        Vec::<&Path>::new(),
-        "{name}"
-    );
+    assert_eq!(modified_paths.chain(new_paths).collect::<Vec<&PathBuf>>(), Vec::<&Path>::new(), "{name}");
 }
 
 fn block_directory_cases() -> Vec<FailureCase> {
@@ -442,11 +349,7 @@ fn block_directory_cases() -> Vec<FailureCase> {
                 fixture.run_once();
                 fs::write(fixture.path("node-1.toml"), before).unwrap();
             },
-            &[
-                "disk contains blocks of this node",
-                "is not in the configuration",
-                "replace-folder",
-            ],
+            &["disk contains blocks of this node", "is not in the configuration", "replace-folder"],
         ),
     ]
 }
@@ -484,9 +387,6 @@ fn config_check_verifies_the_log_after_a_crash_without_changing_it() {
     let before = fixture.content();
     let check_output = check();
     let error = String::from_utf8(check_output.stderr).unwrap();
-    assert!(
-        !check_output.status.success() && error.contains("was truncated"),
-        "{error}"
-    );
+    assert!(!check_output.status.success() && error.contains("was truncated"), "{error}");
     assert_eq!(fixture.content(), before);
 }

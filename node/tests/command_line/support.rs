@@ -33,11 +33,7 @@ pub(crate) fn ok(arguments: &[&str]) -> String {
 pub(crate) fn status(arguments: &[&str]) -> String {
     let output = trellis(&[&["status"], arguments].concat()).output().unwrap();
     let code = output.status.code();
-    assert!(
-        matches!(code, Some(0 | 3 | 4)),
-        "{arguments:?}: {code:?} {}",
-        errors(&output)
-    );
+    assert!(matches!(code, Some(0 | 3 | 4)), "{arguments:?}: {code:?} {}", errors(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 

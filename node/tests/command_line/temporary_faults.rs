@@ -36,38 +36,24 @@ impl Server {
             command.args(arguments).arg(node.get_program());
             node.get_envs().for_each(|(name, _)| _ = command.env_remove(name));
         }
-        command
-            .args(["server", "--config", &config])
-            .env("TRELLIS_METRICS_LISTEN", &metrics);
+        command.args(["server", "--config", &config]).env("TRELLIS_METRICS_LISTEN", &metrics);
         let log = home.join("log");
         let mut process = Process::spawn(&mut command, &log);
-        process.wait_until("the node listens", || {
-            fs::read_to_string(&log).unwrap().contains("listening")
-        });
+        process.wait_until("the node listens", || fs::read_to_string(&log).unwrap().contains("listening"));
         let (s3, metrics) = (format!("http://{s3}"), format!("http://{metrics}"));
-        Server {
-            process,
-            config,
-            s3,
-            metrics,
-        }
+        Server { process, config, s3, metrics }
     }
 
     fn wait_for_status(&mut self, verdict: &str, cause: &str) {
         let description = format!("the status is {verdict}: {cause}");
-        self.process
-            .wait_until(&description, || has_status(&self.config, verdict, cause));
+        self.process.wait_until(&description, || has_status(&self.config, verdict, cause));
     }
 
     /// The values of all series of a metric.
     fn metric(&self, name: &str) -> Vec<u64> {
         let (_, metrics) = get(&self.metrics, "/metrics").unwrap();
-        let series = metrics
-            .lines()
-            .filter(|line| line.split(['{', ' ']).next() == Some(name));
-        series
-            .map(|line| line.rsplit(' ').next().unwrap().parse().unwrap())
-            .collect()
+        let series = metrics.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+        series.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
     }
 
     /// Creates a bucket, and returns a function that uploads a new block to it.
@@ -107,9 +93,9 @@ fn expired_certificate_is_reported_until_sighup_loads_a_new_one() {
     server.process.signal(Signal::HUP).unwrap();
     let is_warning = |line: &str| line.contains("after the reload") && line.contains("has expired");
     let log = home.path().join("log");
-    server.process.wait_until("the reload logs a warning", || {
-        fs::read_to_string(&log).unwrap().lines().any(is_warning)
-    });
+    server
+        .process
+        .wait_until("the reload logs a warning", || fs::read_to_string(&log).unwrap().lines().any(is_warning));
 
     fs::write(&key, "").unwrap();
     server.process.signal(Signal::HUP).unwrap();
@@ -130,12 +116,7 @@ fn leaked_connections_leave_descriptors_for_storage_and_status() {
     let mut server = Server::start(home.path(), "", &[]);
     let upload = server.uploader();
     let (current, maximum) = (Some(LIMIT), Some(LIMIT));
-    prlimit(
-        Some(server.process.id().unwrap()),
-        Resource::Nofile,
-        Rlimit { current, maximum },
-    )
-    .unwrap();
+    prlimit(Some(server.process.id().unwrap()), Resource::Nofile, Rlimit { current, maximum }).unwrap();
     let connect = |_| TcpStream::connect(server.s3.trim_start_matches("http://")).unwrap();
     // Silent connections time out, so each attempt opens new ones.
     server.process.wait_until("the shortage is reported", || {
@@ -155,16 +136,10 @@ fn block_disk_that_is_read_only_or_out_of_inodes_is_reported_and_used_again() {
     let script = r#"mount -t tmpfs -o size=1g,nr_inodes=10000 test "$0" && exec "$@""#;
     let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, text(&disk)];
     let probe = Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").output();
-    assert!(
-        probe.is_ok_and(|output| output.status.success()),
-        "this test needs user namespaces"
-    );
+    assert!(probe.is_ok_and(|output| output.status.success()), "this test needs user namespaces");
     let settings = format!("[[block_dir]]\npath = {disk:?}\ncapacity = \"1GB\"\n");
     let mut server = Server::start(home.path(), &settings, &wrapper);
-    let (upload, id) = (
-        server.uploader(),
-        server.process.id().unwrap().as_raw_nonzero().to_string(),
-    );
+    let (upload, id) = (server.uploader(), server.process.id().unwrap().as_raw_nonzero().to_string());
     let remount = |options: &str| {
         let mut command = Command::new("nsenter");
         command.args(["--target", &id, "--user", "--mount", "--preserve-credentials"]);
@@ -185,10 +160,7 @@ fn block_disk_that_is_read_only_or_out_of_inodes_is_reported_and_used_again() {
     server.wait_for_status("unavailable", "out of inodes");
     assert_eq!(upload(4).status, 503);
     let text = status(&["--config", &server.config]);
-    assert!(
-        text.contains("NO NEW BLOCKS") && !text.contains("accepting writes"),
-        "{text}"
-    );
+    assert!(text.contains("NO NEW BLOCKS") && !text.contains("accepting writes"), "{text}");
     assert!(server.metric("trellis_disk_free_inodes").contains(&0));
     assert!(remount("nr_inodes=10000"));
     assert_eq!(upload(5).status, 200);

@@ -33,10 +33,7 @@ fn long_version_adds_the_commit_and_the_formats_to_the_released_first_line() {
     let lines: Vec<&str> = version.lines().collect();
     assert_eq!(lines[0], first);
     assert!(lines[1].starts_with("commit: "), "{version}");
-    let formats = [
-        format!("data formats: 3 to {DATA_FORMAT}"),
-        format!("link versions: 22 to {VERSION}"),
-    ];
+    let formats = [format!("data formats: 3 to {DATA_FORMAT}"), format!("link versions: 22 to {VERSION}")];
     assert_eq!(lines[2..], formats);
 }
 

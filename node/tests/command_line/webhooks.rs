@@ -68,9 +68,7 @@ fn removed_node_has_not_handed_over_its_data_while_it_has_events() {
     let removed = || servers.status(1)["former_owners"][0].take();
     first.wait_until("only the events remain", || {
         let only_reason = "do not erase it: it has yet to deliver 2 of its events";
-        removed()["summary"]
-            .as_str()
-            .is_some_and(|summary| summary.contains(only_reason))
+        removed()["summary"].as_str().is_some_and(|summary| summary.contains(only_reason))
     });
     assert_eq!(removed()["is_empty"], false);
     // A removed node sends no notifications, so the others must know its problems.
@@ -95,25 +93,16 @@ fn operator_lists_and_drops_undeliverable_events() {
     for object in ["/photos/a%1Bb", "/photos/b", "/photos/c"] {
         put(home.path(), &key, object, "body");
     }
-    running.wait_until("delivery has failed", || {
-        ok(&["webhook", "list", "--data", data]).contains("failing: 127.0.0.1")
-    });
+    running
+        .wait_until("delivery has failed", || ok(&["webhook", "list", "--data", data]).contains("failing: 127.0.0.1"));
     let workers = ok(&["worker", "list", "--data", data]);
     let state = |worker: &str| {
-        let row = workers
-            .lines()
-            .find(|line| line.split_whitespace().next() == Some(worker));
+        let row = workers.lines().find(|line| line.split_whitespace().next() == Some(worker));
         row.and_then(|row| row.split_whitespace().nth(1))
     };
     assert_eq!(state("webhooks"), Some("working"), "{workers}");
-    assert!(
-        state("lifecycle").is_some() && state("upload-expiry").is_some(),
-        "{workers}"
-    );
-    assert!(
-        workers.contains("webhook audit, bucket photos: 127.0.0.1") && !workers.contains("password"),
-        "{workers}"
-    );
+    assert!(state("lifecycle").is_some() && state("upload-expiry").is_some(), "{workers}");
+    assert!(workers.contains("webhook audit, bucket photos: 127.0.0.1") && !workers.contains("password"), "{workers}");
     let status_output = status(&["--data", data]);
     assert!(
         status_output.contains("3 events queued") && status_output.contains("failing for bucket photos"),
@@ -122,20 +111,14 @@ fn operator_lists_and_drops_undeliverable_events() {
     assert!(!status_output.contains("password") && !running.log().contains("password"));
 
     let event_list = ok(&["webhook", "events", "audit", "photos", "--data", data]);
-    assert!(
-        event_list.contains(r#"s3:ObjectCreated:Put  "a\u{1b}b""#),
-        "{event_list}"
-    );
+    assert!(event_list.contains(r#"s3:ObjectCreated:Put  "a\u{1b}b""#), "{event_list}");
     let events = run_json(&["webhook", "events", "audit", "photos", "--json", "--data", data]);
     let drop = ["webhook", "drop", "audit", "photos", "--data", data];
     let drop_one = [&drop[..], &["--event", events[0]["id"].as_str().unwrap()]].concat();
     assert!(fails(2, &drop).contains("--all"));
     assert!(ok(&drop_one).contains("dropped 1 event"));
     assert!(fails(1, &drop_one).contains("is not queued"));
-    assert_eq!(
-        run_json(&[&drop[..], &["--all", "--json"]].concat()),
-        json!({ "dropped": 2 })
-    );
+    assert_eq!(run_json(&[&drop[..], &["--all", "--json"]].concat()), json!({ "dropped": 2 }));
     let queues = run_json(&["webhook", "list", "--json", "--data", data]);
     assert_eq!(queues, json!([{ "name": "audit", "buckets": [] }]));
     let error = fails(1, &["webhook", "events", "typo", "photos", "--data", data]);

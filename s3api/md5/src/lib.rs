@@ -42,11 +42,7 @@ pub struct Md5 {
 
 impl Default for Md5 {
     fn default() -> Md5 {
-        Md5 {
-            state: [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476],
-            input_bytes: 0,
-            partial: [0; BLOCK_BYTES],
-        }
+        Md5 { state: [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476], input_bytes: 0, partial: [0; BLOCK_BYTES] }
     }
 }
 
@@ -67,10 +63,7 @@ impl Md5 {
         self.update(&bits);
         let mut digest = [0; 16];
         let (words, _) = digest.as_chunks_mut();
-        words
-            .iter_mut()
-            .zip(self.state)
-            .for_each(|(bytes, word)| *bytes = word.to_le_bytes());
+        words.iter_mut().zip(self.state).for_each(|(bytes, word)| *bytes = word.to_le_bytes());
         digest
     }
 

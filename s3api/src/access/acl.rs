@@ -62,60 +62,32 @@ const CANNED: [(&str, &[(Grantee, Permission)]); 8] = [
     // AWS uses this ACL to read machine images. It grants nothing here.
     ("aws-exec-read", &[]),
     ("public-read", &[(Grantee::AllUsers, Permission::Read)]),
-    (
-        "public-read-write",
-        &[
-            (Grantee::AllUsers, Permission::Read),
-            (Grantee::AllUsers, Permission::Write),
-        ],
-    ),
+    ("public-read-write", &[(Grantee::AllUsers, Permission::Read), (Grantee::AllUsers, Permission::Write)]),
     ("authenticated-read", &[(Grantee::AuthenticatedUsers, Permission::Read)]),
-    (
-        "log-delivery-write",
-        &[
-            (Grantee::LogDelivery, Permission::Write),
-            (Grantee::LogDelivery, Permission::ReadAcp),
-        ],
-    ),
+    ("log-delivery-write", &[(Grantee::LogDelivery, Permission::Write), (Grantee::LogDelivery, Permission::ReadAcp)]),
 ];
 
 impl Acl {
     /// The default ACL.
     pub(crate) fn private() -> Acl {
-        let owner = AclGrant {
-            grantee: Grantee::Owner,
-            permission: Permission::FullControl,
-        };
-        Acl {
-            grants: vec![owner],
-            owner: None,
-            canned: Some(CANNED[0].0),
-        }
+        let owner = AclGrant { grantee: Grantee::Owner, permission: Permission::FullControl };
+        Acl { grants: vec![owner], owner: None, canned: Some(CANNED[0].0) }
     }
 
     /// The canned ACL with this name. The comparison must be case-sensitive, as it is in policy conditions.
     pub(crate) fn canned(name: &str) -> Option<Acl> {
         let (name, other_grants) = CANNED.iter().find(|(canned_name, _)| *canned_name == name)?;
         let other_grants = other_grants.iter().cloned();
-        let mut grants: Vec<AclGrant> = other_grants
-            .map(|(grantee, permission)| AclGrant { grantee, permission })
-            .collect();
+        let mut grants: Vec<AclGrant> =
+            other_grants.map(|(grantee, permission)| AclGrant { grantee, permission }).collect();
         grants.append(&mut Acl::private().grants);
-        Some(Acl {
-            grants,
-            owner: None,
-            canned: Some(name),
-        })
+        Some(Acl { grants, owner: None, canned: Some(name) })
     }
 
     /// An ACL with these grants. Groups come first, as in canned ACLs; the order has no effect.
     pub(crate) fn from_grants(mut grants: Vec<AclGrant>) -> Acl {
         grants.sort_by_key(|grant| matches!(grant.grantee, Grantee::Owner | Grantee::Key(_)));
-        Acl {
-            grants,
-            owner: None,
-            canned: None,
-        }
+        Acl { grants, owner: None, canned: None }
     }
 
     /// Parses the output of [`Acl::to_text`].
@@ -123,10 +95,7 @@ impl Acl {
         let Some((owner, list)) = text.strip_prefix(OWNER).and_then(|text| text.split_once(';')) else {
             return Acl::parse_list(text);
         };
-        Some(Acl {
-            owner: Some(AccessKey(uri::decode(owner).ok()?)),
-            ..Acl::parse_list(list)?
-        })
+        Some(Acl { owner: Some(AccessKey(uri::decode(owner).ok()?)), ..Acl::parse_list(list)? })
     }
 
     fn parse_list(text: &str) -> Option<Acl> {
@@ -135,10 +104,7 @@ impl Acl {
         };
         let grants = list.split(',').filter(|grant| !grant.is_empty()).map(|grant| {
             let (permission, grantee) = grant.split_once('=')?;
-            Some(AclGrant {
-                grantee: Grantee::parse(grantee)?,
-                permission: Permission::parse(permission)?,
-            })
+            Some(AclGrant { grantee: Grantee::parse(grantee)?, permission: Permission::parse(permission)? })
         });
         grants.collect::<Option<_>>().map(Acl::from_grants)
     }
@@ -254,13 +220,8 @@ impl Grantee {
 }
 
 impl Permission {
-    pub(crate) const ALL: [Permission; 5] = [
-        Permission::Read,
-        Permission::Write,
-        Permission::ReadAcp,
-        Permission::WriteAcp,
-        Permission::FullControl,
-    ];
+    pub(crate) const ALL: [Permission; 5] =
+        [Permission::Read, Permission::Write, Permission::ReadAcp, Permission::WriteAcp, Permission::FullControl];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -292,10 +253,7 @@ mod tests {
         for acl in [Acl::from_grants(grants), Acl::from_grants(Vec::new()), Acl::private()] {
             assert_eq!(Acl::parse(&acl.to_text()), Some(acl));
         }
-        let owned_by_anna = Acl {
-            owner: Some(AccessKey("anna;private".to_owned())),
-            ..Acl::private()
-        };
+        let owned_by_anna = Acl { owner: Some(AccessKey("anna;private".to_owned())), ..Acl::private() };
         assert_eq!(Acl::parse(&owned_by_anna.to_text()), Some(owned_by_anna));
         for (name, _) in CANNED {
             assert_eq!(Acl::parse(name).map(|acl| acl.to_text()).as_deref(), Some(name));
@@ -328,15 +286,8 @@ mod tests {
         assert!(!allows("authenticated-read", "GetObject", true, &anonymous));
         assert!(allows("authenticated-read", "GetObject", true, &key));
         assert!(!allows("public-read-write", "DeleteBucket", false, &key));
-        assert!(
-            !Acl::canned("public-read")
-                .unwrap()
-                .allows(&key, "GetObject", true, true)
-        );
-        let owned_by_key = Acl {
-            owner: Some(AccessKey("k".to_owned())),
-            ..Acl::private()
-        };
+        assert!(!Acl::canned("public-read").unwrap().allows(&key, "GetObject", true, true));
+        let owned_by_key = Acl { owner: Some(AccessKey("k".to_owned())), ..Acl::private() };
         let other = Caller::Key(AccessKey("other".to_owned()));
         for action in ["GetObject", "GetObjectAcl", "PutObjectAcl"] {
             assert!(owned_by_key.allows(&key, action, true, true));

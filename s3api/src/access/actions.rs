@@ -152,10 +152,7 @@ const OPERATION_ACTIONS: &[(&str, &str)] = &[
     ("DeleteBucketAnalyticsConfiguration", "PutAnalyticsConfiguration"),
     ("DeleteBucketCors", "PutBucketCORS"),
     ("DeleteBucketEncryption", "PutEncryptionConfiguration"),
-    (
-        "DeleteBucketIntelligentTieringConfiguration",
-        "PutIntelligentTieringConfiguration",
-    ),
+    ("DeleteBucketIntelligentTieringConfiguration", "PutIntelligentTieringConfiguration"),
     ("DeleteBucketInventoryConfiguration", "PutInventoryConfiguration"),
     ("DeleteBucketLifecycle", "PutLifecycleConfiguration"),
     ("DeleteBucketMetricsConfiguration", "PutMetricsConfiguration"),
@@ -168,10 +165,7 @@ const OPERATION_ACTIONS: &[(&str, &str)] = &[
     ("GetBucketAnalyticsConfiguration", "GetAnalyticsConfiguration"),
     ("GetBucketCors", "GetBucketCORS"),
     ("GetBucketEncryption", "GetEncryptionConfiguration"),
-    (
-        "GetBucketIntelligentTieringConfiguration",
-        "GetIntelligentTieringConfiguration",
-    ),
+    ("GetBucketIntelligentTieringConfiguration", "GetIntelligentTieringConfiguration"),
     ("GetBucketInventoryConfiguration", "GetInventoryConfiguration"),
     ("GetBucketLifecycleConfiguration", "GetLifecycleConfiguration"),
     ("GetBucketMetricsConfiguration", "GetMetricsConfiguration"),
@@ -183,10 +177,7 @@ const OPERATION_ACTIONS: &[(&str, &str)] = &[
     ("HeadBucket", "ListBucket"),
     ("HeadObject", "GetObject"),
     ("ListBucketAnalyticsConfigurations", "GetAnalyticsConfiguration"),
-    (
-        "ListBucketIntelligentTieringConfigurations",
-        "GetIntelligentTieringConfiguration",
-    ),
+    ("ListBucketIntelligentTieringConfigurations", "GetIntelligentTieringConfiguration"),
     ("ListBucketInventoryConfigurations", "GetInventoryConfiguration"),
     ("ListBucketMetricsConfigurations", "GetMetricsConfiguration"),
     ("ListMultipartUploads", "ListBucketMultipartUploads"),
@@ -199,10 +190,7 @@ const OPERATION_ACTIONS: &[(&str, &str)] = &[
     ("PutBucketAnalyticsConfiguration", "PutAnalyticsConfiguration"),
     ("PutBucketCors", "PutBucketCORS"),
     ("PutBucketEncryption", "PutEncryptionConfiguration"),
-    (
-        "PutBucketIntelligentTieringConfiguration",
-        "PutIntelligentTieringConfiguration",
-    ),
+    ("PutBucketIntelligentTieringConfiguration", "PutIntelligentTieringConfiguration"),
     ("PutBucketInventoryConfiguration", "PutInventoryConfiguration"),
     ("PutBucketLifecycleConfiguration", "PutLifecycleConfiguration"),
     ("PutBucketMetricsConfiguration", "PutMetricsConfiguration"),
@@ -268,14 +256,8 @@ pub(super) fn expand(text: &str) -> Result<Vec<(&'static str, ResourceKind)>, St
     let pattern = Pattern::parse(name, Wildcards::Yes)?;
     let objects = OBJECT_ACTIONS.iter().map(|name| (*name, ResourceKind::Object));
     let all = objects.chain(BUCKET_ACTIONS.iter().map(|name| (*name, ResourceKind::Bucket)));
-    let matching: Vec<_> = all
-        .filter(|(name, _)| pattern.matches(name, Case::Ignored, &Anonymous))
-        .collect();
-    if matching.is_empty() {
-        Err(invalid())
-    } else {
-        Ok(matching)
-    }
+    let matching: Vec<_> = all.filter(|(name, _)| pattern.matches(name, Case::Ignored, &Anonymous)).collect();
+    if matching.is_empty() { Err(invalid()) } else { Ok(matching) }
 }
 
 /// Like [`expand`], for an identity policy, which also has [`LIST_BUCKETS`] and the actions of MinIO.
@@ -297,13 +279,8 @@ pub(crate) fn expand_for_identity(text: &str) -> Result<Vec<(&'static str, Resou
 /// The MinIO-only action that `text` names. Wildcards never match such an action, so that they keep the meaning that
 /// they have on AWS.
 pub(super) fn minio_action(text: &str) -> Option<&'static str> {
-    let (_, name) = text
-        .split_once(':')
-        .filter(|(service, _)| service.eq_ignore_ascii_case("s3"))?;
-    MINIO_ACTIONS
-        .iter()
-        .copied()
-        .find(|action| action.eq_ignore_ascii_case(name))
+    let (_, name) = text.split_once(':').filter(|(service, _)| service.eq_ignore_ascii_case("s3"))?;
+    MINIO_ACTIONS.iter().copied().find(|action| action.eq_ignore_ascii_case(name))
 }
 
 /// Every action on buckets and objects, without those of MinIO.
@@ -324,10 +301,7 @@ mod tests {
             assert!(is_known, "{} needs {action}", row.name);
         }
         for (name, version_action) in VERSIONED.iter().chain(VERSIONED_ANNOTATIONS) {
-            assert!(
-                OBJECT_ACTIONS.contains(name) && OBJECT_ACTIONS.contains(version_action),
-                "{name}"
-            );
+            assert!(OBJECT_ACTIONS.contains(name) && OBJECT_ACTIONS.contains(version_action), "{name}");
         }
     }
 
@@ -336,10 +310,7 @@ mod tests {
         let names = |text| expand(text).map(|found| found.into_iter().map(|(name, _)| name).collect::<Vec<_>>());
         assert_eq!(names("S3:getobject"), Ok(vec!["GetObject"]));
         assert_eq!(names("s3:ListBucket?ersions"), Ok(vec!["ListBucketVersions"]));
-        assert_eq!(
-            names("s3:*").unwrap().len(),
-            OBJECT_ACTIONS.len() + BUCKET_ACTIONS.len()
-        );
+        assert_eq!(names("s3:*").unwrap().len(), OBJECT_ACTIONS.len() + BUCKET_ACTIONS.len());
         assert_eq!(names("*"), names("s3:*"));
         for invalid in ["s3:GetObjekt", "GetObject", "ec2:*", "s3:", "", "s3:ListAllMyBuckets"] {
             assert!(names(invalid).is_err(), "{invalid}");

@@ -15,32 +15,18 @@ pub struct PublicAccessBlock {
 
 impl PublicAccessBlock {
     /// Blocks nothing, like a bucket without a block.
-    pub const NONE: PublicAccessBlock = PublicAccessBlock {
-        block_acls: false,
-        ignore_acls: false,
-        block_policy: false,
-        restrict_buckets: false,
-    };
+    pub const NONE: PublicAccessBlock =
+        PublicAccessBlock { block_acls: false, ignore_acls: false, block_policy: false, restrict_buckets: false };
 
     /// Accepts an upload with a public ACL and keeps it private, as MinIO and Garage do.
-    pub const IGNORE_ACLS: PublicAccessBlock = PublicAccessBlock {
-        ignore_acls: true,
-        ..PublicAccessBlock::NONE
-    };
+    pub const IGNORE_ACLS: PublicAccessBlock = PublicAccessBlock { ignore_acls: true, ..PublicAccessBlock::NONE };
 
     /// The block that is stored with a new bucket. It covers ACLs, because every writer can set those.
-    pub const NEW_BUCKET: PublicAccessBlock = PublicAccessBlock {
-        block_acls: true,
-        ..PublicAccessBlock::IGNORE_ACLS
-    };
+    pub const NEW_BUCKET: PublicAccessBlock = PublicAccessBlock { block_acls: true, ..PublicAccessBlock::IGNORE_ACLS };
 
     /// Blocks all public access.
-    pub const ALL: PublicAccessBlock = PublicAccessBlock {
-        block_acls: true,
-        ignore_acls: true,
-        block_policy: true,
-        restrict_buckets: true,
-    };
+    pub const ALL: PublicAccessBlock =
+        PublicAccessBlock { block_acls: true, ignore_acls: true, block_policy: true, restrict_buckets: true };
 
     /// The block with the settings for whose names `is_enabled` is true.
     pub fn from_fn(is_enabled: impl Fn(&'static str) -> bool) -> PublicAccessBlock {
@@ -57,10 +43,9 @@ impl PublicAccessBlock {
         let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
         let valid = PublicAccessBlock::ALL.names();
         match names.iter().find(|name| !valid.contains(name)) {
-            Some(name) => Err(format!(
-                "{name:?} is not a setting of the public access block; use {}",
-                valid.join(", ")
-            )),
+            Some(name) => {
+                Err(format!("{name:?} is not a setting of the public access block; use {}", valid.join(", ")))
+            }
             None => Ok(PublicAccessBlock::from_fn(|name| names.contains(&name))),
         }
     }

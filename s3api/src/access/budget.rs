@@ -56,13 +56,7 @@ pub(super) enum Bound {
 
 impl Survey {
     pub(super) fn new(bound: Bound, is_role: bool, excluded: BTreeSet<String>) -> Survey {
-        Survey {
-            bound,
-            is_role,
-            excluded,
-            skipped: Mutex::default(),
-            personal: Mutex::default(),
-        }
+        Survey { bound, is_role, excluded, skipped: Mutex::default(), personal: Mutex::default() }
     }
 }
 
@@ -99,9 +93,7 @@ impl Evaluation {
 
 impl<'f> Meter<'f> {
     pub(super) fn new(facts: &'f dyn Facts) -> Meter<'f> {
-        let spent_steps = facts
-            .evaluation()
-            .map_or(0, |evaluation| evaluation.progress().spent_steps);
+        let spent_steps = facts.evaluation().map_or(0, |evaluation| evaluation.progress().spent_steps);
         let allowed_steps = REQUEST_MAX_STEPS.saturating_sub(spent_steps).min(DECISION_MAX_STEPS);
         Meter {
             facts,
@@ -174,10 +166,7 @@ impl Facts for Meter<'_> {
     }
 
     fn spend(&self, steps: usize) -> bool {
-        let remaining = self
-            .remaining_steps
-            .get()
-            .and_then(|remaining| remaining.checked_sub(steps));
+        let remaining = self.remaining_steps.get().and_then(|remaining| remaining.checked_sub(steps));
         self.remaining_steps.set(remaining);
         remaining.is_some()
     }

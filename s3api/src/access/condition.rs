@@ -83,33 +83,23 @@ impl Condition {
             .ok_or("the value must be a string or a non-empty array of strings")?;
         // Both clients and policies write the source of a copy with or without a leading slash.
         let is_copy_source = key.source() == Some(Source::Header(COPY_SOURCE));
-        let without_slash = values
-            .iter()
-            .map(|value| value.strip_prefix('/').filter(|_| is_copy_source).unwrap_or(value));
+        let without_slash =
+            values.iter().map(|value| value.strip_prefix('/').filter(|_| is_copy_source).unwrap_or(value));
         let is_caller_arn = key.source() == Some(Source::CallerArn);
-        let values: Vec<String> = without_slash
-            .map(|value| {
-                if is_caller_arn {
-                    without_account(value)
-                } else {
-                    value.to_owned()
-                }
-            })
-            .collect();
+        let values: Vec<String> =
+            without_slash.map(|value| if is_caller_arn { without_account(value) } else { value.to_owned() }).collect();
         let values: Vec<&str> = values.iter().map(String::as_str).collect();
         let (set, name) = match operator.split_once(':') {
             None => (SetOperator::Single, operator),
             Some(("ForAnyValue", name)) => (SetOperator::Any, name),
             Some(("ForAllValues", name)) => (SetOperator::All, name),
             Some((other, _)) => {
-                return Err(format!(
-                    "\"{other}:\" is neither \"ForAnyValue:\" nor \"ForAllValues:\""
-                ));
+                return Err(format!("\"{other}:\" is neither \"ForAnyValue:\" nor \"ForAllValues:\""));
             }
         };
         if key.is_multivalued() && set == SetOperator::Single && name != "Null" {
             return Err(
-                "the key can have several values, so the operator needs \"ForAnyValue:\" or \"ForAllValues:\"".into(),
+                "the key can have several values, so the operator needs \"ForAnyValue:\" or \"ForAllValues:\"".into()
             );
         }
         let (name, if_exists) = match name.strip_suffix("IfExists") {
@@ -243,10 +233,7 @@ fn parse_comparison(operator: &str, values: &[&str]) -> Result<(bool, Comparison
         "ArnNotEquals" | "ArnNotLike" => (true, Comparison::Arn(parse_each(values, parse_arn)?)),
         "Bool" => (false, Comparison::Bool(parse_each(values, parse_bool)?)),
         "Null" => (false, Comparison::Null(parse_each(values, parse_bool)?)),
-        "IpAddress" => (
-            false,
-            Comparison::Address(parse_each(values, |text| text.parse().ok())?),
-        ),
+        "IpAddress" => (false, Comparison::Address(parse_each(values, |text| text.parse().ok())?)),
         "NotIpAddress" => (true, Comparison::Address(parse_each(values, |text| text.parse().ok())?)),
         _ => {
             let (is_numeric, order) = match (operator.strip_prefix("Numeric"), operator.strip_prefix("Date")) {
@@ -293,11 +280,7 @@ fn parse_number(text: &str) -> Option<f64> {
 
 /// The name of the cluster key that an ID, an alias or an ARN selects.
 fn encryption_key_name(id: &str) -> String {
-    let method = Method::Named {
-        id: id.to_owned(),
-        bucket_key: false,
-        context: None,
-    };
+    let method = Method::Named { id: id.to_owned(), bucket_key: false, context: None };
     method.key_name().unwrap_or(id).to_owned()
 }
 

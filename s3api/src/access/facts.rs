@@ -139,12 +139,7 @@ const fn key(name: &'static str, kind: Kind, source: Source) -> KnownKey {
 }
 
 const fn key_for(name: &'static str, kind: Kind, source: Source, actions: Actions) -> KnownKey {
-    KnownKey {
-        name,
-        kind,
-        source,
-        actions,
-    }
+    KnownKey { name, kind, source, actions }
 }
 
 /// A key whose name is `s3:` followed by the name of the header that holds its value.
@@ -158,13 +153,7 @@ pub(crate) const IF_MATCH: &str = "if-match";
 // The actions of each key, from AWS's Service Authorization Reference for S3.
 const LISTS: Actions = &["ListBucket", "ListBucketVersions"];
 const WRITES: Actions = &["PutObject"];
-const ACL_WRITES: Actions = &[
-    "CreateBucket",
-    "PutBucketAcl",
-    "PutObject",
-    "PutObjectAcl",
-    "PutObjectVersionAcl",
-];
+const ACL_WRITES: Actions = &["CreateBucket", "PutBucketAcl", "PutObject", "PutObjectAcl", "PutObjectVersionAcl"];
 const TAG_WRITES: Actions = &["PutObject", "PutObjectTagging", "PutObjectVersionTagging"];
 const RETENTION_WRITES: Actions = &["PutObject", "PutObjectRetention"];
 /// The actions on versions. The list includes the unversioned actions on annotations, because a `Deny` of those also
@@ -307,9 +296,7 @@ impl Key {
             return Ok(Key::Claim(name));
         }
         let known_key = KEYS.iter().find(|key| key.name.eq_ignore_ascii_case(name));
-        known_key
-            .map(Key::Known)
-            .ok_or_else(|| format!("\"{name}\" is not a supported condition key"))
+        known_key.map(Key::Known).ok_or_else(|| format!("\"{name}\" is not a supported condition key"))
     }
 
     pub(super) fn kind(&self) -> Kind {
@@ -395,10 +382,7 @@ impl Key {
 
     /// Whether the key is about the retention or the legal hold that the request sets.
     pub(super) fn is_request_lock(&self) -> bool {
-        matches!(
-            self.source(),
-            Some(Source::Header(MODE | LEGAL_HOLD) | Source::RetainUntil | Source::RetentionDays)
-        )
+        matches!(self.source(), Some(Source::Header(MODE | LEGAL_HOLD) | Source::RetainUntil | Source::RetentionDays))
     }
 
     /// Whether the parts of a multipart upload inherit the key's values from the request that created the upload.
@@ -431,10 +415,7 @@ pub(super) mod tests {
     impl TestFacts {
         pub(crate) fn new(facts: &[(&str, &[&str])]) -> TestFacts {
             let to_owned = |(name, values): &(&str, &[&str])| {
-                (
-                    (*name).to_owned(),
-                    values.iter().map(|value| (*value).to_owned()).collect(),
-                )
+                ((*name).to_owned(), values.iter().map(|value| (*value).to_owned()).collect())
             };
             TestFacts(facts.iter().map(to_owned).collect())
         }
@@ -443,9 +424,8 @@ pub(super) mod tests {
     impl Facts for TestFacts {
         fn values(&self, key: &Key) -> Vec<Cow<'_, str>> {
             let found = self.0.iter().find(|(name, _)| Key::parse(name).as_ref() == Ok(key));
-            found.map_or_else(Vec::new, |(_, values)| {
-                values.iter().map(|value| Cow::Borrowed(value.as_str())).collect()
-            })
+            found
+                .map_or_else(Vec::new, |(_, values)| values.iter().map(|value| Cow::Borrowed(value.as_str())).collect())
         }
     }
 

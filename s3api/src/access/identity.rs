@@ -124,10 +124,7 @@ impl Identity {
     /// The identity of a session of this key or role.
     #[must_use]
     pub fn with_session(&self, session: Session) -> Identity {
-        Identity {
-            session: Some(session),
-            ..self.clone()
-        }
+        Identity { session: Some(session), ..self.clone() }
     }
 
     /// Whether a policy withholds anything from this caller.
@@ -148,16 +145,14 @@ impl Identity {
     pub(super) fn restriction(&self) -> Option<String> {
         self.lineage().find_map(|identity| {
             let facts = IdentityFacts::new(identity, &Anonymous);
-            identity
-                .attached()
-                .find_map(|(source, policy, kind)| match (policy, kind) {
-                    (None, _) => Some(unreadable(source)),
-                    (Some(_), Kind::Limit | Kind::SessionLimit) => Some(format!("{source} restricts the caller")),
-                    (Some(policy), Kind::Own | Kind::Mapped) => {
-                        let statement = policy.possible_denial(&facts)?;
-                        Some(format!("{statement} of {source} is a Deny"))
-                    }
-                })
+            identity.attached().find_map(|(source, policy, kind)| match (policy, kind) {
+                (None, _) => Some(unreadable(source)),
+                (Some(_), Kind::Limit | Kind::SessionLimit) => Some(format!("{source} restricts the caller")),
+                (Some(policy), Kind::Own | Kind::Mapped) => {
+                    let statement = policy.possible_denial(&facts)?;
+                    Some(format!("{statement} of {source} is a Deny"))
+                }
+            })
         })
     }
 
@@ -237,8 +232,7 @@ impl Identity {
 
     /// Whether the policies are certain to decide alike for all objects whose `BUCKET/KEY` begins with `prefix`.
     pub(crate) fn is_uniform(&self, action: &str, prefix: &str) -> bool {
-        self.readable()
-            .all(|policy| policy.s3.is_uniform(&Caller::Anonymous, action, prefix, false))
+        self.readable().all(|policy| policy.s3.is_uniform(&Caller::Anonymous, action, prefix, false))
     }
 
     /// Whether this action can be allowed on some resource, under some condition. `has_grant` means that the caller
@@ -246,10 +240,7 @@ impl Identity {
     pub(crate) fn may_allow(&self, action: &str, has_grant: bool) -> bool {
         let mut is_allowed = has_grant;
         for (_, policy, kind) in self.lineage().flat_map(Identity::attached) {
-            match (
-                policy.map(|policy| policy.s3.may_allow(&Caller::Anonymous, action)),
-                kind,
-            ) {
+            match (policy.map(|policy| policy.s3.may_allow(&Caller::Anonymous, action)), kind) {
                 (None, _) | (Some(false), Kind::Limit | Kind::SessionLimit) => return false,
                 (Some(true), Kind::Own | Kind::Mapped) => is_allowed = true,
                 (Some(_), _) => {}

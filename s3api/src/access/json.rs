@@ -38,9 +38,7 @@ impl Json {
             Json::Text(_) => {}
             Json::Float(float) => float.spelling = spellings.next().unwrap_or_else(|| float.value.clone()),
             Json::List(items) => items.iter_mut().for_each(|item| item.restore_spellings(spellings)),
-            Json::Map(members) => members
-                .iter_mut()
-                .for_each(|(_, member)| member.restore_spellings(spellings)),
+            Json::Map(members) => members.iter_mut().for_each(|(_, member)| member.restore_spellings(spellings)),
         }
     }
 
@@ -168,16 +166,7 @@ mod tests {
     #[test]
     fn numbers_keep_their_spelling() {
         let json = Json::read(r#"["1.50", "\" 2.50 \\", 2024.10,true,7,-0, 1E+3, 123456789012345678901234]"#).unwrap();
-        let expected = [
-            "1.50",
-            r#"" 2.50 \"#,
-            "2024.10",
-            "true",
-            "7",
-            "-0",
-            "1E+3",
-            "123456789012345678901234",
-        ];
+        let expected = ["1.50", r#"" 2.50 \"#, "2024.10", "true", "7", "-0", "1E+3", "123456789012345678901234"];
         assert_eq!(json.texts().unwrap(), expected);
         assert_eq!(json.ambiguous_number(), Some("2024.10"));
     }
@@ -188,14 +177,7 @@ mod tests {
         let json = Json::read("\u{feff}{\r\n  \"a\": [true, 7, \"x\"]\r\n}\r\n");
         let list = Json::List(vec![text("true"), text("7"), text("x")]);
         assert_eq!(json, Ok(Json::Map(vec![("a".to_owned(), list)])));
-        for invalid in [
-            "",
-            "{",
-            "{\"a\": null}",
-            "{} {}",
-            "{\"a\": 1, \"a\": 2}",
-            &"[".repeat(100_000),
-        ] {
+        for invalid in ["", "{", "{\"a\": null}", "{} {}", "{\"a\": 1, \"a\": 2}", &"[".repeat(100_000)] {
             assert!(Json::read(invalid).is_err(), "{invalid:.40}");
         }
     }

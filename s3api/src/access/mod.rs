@@ -223,9 +223,7 @@ impl<'q> AccessRequest<'q> {
     fn decide_for(&self, identity: Option<&Identity>, findings: &Findings<'q>, facts: &dyn Facts) -> Decision<'q> {
         let denial =
             identity.and_then(|identity| identity.inherited_denial(self.rules.parsed_policy()?, self.query, facts));
-        let allowed_by = findings
-            .allowed_by
-            .filter(|_| denial.is_none() || !findings.is_inherited);
+        let allowed_by = findings.allowed_by.filter(|_| denial.is_none() || !findings.is_inherited);
         match (self.decide(allowed_by, &SessionFacts::new(identity, facts)), denial) {
             (Decision::Denied(DenialReason::NoRule), Some(reason)) => Decision::denied(reason),
             (decision, _) => decision,
@@ -234,9 +232,7 @@ impl<'q> AccessRequest<'q> {
 
     /// Applies the rules of the bucket. `allowed_by` is the statement of an identity policy that allows the request.
     fn decide(&self, allowed_by: Option<Basis<'q>>, facts: &dyn Facts) -> Decision<'q> {
-        let AccessRequest {
-            bucket, rules, query, ..
-        } = *self;
+        let AccessRequest { bucket, rules, query, .. } = *self;
         let granted_access = access(query.caller, bucket);
         let is_owner = matches!(query.caller, Caller::Key(key) if *key == bucket.owner);
         let as_owner = Decision::allowed("the access key owns the bucket");
@@ -273,11 +269,7 @@ impl<'q> AccessRequest<'q> {
         // Versioning would not protect against a writer that could delete versions. Without versioning, the only
         // version is the object itself.
         let destroys_history = query.action == "DeleteObjectVersion" && rules.is_versioned;
-        let required_grant = if destroys_history {
-            Action::Administer
-        } else {
-            self.grant
-        };
+        let required_grant = if destroys_history { Action::Administer } else { self.grant };
         if granted_access.allows(required_grant) {
             return Decision::allowed("the access key has a grant in the bucket");
         }
@@ -409,11 +401,7 @@ impl Ownership {
     }
 
     pub(crate) fn parse(name: &str) -> Option<Ownership> {
-        let all = [
-            Ownership::BucketOwnerEnforced,
-            Ownership::BucketOwnerPreferred,
-            Ownership::ObjectWriter,
-        ];
+        let all = [Ownership::BucketOwnerEnforced, Ownership::BucketOwnerPreferred, Ownership::ObjectWriter];
         all.into_iter().find(|ownership| ownership.name() == name)
     }
 }

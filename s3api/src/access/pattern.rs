@@ -62,9 +62,8 @@ impl Pattern {
         let mut rest = text;
         while let Some(char) = rest.chars().next() {
             if let Some(variable) = rest.strip_prefix("${") {
-                let (inside, after) = variable
-                    .split_once('}')
-                    .ok_or_else(|| format!("a variable in \"{text}\" has no closing brace"))?;
+                let (inside, after) =
+                    variable.split_once('}').ok_or_else(|| format!("a variable in \"{text}\" has no closing brace"))?;
                 tokens.push(Token::variable(inside)?);
                 rest = after;
                 continue;
@@ -258,9 +257,7 @@ impl Token {
         };
         let key = Key::parse(name.trim()).map_err(|reason| format!("the variable ${{{inside}}}: {reason}"))?;
         if key.is_multivalued() {
-            return Err(format!(
-                "${{{inside}}} has multiple values and cannot be used as a variable"
-            ));
+            return Err(format!("${{{inside}}} has multiple values and cannot be used as a variable"));
         }
         Ok(Token::Variable(Box::new(Variable { key, default })))
     }
@@ -357,10 +354,7 @@ fn search_by_bits<'t>(segment: &[Token], text: &'t str, case: Case, facts: &dyn 
         }
         // A match can start at any position of the text.
         let mut carry = 1;
-        for (word, mask) in reached
-            .iter_mut()
-            .zip(masks.entry(char).or_insert_with(|| mask_for(char)))
-        {
+        for (word, mask) in reached.iter_mut().zip(masks.entry(char).or_insert_with(|| mask_for(char))) {
             let next_carry = *word >> (WORD_BITS - 1);
             *word = (*word << 1 | carry) & *mask;
             carry = next_carry;
@@ -447,12 +441,7 @@ mod tests {
         assert!(!matches("home/${aws:username}/*", "home/anna/b/x", Some("anna/b")));
         assert!(matches("a${*}${?}${$}", "a*?$", None));
         assert!(!matches("a${*}", "abc", None));
-        for invalid in [
-            "${",
-            "${aws:nothing}",
-            "${aws:username, all}",
-            "${s3:RequestObjectTagKeys}",
-        ] {
+        for invalid in ["${", "${aws:nothing}", "${aws:username, all}", "${s3:RequestObjectTagKeys}"] {
             assert!(Pattern::parse(invalid, Wildcards::Yes).is_err(), "{invalid}");
         }
     }

@@ -148,13 +148,7 @@ impl Policy {
 
     pub(crate) fn evaluate(&self, query: &PolicyQuery<'_>, facts: &dyn Facts) -> PolicyDecision<'_> {
         let (meter, resource) = (Meter::new(facts), query.resource());
-        evaluate_statements(
-            &mut self.statements.iter(),
-            query.caller,
-            query.action,
-            &resource,
-            &meter,
-        )
+        evaluate_statements(&mut self.statements.iter(), query.caller, query.action, &resource, &meter)
     }
 
     /// Whether a statement depends on the data that `need` selects. With an `action`, only the statements that cover
@@ -202,9 +196,7 @@ impl Policy {
         };
         self.statements.iter().any(|statement| {
             (statement.covers("GetObject") || statement.covers("GetObjectVersion"))
-                && statement
-                    .principals
-                    .selects(|principal| principal.matches(&Caller::Anonymous))
+                && statement.principals.selects(|principal| principal.matches(&Caller::Anonymous))
                 && !statement.keys().all(is_fixed_by_url)
         })
     }
@@ -227,10 +219,7 @@ impl Policy {
 
     /// Replaces the names of access keys with their IDs.
     pub(crate) fn resolve(&mut self, names: &Tags) {
-        let principals = self
-            .statements
-            .iter_mut()
-            .flat_map(|statement| &mut statement.principals.items);
+        let principals = self.statements.iter_mut().flat_map(|statement| &mut statement.principals.items);
         for principal in principals {
             if let Principal::Key(key) | Principal::Session { role: key, .. } = principal
                 && let Some(id) = names.get(key)
@@ -307,8 +296,7 @@ impl Statement {
     }
 
     fn selects_resource(&self, resource: &str, facts: &dyn Facts) -> bool {
-        self.resources
-            .selects(|pattern| pattern.matches(resource, Case::Sensitive, facts))
+        self.resources.selects(|pattern| pattern.matches(resource, Case::Sensitive, facts))
     }
 }
 

@@ -70,10 +70,7 @@ struct Usage {
 impl Rates {
     /// Creates the rate limiter. Keys that have no limits of their own get `default`.
     pub fn new(default: Rate) -> Rates {
-        Rates {
-            default,
-            usage: Mutex::default(),
-        }
+        Rates { default, usage: Mutex::default() }
     }
 
     /// How many requests of each key were rejected.
@@ -108,11 +105,7 @@ impl Rates {
         if !delay.is_zero() {
             Box::pin(sleep(delay)).await;
         }
-        let metered = rate.bytes.map(|_| Metered {
-            rates: Arc::clone(self),
-            key: key.clone(),
-            rate,
-        });
+        let metered = rate.bytes.map(|_| Metered { rates: Arc::clone(self), key: key.clone(), rate });
         if let Some(metered) = metered.as_ref().filter(|_| unpaced.is_none()) {
             raw_body.set_throttle(metered.clone().upload_pacer());
         }
@@ -139,12 +132,8 @@ impl Rates {
         if usage_by_key.len() >= KEYS_MAX && !usage_by_key.contains_key(key) {
             usage_by_key.retain(|_, usage| now.saturating_duration_since(usage.updated_at) < IDLE_TIMEOUT);
         }
-        let usage = usage_by_key.entry(key.clone()).or_insert(Usage {
-            requests: 0,
-            bytes: 0,
-            updated_at: now,
-            rejected: 0,
-        });
+        let usage =
+            usage_by_key.entry(key.clone()).or_insert(Usage { requests: 0, bytes: 0, updated_at: now, rejected: 0 });
         usage.decay(rate, now);
         change(usage)
     }
@@ -230,18 +219,11 @@ mod tests {
     use super::*;
 
     fn rate(requests: u64, bytes: u64) -> Rate {
-        Rate {
-            requests: Some(requests),
-            bytes: Some(bytes),
-        }
+        Rate { requests: Some(requests), bytes: Some(bytes) }
     }
 
     fn metered(bytes_per_s: u64) -> Metered {
-        Metered {
-            rates: Arc::default(),
-            key: AccessKey("anna".into()),
-            rate: rate(0, bytes_per_s).or(Rate::default()),
-        }
+        Metered { rates: Arc::default(), key: AccessKey("anna".into()), rate: rate(0, bytes_per_s).or(Rate::default()) }
     }
 
     async fn upload(metered: &Metered, chunks: usize) {
@@ -254,10 +236,7 @@ mod tests {
 
     #[test]
     fn limits_of_a_key_override_the_defaults() {
-        let key_rate = Rate {
-            requests: Some(0),
-            bytes: None,
-        };
+        let key_rate = Rate { requests: Some(0), bytes: None };
         let effective = key_rate.or(rate(5, 7));
         assert_eq!((effective.requests, effective.bytes), (None, Some(7)));
         assert_eq!(Rate::default().or(rate(0, 0)), Rate::default());
@@ -303,12 +282,7 @@ mod tests {
         let (metered, started) = (metered(1 << 20), now());
         let download = async |_| {
             let source = stream::iter((0..4).map(|byte| Ok(Bytes::from(vec![byte; 256 << 10]))));
-            let chunks: Vec<Bytes> = metered
-                .clone()
-                .paced(Box::pin(source))
-                .map(Result::unwrap)
-                .collect()
-                .await;
+            let chunks: Vec<Bytes> = metered.clone().paced(Box::pin(source)).map(Result::unwrap).collect().await;
             let expected: Vec<u8> = (0..4).flat_map(|byte| vec![byte; 256 << 10]).collect();
             assert!(chunks.concat() == expected);
             // Transfers in progress must not use up the capacity for further requests.
@@ -324,13 +298,7 @@ mod tests {
     async fn an_upload_is_not_slowed_until_it_times_out() {
         let (metered, started) = (metered(1000), now());
         upload(&metered, 100).await;
-        assert_eq!(
-            now().duration_since(started).as_secs(),
-            UPLOAD_DELAY_GRACE.as_secs() + 99
-        );
-        assert!(
-            metered.charge(0) > Duration::from_secs(6000),
-            "the excess is still counted"
-        );
+        assert_eq!(now().duration_since(started).as_secs(), UPLOAD_DELAY_GRACE.as_secs() + 99);
+        assert!(metered.charge(0) > Duration::from_secs(6000), "the excess is still counted");
     }
 }

@@ -232,11 +232,7 @@ impl Surveyor<'_> {
                         source += &format!(", on {resources}");
                     }
                     if named.insert(source.clone()) {
-                        sources.push(if index == 0 {
-                            source
-                        } else {
-                            format!("{source}, for s3:{action}")
-                        });
+                        sources.push(if index == 0 { source } else { format!("{source}, for s3:{action}") });
                     }
                     if !address.is_some_and(|address| survey.skipped.lock().insert(address)) {
                         break;
@@ -267,11 +263,7 @@ impl Surveyor<'_> {
             grant: operation.grant,
             subject: Subject::None,
         });
-        decide(
-            identity,
-            &request,
-            &SurveyFacts::new(self.principal.as_ref(), evaluation),
-        )
+        decide(identity, &request, &SurveyFacts::new(self.principal.as_ref(), evaluation))
     }
 
     fn evaluation(&self, bound: Bound, excluded: BTreeSet<String>) -> Evaluation {

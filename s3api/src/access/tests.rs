@@ -16,10 +16,7 @@ use crate::settings::{Setting, Settings, SettingsChange};
 type Facts<'f> = &'f [(&'f str, &'f [&'f str])];
 
 fn bucket(grants: &[(&str, Access)]) -> BucketInfo {
-    let grant = |(key, access): &(&str, Access)| Grant {
-        key: AccessKey((*key).to_owned()),
-        access: *access,
-    };
+    let grant = |(key, access): &(&str, Access)| Grant { key: AccessKey((*key).to_owned()), access: *access };
     BucketInfo {
         id: BucketId([0; 16]),
         name: BucketName::parse("bucket").unwrap(),
@@ -30,9 +27,7 @@ fn bucket(grants: &[(&str, Access)]) -> BucketInfo {
 }
 
 fn settings(documents: &[(Setting, &str)]) -> Settings {
-    let change = documents
-        .iter()
-        .map(|(setting, text)| (*setting, Some((*text).to_owned())));
+    let change = documents.iter().map(|(setting, text)| (*setting, Some((*text).to_owned())));
     Settings::default().changed(&SettingsChange::from_iter(change)).unwrap()
 }
 
@@ -52,20 +47,13 @@ fn is_allowed(
     acl: Option<&str>,
     facts: Facts<'_>,
 ) -> bool {
-    let (action, key) = operation
-        .split_once(' ')
-        .map_or((operation, None), |(action, key)| (action, Some(key)));
+    let (action, key) = operation.split_once(' ').map_or((operation, None), |(action, key)| (action, Some(key)));
     let action = actions::expand(&format!("s3:{action}")).unwrap()[0].0;
     let caller = caller(caller_name);
     let request = AccessRequest {
         bucket,
         rules: settings.rules(bucket),
-        query: PolicyQuery {
-            caller: &caller,
-            action,
-            bucket: &bucket.name,
-            key,
-        },
+        query: PolicyQuery { caller: &caller, action, bucket: &bucket.name, key },
         grant: match action {
             _ if action.starts_with("Get") || action.starts_with("List") => Action::Read,
             _ if key.is_some() => Action::Write,
@@ -87,18 +75,8 @@ fn is_allowed(
 
 fn policy_allows(policy: &Value, caller_name: &str, operation: &str, facts: Facts<'_>) -> bool {
     let settings = settings(&[(Setting::Policy, &policy.to_string())]);
-    assert!(
-        matches!(settings.rules(&bucket(&[])).policy, PolicyRule::Parsed { .. }),
-        "{policy}"
-    );
-    is_allowed(
-        &bucket(&[("writer", Access::ReadWrite)]),
-        &settings,
-        caller_name,
-        operation,
-        None,
-        facts,
-    )
+    assert!(matches!(settings.rules(&bucket(&[])).policy, PolicyRule::Parsed { .. }), "{policy}");
+    is_allowed(&bucket(&[("writer", Access::ReadWrite)]), &settings, caller_name, operation, None, facts)
 }
 
 fn policy_of(statements: Value) -> Value {
@@ -131,18 +109,8 @@ fn example_policies_behave_as_aws_documents() {
         "arn:aws:iam::444455556666:user/anna"]}, "Action": ["s3:PutObject", "s3:PutObjectAcl"], "Resource": objects,
         "Condition": only_public});
     let uploads = policy_of(uploads);
-    assert!(policy_allows(
-        &uploads,
-        "anna",
-        "PutObject a",
-        &[("s3:x-amz-acl", &["public-read"])]
-    ));
-    assert!(policy_allows(
-        &uploads,
-        "111122223333",
-        "PutObject a",
-        &[("s3:x-amz-acl", &["public-read"])]
-    ));
+    assert!(policy_allows(&uploads, "anna", "PutObject a", &[("s3:x-amz-acl", &["public-read"])]));
+    assert!(policy_allows(&uploads, "111122223333", "PutObject a", &[("s3:x-amz-acl", &["public-read"])]));
     assert!(
         !policy_allows(&uploads, "anna", "PutObject a", &[])
             && !policy_allows(&uploads, "otto", "PutObject a", &[("s3:x-amz-acl", &["public-read"])])
@@ -172,18 +140,8 @@ fn example_policies_behave_as_aws_documents() {
 
     // Only with certain referrers.
     let referrers = json!({"StringLike": {"aws:Referer": ["http://www.example.com/*", "http://example.com/*"]}});
-    let referrers = policy_of(json!([statement(
-        "Allow",
-        json!("s3:GetObject"),
-        json!(objects),
-        referrers
-    )]));
-    assert!(policy_allows(
-        &referrers,
-        "",
-        "GetObject a",
-        &[("aws:Referer", &["http://example.com/x"])]
-    ));
+    let referrers = policy_of(json!([statement("Allow", json!("s3:GetObject"), json!(objects), referrers)]));
+    assert!(policy_allows(&referrers, "", "GetObject a", &[("aws:Referer", &["http://example.com/x"])]));
     assert!(!policy_allows(&referrers, "", "GetObject a", &[]));
 
     // A home prefix for each key.
@@ -203,18 +161,8 @@ fn example_policies_behave_as_aws_documents() {
 
     // A limit on the page size.
     let page_limit = json!({"NumericLessThanEquals": {"s3:max-keys": "10"}});
-    let page_limit = policy_of(json!([statement(
-        "Allow",
-        json!("s3:ListBucket"),
-        json!(ALL[0]),
-        page_limit
-    )]));
-    assert!(policy_allows(
-        &page_limit,
-        "",
-        "ListBucket",
-        &[("s3:max-keys", &["10"])]
-    ));
+    let page_limit = policy_of(json!([statement("Allow", json!("s3:ListBucket"), json!(ALL[0]), page_limit)]));
+    assert!(policy_allows(&page_limit, "", "ListBucket", &[("s3:max-keys", &["10"])]));
     assert!(
         !policy_allows(&page_limit, "", "ListBucket", &[("s3:max-keys", &["11"])])
             && !policy_allows(&page_limit, "", "ListBucket", &[])
@@ -222,66 +170,21 @@ fn example_policies_behave_as_aws_documents() {
 
     // Conditions on existing tags and on request tags.
     let tagged_done = json!({"StringEquals": {"s3:ExistingObjectTag/status": "done"}});
-    let tagged_done = policy_of(json!([statement(
-        "Allow",
-        json!("s3:GetObject"),
-        json!(objects),
-        tagged_done
-    )]));
-    assert!(policy_allows(
-        &tagged_done,
-        "",
-        "GetObject a",
-        &[("s3:ExistingObjectTag/status", &["done"])]
-    ));
-    assert!(!policy_allows(
-        &tagged_done,
-        "",
-        "GetObject a",
-        &[("s3:ExistingObjectTag/status", &["new"])]
-    ));
+    let tagged_done = policy_of(json!([statement("Allow", json!("s3:GetObject"), json!(objects), tagged_done)]));
+    assert!(policy_allows(&tagged_done, "", "GetObject a", &[("s3:ExistingObjectTag/status", &["done"])]));
+    assert!(!policy_allows(&tagged_done, "", "GetObject a", &[("s3:ExistingObjectTag/status", &["new"])]));
     let tags = json!({"ForAllValues:StringEquals": {"s3:RequestObjectTagKeys": ["Owner", "CreationDate"]}});
-    let tags = policy_of(json!([statement(
-        "Allow",
-        json!("s3:PutObjectTagging"),
-        json!(objects),
-        tags
-    )]));
-    assert!(policy_allows(
-        &tags,
-        "",
-        "PutObjectTagging a",
-        &[("s3:RequestObjectTagKeys", &["Owner"])]
-    ));
-    assert!(!policy_allows(
-        &tags,
-        "",
-        "PutObjectTagging a",
-        &[("s3:RequestObjectTagKeys", &["Owner", "Color"])]
-    ));
+    let tags = policy_of(json!([statement("Allow", json!("s3:PutObjectTagging"), json!(objects), tags)]));
+    assert!(policy_allows(&tags, "", "PutObjectTagging a", &[("s3:RequestObjectTagKeys", &["Owner"])]));
+    assert!(!policy_allows(&tags, "", "PutObjectTagging a", &[("s3:RequestObjectTagKeys", &["Owner", "Color"])]));
 
     // Objects may be created but never replaced. Uploading a part creates no object.
     let create = json!({"Null": {"s3:if-none-match": "true"}, "Bool": {"s3:ObjectCreationOperation": "true"}});
-    let create = policy_of(json!([statement(
-        "Deny",
-        json!("s3:PutObject"),
-        json!(objects),
-        create
-    )]));
+    let create = policy_of(json!([statement("Deny", json!("s3:PutObject"), json!(objects), create)]));
     let creation = ("s3:ObjectCreationOperation", ["true"].as_slice());
     assert!(!policy_allows(&create, "writer", "PutObject a", &[creation]));
-    assert!(policy_allows(
-        &create,
-        "writer",
-        "PutObject a",
-        &[creation, ("s3:if-none-match", &["*"])]
-    ));
-    assert!(policy_allows(
-        &create,
-        "writer",
-        "PutObject a",
-        &[("s3:ObjectCreationOperation", &["false"])]
-    ));
+    assert!(policy_allows(&create, "writer", "PutObject a", &[creation, ("s3:if-none-match", &["*"])]));
+    assert!(policy_allows(&create, "writer", "PutObject a", &[("s3:ObjectCreationOperation", &["false"])]));
 
     // `NotPrincipal`, `NotAction` and `NotResource`: only one key, which may write only under one prefix.
     let single_writer = json!([{"Effect": "Deny", "NotPrincipal": {"AWS": ["arn:aws:iam::444455556666:user/writer", "owner"]},
@@ -311,44 +214,20 @@ fn invalid_policy_is_rejected_with_location_and_reason() {
         (policy_with("Effect", json!("allow")), "Statement 1 (\"Mine\"): Effect"),
         (policy_with("Efect", json!("Allow")), "\"Efect\""),
         (policy_with("Principal", json!("anna")), "Principal"),
-        (
-            policy_with("Principal", json!({"Service": "logging.s3.amazonaws.com"})),
-            "\"Service\"",
-        ),
-        (
-            policy_with("Principal", json!({"AWS": "arn:aws:iam::1:user/*"})),
-            "not an access key",
-        ),
+        (policy_with("Principal", json!({"Service": "logging.s3.amazonaws.com"})), "\"Service\""),
+        (policy_with("Principal", json!({"AWS": "arn:aws:iam::1:user/*"})), "not an access key"),
         (policy_with("NotPrincipal", json!("*")), "same statement"),
-        (
-            policy_with("Sid", json!("x")).replace("\"Principal\"", "\"NotPrincipal\""),
-            "NotPrincipal",
-        ),
-        (
-            policy_with("Action", json!(["s3:GetObject", "s3:GetObjekt"])),
-            "\"s3:GetObjekt\"",
-        ),
+        (policy_with("Sid", json!("x")).replace("\"Principal\"", "\"NotPrincipal\""), "NotPrincipal"),
+        (policy_with("Action", json!(["s3:GetObject", "s3:GetObjekt"])), "\"s3:GetObjekt\""),
         (policy_with("Action", json!("s3:ListBucket")), "does not apply"),
         (policy_with("Action", json!([])), "Action"),
-        (
-            policy_with("Resource", json!("arn:aws:s3:::other/*")),
-            "not in the bucket",
-        ),
+        (policy_with("Resource", json!("arn:aws:s3:::other/*")), "not in the bucket"),
         (policy_with("Resource", json!("bucket/*")), "arn:aws:s3:::"),
-        (
-            policy_with("Condition", json!({"StringLik": {"s3:prefix": "a"}})),
-            "Condition: StringLik: s3:prefix",
-        ),
-        (
-            policy_with("Condition", json!({"StringLike": {"aws:SourceVpc": "a"}})),
-            "\"aws:SourceVpc\"",
-        ),
+        (policy_with("Condition", json!({"StringLik": {"s3:prefix": "a"}})), "Condition: StringLik: s3:prefix"),
+        (policy_with("Condition", json!({"StringLike": {"aws:SourceVpc": "a"}})), "\"aws:SourceVpc\""),
         (policy_with("Condition", json!({"StringLike": "a"})), "StringLike"),
         (policy_of(json!([])).to_string(), "Statement"),
-        (
-            json!({"Version": "2026-01-01", "Statement": []}).to_string(),
-            "2026-01-01",
-        ),
+        (json!({"Version": "2026-01-01", "Statement": []}).to_string(), "2026-01-01"),
         (json!({"Version": "2012-10-17", "Statment": []}).to_string(), "Statment"),
         (
             policy_with("Sid", json!("x"))
@@ -366,10 +245,7 @@ fn invalid_policy_is_rejected_with_location_and_reason() {
     }
     // A pattern may also match resources outside the bucket.
     for resource in ["arn:aws:s3:::*", "arn:aws:s3:::b*/*", "arn:aws-cn:s3:::bucket/*", "*"] {
-        assert!(
-            Policy::parse(&policy_with("Resource", json!(resource)), &name).is_ok(),
-            "{resource}"
-        );
+        assert!(Policy::parse(&policy_with("Resource", json!(resource)), &name).is_ok(), "{resource}");
     }
 }
 
@@ -409,40 +285,16 @@ fn public_access_block_revokes_public_access() {
         // read the object; whether the bucket is public.
         (&private_bucket, settings(&[]), [false, false, false], false),
         (&private_bucket, settings(&[policy]), [true, true, true], true),
-        (
-            &private_bucket,
-            settings(&[policy, block("RestrictPublicBuckets")]),
-            [false, false, true],
-            false,
-        ),
-        (
-            &private_bucket,
-            settings(&[policy, block("BlockPublicPolicy,IgnorePublicAcls")]),
-            [true, true, true],
-            true,
-        ),
+        (&private_bucket, settings(&[policy, block("RestrictPublicBuckets")]), [false, false, true], false),
+        (&private_bucket, settings(&[policy, block("BlockPublicPolicy,IgnorePublicAcls")]), [true, true, true], true),
         (&public_bucket, settings(&[]), [true, true, true], true),
-        (
-            &public_bucket,
-            settings(&[block("RestrictPublicBuckets")]),
-            [false, false, false],
-            false,
-        ),
-        (
-            &private_bucket,
-            settings(&[policy, block("NewerSetting")]),
-            [false, false, true],
-            false,
-        ),
+        (&public_bucket, settings(&[block("RestrictPublicBuckets")]), [false, false, false], false),
+        (&private_bucket, settings(&[policy, block("NewerSetting")]), [false, false, true], false),
     ];
     for (bucket, settings, expected, public) in &cases {
         let actual = ["", "other", "guest"]
             .map(|caller_name| is_allowed(bucket, settings, caller_name, "GetObject a", None, &[]));
-        assert_eq!(
-            (&actual, is_public(bucket, settings)),
-            (expected, *public),
-            "{settings:?}"
-        );
+        assert_eq!((&actual, is_public(bucket, settings)), (expected, *public), "{settings:?}");
     }
     let with_acls = |documents: &[(Setting, &str)]| {
         let settings = settings(documents);
@@ -456,14 +308,8 @@ fn public_access_block_revokes_public_access() {
     assert_eq!(with_acls(&[acl]), (true, true, true));
     assert_eq!(with_acls(&[]), (true, false, false));
     assert_eq!(with_acls(&[acl, block("IgnorePublicAcls")]), (false, false, false));
-    assert_eq!(
-        with_acls(&[acl, (Setting::Ownership, "BucketOwnerEnforced")]),
-        (false, false, false)
-    );
-    assert_eq!(
-        with_acls(&[acl, (Setting::Ownership, "ObjectWriter")]),
-        (true, true, true)
-    );
+    assert_eq!(with_acls(&[acl, (Setting::Ownership, "BucketOwnerEnforced")]), (false, false, false));
+    assert_eq!(with_acls(&[acl, (Setting::Ownership, "ObjectWriter")]), (true, true, true));
 }
 
 #[test]

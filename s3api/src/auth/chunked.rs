@@ -38,14 +38,7 @@ type TrailerList = Vec<(String, String)>;
 /// length is given. `Content-Encoding` is not reliable: some stores saved `aws-chunked` with their objects, and tools
 /// that copy those objects send it with unframed bodies.
 pub(super) fn is_framed(headers: &HeaderMap) -> bool {
-    let length = |name: &str| {
-        crate::http::headers::find(headers, name)?
-            .to_str()
-            .ok()?
-            .trim()
-            .parse::<u64>()
-            .ok()
-    };
+    let length = |name: &str| crate::http::headers::find(headers, name)?.to_str().ok()?.trim().parse::<u64>().ok();
     let content_length = length(CONTENT_LENGTH.as_str());
     let decoded_length = length("x-amz-decoded-content-length");
     match (content_length, decoded_length) {
@@ -65,14 +58,7 @@ pub(crate) fn is_coding(name: &str) -> bool {
 pub(crate) fn decode(source: ByteSource, signer: Option<ChunkSigner>, trailer: Trailer) -> (ByteSource, Trailers) {
     let trailers = Trailers::default();
     let decoder = Decoder::new(signer, trailer, Arc::clone(&trailers));
-    (
-        Box::pin(DecodedStream {
-            source,
-            decoder: Some(decoder),
-            ready: VecDeque::new(),
-        }),
-        trailers,
-    )
+    (Box::pin(DecodedStream { source, decoder: Some(decoder), ready: VecDeque::new() }), trailers)
 }
 
 struct DecodedStream {
@@ -126,11 +112,7 @@ enum State {
     /// Reading a chunk header.
     Header,
     /// Reading the data of a chunk.
-    Data {
-        remaining: u64,
-        signature: String,
-        hash: digest::Context,
-    },
+    Data { remaining: u64, signature: String, hash: digest::Context },
     /// Reading the CRLF after the data of a chunk.
     LineEnd,
     /// Reading the trailers after the last chunk.
@@ -139,13 +121,7 @@ enum State {
 
 impl Decoder {
     pub(crate) fn new(signer: Option<ChunkSigner>, trailer: Trailer, trailers: Trailers) -> Decoder {
-        Decoder {
-            signer,
-            trailer,
-            trailers,
-            state: State::Header,
-            line: Vec::new(),
-        }
+        Decoder { signer, trailer, trailers, state: State::Header, line: Vec::new() }
     }
 
     /// Consumes encoded input and appends the decoded bytes to `out`.
@@ -210,22 +186,12 @@ impl Decoder {
         let line = std::str::from_utf8(line).map_err(|_| invalid())?;
         let (len, extension) = line.split_once(';').unwrap_or((line, ""));
         let is_hex = !len.is_empty() && len.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let remaining = u64::from_str_radix(len, 16)
-            .ok()
-            .filter(|_| is_hex)
-            .ok_or_else(invalid)?;
-        let signature = extension
-            .strip_prefix("chunk-signature=")
-            .unwrap_or_default()
-            .to_owned();
+        let remaining = u64::from_str_radix(len, 16).ok().filter(|_| is_hex).ok_or_else(invalid)?;
+        let signature = extension.strip_prefix("chunk-signature=").unwrap_or_default().to_owned();
         if self.signer.is_some() && signature.is_empty() {
             return Err(malformed("a chunk has no signature"));
         }
-        self.state = State::Data {
-            remaining,
-            signature,
-            hash: digest::Context::new(&SHA256),
-        };
+        self.state = State::Data { remaining, signature, hash: digest::Context::new(&SHA256) };
         if remaining == 0 {
             self.check_chunk_signature()?;
             self.state = State::Trailers;
@@ -246,11 +212,7 @@ impl Decoder {
         match (&mut self.signer, &self.state) {
             (Some(signer), State::Data { signature, hash, .. }) => {
                 let is_valid = signer.check_chunk(hash.clone().finish().as_ref(), signature);
-                if is_valid {
-                    Ok(())
-                } else {
-                    Err(BodyError::ChunkSignatureMismatch)
-                }
+                if is_valid { Ok(()) } else { Err(BodyError::ChunkSignatureMismatch) }
             }
             (None, _) | (_, State::Header | State::LineEnd | State::Trailers) => Ok(()),
         }
@@ -263,14 +225,8 @@ impl Decoder {
         }
         let text = std::str::from_utf8(&self.line).map_err(|_| malformed("the trailers are not valid UTF-8"))?;
         let mut trailers = Vec::new();
-        for line in text
-            .split('\n')
-            .map(|line| line.trim_end_matches('\r'))
-            .filter(|line| !line.is_empty())
-        {
-            let (name, value) = line
-                .split_once(':')
-                .ok_or_else(|| malformed("a trailer has no value"))?;
+        for line in text.split('\n').map(|line| line.trim_end_matches('\r')).filter(|line| !line.is_empty()) {
+            let (name, value) = line.split_once(':').ok_or_else(|| malformed("a trailer has no value"))?;
             trailers.push((name.trim().to_ascii_lowercase(), value.trim().to_owned()));
         }
         if self.trailer == Trailer::Absent && !trailers.is_empty() {
@@ -286,18 +242,10 @@ impl Decoder {
             return Ok(());
         };
         let index = trailers.iter().position(|(name, _)| name == "x-amz-trailer-signature");
-        let (_, signature) = index
-            .map(|index| trailers.remove(index))
-            .ok_or_else(|| malformed("the trailers are not signed"))?;
-        let canonical: String = trailers
-            .iter()
-            .map(|(name, value)| format!("{name}:{value}\n"))
-            .collect();
-        if signer.check_trailer(&canonical, &signature) {
-            Ok(())
-        } else {
-            Err(BodyError::ChunkSignatureMismatch)
-        }
+        let (_, signature) =
+            index.map(|index| trailers.remove(index)).ok_or_else(|| malformed("the trailers are not signed"))?;
+        let canonical: String = trailers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
+        if signer.check_trailer(&canonical, &signature) { Ok(()) } else { Err(BodyError::ChunkSignatureMismatch) }
     }
 }
 
@@ -333,10 +281,7 @@ mod tests {
             assert_eq!(body, b"hello, trellis!");
             assert_eq!(trailers, [("x-amz-checksum-crc32".to_owned(), "AAAAAA==".to_owned())]);
         }
-        assert_eq!(
-            decode_in_steps(b"0\r\n\r\n", 3, Trailer::Present).unwrap(),
-            (vec![], vec![])
-        );
+        assert_eq!(decode_in_steps(b"0\r\n\r\n", 3, Trailer::Present).unwrap(), (vec![], vec![]));
     }
 
     proptest! {
@@ -375,11 +320,7 @@ mod tests {
         ];
         for wire in cases {
             let result = decode_in_steps(wire, 7, Trailer::Absent);
-            assert!(
-                matches!(result, Err(BodyError::Malformed(_))),
-                "{:?}: {result:?}",
-                String::from_utf8_lossy(wire)
-            );
+            assert!(matches!(result, Err(BodyError::Malformed(_))), "{:?}: {result:?}", String::from_utf8_lossy(wire));
         }
     }
 }

@@ -18,13 +18,7 @@ use crate::session::{Rejection, Session};
 
 /// The fields of a signed form, in the order in which S3 reports them as missing. The policy is last.
 const VERSION_2: [&str; 3] = ["AWSAccessKeyId", "Signature", "Policy"];
-const VERSION_4: [&str; 5] = [
-    "X-Amz-Algorithm",
-    "X-Amz-Credential",
-    "X-Amz-Date",
-    "X-Amz-Signature",
-    "Policy",
-];
+const VERSION_4: [&str; 5] = ["X-Amz-Algorithm", "X-Amz-Credential", "X-Amz-Date", "X-Amz-Signature", "Policy"];
 
 /// The result of authenticating a form.
 pub(crate) struct SignedForm {

@@ -81,9 +81,7 @@ pub(crate) struct Verifier {
 impl Verifier {
     /// The key or role whose permissions apply to a request that was signed with `signing_key`.
     pub(crate) fn principal(&self, signing_key: AccessKey) -> AccessKey {
-        self.session
-            .as_ref()
-            .map_or(signing_key, |session| session.parent.clone())
+        self.session.as_ref().map_or(signing_key, |session| session.parent.clone())
     }
 }
 
@@ -198,10 +196,7 @@ fn check_signature(
             // The user of a presigned URL may request stricter verification of the body than its signer did, but not
             // weaker.
             let candidates = std::iter::once(signed_hash).chain(hashes.iter().copied());
-            let hash = candidates
-                .into_iter()
-                .find(|hash| *hash != UNSIGNED)
-                .unwrap_or(UNSIGNED);
+            let hash = candidates.into_iter().find(|hash| *hash != UNSIGNED).unwrap_or(UNSIGNED);
             let signer = || Some(ChunkSigner::new(key, &params.date, &params.scope, params.signature));
             Payload::read(hash, &parts.headers, signer)
         }
@@ -213,10 +208,9 @@ fn check_scope(params: &AuthParams<'_>, service: Service, region: &str) -> Resul
         return Ok(());
     };
     let error = match params.location {
-        Location::Header => S3Error::with(
-            Code::AuthorizationHeaderMalformed,
-            format!("The authorization header is malformed; {text}"),
-        ),
+        Location::Header => {
+            S3Error::with(Code::AuthorizationHeaderMalformed, format!("The authorization header is malformed; {text}"))
+        }
         Location::Query { .. } => S3Error::with(
             Code::AuthorizationQueryParametersError,
             format!("Error parsing the X-Amz-Credential parameter; {text}"),
@@ -230,16 +224,10 @@ fn check_scope(params: &AuthParams<'_>, service: Service, region: &str) -> Resul
 
 /// Describes why a credential scope is invalid for this request; `None` if it is valid.
 fn scope_problem(scope: &Scope<'_>, date: &str, expected: Service, region: &str) -> Option<String> {
-    let Scope {
-        service,
-        region: signed_region,
-        date: day,
-    } = *scope;
+    let Scope { service, region: signed_region, date: day } = *scope;
     let expected = expected.name();
     if service != expected {
-        Some(format!(
-            "incorrect service \"{service}\". This endpoint belongs to \"{expected}\"."
-        ))
+        Some(format!("incorrect service \"{service}\". This endpoint belongs to \"{expected}\"."))
     } else if !region::accepts(region, signed_region) {
         Some(format!("the region '{signed_region}' is wrong; expecting '{region}'"))
     } else if !date.starts_with(day) {
@@ -254,10 +242,7 @@ fn check_time(params: &AuthParams<'_>, now: WallTime) -> Result<(), S3Error> {
         return scheme::check_skew(clock::parse_compact(&params.date), &params.date, now);
     }
     let signed_at = clock::parse_compact(&params.date).ok_or_else(|| {
-        S3Error::with(
-            Code::AccessDenied,
-            "AWS authentication requires a valid Date or x-amz-date header",
-        )
+        S3Error::with(Code::AccessDenied, "AWS authentication requires a valid Date or x-amz-date header")
     })?;
     let age = now.seconds() - signed_at.seconds();
     match params.location {
@@ -268,10 +253,7 @@ fn check_time(params: &AuthParams<'_>, now: WallTime) -> Result<(), S3Error> {
         Location::Query { expires_seconds } if age > expires_seconds || expires_seconds == 0 => {
             Err(S3Error::with(Code::AccessDenied, "Request has expired")
                 .field("X-Amz-Expires", expires_seconds.to_string())
-                .field(
-                    "Expires",
-                    clock::iso(WallTime::from_seconds(signed_at.seconds() + expires_seconds)),
-                )
+                .field("Expires", clock::iso(WallTime::from_seconds(signed_at.seconds() + expires_seconds)))
                 .field("ServerTime", clock::iso(now)))
         }
         Location::Header | Location::Query { .. } => Ok(()),
@@ -284,17 +266,10 @@ fn check_signed_headers(params: &AuthParams<'_>, parts: &Parts) -> Result<(), S3
         let mut names = params.signed_headers.as_bytes().split(|byte| *byte == b';');
         names.any(|signed| signed == name.as_bytes())
     };
-    let must_be_signed = parts
-        .headers
-        .keys()
-        .map(hyper::header::HeaderName::as_str)
-        .filter(|name| {
-            (name.starts_with("x-amz-") && !UNSIGNED_HEADERS.contains(name)) || search::HEADERS.contains(name)
-        });
-    let missing: Vec<&str> = std::iter::once("host")
-        .chain(must_be_signed)
-        .filter(|name| !is_signed(name))
-        .collect();
+    let must_be_signed = parts.headers.keys().map(hyper::header::HeaderName::as_str).filter(|name| {
+        (name.starts_with("x-amz-") && !UNSIGNED_HEADERS.contains(name)) || search::HEADERS.contains(name)
+    });
+    let missing: Vec<&str> = std::iter::once("host").chain(must_be_signed).filter(|name| !is_signed(name)).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -352,11 +327,7 @@ fn find_signed_hash<'h>(
         Ok(hash) => return Ok((hash, key)),
         Err(expected) => expected,
     };
-    let guess = |original: &Parts| {
-        (request.len() <= proxied::REQUEST_MAX_BYTES)
-            .then(|| verify(original))?
-            .ok()
-    };
+    let guess = |original: &Parts| (request.len() <= proxied::REQUEST_MAX_BYTES).then(|| verify(original))?.ok();
     let error = match proxied::verify_original(parts, &params.signed_headers, guess) {
         Ok(hash) => return Ok((hash, key)),
         Err(error) => error,

@@ -44,11 +44,7 @@ impl Payload {
         let payload = Payload::parse_mode(text, signer)?;
         match payload {
             Payload::Unsigned if chunked::is_framed(headers) => {
-                let trailer = if headers.contains_key("x-amz-trailer") {
-                    Trailer::Present
-                } else {
-                    Trailer::Absent
-                };
+                let trailer = if headers.contains_key("x-amz-trailer") { Trailer::Present } else { Trailer::Absent };
                 Ok(Payload::Chunks(None, trailer))
             }
             // A body with the hash of the empty string cannot contain framing.

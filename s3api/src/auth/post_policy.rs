@@ -85,21 +85,12 @@ impl Policy {
         let Ok(Value::Object(members)) = serde_json::from_slice(&standard_json(&json)) else {
             return Err(invalid("Invalid JSON."));
         };
-        if let Some(name) = members
-            .keys()
-            .find(|name| !["expiration", "conditions"].contains(&name.as_str()))
-        {
+        if let Some(name) = members.keys().find(|name| !["expiration", "conditions"].contains(&name.as_str())) {
             return Err(invalid(format!("Unexpected: '{name}'")));
         }
-        let expiration = members
-            .get("expiration")
-            .ok_or_else(|| invalid("Policy missing expiration."))?;
-        let conditions = members
-            .get("conditions")
-            .ok_or_else(|| invalid("Policy missing conditions."))?;
-        let conditions = conditions
-            .as_array()
-            .ok_or_else(|| invalid("Invalid 'conditions' value: must be a List."))?;
+        let expiration = members.get("expiration").ok_or_else(|| invalid("Policy missing expiration."))?;
+        let conditions = members.get("conditions").ok_or_else(|| invalid("Policy missing conditions."))?;
+        let conditions = conditions.as_array().ok_or_else(|| invalid("Invalid 'conditions' value: must be a List."))?;
         Ok(Policy {
             expiration: expiration
                 .as_str()
@@ -115,30 +106,18 @@ impl Policy {
         if now > self.expiration {
             return Err(denied("Policy expired.".to_owned()));
         }
-        if let Some(condition) = self
-            .conditions
-            .iter()
-            .find(|condition| !condition.predicate.holds(fields))
-        {
+        if let Some(condition) = self.conditions.iter().find(|condition| !condition.predicate.holds(fields)) {
             return Err(denied(format!("Policy Condition failed: {}", condition.text)));
         }
         let is_exempt =
             |name: &str| EXEMPT_FIELDS.contains(&name) || EXEMPT_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-        let is_named = |name: &str| {
-            self.conditions
-                .iter()
-                .any(|condition| condition.predicate.name() == Some(name))
-        };
+        let is_named = |name: &str| self.conditions.iter().any(|condition| condition.predicate.name() == Some(name));
         if let Some(name) = fields.keys().find(|name| !is_exempt(name) && !is_named(name)) {
             return Err(denied(format!("Extra input fields: {name}")));
         }
-        let lengths = self
-            .conditions
-            .iter()
-            .filter_map(|condition| condition.predicate.length());
-        Ok(lengths.fold(0..=u64::MAX, |allowed, next| {
-            *allowed.start().max(next.start())..=*allowed.end().min(next.end())
-        }))
+        let lengths = self.conditions.iter().filter_map(|condition| condition.predicate.length());
+        Ok(lengths
+            .fold(0..=u64::MAX, |allowed, next| *allowed.start().max(next.start())..=*allowed.end().min(next.end())))
     }
 }
 
@@ -161,21 +140,14 @@ impl Condition {
                     let text = "Invalid Simple-Condition: Simple-Conditions must have exactly one property specified.";
                     return Err(invalid(text));
                 };
-                let value = value
-                    .as_str()
-                    .ok_or_else(|| invalid("Invalid Simple-Condition: value must be a string."))?;
+                let value =
+                    value.as_str().ok_or_else(|| invalid("Invalid Simple-Condition: value must be a string."))?;
                 Ok(Condition {
-                    predicate: Predicate::Equals {
-                        name: name.to_lowercase(),
-                        value: value.to_owned(),
-                    },
+                    predicate: Predicate::Equals { name: name.to_lowercase(), value: value.to_owned() },
                     text: format_list(&["eq".into(), format!("${name}").into(), value.into()]),
                 })
             }
-            Value::Array(items) => Ok(Condition {
-                predicate: Predicate::parse(items)?,
-                text: format_list(items),
-            }),
+            Value::Array(items) => Ok(Condition { predicate: Predicate::parse(items)?, text: format_list(items) }),
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
                 Err(invalid("Invalid condition test: must be a List or Object."))
             }
@@ -221,9 +193,9 @@ impl Predicate {
         match self {
             Predicate::Equals { name, value } => fields.get(name) == Some(value),
             // The content type can be a comma-separated list, in which every item must match.
-            Predicate::StartsWith { name, prefix } if name == "content-type" => fields
-                .get(name)
-                .is_some_and(|types| types.split(',').all(|item| item.trim_start().starts_with(prefix))),
+            Predicate::StartsWith { name, prefix } if name == "content-type" => {
+                fields.get(name).is_some_and(|types| types.split(',').all(|item| item.trim_start().starts_with(prefix)))
+            }
             Predicate::StartsWith { name, prefix } => fields.get(name).is_some_and(|value| value.starts_with(prefix)),
             Predicate::Length(_) => true,
             Predicate::Never => false,
@@ -265,12 +237,8 @@ mod tests {
     }
 
     fn check(conditions: &str, fields: &[(&str, &str)]) -> Result<RangeInclusive<u64>, (Code, String)> {
-        let fields = fields
-            .iter()
-            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let policy = parse(&format!(
-            "{{\"expiration\":\"2013-05-24T00:00:00.000Z\",\"conditions\":{conditions}}}"
-        ));
+        let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let policy = parse(&format!("{{\"expiration\":\"2013-05-24T00:00:00.000Z\",\"conditions\":{conditions}}}"));
         let checked = policy.and_then(|policy| policy.check(&fields.collect(), NOW));
         checked.map_err(|error| (error.code, error.message.into_owned()))
     }
@@ -290,19 +258,13 @@ mod tests {
         assert_eq!(check(conditions, &form), Ok(5..=7));
         let denied = |fields: &[(&str, &str)], reason: &str| {
             let (code, message) = check(conditions, fields).unwrap_err();
-            assert_eq!(
-                (code, message),
-                (Code::AccessDenied, format!("Invalid according to Policy: {reason}"))
-            );
+            assert_eq!((code, message), (Code::AccessDenied, format!("Invalid according to Policy: {reason}")));
         };
         denied(&[&form[..], &[("expires", "")]].concat(), "Extra input fields: expires");
         denied(&form[..2], "Policy Condition failed: [\"eq\", \"$acl\", \"private\"]");
         denied(&form[1..], "Policy Condition failed: [\"eq\", \"$bUcket\", \"b\"]");
         let wrong_prefix = [form[0], ("key", "User/a"), form[2]];
-        denied(
-            &wrong_prefix,
-            "Policy Condition failed: [\"StArts-with\", \"$Key\", \"user/\"]",
-        );
+        denied(&wrong_prefix, "Policy Condition failed: [\"StArts-with\", \"$Key\", \"user/\"]");
     }
 
     #[test]
@@ -316,11 +278,7 @@ mod tests {
             assert!(check(conditions, &[("key", "other")]).is_err(), "{conditions}");
         }
         for conditions in ["[,]", r#"[{"key": "a"},,]"#, r#"[{"key": "\a"}]"#] {
-            assert_eq!(
-                check(conditions, &[]).unwrap_err().0,
-                Code::InvalidPolicyDocument,
-                "{conditions}"
-            );
+            assert_eq!(check(conditions, &[]).unwrap_err().0, Code::InvalidPolicyDocument, "{conditions}");
         }
         let json = "\u{feff}{\"expiration\": \"2013-05-24T00:00:00Z\", \"conditions\": []}";
         let mut lines = base64_simd::STANDARD.encode_to_string(json) + "\n";
@@ -339,11 +297,7 @@ mod tests {
     #[test]
     fn unsatisfiable_policy_denies_and_malformed_policy_is_rejected() {
         for conditions in [r#"[["eq", "key", "a"]]"#, r#"[["content-length-range", "test", "10"]]"#] {
-            assert_eq!(
-                check(conditions, &[]).unwrap_err().0,
-                Code::AccessDenied,
-                "{conditions}"
-            );
+            assert_eq!(check(conditions, &[]).unwrap_err().0, Code::AccessDenied, "{conditions}");
         }
         for conditions in [
             "{}",
@@ -356,11 +310,7 @@ mod tests {
             r#"[["content-length-range", -1, 0]]"#,
             r#"[["like", "$key", "a"]]"#,
         ] {
-            assert_eq!(
-                check(conditions, &[]).unwrap_err().0,
-                Code::InvalidPolicyDocument,
-                "{conditions}"
-            );
+            assert_eq!(check(conditions, &[]).unwrap_err().0, Code::InvalidPolicyDocument, "{conditions}");
         }
         for json in [
             "",
@@ -380,12 +330,6 @@ mod tests {
         let policy = parse(r#"{"expiration": "2013-05-24T00:00:00Z", "conditions": []}"#).unwrap();
         assert!(policy.check(&Fields::new(), NOW).is_ok());
         let later = WallTime::from_seconds(NOW.seconds() + 1);
-        assert!(
-            policy
-                .check(&Fields::new(), later)
-                .unwrap_err()
-                .message
-                .ends_with("Policy expired.")
-        );
+        assert!(policy.check(&Fields::new(), later).unwrap_err().message.ends_with("Policy expired."));
     }
 }

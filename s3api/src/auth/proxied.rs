@@ -29,9 +29,7 @@ pub(super) fn verify_original<T>(
     let verify_encodings = |mut original: Parts| {
         let mut encodings = SIGNED_ENCODINGS.into_iter().filter(|_| signs_encoding);
         encodings.find_map(|encoding| {
-            original
-                .headers
-                .insert(ACCEPT_ENCODING, HeaderValue::from_static(encoding));
+            original.headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(encoding));
             verify(&original)
         })
     };
@@ -79,9 +77,7 @@ fn possible_cause(parts: &Parts, signed_headers: &str) -> Option<String> {
         ));
     }
     let host = host(parts);
-    let has_port = host
-        .rsplit_once(':')
-        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let has_port = host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let change = match has_port {
         false => "removed a port from the Host header",
         true if is_forwarded(&parts.headers) => "changed the Host header",

@@ -68,12 +68,10 @@ pub(super) fn parse<'r>(parts: &'r Parts, query: &'r Query) -> Result<Option<Any
         (Some(value), _) => {
             let text = value.to_str().map_err(|_| Code::AuthorizationHeaderMalformed)?;
             match text.trim_ascii().split_once([' ', '\t']) {
-                Some(("AWS", rest)) => version_2::AuthParams::from_header(rest, parts)
-                    .map(AnyAuthParams::Version2)
-                    .map(Some),
-                words => from_header(words.unwrap_or((text, "")), parts)
-                    .map(AnyAuthParams::Version4)
-                    .map(Some),
+                Some(("AWS", rest)) => {
+                    version_2::AuthParams::from_header(rest, parts).map(AnyAuthParams::Version2).map(Some)
+                }
+                words => from_header(words.unwrap_or((text, "")), parts).map(AnyAuthParams::Version4).map(Some),
             }
         }
         (None, true) => from_query(query).map(AnyAuthParams::Version4).map(Some),
@@ -149,9 +147,7 @@ fn from_query(query: &Query) -> Result<AuthParams<'_>, S3Error> {
     }
     let (access_key, scope) = split_credential(field("X-Amz-Credential")?)
         .ok_or_else(|| invalid("Error parsing the X-Amz-Credential parameter; the Credential is mal-formed"))?;
-    let expires: i64 = field("X-Amz-Expires")?
-        .parse()
-        .map_err(|_| invalid("X-Amz-Expires should be a number"))?;
+    let expires: i64 = field("X-Amz-Expires")?.parse().map_err(|_| invalid("X-Amz-Expires should be a number"))?;
     match expires {
         ..0 => return Err(invalid("X-Amz-Expires must be non-negative")),
         0..=PRESIGNED_MAX_SECONDS => {}
@@ -168,9 +164,7 @@ fn from_query(query: &Query) -> Result<AuthParams<'_>, S3Error> {
         date: field("X-Amz-Date")?.into(),
         signed_headers: lowercase(field("X-Amz-SignedHeaders")?),
         signature: field("X-Amz-Signature")?,
-        location: Location::Query {
-            expires_seconds: expires,
-        },
+        location: Location::Query { expires_seconds: expires },
     })
 }
 

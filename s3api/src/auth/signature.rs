@@ -77,19 +77,12 @@ impl SigningKey {
 
 impl ChunkSigner {
     pub(crate) fn new(key: SigningKey, date: &str, scope: &Scope<'_>, seed: &str) -> ChunkSigner {
-        ChunkSigner {
-            key,
-            date: date.to_owned(),
-            scope: scope.text(),
-            previous: seed.to_owned(),
-        }
+        ChunkSigner { key, date: date.to_owned(), scope: scope.text(), previous: seed.to_owned() }
     }
 
     /// Verifies the signature of the next chunk, given the SHA-256 of its data.
     pub(in super::super) fn check_chunk(&mut self, hash: &[u8], signature: &str) -> bool {
-        let ChunkSigner {
-            date, scope, previous, ..
-        } = &*self;
+        let ChunkSigner { date, scope, previous, .. } = &*self;
         let empty = hex(&sha256(b""));
         let hash = hex(hash);
         let text = format!("AWS4-HMAC-SHA256-PAYLOAD\n{date}\n{scope}\n{previous}\n{empty}\n{hash}");
@@ -98,9 +91,7 @@ impl ChunkSigner {
 
     /// Verifies the signature of the trailers, given in canonical form: `name:value` and a line feed for each.
     pub(in super::super) fn check_trailer(&mut self, trailers: &str, signature: &str) -> bool {
-        let ChunkSigner {
-            date, scope, previous, ..
-        } = &*self;
+        let ChunkSigner { date, scope, previous, .. } = &*self;
         let hash = hex(&sha256(trailers.as_bytes()));
         let text = format!("AWS4-HMAC-SHA256-TRAILER\n{date}\n{scope}\n{previous}\n{hash}");
         self.advance(&text, signature)
@@ -167,10 +158,7 @@ pub(super) fn canonical_requests(parts: &Parts, paths: &[String], signed_headers
     const BLANKS: [&[char]; 2] = [&[' ', '\t'], &[' ']];
     let query = parts.uri.query().map(canonical_query).unwrap_or_default();
     // Most SDKs collapse all white space, but the SDK for Go collapses only spaces.
-    let has_tabs = parts
-        .headers
-        .values()
-        .any(|value| memchr(b'\t', value.as_bytes()).is_some());
+    let has_tabs = parts.headers.values().any(|value| memchr(b'\t', value.as_bytes()).is_some());
     let request = |path: &str, blanks: &[char]| {
         let mut text = String::with_capacity(512);
         text.extend([parts.method.as_str(), "\n", path, "\n", &query, "\n"]);
@@ -197,10 +185,7 @@ fn canonical_query(query: &str) -> String {
     let mut pairs: Vec<(String, String)> = query.split('&').filter(|pair| !pair.is_empty()).map(pair).collect();
     pairs.retain(|(name, _)| name != "X-Amz-Signature");
     pairs.sort();
-    let pairs: Vec<String> = pairs
-        .into_iter()
-        .map(|(name, value)| format!("{name}={value}"))
-        .collect();
+    let pairs: Vec<String> = pairs.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
     pairs.join("&")
 }
 
@@ -242,11 +227,7 @@ mod tests {
     const SECRET: &str = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY";
 
     fn scope() -> Scope<'static> {
-        Scope {
-            date: "20130524",
-            region: "us-east-1",
-            service: "s3",
-        }
+        Scope { date: "20130524", region: "us-east-1", service: "s3" }
     }
 
     impl SigningKey {
@@ -299,10 +280,7 @@ mod tests {
         let mut signer = ChunkSigner::new(key, "20130524T000000Z", &scope(), seed);
         let hash = |len: usize| sha256(&vec![b'a'; len]);
         let signatures = [
-            (
-                65_536,
-                "ad80c730a21e5b8d04586a2213dd63b9a0e99e0e2307b0ade35a65485a288648",
-            ),
+            (65_536, "ad80c730a21e5b8d04586a2213dd63b9a0e99e0e2307b0ade35a65485a288648"),
             (1024, "0055627c9e194cb4542bae2aa5492e3c1575bbb81b612b7d234b86a503ef5497"),
             (0, "b6c6ea8a5354eaf15b3cb7646744f4275b71ea724fed81ceb9323e279d449df9"),
         ];
@@ -314,13 +292,9 @@ mod tests {
 
     #[test]
     fn cached_signing_key_is_not_reused_for_another_secret_or_day() {
-        for (secret, date) in [
-            ("ab", "20300101"),
-            ("ab", "20300101"),
-            ("ac", "20300101"),
-            ("a", "20300101"),
-            ("a", "20300102"),
-        ] {
+        for (secret, date) in
+            [("ab", "20300101"), ("ab", "20300101"), ("ac", "20300101"), ("a", "20300101"), ("a", "20300102")]
+        {
             let secret = Secret(secret.to_owned());
             let scope = Scope { date, ..scope() };
             assert_eq!(

@@ -96,9 +96,9 @@ impl UnreadBody {
         let boundary = form::boundary(headers)?;
         match self.payload {
             Payload::Unsigned => Form::read(&boundary, with_idle_timeout(self.raw_body, self.idle_timeout)).await,
-            Payload::File(_) | Payload::Hash(_) | Payload::Chunks(..) => Err(S3Error::not_implemented(
-                "A POST form with a payload hash or aws-chunked encoding",
-            )),
+            Payload::File(_) | Payload::Hash(_) | Payload::Chunks(..) => {
+                Err(S3Error::not_implemented("A POST form with a payload hash or aws-chunked encoding"))
+            }
         }
     }
 
@@ -129,11 +129,7 @@ impl UnreadBody {
 }
 
 fn with_idle_timeout(raw_body: RawBody, idle_timeout: Duration) -> ByteSource {
-    Box::pin(TimedBody {
-        raw_body,
-        idle_timeout,
-        idle_timer: None,
-    })
+    Box::pin(TimedBody { raw_body, idle_timeout, idle_timer: None })
 }
 
 /// The checksum that the client declares, in a header or in a trailer.
@@ -155,23 +151,14 @@ fn declared_checksum(
             None => Ok(None),
         };
     };
-    let algorithm = Algorithm::ALL
-        .into_iter()
-        .find(|algorithm| algorithm.header().eq_ignore_ascii_case(name.trim()));
-    let unsupported = || {
-        S3Error::with(
-            Code::InvalidRequest,
-            "The value specified in the x-amz-trailer header is not supported",
-        )
-    };
+    let algorithm = Algorithm::ALL.into_iter().find(|algorithm| algorithm.header().eq_ignore_ascii_case(name.trim()));
+    let unsupported =
+        || S3Error::with(Code::InvalidRequest, "The value specified in the x-amz-trailer header is not supported");
     let algorithm = algorithm.ok_or_else(unsupported)?;
     let read_trailer = move || {
         let trailers = trailers?;
         let trailers = trailers.lock();
-        trailers
-            .iter()
-            .find(|(name, _)| name == algorithm.header())
-            .map(|(_, value)| value.clone())
+        trailers.iter().find(|(name, _)| name == algorithm.header()).map(|(_, value)| value.clone())
     };
     Ok(Some((algorithm, DeclaredChecksum::Trailer(Box::new(read_trailer)))))
 }
@@ -210,9 +197,5 @@ impl Stream for TimedBody {
 }
 
 fn body_error(error: &hyper::Error) -> BodyError {
-    if error.is_incomplete_message() {
-        BodyError::Incomplete
-    } else {
-        BodyError::Disconnected(error.to_string())
-    }
+    if error.is_incomplete_message() { BodyError::Incomplete } else { BodyError::Disconnected(error.to_string()) }
 }

@@ -14,12 +14,8 @@ pub(crate) fn find<'r>(
     query: &'r Query,
     access_key: &str,
 ) -> Result<Option<&'r str>, Rejection> {
-    let in_headers = headers
-        .get_all(const { HeaderName::from_static(SECURITY_TOKEN) })
-        .into_iter();
-    let in_query = query
-        .iter()
-        .filter(|(name, _)| name.eq_ignore_ascii_case(SECURITY_TOKEN));
+    let in_headers = headers.get_all(const { HeaderName::from_static(SECURITY_TOKEN) }).into_iter();
+    let in_query = query.iter().filter(|(name, _)| name.eq_ignore_ascii_case(SECURITY_TOKEN));
     let mut tokens = in_headers
         .map(|value| value.as_bytes())
         .chain(in_query.map(|(_, value)| value.as_bytes()))

@@ -85,11 +85,9 @@ impl AuthParams {
     pub(crate) fn from_query(query: &Query) -> Result<Option<AuthParams>, S3Error> {
         let text = |name: &str| query.text(name).map(str::to_owned);
         match (text("AWSAccessKeyId"), text("Signature"), text("Expires")) {
-            (Some(access_key), Some(signature), Some(expires)) => Ok(Some(AuthParams {
-                access_key,
-                signature,
-                validity: Validity::Until(expires),
-            })),
+            (Some(access_key), Some(signature), Some(expires)) => {
+                Ok(Some(AuthParams { access_key, signature, validity: Validity::Until(expires) }))
+            }
             (None, None, _) => Ok(None),
             (_, _, _) => Err(S3Error::with(
                 Code::AccessDenied,
@@ -156,9 +154,7 @@ impl AuthParams {
     /// Rejects a search. The signature does not cover its query, so a client that holds the URL of a listing could add
     /// one and probe tags and metadata.
     pub(super) fn check_search(parts: &Parts, query: &Query) -> Result<(), S3Error> {
-        let search_query = query
-            .get(LIST_TYPE)
-            .and_then(|_| search::queries(query, &parts.headers).next());
+        let search_query = query.get(LIST_TYPE).and_then(|_| search::queries(query, &parts.headers).next());
         search_query.map_or(Ok(()), |(name, value)| {
             let message = format!("Signature Version 2 does not cover {name}. Please use AWS4-HMAC-SHA256.");
             Err(S3Error::argument(name, &String::from_utf8_lossy(value), message))
@@ -174,10 +170,7 @@ impl AuthParams {
         secret: &Secret,
     ) -> Result<(), S3Error> {
         let candidates = self.strings_to_sign(parts, query, path);
-        if candidates
-            .iter()
-            .any(|text| is_valid_signature(&self.signature, text, secret))
-        {
+        if candidates.iter().any(|text| is_valid_signature(&self.signature, text, secret)) {
             return Ok(());
         }
         Err(S3Error::new(Code::SignatureDoesNotMatch)
@@ -214,10 +207,7 @@ impl AuthParams {
         };
         let parameters = covered_parameters(query);
         let mut texts = Vec::new();
-        for (date, headers) in dates
-            .iter()
-            .flat_map(|date| headers.iter().map(move |headers| (date, headers)))
-        {
+        for (date, headers) in dates.iter().flat_map(|date| headers.iter().map(move |headers| (date, headers))) {
             let start = format!("{}\n{md5}\n{content_type}\n{date}\n{headers}", parts.method);
             texts.extend(paths.iter().map(|path| format!("{start}{path}{parameters}")));
         }
@@ -241,9 +231,8 @@ fn amz_headers(parts: &Parts, query: &Query, excluded: &[&str]) -> String {
     let names = parts.headers.keys().map(hyper::header::HeaderName::as_str);
     for name in names.filter(|name| name.starts_with("x-amz-") && !excluded.contains(name)) {
         let values = parts.headers.get_all(name).iter();
-        let values: Vec<String> = values
-            .map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned())
-            .collect();
+        let values: Vec<String> =
+            values.map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned()).collect();
         lines.insert(name.to_owned(), values.join(","));
     }
     for (name, value) in query.iter() {
@@ -264,10 +253,7 @@ fn covered_parameters(query: &Query) -> String {
     let mut pairs: Vec<(&str, &str)> = query.iter().filter(|(name, _)| COVERED.contains(name)).collect();
     pairs.sort_by_key(|(name, _)| *name);
     let texts = pairs.iter().enumerate().map(|(index, (name, value))| {
-        let (separator, equals) = (
-            if index == 0 { '?' } else { '&' },
-            if value.is_empty() { "" } else { "=" },
-        );
+        let (separator, equals) = (if index == 0 { '?' } else { '&' }, if value.is_empty() { "" } else { "=" });
         format!("{separator}{name}{equals}{value}")
     });
     texts.collect()
@@ -291,11 +277,7 @@ mod tests {
     fn string_to_sign(request: hyper::http::request::Builder, path: &str) -> String {
         let error = check(request, path).unwrap_err();
         assert_eq!(error.code, Code::SignatureDoesNotMatch);
-        let (_, text) = error
-            .fields
-            .into_iter()
-            .find(|(name, _)| *name == "StringToSign")
-            .unwrap();
+        let (_, text) = error.fields.into_iter().find(|(name, _)| *name == "StringToSign").unwrap();
         text
     }
 
@@ -332,10 +314,7 @@ mod tests {
         let error_code = |path, date| check(path, signature, date).unwrap_err().code;
         assert_eq!(error_code(renamed, date), Code::SignatureDoesNotMatch);
         let late = "Tue, 27 Mar 2007 19:52:42 +0000";
-        assert_eq!(
-            error_code("/johnsmith/photos/puppy.jpg", late),
-            Code::RequestTimeTooSkewed
-        );
+        assert_eq!(error_code("/johnsmith/photos/puppy.jpg", late), Code::RequestTimeTooSkewed);
         assert_eq!(error_code("/johnsmith/photos/puppy.jpg", "soon"), Code::AccessDenied);
     }
 

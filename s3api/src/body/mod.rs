@@ -97,10 +97,7 @@ pub enum BodyItem {
 impl Body {
     /// Creates a body that is verified against `expected`.
     pub fn new(source: ByteSource, expected: Expected) -> Body {
-        let algorithm = expected
-            .checksum
-            .as_ref()
-            .map_or(Algorithm::Crc64Nvme, |(algorithm, _)| *algorithm);
+        let algorithm = expected.checksum.as_ref().map_or(Algorithm::Crc64Nvme, |(algorithm, _)| *algorithm);
         let mut hashers = vec![Algorithm::Md5.hasher()];
         if expected.sha256.is_some() {
             hashers.push(Algorithm::Sha256.hasher());
@@ -131,10 +128,7 @@ impl Body {
 
     /// Creates a body from a stored object of `size` bytes.
     pub fn from_stream(stream: ByteStream, size: u64) -> Body {
-        let expected = Expected {
-            size: Some(size),
-            ..Expected::default()
-        };
+        let expected = Expected { size: Some(size), ..Expected::default() };
         Body::new(Box::pin(StoredSource(stream)), expected)
     }
 
@@ -142,10 +136,7 @@ impl Body {
     #[must_use]
     pub fn with_checksum_algorithm(self, algorithm: Option<Algorithm>) -> Body {
         let checksum = algorithm.map(|algorithm| (algorithm, DeclaredChecksum::Nothing));
-        let expected = Expected {
-            checksum,
-            ..self.expected
-        };
+        let expected = Expected { checksum, ..self.expected };
         Body {
             batch_hasher: self.batch_hasher,
             encryption: self.encryption,
@@ -160,10 +151,7 @@ impl Body {
         if content_address.is_some() {
             self.add_hasher(Algorithm::Sha256);
         }
-        Body {
-            content_address,
-            ..self
-        }
+        Body { content_address, ..self }
     }
 
     /// Moves the hashing of large blocks to dedicated threads, which batch them with those of other bodies.
@@ -251,9 +239,7 @@ impl Body {
     /// Reads the next `bytes` bytes as one block. A shorter block is the last, after which the caller must call
     /// [`Body::end`]. Large blocks are hashed in the background, so calls must not be mixed with [`Body::next`].
     pub async fn block(&mut self, bytes: usize) -> Result<Bytes, BodyError> {
-        let requested_bytes = self
-            .encryptor()
-            .map_or(bytes, |encryptor| encryptor.plaintext_needed(bytes));
+        let requested_bytes = self.encryptor().map_or(bytes, |encryptor| encryptor.plaintext_needed(bytes));
         let block = self.fill(requested_bytes).await?;
         match &mut self.batch_hasher {
             _ if block.is_empty() => {}
@@ -267,8 +253,7 @@ impl Body {
 
     /// Whether all bytes have been returned, according to the declared length or the end of the source.
     pub fn is_exhausted(&self) -> bool {
-        self.encryptor()
-            .map_or(self.is_source_exhausted(), Encryptor::is_drained)
+        self.encryptor().map_or(self.is_source_exhausted(), Encryptor::is_drained)
     }
 
     /// Whether all plaintext has been read, according to the declared length or the end of the source.
@@ -299,10 +284,7 @@ impl Body {
                 continue;
             }
             if block.is_empty() {
-                let declared = self
-                    .expected
-                    .size
-                    .map_or(0, |size| usize::try_from(size).unwrap_or(bytes));
+                let declared = self.expected.size.map_or(0, |size| usize::try_from(size).unwrap_or(bytes));
                 block.reserve(declared.min(bytes));
                 block.extend_from_slice(&std::mem::take(&mut single_chunk));
             }
@@ -358,16 +340,8 @@ impl Body {
         if self.expected.size.is_some_and(|expected| expected != size) {
             return Err(BodyError::Incomplete);
         }
-        let computed: Vec<Checksum> = std::mem::take(&mut self.hashers)
-            .into_iter()
-            .map(Hasher::finish)
-            .collect();
-        let checksum_for = |algorithm| {
-            computed
-                .iter()
-                .copied()
-                .find(|checksum| checksum.algorithm() == algorithm)
-        };
+        let computed: Vec<Checksum> = std::mem::take(&mut self.hashers).into_iter().map(Hasher::finish).collect();
+        let checksum_for = |algorithm| computed.iter().copied().find(|checksum| checksum.algorithm() == algorithm);
         let signed = self.expected.sha256.map(Checksum::Sha256);
         if signed.is_some() && signed != checksum_for(Algorithm::Sha256) {
             return Err(BodyError::PayloadHashMismatch);
@@ -387,21 +361,13 @@ impl Body {
         if self.expected.md5.is_some_and(|expected| expected != md5) {
             return Err(BodyError::Md5Mismatch);
         }
-        let checksums = self
-            .requested
-            .iter()
-            .filter_map(|algorithm| checksum_for(*algorithm))
-            .collect();
+        let checksums = self.requested.iter().filter_map(|algorithm| checksum_for(*algorithm)).collect();
         let encryption = self.encryption.take();
         let digests = Digests {
             size,
-            md5: encryption
-                .as_ref()
-                .map_or(md5, |encryption| encryption.etag_digest(md5)),
+            md5: encryption.as_ref().map_or(md5, |encryption| encryption.etag_digest(md5)),
             checksums,
-            encryption: encryption
-                .map(|encryption| encryption.response_headers)
-                .unwrap_or_default(),
+            encryption: encryption.map(|encryption| encryption.response_headers).unwrap_or_default(),
         };
         self.verify_checksum(&digests)?;
         Ok(digests)
@@ -416,11 +382,7 @@ impl Body {
             DeclaredChecksum::Value(value) => value,
             DeclaredChecksum::Trailer(read) => read_trailer(algorithm, read)?,
         };
-        if digests.checksum(algorithm) == Some(expected) {
-            Ok(())
-        } else {
-            Err(BodyError::ChecksumMismatch(algorithm))
-        }
+        if digests.checksum(algorithm) == Some(expected) { Ok(()) } else { Err(BodyError::ChecksumMismatch(algorithm)) }
     }
 }
 
@@ -451,10 +413,7 @@ impl Stream for StoredSource {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.0
-            .as_mut()
-            .poll_next(cx)
-            .map_err(|error| BodyError::Source(error.to_string()))
+        self.0.as_mut().poll_next(cx).map_err(|error| BodyError::Source(error.to_string()))
     }
 }
 

@@ -85,9 +85,7 @@ impl BatchHasher {
 
     /// Queues the next chunk. The first call takes the hashers, and [`BatchHasher::flush`] returns them.
     pub(crate) async fn hash(&mut self, hashers: &mut Vec<Hasher>, chunk: Bytes) {
-        let id = *self
-            .id
-            .get_or_insert_with(|| bodies().register(std::mem::take(hashers)));
+        let id = *self.id.get_or_insert_with(|| bodies().register(std::mem::take(hashers)));
         wait_until(id, Bodies::has_capacity).await;
         let mut bodies = bodies();
         bodies.add(id, chunk);
@@ -151,12 +149,7 @@ impl Bodies {
     }
 
     fn register(&mut self, hashers: Vec<Hasher>) -> u64 {
-        let queue = Queue {
-            chunks: VecDeque::new(),
-            unhashed_bytes: 0,
-            hashers,
-            waker: None,
-        };
+        let queue = Queue { chunks: VecDeque::new(), unhashed_bytes: 0, hashers, waker: None };
         self.last_id += 1;
         self.queues.insert(self.last_id, queue);
         self.last_id
@@ -221,11 +214,7 @@ impl Bodies {
         let count = self.ready.len().min(trellis_md5::LANES);
         let job = |body| {
             let queue = self.queues.get_mut(&body).expect("a ready body is registered");
-            Job {
-                body,
-                chunk: queue.chunks[0].clone(),
-                hashers: std::mem::take(&mut queue.hashers),
-            }
+            Job { body, chunk: queue.chunks[0].clone(), hashers: std::mem::take(&mut queue.hashers) }
         };
         self.ready.drain(..count).map(job).collect()
     }

@@ -147,9 +147,7 @@ impl Algorithm {
 
     /// Parses a name, ignoring case.
     pub fn parse(name: &str) -> Option<Algorithm> {
-        Algorithm::ALL
-            .into_iter()
-            .find(|algorithm| algorithm.name().eq_ignore_ascii_case(name))
+        Algorithm::ALL.into_iter().find(|algorithm| algorithm.name().eq_ignore_ascii_case(name))
     }
 
     /// The header or trailer that carries the checksum.
@@ -166,11 +164,7 @@ impl Algorithm {
 
     /// The checksum type of a multipart upload that does not specify one.
     pub fn default_kind(self) -> ChecksumKind {
-        if self == Algorithm::Crc64Nvme {
-            ChecksumKind::FullObject
-        } else {
-            ChecksumKind::Composite
-        }
+        if self == Algorithm::Crc64Nvme { ChecksumKind::FullObject } else { ChecksumKind::Composite }
     }
 
     /// Whether S3 supports this checksum type for multipart uploads. Only CRCs can be combined into a full-object
@@ -289,10 +283,7 @@ impl Crc {
         State::Crc(self, crc_fast::Digest::new(self.algorithm()))
     }
 
-    #[expect(
-        clippy::cast_possible_truncation,
-        reason = "a 32-bit CRC fills the lower half of the register"
-    )]
+    #[expect(clippy::cast_possible_truncation, reason = "a 32-bit CRC fills the lower half of the register")]
     fn value(self, register: u64) -> Checksum {
         match self {
             Crc::Crc32 => Checksum::Crc32(register as u32),
@@ -419,27 +410,19 @@ impl ChecksumKind {
 
     /// The inverse of [`name`](Self::name).
     pub fn parse(name: &str) -> Option<ChecksumKind> {
-        [ChecksumKind::FullObject, ChecksumKind::Composite]
-            .into_iter()
-            .find(|kind| kind.name() == name)
+        [ChecksumKind::FullObject, ChecksumKind::Composite].into_iter().find(|kind| kind.name() == name)
     }
 }
 
 impl Digests {
     /// The checksum in `algorithm`, if it was computed.
     pub fn checksum(&self, algorithm: Algorithm) -> Option<Checksum> {
-        self.checksums
-            .iter()
-            .copied()
-            .find(|checksum| checksum.algorithm() == algorithm)
+        self.checksums.iter().copied().find(|checksum| checksum.algorithm() == algorithm)
     }
 
     /// The checksum to store with a single-part object: the one that the client requested.
     pub fn object_checksum(&self) -> Option<ObjectChecksum> {
-        self.checksums.first().map(|&value| ObjectChecksum {
-            value,
-            kind: ChecksumKind::FullObject,
-        })
+        self.checksums.first().map(|&value| ObjectChecksum { value, kind: ChecksumKind::FullObject })
     }
 }
 

@@ -14,14 +14,7 @@ const REFERENCE_VALUES: [(Algorithm, [&str; 3]); 10] = [
     (Algorithm::Crc32, ["AAAAAA==", "y/Q5Jg==", "n17dWA=="]),
     (Algorithm::Crc32c, ["AAAAAA==", "4waSgw==", "XzKLMQ=="]),
     (Algorithm::Crc64Nvme, ["AAAAAAAAAAA=", "rosUhgp5mIg=", "iZ519nKzzD8="]),
-    (
-        Algorithm::Sha1,
-        [
-            "2jmj7l5rSw0yVb/vlWAYkK/YBwk=",
-            "98O8HYCOBHMq32eZZczDTKeuNEE=",
-            "8QzP3mDBfbJufYXTVmXHZh276yw=",
-        ],
-    ),
+    (Algorithm::Sha1, ["2jmj7l5rSw0yVb/vlWAYkK/YBwk=", "98O8HYCOBHMq32eZZczDTKeuNEE=", "8QzP3mDBfbJufYXTVmXHZh276yw="]),
     (
         Algorithm::Sha256,
         [
@@ -38,24 +31,10 @@ const REFERENCE_VALUES: [(Algorithm, [&str; 3]); 10] = [
             "N4YOfSXZ+YQ+PccTlXNCBP0TrSM5FjJfmT487j8RNvnJZghwzEnY4H2hV2JxpsmkJGD83p2y8dLC+y2/t/SB1A==",
         ],
     ),
-    (
-        Algorithm::Md5,
-        [
-            "1B2M2Y8AsgTpgAmY7PhCfg==",
-            "JfnnlDI7RTiF9RgfG2JNCw==",
-            "FXapTWyzNN0SbLHCfxng8g==",
-        ],
-    ),
+    (Algorithm::Md5, ["1B2M2Y8AsgTpgAmY7PhCfg==", "JfnnlDI7RTiF9RgfG2JNCw==", "FXapTWyzNN0SbLHCfxng8g=="]),
     (Algorithm::Xxhash64, ["70bbN1HY6Zk=", "jLhB20DmroM=", "aFNKSLe/X00="]),
     (Algorithm::Xxhash3, ["LQaABTjTlMI=", "ctyxi2ehff8=", "3UIEcf+WvQA="]),
-    (
-        Algorithm::Xxhash128,
-        [
-            "maoG0wFHmNhgAcMkRo1Jfw==",
-            "MxGUd+3l3NXpcWQnaB1YYA==",
-            "33Pgdo3Rg/rdQgRx/5a9AA==",
-        ],
-    ),
+    (Algorithm::Xxhash128, ["maoG0wFHmNhgAcMkRo1Jfw==", "MxGUd+3l3NXpcWQnaB1YYA==", "33Pgdo3Rg/rdQgRx/5a9AA=="]),
 ];
 
 #[test]
@@ -65,11 +44,7 @@ fn checksums_match_reference_values() {
     for (algorithm, values) in REFERENCE_VALUES {
         let encoded_checksum = |bytes: &[u8]| Checksum::of(algorithm, bytes).to_base64();
         assert_eq!(
-            [
-                encoded_checksum(b""),
-                encoded_checksum(b"123456789"),
-                encoded_checksum(&all_bytes.repeat(8))
-            ],
+            [encoded_checksum(b""), encoded_checksum(b"123456789"), encoded_checksum(&all_bytes.repeat(8))],
             values
         );
         // The result must not depend on how the input is split.
@@ -166,9 +141,7 @@ async fn batch_hashing_gives_each_body_its_own_checksums() {
         let mut batch_hasher = BatchHasher::new().unwrap();
         let mut hashers = algorithms.map(Algorithm::hasher).to_vec();
         for offset in (0..bytes.len()).step_by(30_000) {
-            batch_hasher
-                .hash(&mut hashers, bytes.slice(offset..bytes.len().min(offset + 30_000)))
-                .await;
+            batch_hasher.hash(&mut hashers, bytes.slice(offset..bytes.len().min(offset + 30_000))).await;
             // Interleave the bodies, so that some fall behind.
             tokio::task::yield_now().await;
         }

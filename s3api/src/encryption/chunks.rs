@@ -88,12 +88,7 @@ pub(crate) struct Encryptor {
 
 impl Encryptor {
     pub(super) fn new(key: &BodyKey, id: &StreamId) -> Encryptor {
-        Encryptor {
-            key: stream_key(key, id),
-            next_index: 0,
-            is_finished: false,
-            output: BytesMut::new(),
-        }
+        Encryptor { key: stream_key(key, id), next_index: 0, is_finished: false, output: BytesMut::new() }
     }
 
     /// How much plaintext must be pushed before `bytes` of ciphertext can be taken. Always a whole number of chunks.
@@ -110,8 +105,7 @@ impl Encryptor {
             return;
         }
         let (full_chunks, rest) = plaintext.as_chunks::<CHUNK_BYTES>();
-        self.output
-            .reserve(plaintext.len() + (full_chunks.len() + usize::from(is_last)) * TAG_BYTES);
+        self.output.reserve(plaintext.len() + (full_chunks.len() + usize::from(is_last)) * TAG_BYTES);
         full_chunks.iter().for_each(|chunk| self.seal(chunk, false));
         if is_last {
             self.seal(rest, true);
@@ -218,9 +212,7 @@ impl<S: Stream<Item = Result<Bytes, StoreError>> + Unpin> Decryptor<S> {
 }
 
 fn corrupt(cause: &str) -> StoreError {
-    StoreError::Internal(format!(
-        "the stored data of an encrypted object is corrupt or was altered: {cause}"
-    ))
+    StoreError::Internal(format!("the stored data of an encrypted object is corrupt or was altered: {cause}"))
 }
 
 #[cfg(test)]
@@ -233,11 +225,7 @@ mod tests {
     const ID: StreamId = [1; 16];
 
     fn key(byte: u8) -> BodyKey {
-        BodyKey {
-            key: SecretKey::new([byte; 32]),
-            etag_key: None,
-            scheme: Scheme::Gcm,
-        }
+        BodyKey { key: SecretKey::new([byte; 32]), etag_key: None, scheme: Scheme::Gcm }
     }
 
     fn plaintext(size: usize) -> Vec<u8> {
@@ -251,11 +239,7 @@ mod tests {
     }
 
     fn decrypt(stored: &[u8], size: usize, range: Range<usize>) -> Result<Vec<u8>, StoreError> {
-        let range = StreamRange {
-            id: ID,
-            size: size as u64,
-            range: range.start as u64..range.end as u64,
-        };
+        let range = StreamRange { id: ID, size: size as u64, range: range.start as u64..range.end as u64 };
         let needed = range.stored();
         let needed = &stored[stored.len().min(needed.start as usize)..stored.len().min(needed.end as usize)];
         let slices = stream::iter(needed.chunks(10_000).map(|slice| Ok(Bytes::copy_from_slice(slice))));
@@ -282,11 +266,7 @@ mod tests {
 
     #[test]
     fn a_small_range_reads_one_chunk() {
-        let range = StreamRange {
-            id: ID,
-            size: 1 << 30,
-            range: 200_000..200_100,
-        };
+        let range = StreamRange { id: ID, size: 1 << 30, range: 200_000..200_100 };
         assert_eq!(range.stored(), 3 << 16..4 << 16);
     }
 

@@ -116,11 +116,7 @@ impl BodyKey {
     /// The digest in the ETag of plaintext with this MD5.
     pub(crate) fn etag_digest(&self, md5: [u8; 16]) -> [u8; 16] {
         match &self.etag_key {
-            Some(secret) => *secret
-                .derive("tag", &md5)
-                .0
-                .first_chunk()
-                .expect("a 32-byte key has a 16-byte prefix"),
+            Some(secret) => *secret.derive("tag", &md5).0.first_chunk().expect("a 32-byte key has a 16-byte prefix"),
             None => md5,
         }
     }
@@ -147,11 +143,7 @@ impl Encryption {
             (Scheme::Gcm, Stream::Whole) => Cipher::Gcm(Encryptor::new(key, &StreamId::default())),
             (Scheme::Gcm, Stream::Part(id)) => Cipher::Gcm(Encryptor::new(key, &id)),
         };
-        Encryption {
-            key: key.clone(),
-            cipher,
-            response_headers,
-        }
+        Encryption { key: key.clone(), cipher, response_headers }
     }
 
     /// Restarts the encryption as the stream `id`, and returns the key. Does nothing with [`Scheme::Ctr`].

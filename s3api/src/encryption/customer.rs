@@ -18,10 +18,7 @@ pub struct CustomerKey {
 impl CustomerKey {
     /// Creates a key from its bytes.
     pub fn new(bytes: [u8; 32]) -> CustomerKey {
-        CustomerKey {
-            key: SecretKey::new(bytes),
-            md5: base64_simd::STANDARD.encode_to_string(md5::Md5::digest(bytes)),
-        }
+        CustomerKey { key: SecretKey::new(bytes), md5: base64_simd::STANDARD.encode_to_string(md5::Md5::digest(bytes)) }
     }
 
     /// The MD5 of the key, in Base64.
@@ -31,10 +28,7 @@ impl CustomerKey {
 
     /// Converts the key to a wrapping key for object keys. Customer keys are not versioned.
     pub(crate) fn into_wrapping_key(self) -> ClusterKey {
-        ClusterKey {
-            version: 0,
-            secret: self.key,
-        }
+        ClusterKey { version: 0, secret: self.key }
     }
 }
 

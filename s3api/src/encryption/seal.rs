@@ -26,14 +26,7 @@ const GCM_PREFIX: &str = "gcm ";
 /// A salted HMAC of the customer's key. With [`Scheme::Gcm`] it is stored instead of the key's MD5.
 const CUSTOMER_KEY_HMAC: &str = "x-trellis-customer-key-hmac";
 /// The stored headers that describe an object's encryption in responses.
-const RESPONSE_HEADERS: [&str; 6] = [
-    ALGORITHM,
-    KEY_ID,
-    BUCKET_KEY,
-    CONTEXT,
-    CUSTOMER_ALGORITHM,
-    CUSTOMER_KEY_MD5,
-];
+const RESPONSE_HEADERS: [&str; 6] = [ALGORITHM, KEY_ID, BUCKET_KEY, CONTEXT, CUSTOMER_ALGORITHM, CUSTOMER_KEY_MD5];
 
 const SALT_BYTES: usize = 16;
 
@@ -115,21 +108,14 @@ impl Method {
     fn response_headers(&self) -> Vec<(&'static str, String)> {
         match self {
             Method::Cluster => vec![(ALGORITHM, "AES256".to_owned())],
-            Method::Named {
-                id,
-                bucket_key,
-                context,
-            } => {
+            Method::Named { id, bucket_key, context } => {
                 let mut response_headers = vec![(ALGORITHM, "aws:kms".to_owned()), (KEY_ID, id.clone())];
                 response_headers.extend(bucket_key.then(|| (BUCKET_KEY, "true".to_owned())));
                 response_headers.extend(context.clone().map(|context| (CONTEXT, context)));
                 response_headers
             }
             Method::Customer { md5 } => {
-                vec![
-                    (CUSTOMER_ALGORITHM, "AES256".to_owned()),
-                    (CUSTOMER_KEY_MD5, md5.clone()),
-                ]
+                vec![(CUSTOMER_ALGORITHM, "AES256".to_owned()), (CUSTOMER_KEY_MD5, md5.clone())]
             }
         }
     }
@@ -192,25 +178,12 @@ impl Seal {
         aead(scheme, &wrapping_key.secret, &salt)
             .seal_in_place_append_tag(nonce(), Aad::from(method.context()), &mut sealed)
             .expect("a key is far below the limit of the cipher");
-        let key = BodyKey {
-            key: SecretKey::new(key),
-            etag_key: method.etag_key(&wrapping_key.secret),
-            scheme,
-        };
+        let key = BodyKey { key: SecretKey::new(key), etag_key: method.etag_key(&wrapping_key.secret), scheme };
         let has_hmac = scheme == Scheme::Gcm && method.key_name().is_none();
         let customer_hmac = has_hmac.then(|| customer_hmac(&wrapping_key.secret, &salt));
         let wrapped = [&salt[..], &sealed].concat();
         let version = wrapping_key.version;
-        (
-            Seal {
-                method,
-                version,
-                wrapped,
-                scheme,
-                customer_hmac,
-            },
-            key,
-        )
+        (Seal { method, version, wrapped, scheme, customer_hmac }, key)
     }
 
     /// How the bytes of the object are encrypted.
@@ -263,11 +236,7 @@ impl Seal {
             Scheme::Gcm => GCM_PREFIX,
         };
         internal_metadata.insert(SEALED_KEY.to_owned(), format!("{prefix}{} {wrapped}", self.version));
-        internal_metadata.extend(
-            self.customer_hmac
-                .clone()
-                .map(|hmac| (CUSTOMER_KEY_HMAC.to_owned(), hmac)),
-        );
+        internal_metadata.extend(self.customer_hmac.clone().map(|hmac| (CUSTOMER_KEY_HMAC.to_owned(), hmac)));
         internal_metadata
     }
 
@@ -281,9 +250,7 @@ impl Seal {
             (Method::Cluster | Method::Named { .. }, None) => {
                 let name = self.method.key_name().unwrap_or_default();
                 let cluster_key = ring.cluster_key(name, Some(self.version)).await?;
-                cluster_key
-                    .ok_or_else(|| UnsealError::NoSuchKey(name.to_owned()))?
-                    .secret
+                cluster_key.ok_or_else(|| UnsealError::NoSuchKey(name.to_owned()))?.secret
             }
         };
         self.unwrap(&wrapping_key).ok_or(match self.method {
@@ -345,16 +312,12 @@ pub fn is_encrypted(internal_metadata: &BTreeMap<String, String>) -> bool {
 
 /// Whether this internal metadata belongs to an object or upload that is encrypted with [`Scheme::Gcm`].
 pub fn is_authenticated(internal_metadata: &BTreeMap<String, String>) -> bool {
-    internal_metadata
-        .get(SEALED_KEY)
-        .is_some_and(|sealed| sealed.starts_with(GCM_PREFIX))
+    internal_metadata.get(SEALED_KEY).is_some_and(|sealed| sealed.starts_with(GCM_PREFIX))
 }
 
 /// The response headers that describe an object's encryption.
 pub(crate) fn response_headers(metadata: &Metadata) -> impl Iterator<Item = (&'static str, &str)> {
-    RESPONSE_HEADERS
-        .into_iter()
-        .filter_map(|name| Some((name, metadata.internal.get(name)?.as_str())))
+    RESPONSE_HEADERS.into_iter().filter_map(|name| Some((name, metadata.internal.get(name)?.as_str())))
 }
 
 #[cfg(test)]
@@ -364,12 +327,7 @@ mod tests {
 
     fn seal(ring: &EmptyRing, customer: &CustomerKey) -> (BTreeMap<String, String>, BodyKey) {
         let md5 = customer.md5().to_owned();
-        let (seal, key) = Seal::new(
-            ring,
-            Scheme::Gcm,
-            Method::Customer { md5 },
-            &customer.clone().into_wrapping_key(),
-        );
+        let (seal, key) = Seal::new(ring, Scheme::Gcm, Method::Customer { md5 }, &customer.clone().into_wrapping_key());
         (seal.to_internal_metadata(), key)
     }
 

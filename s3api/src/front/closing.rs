@@ -71,10 +71,7 @@ pub(super) async fn supervise<C: Future>(
             // HTTP/2 reports to the client which requests were accepted, so it needs no delay.
             let delay_ms = if activity.is_http2() { 0 } else { IDLE_CLOSE_DELAY_MS };
             let delay_ms = delay_ms.min(config.shutdown_grace_ms);
-            if timeout(Duration::from_millis(delay_ms), connection.as_mut())
-                .await
-                .is_ok()
-            {
+            if timeout(Duration::from_millis(delay_ms), connection.as_mut()).await.is_ok() {
                 return;
             }
             config.shutdown_grace_ms - delay_ms

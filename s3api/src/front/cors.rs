@@ -40,9 +40,7 @@ impl ServerState {
     pub(super) async fn cors_headers(&self, cors_request: &CorsRequest, target: &Target) -> Option<HeaderMap> {
         let name = target.bucket()?;
         let rules = async { self.cors_rules(&self.store.bucket(name).await.ok()?).await.ok()? };
-        offline::scope(vec![name.clone()], Box::pin(rules))
-            .await?
-            .allow(cors_request)
+        offline::scope(vec![name.clone()], Box::pin(rules)).await?.allow(cors_request)
     }
 
     /// Handles a CORS preflight request. These are never signed.
@@ -63,9 +61,7 @@ impl ServerState {
             let error = S3Error::with(Code::AccessForbidden, text).field("Method", &cors_request.method);
             error.field("ResourceType", kind)
         };
-        let name = target
-            .bucket()
-            .ok_or_else(|| forbidden("CORSResponse: Bucket not found"))?;
+        let name = target.bucket().ok_or_else(|| forbidden("CORSResponse: Bucket not found"))?;
         let bucket = match self.store.bucket(name).await {
             Err(StoreError::NoSuchBucket) => return Err(forbidden("CORSResponse: Bucket not found")),
             result => result?,
@@ -82,9 +78,6 @@ impl ServerState {
                  resource's CORS spec.",
             )
         })?;
-        Ok(S3Response {
-            headers,
-            ..S3Response::empty(StatusCode::OK)
-        })
+        Ok(S3Response { headers, ..S3Response::empty(StatusCode::OK) })
     }
 }

@@ -82,10 +82,7 @@ pub struct DocumentError {
 
 impl From<S3Error> for DocumentError {
     fn from(error: S3Error) -> Self {
-        DocumentError {
-            status: error.code.status(),
-            message: error.message.into_owned(),
-        }
+        DocumentError { status: error.code.status(), message: error.message.into_owned() }
     }
 }
 
@@ -136,10 +133,7 @@ impl Kind {
                 Website::accept(check_size(&xml, website::DOCUMENT_MAX_BYTES)?.as_bytes())?
             }
         };
-        Ok(Document {
-            text,
-            ..Document::default()
-        })
+        Ok(Document { text, ..Document::default() })
     }
 
     /// The change that sets a document, or removes it if `text` is `None`. `settings` are the current settings of the
@@ -199,9 +193,7 @@ fn as_xml(kind: Kind, root: &'static str, text: &str) -> Result<(String, Minimum
     let fields = serde_json::from_str::<Map<String, Value>>(text);
     let mut fields =
         fields.map_err(|error| invalid(format!("The document is neither XML nor a JSON object: {error}")))?;
-    let size = (kind == Kind::Lifecycle)
-        .then(|| fields.remove(MINIMUM_SIZE_FIELD))
-        .flatten();
+    let size = (kind == Kind::Lifecycle).then(|| fields.remove(MINIMUM_SIZE_FIELD)).flatten();
     let size = size.map(|size| MinimumSize::parse(size.as_str().unwrap_or_default()));
     let mut writer = Writer::new(root);
     write_fields(&mut writer, &fields)?;
@@ -300,9 +292,7 @@ mod tests {
             assert!(message.contains(expected), "{filter}: {message}");
         }
         for (written, stored) in [("2024", "2024"), (r#""2024.10""#, "2024.10"), ("true", "true")] {
-            let text = lifecycle_with_filter(&format!(r#"{{"Prefix":{written}}}"#))
-                .unwrap()
-                .text;
+            let text = lifecycle_with_filter(&format!(r#"{{"Prefix":{written}}}"#)).unwrap().text;
             assert!(text.contains(&format!("<Prefix>{stored}</Prefix>")), "{text}");
         }
     }
@@ -324,9 +314,7 @@ mod tests {
     #[test]
     fn field_of_another_document_is_not_dropped() {
         let text = format!(r#"{{"IndexDocument":{{"Suffix":"a"}},"{MINIMUM_SIZE_FIELD}":"varies_by_storage_class"}}"#);
-        let error = Kind::Website
-            .parse(&BucketName::parse("photos").unwrap(), &text)
-            .unwrap_err();
+        let error = Kind::Website.parse(&BucketName::parse("photos").unwrap(), &text).unwrap_err();
         assert!(error.message.contains(MINIMUM_SIZE_FIELD), "{error}");
     }
 }

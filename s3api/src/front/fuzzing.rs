@@ -29,11 +29,7 @@ pub fn chunked(data: &[u8]) {
     let Some((options, wire)) = data.split_first() else {
         return;
     };
-    let trailer = if options % 2 == 0 {
-        Trailer::Absent
-    } else {
-        Trailer::Present
-    };
+    let trailer = if options % 2 == 0 { Trailer::Absent } else { Trailer::Present };
     let at_once = decode_chunked(wire, wire.len().max(1), trailer);
     let split = decode_chunked(wire, usize::from(options / 2).max(1), trailer);
     match (at_once, split) {
@@ -54,10 +50,7 @@ fn decode_chunked(wire: &[u8], step: usize, trailer: Trailer) -> Result<DecodedB
     }
     decoder.finish()?;
     let body: Vec<u8> = out.into_iter().flatten().collect();
-    assert!(
-        body.len() < wire.len(),
-        "a decoded body must be shorter than its encoding"
-    );
+    assert!(body.len() < wire.len(), "a decoded body must be shorter than its encoding");
     let trailers = trailers.lock().clone();
     Ok((body, trailers))
 }
@@ -89,10 +82,7 @@ pub fn targets(data: &[u8]) {
     }
     let _ = Target::parse(path, query, Some(DOMAIN));
     if let Ok(Target::Object(bucket, key)) = Target::parse(path, "", None) {
-        let (host, key_path) = (
-            format!("{bucket}.{DOMAIN}"),
-            format!("/{}", encode(key.as_str().as_bytes(), b"/")),
-        );
+        let (host, key_path) = (format!("{bucket}.{DOMAIN}"), format!("/{}", encode(key.as_str().as_bytes(), b"/")));
         let in_path = Target::parse(&format!("/{bucket}{key_path}"), DOMAIN, Some(DOMAIN));
         assert_eq!(in_path.ok(), Some(Target::Object(bucket.clone(), key.clone())));
         let in_host = Target::parse(&key_path, &host, Some(DOMAIN));
@@ -100,10 +90,8 @@ pub fn targets(data: &[u8]) {
     }
     if let Ok(query) = Query::parse(query) {
         let encoded = |text: &str| encode(text.as_bytes(), b"");
-        let pairs: Vec<String> = query
-            .iter()
-            .map(|(name, value)| format!("{}={}", encoded(name), encoded(value)))
-            .collect();
+        let pairs: Vec<String> =
+            query.iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
         assert_eq!(Query::parse(&pairs.join("&")).ok(), Some(query));
     }
 }
@@ -132,9 +120,7 @@ pub fn heads(data: &[u8]) {
 fn parse_request(data: &[u8]) -> Option<Parts> {
     let mut lines = data.split(|byte| *byte == b'\n');
     let (method, target) = std::str::from_utf8(lines.next()?).ok()?.split_once(' ')?;
-    let mut request = Request::builder()
-        .method(Method::from_bytes(method.as_bytes()).ok()?)
-        .uri(target);
+    let mut request = Request::builder().method(Method::from_bytes(method.as_bytes()).ok()?).uri(target);
     for line in lines {
         let colon = line.iter().position(|byte| *byte == b':')?;
         let (name, value) = line.split_at(colon);

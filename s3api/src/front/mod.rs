@@ -120,9 +120,7 @@ impl ServerState {
         let started = now();
         let probe = self.probe(&parts).await;
         let is_health_check = probe.is_some();
-        let log_entry = (!is_health_check)
-            .then(|| self.begin_log_entry(&parts, &raw_body))
-            .flatten();
+        let log_entry = (!is_health_check).then(|| self.begin_log_entry(&parts, &raw_body)).flatten();
         let cors_request =
             CorsRequest::from_request(&parts.method, &parts.headers).filter(|_| parts.method != Method::OPTIONS);
         let cors_request =
@@ -161,9 +159,7 @@ impl ServerState {
         }
         if keep_alive == KeepAlive::Close {
             activity.mark_body_unread();
-            response
-                .headers_mut()
-                .insert(CONNECTION, HeaderValue::from_static("close"));
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         match log_entry {
             Some(log_entry) => log_entry.attach_to(response),
@@ -248,19 +244,12 @@ impl ServerState {
         if let Some(bucket) = target.bucket() {
             self.store.prefetch_bucket(bucket);
         }
-        let identity = auth::authenticate(
-            parts,
-            &query,
-            &path,
-            auth::Service::S3,
-            &self.config.region,
-            now,
-            |key, token| {
+        let identity =
+            auth::authenticate(parts, &query, &path, auth::Service::S3, &self.config.region, now, |key, token| {
                 offline::mark_signed();
                 self.verifier(key, token)
-            },
-        )
-        .await?;
+            })
+            .await?;
         record_caller(&identity.caller);
         raw_body.details.record_session(identity.session.as_ref());
         let credential = identity.credential.as_ref();
@@ -268,12 +257,7 @@ impl ServerState {
         let metered = self
             .config
             .rates
-            .admit(
-                parent.as_ref().unwrap_or(&identity.caller),
-                credential,
-                &parts.headers,
-                raw_body,
-            )
+            .admit(parent.as_ref().unwrap_or(&identity.caller), credential, &parts.headers, raw_body)
             .await?;
         // Only a request that may have to be repeated pays for a copy of its headers.
         let headers = match tentative::end_if_unused() {
@@ -296,11 +280,7 @@ impl ServerState {
             return Err(Code::AccessDenied.into());
         }
         let idle_timeout = Duration::from_millis(self.config.body_idle_timeout_ms);
-        let body = UnreadBody {
-            raw_body: raw_body.clone(),
-            payload: identity.payload,
-            idle_timeout,
-        };
+        let body = UnreadBody { raw_body: raw_body.clone(), payload: identity.payload, idle_timeout };
         let request = S3Request {
             target,
             query,
@@ -351,11 +331,7 @@ impl ServerState {
     /// The request's path without the configured prefix.
     fn path<'p>(&self, parts: &'p Parts) -> &'p str {
         let path = parts.uri.path();
-        let stripped = self
-            .config
-            .prefix
-            .as_deref()
-            .and_then(|prefix| path.strip_prefix(prefix));
+        let stripped = self.config.prefix.as_deref().and_then(|prefix| path.strip_prefix(prefix));
         stripped.map_or(path, |stripped| if stripped.is_empty() { "/" } else { stripped })
     }
 
@@ -370,10 +346,7 @@ impl ServerState {
 
 fn task_context_for(parts: &Parts, target: &Target, query: &Query) -> TaskContext {
     let bucket_names = consistency::offline_bucket(parts, target, query);
-    TaskContext {
-        offline: Offline::for_buckets(bucket_names.into_iter().collect()),
-        ..TaskContext::default()
-    }
+    TaskContext { offline: Offline::for_buckets(bucket_names.into_iter().collect()), ..TaskContext::default() }
 }
 
 /// The host that the request names.
@@ -384,9 +357,7 @@ pub(crate) fn host(parts: &Parts) -> &str {
 
 impl fmt::Debug for S3Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("S3Server")
-            .field("region", &self.state.config.region)
-            .finish_non_exhaustive()
+        f.debug_struct("S3Server").field("region", &self.state.config.region).finish_non_exhaustive()
     }
 }
 

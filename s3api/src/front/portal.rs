@@ -151,10 +151,7 @@ pub trait PortalHandler: Clone + Send + Sync + 'static {
 }
 
 fn with_prefix(config: S3ServerConfig) -> S3ServerConfig {
-    S3ServerConfig {
-        prefix: Some(S3_PREFIX.to_owned()),
-        ..config
-    }
+    S3ServerConfig { prefix: Some(S3_PREFIX.to_owned()), ..config }
 }
 
 /// A server for S3 and an application on the same port. Clones share all state.
@@ -202,11 +199,7 @@ impl<P: PortalHandler> Portal<P> {
         };
         let unmetered = match request {
             Ok(request) if request.method == Method::GET && request.visitor != PortalCaller::Stranger => {
-                let attempt = || {
-                    self.handler
-                        .reply_with_metadata(head, Ok(request.clone()))
-                        .map(Ok::<_, S3Error>)
-                };
+                let attempt = || self.handler.reply_with_metadata(head, Ok(request.clone())).map(Ok::<_, S3Error>);
                 match meter::respond(account, attempt).await {
                     Ok(response) => return response,
                     Err(error) => Err(error),
@@ -214,9 +207,7 @@ impl<P: PortalHandler> Portal<P> {
             }
             request => request,
         };
-        self.handler
-            .reply_with_metadata(head, unmetered.map_err(portal_error))
-            .await
+        self.handler.reply_with_metadata(head, unmetered.map_err(portal_error)).await
     }
 
     /// Authenticates an application request and reads its body.
@@ -224,10 +215,7 @@ impl<P: PortalHandler> Portal<P> {
         let (caller, body) = match parts.headers.get(AUTHORIZATION) {
             None => (PortalCaller::Stranger, self.anonymous_body(parts, raw_body).await?),
             Some(authorization) => match bearer(authorization) {
-                Some(token) => (
-                    PortalCaller::Bearer(token),
-                    self.body(parts, raw_body, Payload::Unsigned).await?,
-                ),
+                Some(token) => (PortalCaller::Bearer(token), self.body(parts, raw_body, Payload::Unsigned).await?),
                 None => self.read_signed(parts, raw_body).await?,
             },
         };
@@ -268,16 +256,11 @@ impl<P: PortalHandler> Portal<P> {
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let head = &*parts;
         let (path, now) = (head.uri.path(), (self.config().clock)());
-        let identity = auth::authenticate(
-            head,
-            &query,
-            path,
-            auth::Service::S3,
-            &self.config().region,
-            now,
-            |key, token| self.verifier(head, key, token),
-        )
-        .await?;
+        let identity =
+            auth::authenticate(head, &query, path, auth::Service::S3, &self.config().region, now, |key, token| {
+                self.verifier(head, key, token)
+            })
+            .await?;
         match identity.identity {
             Some(identity) => _ = parts.extensions.insert(identity),
             None => _ = parts.extensions.remove::<Arc<Identity>>(),
@@ -372,19 +355,12 @@ impl<P: PortalHandler> Portal<P> {
             misconfiguration::log(error, &response_context.request_id, address);
             rejected_tokens::log(error, &response_context.request_id, address);
         }
-        let (response, body) = self
-            .respond(&parts, portal_request, raw_body.account())
-            .await
-            .into_parts();
+        let (response, body) = self.respond(&parts, portal_request, raw_body.account()).await.into_parts();
         let content = match parts.method {
             Method::HEAD => Content::Absent(body.len() as u64),
             _ => Content::Short(body),
         };
-        let response = S3Response {
-            status: response.status,
-            headers: response.headers,
-            content,
-        };
+        let response = S3Response { status: response.status, headers: response.headers, content };
         let keep_alive = raw_body.discard_remainder(parts.version).await;
         let mut response = raw_body.charge_response(respond(Ok(response), response_context));
         if let Ok(region) = HeaderValue::from_str(self.config().reported_region()) {
@@ -447,26 +423,17 @@ fn is_below(prefix: &str, path: &str) -> bool {
 }
 
 fn portal_error(error: S3Error) -> PortalError {
-    PortalError {
-        status: error.code.status(),
-        code: error.code.name(),
-        message: error.message.into_owned(),
-    }
+    PortalError { status: error.code.status(), code: error.code.name(), message: error.message.into_owned() }
 }
 
 impl<P: Clone> Clone for Portal<P> {
     fn clone(&self) -> Portal<P> {
-        Portal {
-            server: self.server.clone(),
-            handler: self.handler.clone(),
-        }
+        Portal { server: self.server.clone(), handler: self.handler.clone() }
     }
 }
 
 impl<P> fmt::Debug for Portal<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Portal")
-            .field("server", &self.server)
-            .finish_non_exhaustive()
+        f.debug_struct("Portal").field("server", &self.server).finish_non_exhaustive()
     }
 }

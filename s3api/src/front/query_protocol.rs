@@ -117,9 +117,7 @@ impl<'a> Call<'a> {
             payload: Payload::Unsigned,
             idle_timeout: Duration::from_millis(config.body_idle_timeout_ms),
         };
-        let body = unread_body
-            .read_to_end(&self.parts.headers, BODY_MAX_BYTES, Coverage::Parsed)
-            .await?;
+        let body = unread_body.read_to_end(&self.parts.headers, BODY_MAX_BYTES, Coverage::Parsed).await?;
         let parameters = Parameters::parse(self.query, &body)?;
         let action = self.action(&parameters);
         if let Ok(action) = action {
@@ -147,22 +145,13 @@ impl<'a> Call<'a> {
 
     /// Verifies the signature, if there is one, and applies the rate limit of its key.
     async fn authenticate(&self, body: &[u8]) -> Result<Option<QuerySigner>, QueryError> {
-        let Call {
-            server,
-            parts,
-            query,
-            raw_body,
-            ..
-        } = *self;
+        let Call { server, parts, query, raw_body, .. } = *self;
         let service = match self.service {
             QueryService::Sts => Service::Sts,
             QueryService::Iam => Service::Iam,
         };
         let now = (server.config.clock)();
-        let found = authenticate(parts, query, body, service, now, |key, token| {
-            server.verifier(key, token)
-        })
-        .await?;
+        let found = authenticate(parts, query, body, service, now, |key, token| server.verifier(key, token)).await?;
         let Some((signing_key, verifier)) = found else {
             return Ok(None);
         };
@@ -173,14 +162,7 @@ impl<'a> Call<'a> {
         let credential = Some(&signer.credential);
         let parent = server.rate_limit_parent(&caller, credential).await?;
         let (rates, rate_limited_caller) = (&server.config.rates, parent.as_ref().unwrap_or(&caller));
-        rates
-            .admit(rate_limited_caller, credential, &parts.headers, raw_body)
-            .await?;
-        Ok(Some(QuerySigner {
-            key,
-            secret: signer.credential.secret,
-            identity: signer.identity,
-            session,
-        }))
+        rates.admit(rate_limited_caller, credential, &parts.headers, raw_body).await?;
+        Ok(Some(QuerySigner { key, secret: signer.credential.secret, identity: signer.identity, session }))
     }
 }

@@ -201,11 +201,7 @@ async fn handshake_and_serve(
         Some(certificates) => {
             activity.record_tls();
             // The future is boxed, so that a connection does not keep the state of the handshake.
-            let handshake = Box::pin(before_first_request(
-                certificates.accept(stream),
-                &activity,
-                shutdown.clone(),
-            ));
+            let handshake = Box::pin(before_first_request(certificates.accept(stream), &activity, shutdown.clone()));
             let Some(stream) = handshake.await.flatten() else {
                 return;
             };
@@ -242,22 +238,10 @@ async fn drive_connection(
     let builder = http_builder(config);
     let (interim, header_case) = (Interim::default(), HeaderCase::default());
     let socket = header_case.socket(interim.socket(Socket::new(connection, activity.clone())));
-    let service = RequestService {
-        handler: Arc::clone(&handler),
-        peer,
-        activity: activity.clone(),
-        interim,
-        header_case,
-    };
+    let service =
+        RequestService { handler: Arc::clone(&handler), peer, activity: activity.clone(), interim, header_case };
     let connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
-    supervise(
-        connection,
-        |connection| connection.graceful_shutdown(),
-        config,
-        &activity,
-        shutdown,
-    )
-    .await;
+    supervise(connection, |connection| connection.graceful_shutdown(), config, &activity, shutdown).await;
 }
 
 /// The service that handles the requests of one connection.
@@ -310,9 +294,7 @@ pub(super) fn prepare_response(
     open: OpenRequest,
 ) -> Response<OpenBody<ResponseBody>> {
     if activity.must_announce_close(version) {
-        response
-            .headers_mut()
-            .insert(CONNECTION, HeaderValue::from_static("close"));
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     // Set `Date` here. The library caches that header until the clock passes it, so it would keep a future date after
     // the clock is set back.
@@ -409,17 +391,9 @@ impl Connections {
         let (handler, certificates) = (self.handler.clone(), self.certificates.clone());
         let (mut stopped, task_activity) = (self.draining.clone(), activity.clone());
         let shutdown = Box::pin(async move { while stopped.changed().await.is_ok() {} });
-        let connection = Box::pin(handshake_and_serve(
-            handler,
-            stream,
-            certificates,
-            task_activity,
-            shutdown,
-        ));
+        let connection = Box::pin(handshake_and_serve(handler, stream, certificates, task_activity, shutdown));
         let downloads = self.handler.config().downloads.clone();
-        let task = self
-            .tasks
-            .spawn(downloads::run(connection, activity.clone(), downloads));
+        let task = self.tasks.spawn(downloads::run(connection, activity.clone(), downloads));
         self.activities.insert(task.id(), activity);
     }
 
@@ -435,15 +409,10 @@ impl Connections {
         let connections = self.tasks.len();
         if self.warned_at_count.is_none() {
             self.warned_at_count = Some(connections);
-            warn!(
-                connections,
-                "connection limit reached; closing the longest-idle connections to accept new ones"
-            );
+            warn!(connections, "connection limit reached; closing the longest-idle connections to accept new ones");
         }
-        let candidates = self
-            .activities
-            .values()
-            .filter_map(|activity| Some((activity.eviction_priority()?, activity)));
+        let candidates =
+            self.activities.values().filter_map(|activity| Some((activity.eviction_priority()?, activity)));
         if let Some((_, activity)) = candidates.max_by_key(|(priority, _)| *priority) {
             activity.evict();
         }

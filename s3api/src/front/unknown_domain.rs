@@ -24,12 +24,7 @@ const OBJECT_OPERATIONS: [&str; 4] = ["CopyObject", "DeleteObject", "GetObject",
 /// The prefixes of headers that clients send with an upload or a copy, but not with CreateBucket.
 const OBJECT_HEADERS: [&str; 3] = ["x-amz-copy-source", "x-amz-meta-", "x-amz-sdk-checksum-algorithm"];
 /// The errors that result if the start of an object key is parsed as a bucket.
-const SYMPTOMS: [Code; 4] = [
-    Code::InvalidBucketName,
-    Code::MalformedXML,
-    Code::MethodNotAllowed,
-    Code::NoSuchBucket,
-];
+const SYMPTOMS: [Code; 4] = [Code::InvalidBucketName, Code::MalformedXML, Code::MethodNotAllowed, Code::NoSuchBucket];
 /// A bucket name can contain dots, and each possible name costs a lookup.
 const LOOKUPS_MAX: usize = 3;
 
@@ -78,10 +73,7 @@ impl ServerState {
             && let Some(domain) = self.domain_after_bucket(name).await?
         {
             if is_for_object {
-                let message = format!(
-                    "The request is for an object, but its path names no key. {}",
-                    advice(domain)
-                );
+                let message = format!("The request is for an object, but its path names no key. {}", advice(domain));
                 return Err(S3Error::misconfiguration(Code::InvalidRequest, message));
             }
             // Path-style clients such as rclone create their bucket in every run.

@@ -38,14 +38,9 @@ impl WallTime {
 }
 
 /// Reads the system clock.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "this is the default; a simulation sets its own clock"
-)]
+#[expect(clippy::disallowed_methods, reason = "this is the default; a simulation sets its own clock")]
 pub(crate) fn system() -> WallTime {
-    let since_epoch = SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     WallTime(i64::try_from(since_epoch.as_secs()).unwrap_or(i64::MAX))
 }
 
@@ -121,10 +116,7 @@ pub(crate) fn date_header(now: WallTime) -> HeaderValue {
         last.take_if(|(time, _)| *time != now);
         let (_, value) = last.get_or_insert_with(|| {
             let time = Timestamp::from_ms(u64::try_from(now.0).unwrap_or(0).saturating_mul(1000));
-            (
-                now,
-                HeaderValue::try_from(http(time)).expect("a date is printable ASCII"),
-            )
+            (now, HeaderValue::try_from(http(time)).expect("a date is printable ASCII"))
         });
         value.clone()
     })
@@ -147,11 +139,7 @@ pub(crate) fn iso(time: WallTime) -> String {
 /// Formats a time as `YYYY-MM-DD'T'HH:MM:SS.mmm'Z'`.
 pub(crate) fn iso_ms(time: Timestamp) -> String {
     let mut text = String::with_capacity(24);
-    push_iso(
-        &mut text,
-        WallTime(time.seconds().cast_signed()),
-        &format!(".{:03}Z", time.ms() % 1000),
-    );
+    push_iso(&mut text, WallTime(time.seconds().cast_signed()), &format!(".{:03}Z", time.ms() % 1000));
     text
 }
 
@@ -162,13 +150,7 @@ pub(crate) fn push_iso(text: &mut String, time: WallTime, end: &str) {
     let (year, month, day) = time.to_calendar_date();
     push_two_digits(text, i64::from(year / 100));
     push_two_digits(text, i64::from(year % 100));
-    let rest = [
-        ("-", u8::from(month)),
-        ("-", day),
-        ("T", time.hour()),
-        (":", time.minute()),
-        (":", time.second()),
-    ];
+    let rest = [("-", u8::from(month)), ("-", day), ("T", time.hour()), (":", time.minute()), (":", time.second())];
     for (separator, number) in rest {
         text.push_str(separator);
         push_two_digits(text, i64::from(number));
@@ -229,14 +211,7 @@ mod tests {
         ] {
             assert_eq!(parse_iso(text).map(iso).as_deref(), Some(expected), "{text}");
         }
-        for invalid in [
-            "",
-            "2026-13-01",
-            "2026-01-32",
-            "2026-01-31T25:00Z",
-            "2026-01-31x",
-            "31.01.2026",
-        ] {
+        for invalid in ["", "2026-13-01", "2026-01-32", "2026-01-31T25:00Z", "2026-01-31x", "31.01.2026"] {
             assert_eq!(parse_iso(invalid), None, "{invalid}");
         }
     }
@@ -244,10 +219,7 @@ mod tests {
     #[test]
     fn dates_round_trip_and_malformed_ones_are_rejected() {
         assert_eq!(parse_compact("20130524T000000Z"), Some(WallTime(1_369_353_600)));
-        assert_eq!(
-            parse_compact("20000229T235959Z").map(iso).as_deref(),
-            Some("2000-02-29T23:59:59Z")
-        );
+        assert_eq!(parse_compact("20000229T235959Z").map(iso).as_deref(), Some("2000-02-29T23:59:59Z"));
         for day in (-700_000..800_000).step_by(37) {
             let time = WallTime(day * 86_400 + 45_296);
             assert_eq!(parse_iso(&iso(time)), Some(time));
@@ -269,18 +241,9 @@ mod tests {
             let date = format!("{day}, 24 May 2013 00:00:00 GMT");
             assert_eq!(parse_any(&date), Some(WallTime(1_369_353_600)));
         }
-        assert_eq!(
-            parse_http("Fri, 24 May 2013 00:00:00 GMT"),
-            Some(Timestamp::from_ms(1_369_353_600_000))
-        );
-        assert_eq!(
-            http_to_compact("Fri, 24 May 2013 00:00:00 GMT").as_deref(),
-            Some("20130524T000000Z")
-        );
-        assert_eq!(
-            http(Timestamp::from_ms(1_369_353_600_999)),
-            "Fri, 24 May 2013 00:00:00 GMT"
-        );
+        assert_eq!(parse_http("Fri, 24 May 2013 00:00:00 GMT"), Some(Timestamp::from_ms(1_369_353_600_000)));
+        assert_eq!(http_to_compact("Fri, 24 May 2013 00:00:00 GMT").as_deref(), Some("20130524T000000Z"));
+        assert_eq!(http(Timestamp::from_ms(1_369_353_600_999)), "Fri, 24 May 2013 00:00:00 GMT");
     }
 
     #[test]

@@ -61,10 +61,7 @@ pub(crate) async fn respond(
     start: impl FnOnce(EarlyResponse) -> PendingOperation,
 ) -> Result<S3Response, S3Error> {
     let (sender, mut receiver) = mpsc::channel(1);
-    let mut operation = start(EarlyResponse {
-        due: now() + wait,
-        headers: sender,
-    });
+    let mut operation = start(EarlyResponse { due: now() + wait, headers: sender });
     let headers = tokio::select! {
         biased;
         result = &mut operation => return result,
@@ -80,11 +77,7 @@ pub(crate) async fn respond(
         }
         Ok(response)
     };
-    Ok(S3Response {
-        headers,
-        content: Content::Delayed(Box::pin(verified_operation)),
-        ..S3Response::xml(Bytes::new())
-    })
+    Ok(S3Response { headers, content: Content::Delayed(Box::pin(verified_operation)), ..S3Response::xml(Bytes::new()) })
 }
 
 enum Stage {
@@ -118,10 +111,7 @@ pub(crate) fn document(
 fn final_document(result: Result<S3Response, S3Error>, context: &ResponseContext) -> Bytes {
     context.report(&result);
     let document = match result {
-        Ok(S3Response {
-            content: Content::Short(document),
-            ..
-        }) => document,
+        Ok(S3Response { content: Content::Short(document), .. }) => document,
         // Unreachable: every operation that can be delayed returns an XML document.
         Ok(_) => Bytes::new(),
         Err(error) => context.error(&error),

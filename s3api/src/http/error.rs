@@ -175,10 +175,7 @@ impl S3Error {
 
     /// Creates an error that is also logged, because its message helps the operator to correct a configuration.
     pub(crate) fn misconfiguration(code: Code, message: String) -> S3Error {
-        S3Error {
-            is_misconfiguration: true,
-            ..S3Error::with(code, message)
-        }
+        S3Error { is_misconfiguration: true, ..S3Error::with(code, message) }
     }
 
     /// Creates a `NotImplemented` error for a feature that cannot be ignored because it changes the meaning of the
@@ -226,10 +223,7 @@ impl From<Rejection> for S3Error {
             true => Code::ExpiredToken,
             false => Code::InvalidToken,
         };
-        S3Error {
-            token_rejection: Some(rejection),
-            ..S3Error::new(code)
-        }
+        S3Error { token_rejection: Some(rejection), ..S3Error::new(code) }
     }
 }
 
@@ -241,13 +235,12 @@ impl From<StoreError> for S3Error {
             StoreError::NoSuchUpload => Code::NoSuchUpload.into(),
             StoreError::NoSuchAnnotation => Code::NoSuchAnnotation.into(),
             StoreError::NoSuchVersion => Code::NoSuchVersion.into(),
-            StoreError::DeleteMarker { version, .. } => S3Error::new(Code::NoSuchKey)
-                .header(DELETE_MARKER, "true")
-                .header(VERSION_ID, version.as_str()),
-            StoreError::ObjectLocked => S3Error::with(
-                Code::AccessDenied,
-                "Access Denied because object protected by object lock.",
-            ),
+            StoreError::DeleteMarker { version, .. } => {
+                S3Error::new(Code::NoSuchKey).header(DELETE_MARKER, "true").header(VERSION_ID, version.as_str())
+            }
+            StoreError::ObjectLocked => {
+                S3Error::with(Code::AccessDenied, "Access Denied because object protected by object lock.")
+            }
             StoreError::PublicAclBlocked => S3Error::with(
                 Code::AccessDenied,
                 "The upload began with a public ACL, which the BlockPublicAcls setting of the bucket now rejects. \
@@ -284,15 +277,11 @@ impl From<StoreError> for S3Error {
                 Code::ServiceUnavailable,
                 "No space is left for new data. Reads and deletes are still available.",
             ),
-            StoreError::QuotaExceeded(exceeded) => S3Error::with(
-                Code::QuotaExceeded,
-                format!("The bucket quota has been exceeded: {exceeded}."),
-            ),
+            StoreError::QuotaExceeded(exceeded) => {
+                S3Error::with(Code::QuotaExceeded, format!("The bucket quota has been exceeded: {exceeded}."))
+            }
             StoreError::Body(error) => error.into(),
-            StoreError::Internal(text) => S3Error {
-                detail: Some(text),
-                ..S3Error::new(Code::InternalError)
-            },
+            StoreError::Internal(text) => S3Error { detail: Some(text), ..S3Error::new(Code::InternalError) },
         }
     }
 }
@@ -318,10 +307,7 @@ impl From<BodyError> for S3Error {
 
 fn to_sentence(text: &str) -> String {
     let mut chars = text.chars();
-    chars
-        .next()
-        .map(|first| first.to_uppercase().chain(chars).chain(['.']).collect())
-        .unwrap_or_default()
+    chars.next().map(|first| first.to_uppercase().chain(chars).chain(['.']).collect()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -342,10 +328,7 @@ mod tests {
     #[test]
     fn internal_error_details_are_hidden_from_clients() {
         let error = S3Error::from(StoreError::Internal("row 7 is torn".to_owned()));
-        assert_eq!(
-            (error.code, error.detail.as_deref()),
-            (Code::InternalError, Some("row 7 is torn"))
-        );
+        assert_eq!((error.code, error.detail.as_deref()), (Code::InternalError, Some("row 7 is torn")));
         assert!(!error.message.contains("row 7"));
     }
 }

@@ -77,9 +77,7 @@ impl Form {
                 name.trim().eq_ignore_ascii_case("content-disposition").then_some(value)
             });
             let disposition = disposition.ok_or(Code::MalformedPOSTRequest)?;
-            let name = parameter(disposition, "name")
-                .ok_or(Code::MalformedPOSTRequest)?
-                .to_lowercase();
+            let name = parameter(disposition, "name").ok_or(Code::MalformedPOSTRequest)?.to_lowercase();
             if name == "file" {
                 return Ok(Form {
                     fields,
@@ -214,13 +212,8 @@ mod tests {
     use super::*;
 
     async fn read(body: &[u8], step: usize) -> Result<(Fields, Option<String>, Vec<u8>), Code> {
-        let chunks: Vec<_> = body
-            .chunks(step)
-            .map(|chunk| Ok(Bytes::copy_from_slice(chunk)))
-            .collect();
-        let form = Form::read("x-y", Box::pin(iter(chunks)))
-            .await
-            .map_err(|error| error.code)?;
+        let chunks: Vec<_> = body.chunks(step).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
+        let form = Form::read("x-y", Box::pin(iter(chunks))).await.map_err(|error| error.code)?;
         let (overhead, mut file, mut content) = (form.overhead_bytes, form.file, Vec::new());
         while let Some(chunk) = file.next().await {
             content.extend_from_slice(&chunk.map_err(|_| Code::IncompleteBody)?);
@@ -256,16 +249,9 @@ mod tests {
         for end in 0..complete.len() - "--\r\n".len() {
             assert!(read(&complete[..end], 7).await.is_err(), "{end}");
         }
-        assert_eq!(
-            read(b"--x-y--", 9).await,
-            Err(Code::IncorrectNumberOfFilesInPostRequest)
-        );
+        assert_eq!(read(b"--x-y--", 9).await, Err(Code::IncorrectNumberOfFilesInPostRequest));
         assert_eq!(read(b"--x-y\r\nA: b\r\n\r\n", 9).await, Err(Code::MalformedPOSTRequest));
-        let long = [
-            b"--x-y\r\nContent-Disposition: form-data; name=a\r\n\r\n".as_slice(),
-            &[b'a'; 30_000],
-        ]
-        .concat();
+        let long = [b"--x-y\r\nContent-Disposition: form-data; name=a\r\n\r\n".as_slice(), &[b'a'; 30_000]].concat();
         assert_eq!(read(&long, 1000).await, Err(Code::MaxPostPreDataLengthExceededError));
     }
 

@@ -31,10 +31,7 @@ pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Result<Option<&'h 
 
 /// Parses the preconditions of a write.
 pub(crate) fn write_condition(headers: &HeaderMap) -> Result<WriteCondition, S3Error> {
-    Ok(WriteCondition {
-        if_match: etags(headers, "if-match")?,
-        if_none_match: etags(headers, "if-none-match")?,
-    })
+    Ok(WriteCondition { if_match: etags(headers, "if-match")?, if_none_match: etags(headers, "if-none-match")? })
 }
 
 /// The name of the header to report if the write's condition fails. A store reports that only for an existing object,
@@ -77,10 +74,7 @@ pub(crate) fn etags(headers: &HeaderMap, name: &str) -> Result<Option<EtagSet>, 
     if text.trim() == "*" {
         return Ok(Some(EtagSet::Any));
     }
-    let tags = text
-        .split(',')
-        .map(str::trim)
-        .map(|tag| tag.strip_prefix("W/").unwrap_or(tag));
+    let tags = text.split(',').map(str::trim).map(|tag| tag.strip_prefix("W/").unwrap_or(tag));
     Ok(Some(EtagSet::Of(tags.map(Etag::parse).collect())))
 }
 
@@ -100,16 +94,13 @@ pub(crate) fn content_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>, S3Err
 pub(crate) fn checksum(headers: &HeaderMap) -> Result<Option<Checksum>, S3Error> {
     // Unlike other unknown headers, an unknown checksum is rejected: the client would assume that the body was
     // verified.
-    let mut names = (headers.keys())
-        .filter_map(|name| name.as_str().strip_prefix(CHECKSUM_PREFIX))
-        .peekable();
+    let mut names = (headers.keys()).filter_map(|name| name.as_str().strip_prefix(CHECKSUM_PREFIX)).peekable();
     if names.peek().is_none() {
         return Ok(None);
     }
     let is_known = |name: &str| {
-        let algorithm = Algorithm::ALL
-            .iter()
-            .any(|algorithm| algorithm.header().strip_prefix(CHECKSUM_PREFIX) == Some(name));
+        let algorithm =
+            Algorithm::ALL.iter().any(|algorithm| algorithm.header().strip_prefix(CHECKSUM_PREFIX) == Some(name));
         algorithm || ["algorithm", "mode", "type"].contains(&name)
     };
     if names.any(|name| !is_known(name)) {
@@ -125,12 +116,8 @@ pub(crate) fn checksum(headers: &HeaderMap) -> Result<Option<Checksum>, S3Error>
             let text = "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.";
             return Err(S3Error::with(Code::InvalidRequest, text));
         }
-        let invalid = || {
-            S3Error::with(
-                Code::InvalidRequest,
-                format!("Value for {} header is invalid.", algorithm.header()),
-            )
-        };
+        let invalid =
+            || S3Error::with(Code::InvalidRequest, format!("Value for {} header is invalid.", algorithm.header()));
         checksum = Some(Checksum::from_base64(algorithm, value).ok_or_else(invalid)?);
     }
     Ok(checksum)
@@ -143,9 +130,7 @@ pub(crate) fn algorithm(headers: &HeaderMap, name: &str) -> Result<Option<Algori
     };
     let text = "Checksum algorithm provided is unsupported. Please try again with any of the valid types: \
                 [CRC32, CRC32C, CRC64NVME, SHA1, SHA256, SHA512, MD5, XXHASH64, XXHASH3, XXHASH128]";
-    Algorithm::parse(value)
-        .map(Some)
-        .ok_or_else(|| S3Error::with(Code::InvalidRequest, text))
+    Algorithm::parse(value).map(Some).ok_or_else(|| S3Error::with(Code::InvalidRequest, text))
 }
 
 /// Parses `x-amz-checksum-type`.
@@ -184,18 +169,10 @@ pub(crate) mod tests {
 
     #[test]
     fn digests_must_be_well_formed() {
-        assert_eq!(
-            content_md5(&headers(&[("content-md5", "AAAA")])).unwrap_err().code,
-            Code::InvalidDigest
-        );
-        assert_eq!(
-            content_md5(&headers(&[("content-md5", "")])).unwrap_err().code,
-            Code::InvalidDigest
-        );
-        let two = headers(&[
-            ("x-amz-checksum-crc32", "AAAAAA=="),
-            ("x-amz-checksum-sha1", "qZk+NkcGgWq6PiVxeFDCbJzQ2J0="),
-        ]);
+        assert_eq!(content_md5(&headers(&[("content-md5", "AAAA")])).unwrap_err().code, Code::InvalidDigest);
+        assert_eq!(content_md5(&headers(&[("content-md5", "")])).unwrap_err().code, Code::InvalidDigest);
+        let two =
+            headers(&[("x-amz-checksum-crc32", "AAAAAA=="), ("x-amz-checksum-sha1", "qZk+NkcGgWq6PiVxeFDCbJzQ2J0=")]);
         assert!(checksum(&two).is_err());
         assert!(checksum(&headers(&[("x-amz-checksum-crc32", "AAA=")])).is_err());
         assert!(checksum(&headers(&[("x-amz-checksum-newest", "AAAAAA==")])).is_err());

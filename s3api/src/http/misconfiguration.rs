@@ -33,9 +33,6 @@ pub(crate) fn log_ambiguous_request(method: &str, bucket: &str, hint: &str) {
     let admission = LIMITER.lock().admit(now());
     if let Some(omitted) = admission {
         let omitted_lines = (omitted > 0).then_some(omitted);
-        warn!(
-            method,
-            bucket, hint, omitted_lines, "request for a bucket may be meant for an object"
-        );
+        warn!(method, bucket, hint, omitted_lines, "request for a bucket may be meant for an object");
     }
 }

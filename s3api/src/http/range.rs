@@ -39,11 +39,7 @@ pub(crate) fn resolve_header(text: &str, size: u64) -> Result<Extent, S3Error> {
 fn parse(text: &str) -> Option<(Option<u64>, Option<u64>)> {
     let number = |text: &str| -> Option<Option<u64>> {
         let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
-        if text.is_empty() {
-            Some(None)
-        } else {
-            is_digits.then(|| Some(text.parse().unwrap_or(u64::MAX)))
-        }
+        if text.is_empty() { Some(None) } else { is_digits.then(|| Some(text.parse().unwrap_or(u64::MAX))) }
     };
     let (unit, range) = text.split_once('=')?;
     let (first, last) = range.trim().split_once('-')?;
@@ -60,11 +56,7 @@ pub(crate) fn resolve_part(number: u32, object: &ObjectInfo) -> Result<Extent, S
             .field("ActualPartCount", parts)
     };
     if object.parts.is_empty() {
-        return if number == 1 {
-            Ok(Extent::Part(0..object.size))
-        } else {
-            Err(out_of_range())
-        };
+        return if number == 1 { Ok(Extent::Part(0..object.size)) } else { Err(out_of_range()) };
     }
     // The number is the part's position in the object, which can differ from its number in the upload.
     let mut start = 0;
@@ -82,9 +74,9 @@ pub(crate) fn resolve_copy_source(text: &str, size: u64) -> Result<Range<u64>, S
     let invalid = |message: String| S3Error::argument("x-amz-copy-source-range", text, message);
     match parse(text) {
         Some((Some(first), Some(last))) if first <= last && last < size => Ok(first..last + 1),
-        Some((Some(first), Some(last))) if first <= last => Err(invalid(format!(
-            "Range specified is not valid for source object of size: {size}"
-        ))),
+        Some((Some(first), Some(last))) if first <= last => {
+            Err(invalid(format!("Range specified is not valid for source object of size: {size}")))
+        }
         Some(_) | None => Err(invalid(
             "The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the \
              zero-based offsets of the first and last bytes to copy"
@@ -106,24 +98,12 @@ mod tests {
         assert_eq!(resolve("bytes=90-1000", 100), Ok(Extent::Part(90..100)));
         assert_eq!(resolve("bytes=-10", 100), Ok(Extent::Part(90..100)));
         assert_eq!(resolve("bytes=-1000", 100), Ok(Extent::Part(0..100)));
-        assert_eq!(
-            resolve("bytes=0-99999999999999999999999999", 100),
-            Ok(Extent::Part(0..100))
-        );
+        assert_eq!(resolve("bytes=0-99999999999999999999999999", 100), Ok(Extent::Part(0..100)));
         assert_eq!(resolve("bytes=100-", 100), Err(Code::InvalidRange));
         assert_eq!(resolve("bytes=-0", 100), Err(Code::InvalidRange));
         assert_eq!(resolve("bytes=0-0", 0), Err(Code::InvalidRange));
         assert_eq!(resolve("bytes=-5", 0), Err(Code::InvalidRange));
-        for ignored in [
-            "bytes=9-0",
-            "bytes=-",
-            "bytes=a-b",
-            "bytes=0-1,5-6",
-            "items=0-1",
-            "bytes",
-            "",
-            "bytes=+1-2",
-        ] {
+        for ignored in ["bytes=9-0", "bytes=-", "bytes=a-b", "bytes=0-1,5-6", "items=0-1", "bytes", "", "bytes=+1-2"] {
             assert_eq!(resolve(ignored, 100), Ok(Extent::Whole), "{ignored}");
         }
     }
@@ -140,11 +120,7 @@ mod tests {
 
     #[test]
     fn part_number_selects_a_part_by_position() {
-        let part = |number, size| ObjectPart {
-            number,
-            size,
-            checksum: None,
-        };
+        let part = |number, size| ObjectPart { number, size, checksum: None };
         let mut object = ObjectInfo {
             size: 30,
             etag: Etag::parse("a"),
@@ -155,15 +131,9 @@ mod tests {
         };
         assert_eq!(resolve_part(1, &object), Ok(Extent::Part(0..20)));
         assert_eq!(resolve_part(2, &object), Ok(Extent::Part(20..30)));
-        assert_eq!(
-            resolve_part(3, &object).map_err(|error| error.code),
-            Err(Code::InvalidPartNumber)
-        );
+        assert_eq!(resolve_part(3, &object).map_err(|error| error.code), Err(Code::InvalidPartNumber));
         object.parts.clear();
         assert_eq!(resolve_part(1, &object), Ok(Extent::Part(0..30)));
-        assert_eq!(
-            resolve_part(2, &object).map_err(|error| error.code),
-            Err(Code::InvalidPartNumber)
-        );
+        assert_eq!(resolve_part(2, &object).map_err(|error| error.code), Err(Code::InvalidPartNumber));
     }
 }

@@ -122,10 +122,7 @@ impl RawBody {
     }
 
     pub(crate) fn requester(&self) -> Requester {
-        Requester {
-            account: self.account(),
-            connection: self.connection.clone(),
-        }
+        Requester { account: self.account(), connection: self.connection.clone() }
     }
 
     /// Charges the body of the request's response, if it is in memory, until it has been sent.
@@ -203,9 +200,7 @@ impl RawBody {
             Progress::Receiving if self.remaining_bytes() > DRAIN_MAX_BYTES as u64 => KeepAlive::Close,
             Progress::Receiving => {
                 let limit = Duration::from_millis(DRAIN_TIMEOUT_MS);
-                Box::pin(timeout(limit, self.drain(DRAIN_MAX_BYTES)))
-                    .await
-                    .unwrap_or(KeepAlive::Close)
+                Box::pin(timeout(limit, self.drain(DRAIN_MAX_BYTES))).await.unwrap_or(KeepAlive::Close)
             }
         }
     }

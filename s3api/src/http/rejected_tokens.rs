@@ -26,12 +26,7 @@ pub(super) struct Limiter {
 
 impl Limiter {
     pub(super) const fn new(lines_max: u32) -> Limiter {
-        Limiter {
-            lines_max,
-            window_start: None,
-            logged: 0,
-            omitted: 0,
-        }
+        Limiter { lines_max, window_start: None, logged: 0, omitted: 0 }
     }
 
     /// If a line may be logged now, returns the number of lines that were omitted since the previous one.

@@ -221,12 +221,7 @@ impl LogEntry {
             request_id: String::new(),
             user_agent: text(USER_AGENT.as_str()),
         };
-        LogEntry {
-            record,
-            started: now(),
-            raw_body,
-            log,
-        }
+        LogEntry { record, started: now(), raw_body, log }
     }
 
     /// Attaches the entry to the response, so that it is written when the body ends.

@@ -58,22 +58,14 @@ pub(crate) struct ResponseContext {
 impl S3Response {
     /// Creates a response without a body.
     pub(crate) fn empty(status: StatusCode) -> S3Response {
-        S3Response {
-            status,
-            headers: HeaderMap::new(),
-            content: Content::Empty,
-        }
+        S3Response { status, headers: HeaderMap::new(), content: Content::Empty }
     }
 
     /// Creates a `200` response with an XML document.
     pub(crate) fn xml(document: impl Into<Bytes>) -> S3Response {
         let content = Content::Short(document.into());
-        S3Response {
-            status: StatusCode::OK,
-            headers: HeaderMap::new(),
-            content,
-        }
-        .header(CONTENT_TYPE, "application/xml")
+        S3Response { status: StatusCode::OK, headers: HeaderMap::new(), content }
+            .header(CONTENT_TYPE, "application/xml")
     }
 
     /// Sets a header. Non-ASCII characters are sent as UTF-8. If the value is not valid in a header, the header is
@@ -140,9 +132,7 @@ pub(crate) fn respond_with(
     let response = result.unwrap_or_else(|error| error_response(error, &context));
     let mut response = response.into_response(context);
     if let Ok(id) = request_id {
-        response
-            .headers_mut()
-            .insert(const { HeaderName::from_static(REQUEST_ID) }, id);
+        response.headers_mut().insert(const { HeaderName::from_static(REQUEST_ID) }, id);
     }
     response
 }
@@ -150,12 +140,7 @@ pub(crate) fn respond_with(
 impl ResponseContext {
     /// Logs the outcome of the request.
     pub(crate) fn report(&self, result: &Result<S3Response, S3Error>) {
-        let ResponseContext {
-            method,
-            resource,
-            request_id,
-            details,
-        } = self;
+        let ResponseContext { method, resource, request_id, details } = self;
         if let Err(error) = result
             && error.code != Code::NotModified
         {
@@ -167,11 +152,7 @@ impl ResponseContext {
             Ok(response) => {
                 debug!(%request_id, %method, resource, status = response.status.as_u16(), "request completed")
             }
-            Err(S3Error {
-                code,
-                detail: Some(detail),
-                ..
-            }) => {
+            Err(S3Error { code, detail: Some(detail), .. }) => {
                 error!(%request_id, %method, resource, code = code.name(), detail, "request failed");
             }
             Err(error) => {
@@ -192,10 +173,7 @@ fn error_response(error: S3Error, context: &ResponseContext) -> S3Response {
     let mut response = if omits_body {
         S3Response::empty(status)
     } else {
-        S3Response {
-            status,
-            ..S3Response::xml(context.error(&error))
-        }
+        S3Response { status, ..S3Response::xml(context.error(&error)) }
     };
     for (name, value) in &error.headers {
         response = response.header(HeaderName::from_static(name), value);
@@ -205,8 +183,7 @@ fn error_response(error: S3Error, context: &ResponseContext) -> S3Response {
 
 /// Converts a chunk to a frame. A read error can only abort the connection, because the status has already been sent.
 fn to_frame(item: Result<Bytes, StoreError>) -> Result<Frame<Bytes>, StoreError> {
-    item.map(Frame::data)
-        .inspect_err(|error| warn!(%error, "response aborted while its body was being sent"))
+    item.map(Frame::data).inspect_err(|error| warn!(%error, "response aborted while its body was being sent"))
 }
 
 fn streamed_body(stream: impl Stream<Item = Result<Bytes, StoreError>> + Send + 'static) -> ResponseBody {

@@ -16,10 +16,7 @@ pub(crate) struct Throttle {
 
 impl Throttle {
     pub(crate) fn new(charge: impl FnMut(u64) -> Duration + Send + 'static) -> Throttle {
-        Throttle {
-            charge: Box::new(charge),
-            delay: None,
-        }
+        Throttle { charge: Box::new(charge), delay: None }
     }
 
     /// Returns `Ready` when the next chunk may be transferred.

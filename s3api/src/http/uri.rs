@@ -41,10 +41,7 @@ impl Query {
 
     /// The value of a parameter, which is empty if it has no `=`.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.0
-            .iter()
-            .find(|(candidate, _)| candidate == name)
-            .map(|(_, value)| value.as_str())
+        self.0.iter().find(|(candidate, _)| candidate == name).map(|(_, value)| value.as_str())
     }
 
     /// The value of a parameter, unless it is empty.
@@ -65,18 +62,9 @@ impl Query {
     /// Parses a parameter as an integer from 0 to `max`; `None` if it is absent or empty.
     pub(crate) fn number(&self, name: &str, max: u32) -> Result<Option<u32>, S3Error> {
         let Some(text) = self.text(name) else { return Ok(None) };
-        let invalid = || {
-            S3Error::argument(
-                name,
-                text,
-                format!("Argument {name} must be an integer between 0 and {max}"),
-            )
-        };
-        text.parse::<u32>()
-            .ok()
-            .filter(|&number| number <= max)
-            .map(Some)
-            .ok_or_else(invalid)
+        let invalid =
+            || S3Error::argument(name, text, format!("Argument {name} must be an integer between 0 and {max}"));
+        text.parse::<u32>().ok().filter(|&number| number <= max).map(Some).ok_or_else(invalid)
     }
 }
 
@@ -178,11 +166,7 @@ pub(crate) fn decode_bytes(text: &str) -> Vec<u8> {
     while let [first, tail @ ..] = rest {
         let escaped = (*first == b'%').then(|| tail.get(..2).and_then(hex_byte)).flatten();
         decoded.push(escaped.unwrap_or(*first));
-        rest = if escaped.is_some() {
-            tail.get(2..).unwrap_or_default()
-        } else {
-            tail
-        };
+        rest = if escaped.is_some() { tail.get(2..).unwrap_or_default() } else { tail };
     }
     decoded
 }
@@ -233,10 +217,7 @@ mod tests {
         assert_eq!(target("/bucket/%00%0a%"), object("\u{0}\n%"));
         assert_eq!(target("/bucket/%ff"), Err(Code::InvalidURI));
         assert_eq!(target("/Bucket/x"), Err(Code::InvalidBucketName));
-        assert_eq!(
-            target(&format!("/bucket/{}", "x".repeat(1025))),
-            Err(Code::KeyTooLongError)
-        );
+        assert_eq!(target(&format!("/bucket/{}", "x".repeat(1025))), Err(Code::KeyTooLongError));
     }
 
     #[test]

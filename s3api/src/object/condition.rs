@@ -69,18 +69,12 @@ impl WriteCondition {
 
     /// Creates a condition that holds only if the key has no object.
     pub fn create() -> WriteCondition {
-        WriteCondition {
-            if_match: None,
-            if_none_match: Some(EtagSet::Any),
-        }
+        WriteCondition { if_match: None, if_none_match: Some(EtagSet::Any) }
     }
 
     /// Creates a condition that holds only if the current object has this ETag.
     pub fn replace(etag: Etag) -> WriteCondition {
-        WriteCondition {
-            if_match: Some(EtagSet::Of(vec![etag])),
-            if_none_match: None,
-        }
+        WriteCondition { if_match: Some(EtagSet::Of(vec![etag])), if_none_match: None }
     }
 
     /// Whether the write is unconditional.
@@ -135,11 +129,7 @@ impl ReadCondition {
             (None, Some(limit)) => (modified..=now.seconds().max(modified)).contains(&limit.seconds()),
             (None, None) => false,
         };
-        if is_unmodified {
-            ReadVerdict::NotModified
-        } else {
-            ReadVerdict::Send
-        }
+        if is_unmodified { ReadVerdict::NotModified } else { ReadVerdict::Send }
     }
 }
 
@@ -178,18 +168,9 @@ mod tests {
         assert_eq!(WriteCondition::create().holds(None), Ok(()));
         assert_eq!(WriteCondition::create().holds(Some(&a)), Err(ConditionError::Mismatch));
         assert_eq!(WriteCondition::replace(a.clone()).holds(Some(&a)), Ok(()));
-        assert_eq!(
-            WriteCondition::replace(a.clone()).holds(Some(&etag("b"))),
-            Err(ConditionError::Mismatch)
-        );
-        assert_eq!(
-            WriteCondition::replace(a.clone()).holds(None),
-            Err(ConditionError::Missing)
-        );
-        let any_object = WriteCondition {
-            if_match: Some(EtagSet::Any),
-            if_none_match: None,
-        };
+        assert_eq!(WriteCondition::replace(a.clone()).holds(Some(&etag("b"))), Err(ConditionError::Mismatch));
+        assert_eq!(WriteCondition::replace(a.clone()).holds(None), Err(ConditionError::Missing));
+        let any_object = WriteCondition { if_match: Some(EtagSet::Any), if_none_match: None };
         assert_eq!(any_object.holds(None), Err(ConditionError::Missing));
         assert_eq!(any_object.holds(Some(&a)), Ok(()));
     }
@@ -209,96 +190,26 @@ mod tests {
         let none = ReadCondition::default();
         let cases = [
             (none.clone(), ReadVerdict::Send),
-            (
-                ReadCondition {
-                    if_match: set("b"),
-                    ..none.clone()
-                },
-                ReadVerdict::Failed,
-            ),
-            (
-                ReadCondition {
-                    if_unmodified_since: at(9),
-                    ..none.clone()
-                },
-                ReadVerdict::Failed,
-            ),
-            (
-                ReadCondition {
-                    if_unmodified_since: at(10),
-                    ..none.clone()
-                },
-                ReadVerdict::Send,
-            ),
+            (ReadCondition { if_match: set("b"), ..none.clone() }, ReadVerdict::Failed),
+            (ReadCondition { if_unmodified_since: at(9), ..none.clone() }, ReadVerdict::Failed),
+            (ReadCondition { if_unmodified_since: at(10), ..none.clone() }, ReadVerdict::Send),
             // `If-Match` takes precedence over `If-Unmodified-Since`.
-            (
-                ReadCondition {
-                    if_match: set("a"),
-                    if_unmodified_since: at(1),
-                    ..none.clone()
-                },
-                ReadVerdict::Send,
-            ),
-            (
-                ReadCondition {
-                    if_none_match: set("a"),
-                    ..none.clone()
-                },
-                ReadVerdict::NotModified,
-            ),
-            (
-                ReadCondition {
-                    if_none_match: Some(EtagSet::Any),
-                    ..none.clone()
-                },
-                ReadVerdict::NotModified,
-            ),
-            (
-                ReadCondition {
-                    if_modified_since: at(10),
-                    ..none.clone()
-                },
-                ReadVerdict::NotModified,
-            ),
-            (
-                ReadCondition {
-                    if_modified_since: at(9),
-                    ..none.clone()
-                },
-                ReadVerdict::Send,
-            ),
+            (ReadCondition { if_match: set("a"), if_unmodified_since: at(1), ..none.clone() }, ReadVerdict::Send),
+            (ReadCondition { if_none_match: set("a"), ..none.clone() }, ReadVerdict::NotModified),
+            (ReadCondition { if_none_match: Some(EtagSet::Any), ..none.clone() }, ReadVerdict::NotModified),
+            (ReadCondition { if_modified_since: at(10), ..none.clone() }, ReadVerdict::NotModified),
+            (ReadCondition { if_modified_since: at(9), ..none.clone() }, ReadVerdict::Send),
             // `If-None-Match` takes precedence over `If-Modified-Since`.
-            (
-                ReadCondition {
-                    if_none_match: set("b"),
-                    if_modified_since: at(20),
-                    ..none.clone()
-                },
-                ReadVerdict::Send,
-            ),
-            (
-                ReadCondition {
-                    if_match: set("b"),
-                    if_none_match: set("a"),
-                    ..none
-                },
-                ReadVerdict::Failed,
-            ),
+            (ReadCondition { if_none_match: set("b"), if_modified_since: at(20), ..none.clone() }, ReadVerdict::Send),
+            (ReadCondition { if_match: set("b"), if_none_match: set("a"), ..none }, ReadVerdict::Failed),
         ];
         for (condition, verdict) in cases {
-            assert_eq!(
-                condition.evaluate(Timestamp::from_ms(u64::MAX), &object),
-                verdict,
-                "{condition:?}"
-            );
+            assert_eq!(condition.evaluate(Timestamp::from_ms(u64::MAX), &object), verdict, "{condition:?}");
             let now = Timestamp::from_ms(20_000);
             assert_eq!(condition.evaluate(now, &object), verdict, "{condition:?}");
         }
         // A date in the future is ignored, unless it is the object's modification time.
-        let since = |seconds| ReadCondition {
-            if_modified_since: at(seconds),
-            ..ReadCondition::default()
-        };
+        let since = |seconds| ReadCondition { if_modified_since: at(seconds), ..ReadCondition::default() };
         let verdict_at = |now: u64, seconds| since(seconds).evaluate(Timestamp::from_ms(now * 1000), &object);
         assert_eq!(verdict_at(20, 20), ReadVerdict::NotModified);
         assert_eq!(verdict_at(20, 21), ReadVerdict::Send);

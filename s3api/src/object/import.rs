@@ -48,11 +48,7 @@ pub const UNKNOWN_GRANTEE: &str = "Invalid id";
 /// In the error for a principal of a bucket policy: the text before the reason, and that before the quoted principal.
 pub const REJECTED_PRINCIPAL: [&str; 2] = ["Principal: ", " name "];
 /// In the error for a corrupt K2V item: the text before and after its quoted sort key, and that before its token.
-pub const CORRUPT_ITEM: [&str; 3] = [
-    "the item with sort key ",
-    " is corrupt on every replica",
-    "causality token ",
-];
+pub const CORRUPT_ITEM: [&str; 3] = ["the item with sort key ", " is corrupt on every replica", "causality token "];
 
 /// A bucket policy with the IDs that its principals resolve to. It is the body of GetBucketPolicy and PutBucketPolicy if the
 /// request has [`INSPECT`].

@@ -76,9 +76,7 @@ impl Mode {
 
     /// The inverse of [`name`](Self::name).
     pub fn parse(name: &str) -> Option<Mode> {
-        [Mode::Governance, Mode::Compliance]
-            .into_iter()
-            .find(|mode| mode.name() == name)
+        [Mode::Governance, Mode::Compliance].into_iter().find(|mode| mode.name() == name)
     }
 }
 
@@ -105,10 +103,7 @@ impl Lock {
     pub fn write_to(&self, metadata: &mut Metadata) {
         let values = [
             (MODE, self.retention.map(|retention| retention.mode.name().to_owned())),
-            (
-                RETAIN_UNTIL,
-                self.retention.map(|retention| retention.until.ms().to_string()),
-            ),
+            (RETAIN_UNTIL, self.retention.map(|retention| retention.until.ms().to_string())),
             (LEGAL_HOLD, self.legal_hold.then(|| "ON".to_owned())),
         ];
         for (name, value) in values {
@@ -150,7 +145,6 @@ impl Lock {
 
     fn effective_retention(&self, now: Timestamp, bypass: Bypass) -> Option<Retention> {
         let is_bypassed = |mode| mode == Mode::Governance && bypass == Bypass::Governance;
-        self.retention
-            .filter(|retention| now < retention.until && !is_bypassed(retention.mode))
+        self.retention.filter(|retention| now < retention.until && !is_bypassed(retention.mode))
     }
 }

@@ -140,9 +140,7 @@ impl Expression {
             Expression::All(terms) => terms.iter().all(|term| term.holds(object, is_visible)),
             Expression::Compare(field, operator, literal) => {
                 field.group().is_none_or(is_visible)
-                    && field
-                        .compare(object, literal)
-                        .is_some_and(|order| operator.accepts(order))
+                    && field.compare(object, literal).is_some_and(|order| operator.accepts(order))
             }
         }
     }
@@ -201,9 +199,7 @@ fn tag_value<'t>(encoded: &'t str, name: &str) -> Option<Cow<'t, str>> {
         true => uri::decode(&text.replace('+', " ")).ok().map(Cow::Owned),
         false => Some(Cow::Borrowed(text)),
     };
-    let mut pairs = encoded
-        .split('&')
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    let mut pairs = encoded.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     let (_, value) = pairs.find(|(key, _)| decode(key).is_some_and(|key| key == name))?;
     decode(value)
 }
@@ -248,10 +244,7 @@ impl InvalidQuery {
     /// An error at a byte offset of `query`.
     fn at(query: &str, offset: usize, problem: impl Into<String>) -> InvalidQuery {
         let before = query.char_indices().take_while(|(start, _)| *start < offset);
-        InvalidQuery {
-            position: before.count() + 1,
-            problem: problem.into(),
-        }
+        InvalidQuery { position: before.count() + 1, problem: problem.into() }
     }
 }
 

@@ -28,20 +28,12 @@ struct Parser<'q> {
 
 pub(super) fn parse(query: &str) -> Result<Expression, InvalidQuery> {
     if query.len() > QUERY_MAX_BYTES {
-        let problem = format!(
-            "the query has {} bytes, and the limit is {QUERY_MAX_BYTES}",
-            query.len()
-        );
+        let problem = format!("the query has {} bytes, and the limit is {QUERY_MAX_BYTES}", query.len());
         return Err(InvalidQuery::at(query, QUERY_MAX_BYTES, problem));
     }
     // A query that was read from a file may start with a byte order mark.
     let start = query.len() - query.trim_start_matches('\u{feff}').len();
-    let mut parser = Parser {
-        query,
-        next: token_at(query, start)?,
-        comparisons: 0,
-        depth: 0,
-    };
+    let mut parser = Parser { query, next: token_at(query, start)?, comparisons: 0, depth: 0 };
     parser.skip_keyword("WHERE")?;
     let root = parser.or_expression()?;
     match parser.next.kind == Kind::End {

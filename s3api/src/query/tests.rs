@@ -27,11 +27,7 @@ impl Attributes for Photo {
 
 fn photo() -> Photo {
     let tags = "project=moon&Rating=10&id=9007199254740993&shot%20by=Zo%C3%AB%20B&empty=";
-    let headers = [
-        (CONTENT_TYPE, "image/png"),
-        ("x-amz-meta-camera", "x100"),
-        (tags::HEADER, tags),
-    ];
+    let headers = [(CONTENT_TYPE, "image/png"), ("x-amz-meta-camera", "x100"), (tags::HEADER, tags)];
     Photo(headers.map(|(name, value)| (name, value.to_owned())).into())
 }
 

@@ -49,19 +49,11 @@ impl<T> Observed<T> {
     /// The result of a linearizable read for which the store cannot report a [position](SessionToken::Position) in the
     /// key's history.
     pub fn linearizable(result: Result<T, StoreError>) -> Self {
-        Observed {
-            result,
-            token: SessionToken::Quorum,
-            staleness: None,
-        }
+        Observed { result, token: SessionToken::Quorum, staleness: None }
     }
 
     /// Converts a successful result.
     pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Observed<U> {
-        Observed {
-            result: self.result.map(convert),
-            token: self.token,
-            staleness: self.staleness,
-        }
+        Observed { result: self.result.map(convert), token: self.token, staleness: self.staleness }
     }
 }

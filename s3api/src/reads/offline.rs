@@ -29,18 +29,13 @@ impl Offline {
     /// The state of an anonymous read in a bucket with one of these names, unless there are none.
     pub(crate) fn for_buckets(names: Vec<BucketName>) -> Option<Offline> {
         let is_signed = false;
-        (!names.is_empty()).then_some(Offline {
-            candidate: Candidate { names, is_signed },
-            limit_ms: None,
-        })
+        (!names.is_empty()).then_some(Offline { candidate: Candidate { names, is_signed }, limit_ms: None })
     }
 }
 
 /// Runs an anonymous read of an object in a bucket with one of these names. Without names, it is not served offline.
 pub async fn scope<F: Future>(names: Vec<BucketName>, read: F) -> F::Output {
-    task_context::with_field(|context| &mut context.offline, Offline::for_buckets(names), read)
-        .await
-        .0
+    task_context::with_field(|context| &mut context.offline, Offline::for_buckets(names), read).await.0
 }
 
 /// Marks the current request as signed.

@@ -62,10 +62,7 @@ pub(crate) fn attempt<F: Future>(
             (Poll::Pending, Poll::Pending) => Poll::Pending,
         }
     });
-    let attempt = Attempt {
-        is_tentative,
-        ..Attempt::default()
-    };
+    let attempt = Attempt { is_tentative, ..Attempt::default() };
     ATTEMPT.scope(RefCell::new(attempt), run)
 }
 

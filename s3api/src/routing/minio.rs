@@ -55,16 +55,8 @@ const SERVICES: &[Service] = &[
         name: "admin API",
         advice: "Manage users, keys and policies with the `trellis` command or in the console.",
     },
-    Service {
-        paths: &["kms/"],
-        name: "KMS API",
-        advice: "Manage keys with `trellis encryption-key`.",
-    },
-    Service {
-        paths: &["v2/metrics/", "metrics/v3", "prometheus/metrics"],
-        name: "metrics API",
-        advice: METRICS,
-    },
+    Service { paths: &["kms/"], name: "KMS API", advice: "Manage keys with `trellis encryption-key`." },
+    Service { paths: &["v2/metrics/", "metrics/v3", "prometheus/metrics"], name: "metrics API", advice: METRICS },
     Service {
         paths: &["health/"],
         name: "health check with a signature or a parameter such as `maintenance`",
@@ -133,9 +125,7 @@ pub(crate) fn wants_metadata(query: &Query) -> bool {
 
 /// Names the extension in the error of a DeleteBucket that relied on it to delete the objects.
 pub(crate) fn explain_forced_deletion(error: S3Error, headers: &HeaderMap) -> S3Error {
-    let is_forced = headers
-        .get(FORCE_DELETE)
-        .is_some_and(|value| is_enabled(value.as_bytes()));
+    let is_forced = headers.get(FORCE_DELETE).is_some_and(|value| is_enabled(value.as_bytes()));
     match is_forced && error.code == Code::BucketNotEmpty {
         true => S3Error::with(error.code, unsupported_header(FORCE_DELETE).message),
         false => error,
@@ -154,8 +144,5 @@ fn is_enabled(value: &[u8]) -> bool {
 }
 
 fn unsupported(feature: &str, advice: &str) -> S3Error {
-    S3Error::with(
-        Code::NotImplemented,
-        format!("MinIO's {feature} is not implemented. {advice}"),
-    )
+    S3Error::with(Code::NotImplemented, format!("MinIO's {feature} is not implemented. {advice}"))
 }

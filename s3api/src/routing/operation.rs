@@ -125,10 +125,8 @@ const COMMON: [&str; 6] = [
 ];
 
 /// Unsupported headers, with the values that request the default behaviour. Values are compared case-insensitively.
-const NO_OP_VALUES: [(&str, &[&str]); 2] = [
-    ("x-amz-bucket-namespace", &["global"]),
-    ("x-amz-object-lock-event-hold", &["OFF"]),
-];
+const NO_OP_VALUES: [(&str, &[&str]); 2] =
+    [("x-amz-bucket-namespace", &["global"]), ("x-amz-object-lock-event-hold", &["OFF"])];
 
 /// The values with which an unsupported header is accepted, because they have no effect.
 pub(super) fn no_op_values(header: &str) -> &'static [&'static str] {
@@ -216,15 +214,9 @@ impl Operation {
             return Ok(());
         }
         if name == "versionId" {
-            return Err(S3Error::argument(
-                name,
-                value,
-                "This operation does not accept a version-id.",
-            ));
+            return Err(S3Error::argument(name, value, "This operation does not accept a version-id."));
         }
-        if let Some((_, _, text)) = MISPLACED
-            .iter()
-            .find(|(row, misplaced, _)| (*row, *misplaced) == (self.name, name))
+        if let Some((_, _, text)) = MISPLACED.iter().find(|(row, misplaced, _)| (*row, *misplaced) == (self.name, name))
         {
             return Err(S3Error::argument(name, value, *text));
         }
@@ -232,10 +224,7 @@ impl Operation {
         // service model must not fall back to a PutObject, which would store its document, or to a delete.
         let names_operation = value.is_empty() && self.method != "GET" && self.method != "HEAD";
         if names_operation || service_model::is_parameter(self.name, name) {
-            return Err(S3Error::not_implemented(&format!(
-                "The parameter {name} of {}",
-                self.name
-            )));
+            return Err(S3Error::not_implemented(&format!("The parameter {name} of {}", self.name)));
         }
         Ok(())
     }
@@ -252,11 +241,7 @@ impl Operation {
             return Ok(());
         }
         if !service_model::is_value(name, value) {
-            return Err(S3Error::argument(
-                name,
-                value,
-                "The value of the header is not defined by S3.",
-            ));
+            return Err(S3Error::argument(name, value, "The value of the header is not defined by S3."));
         }
         let no_ops = no_op_values(name);
         if no_ops.iter().any(|no_op| no_op.eq_ignore_ascii_case(value)) {
@@ -279,16 +264,8 @@ impl Operation {
 /// The parameters that S3 rejects because they belong to the other version of the listing. If they were ignored, the
 /// client would fetch the first page forever.
 const MISPLACED: [(&str, &str, &str); 3] = [
-    (
-        "ListObjects",
-        "continuation-token",
-        "continuation-token is only supported with list-type=2.",
-    ),
-    (
-        "ListObjects",
-        "start-after",
-        "start-after is only supported with list-type=2.",
-    ),
+    ("ListObjects", "continuation-token", "continuation-token is only supported with list-type=2."),
+    ("ListObjects", "start-after", "start-after is only supported with list-type=2."),
     ("ListObjectsV2", "marker", "marker is not supported with list-type=2."),
 ];
 
@@ -333,36 +310,20 @@ mod tests {
         }
         let source = [("x-amz-copy-source", "/a/b")];
         assert_eq!(route(Method::PUT, "/bucket/key", &source), ("CopyObject", Ok(())));
-        assert_eq!(
-            route(Method::PUT, "/bucket/key?partNumber=1&uploadId=2", &source),
-            ("UploadPartCopy", Ok(()))
-        );
+        assert_eq!(route(Method::PUT, "/bucket/key?partNumber=1&uploadId=2", &source), ("UploadPartCopy", Ok(())));
     }
 
     #[test]
     fn input_that_s3_does_not_define_is_ignored() {
-        let undefined = [
-            ("x-amz-api-version", "2006-03-01"),
-            ("x-amz-hello", "1"),
-            ("x-amz-meta-a", "1"),
-        ];
+        let undefined = [("x-amz-api-version", "2006-03-01"), ("x-amz-hello", "1"), ("x-amz-meta-a", "1")];
         assert_eq!(route(Method::PUT, "/bucket", &undefined), ("CreateBucket", Ok(())));
-        assert_eq!(
-            route(Method::PUT, "/bucket/key?customer=7", &undefined),
-            ("PutObject", Ok(()))
-        );
-        assert_eq!(
-            route(Method::GET, "/bucket/key?customer", &undefined),
-            ("GetObject", Ok(()))
-        );
+        assert_eq!(route(Method::PUT, "/bucket/key?customer=7", &undefined), ("PutObject", Ok(())));
+        assert_eq!(route(Method::GET, "/bucket/key?customer", &undefined), ("GetObject", Ok(())));
         let lifecycle = route(Method::GET, "/bucket?lifecycle&withUpdatedAt=true", &[]);
         assert_eq!(lifecycle, ("GetBucketLifecycleConfiguration", Ok(())));
         assert_eq!(route(Method::GET, "/bucket?list-type=1", &[]), ("ListObjects", Ok(())));
         // S3 defines this header, but not for this operation.
-        assert_eq!(
-            route(Method::GET, "/bucket/key", &[("x-amz-acl", "public-read")]).1,
-            Ok(())
-        );
+        assert_eq!(route(Method::GET, "/bucket/key", &[("x-amz-acl", "public-read")]).1, Ok(()));
     }
 
     #[test]
@@ -379,20 +340,15 @@ mod tests {
     #[test]
     fn header_values_without_effect_are_accepted() {
         let put = |name, value| route(Method::PUT, "/bucket/key", &[(name, value)]).1;
-        for (name, value) in [
-            ("x-amz-tagging", ""),
-            ("x-amz-object-lock-event-hold", "OFF"),
-            ("x-amz-storage-class", "STANDARD_IA"),
-        ] {
+        for (name, value) in
+            [("x-amz-tagging", ""), ("x-amz-object-lock-event-hold", "OFF"), ("x-amz-storage-class", "STANDARD_IA")]
+        {
             assert_eq!(put(name, value), Ok(()), "{name}: {value}");
         }
         let bucket = |name, value| route(Method::PUT, "/bucket", &[(name, value)]).1;
         assert_eq!(bucket("x-amz-bucket-namespace", "global"), Ok(()));
         for directive in ["COPY", "EXCLUDE"] {
-            let copy = [
-                ("x-amz-copy-source", "/a/b"),
-                ("x-amz-object-annotation-directive", directive),
-            ];
+            let copy = [("x-amz-copy-source", "/a/b"), ("x-amz-object-annotation-directive", directive)];
             assert_eq!(route(Method::PUT, "/bucket/key", &copy), ("CopyObject", Ok(())));
         }
     }
@@ -401,43 +357,25 @@ mod tests {
     #[test]
     fn unknown_selectors_do_not_fall_back_to_another_operation() {
         let error_of = |method, path| route(method, path, &[]).1.unwrap_err();
-        for path in [
-            "/bucket?somethingNew",
-            "/bucket/key?somethingNew",
-            "/bucket/key?somethingNew=&a=b",
-        ] {
+        for path in ["/bucket?somethingNew", "/bucket/key?somethingNew", "/bucket/key?somethingNew=&a=b"] {
             assert_eq!(error_of(Method::PUT, path), Code::NotImplemented);
             assert_eq!(error_of(Method::DELETE, path), Code::NotImplemented);
         }
         assert_eq!(error_of(Method::DELETE, "/bucket?versioning"), Code::MethodNotAllowed);
         assert_eq!(error_of(Method::DELETE, "/bucket/key?acl=1"), Code::MethodNotAllowed);
-        assert_eq!(
-            error_of(Method::PUT, "/bucket/key?partNumber=1"),
-            Code::MethodNotAllowed
-        );
+        assert_eq!(error_of(Method::PUT, "/bucket/key?partNumber=1"), Code::MethodNotAllowed);
         assert_eq!(error_of(Method::PUT, "/bucket/key?versionId=1"), Code::InvalidArgument);
-        assert_eq!(
-            error_of(Method::GET, "/bucket?uploads&versioning"),
-            Code::InvalidArgument
-        );
+        assert_eq!(error_of(Method::GET, "/bucket?uploads&versioning"), Code::InvalidArgument);
         // The other version of the listing would restart at the first key.
-        assert_eq!(
-            error_of(Method::GET, "/bucket?continuation-token=x"),
-            Code::InvalidArgument
-        );
-        assert_eq!(
-            error_of(Method::GET, "/bucket?list-type=2&marker=x"),
-            Code::InvalidArgument
-        );
+        assert_eq!(error_of(Method::GET, "/bucket?continuation-token=x"), Code::InvalidArgument);
+        assert_eq!(error_of(Method::GET, "/bucket?list-type=2&marker=x"), Code::InvalidArgument);
     }
 
     #[test]
     fn no_row_hides_another() {
         for (position, row) in TABLE.iter().enumerate() {
-            let earlier = TABLE
-                .iter()
-                .take(position)
-                .filter(|other| other.method == row.method && other.scope == row.scope);
+            let earlier =
+                TABLE.iter().take(position).filter(|other| other.method == row.method && other.scope == row.scope);
             for other in earlier {
                 let hides = other.selectors.iter().all(|selector| row.selectors.contains(selector));
                 assert!(!hides, "{} hides {}", other.name, row.name);

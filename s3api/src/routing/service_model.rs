@@ -47,8 +47,7 @@ pub(super) fn is_value(header: &str, value: &str) -> bool {
 /// The headers that S3 defines for an operation.
 pub(super) fn headers_for(operation: &str) -> impl Iterator<Item = &'static str> {
     let all = MODEL.headers.iter();
-    all.filter(move |(candidate, _)| *candidate == operation)
-        .map(|(_, name)| *name)
+    all.filter(move |(candidate, _)| *candidate == operation).map(|(_, name)| *name)
 }
 
 impl ServiceModel {
@@ -176,11 +175,7 @@ mod tests {
             checked += 1;
         }
         let s3_rows = TABLE.iter().filter(|row| row.name != "PostObject");
-        assert_eq!(
-            checked,
-            s3_rows.count(),
-            "the table has a row for an operation that S3 does not define"
-        );
+        assert_eq!(checked, s3_rows.count(), "the table has a row for an operation that S3 does not define");
     }
 
     #[test]

@@ -127,14 +127,8 @@ const NOTES: &[(&str, &str)] = &[
         "Single, open-ended and suffix ranges; `If-Range`; `partNumber`. Conditions are evaluated in the order of RFC 9110.",
     ),
     ("HeadObject", "Same as GetObject."),
-    (
-        "PutObject",
-        "`If-Match` and `If-None-Match`, with `*` or ETags. A `Content-Range` must cover the whole file.",
-    ),
-    (
-        "CopyObject",
-        "Conditions on the source and the destination. The source can be up to 5 GiB.",
-    ),
+    ("PutObject", "`If-Match` and `If-None-Match`, with `*` or ETags. A `Content-Range` must cover the whole file."),
+    ("CopyObject", "Conditions on the source and the destination. The source can be up to 5 GiB."),
     (
         "DeleteObject",
         "`If-Match` with `*` or an ETag, which returns `NoSuchKey` if the object does not exist and \
@@ -154,10 +148,7 @@ const NOTES: &[(&str, &str)] = &[
         "ListObjectsV2",
         "`max-keys` from 0 to 1,000, `start-after`, `delimiter`, `encoding-type=url` and `fetch-owner`. As an extension, `x-trellis-query` makes it a [search](../use/search.md).",
     ),
-    (
-        "GetObjectLegalHold",
-        "Returns `OFF` for a version that never had a legal hold.",
-    ),
+    ("GetObjectLegalHold", "Returns `OFF` for a version that never had a legal hold."),
     (
         "GetBucketOwnershipControls",
         "Returns `OwnershipControlsNotFoundError` if none are set, in which case ACLs apply.",
@@ -172,10 +163,7 @@ const NOTES: &[(&str, &str)] = &[
         "PutBucketNotificationConfiguration",
         "Webhooks, addressed as queues. See [Event notifications](../use/event-notifications.md).",
     ),
-    (
-        "PutBucketPolicy",
-        "Unsupported elements are rejected. See [Bucket policies](../use/policies.md).",
-    ),
+    ("PutBucketPolicy", "Unsupported elements are rejected. See [Bucket policies](../use/policies.md)."),
     ("PutBucketRequestPayment", "Accepts `BucketOwner`."),
     ("PutBucketTagging", "Up to 50 tags."),
     ("PutObjectAnnotation", "See [Annotations](../use/annotations.md)."),
@@ -186,11 +174,7 @@ const NOTES: &[(&str, &str)] = &[
 /// Generates the content of `docs/reference/s3-compatibility.md`.
 pub fn surface() -> String {
     let mut text = INTRODUCTION.to_owned();
-    for (scope, title) in [
-        (Scope::Service, "Service"),
-        (Scope::Bucket, "Buckets"),
-        (Scope::Object, "Objects"),
-    ] {
+    for (scope, title) in [(Scope::Service, "Service"), (Scope::Bucket, "Buckets"), (Scope::Object, "Objects")] {
         text.push_str(&section(scope, title));
     }
     text.push_str(&rejected_headers());
@@ -206,17 +190,9 @@ fn section(scope: Scope, title: &str) -> String {
     for row in rows {
         let supported = ["yes", "constant", "no-op only", "no"][rank(row.support)];
         let parameters: Vec<String> = row.parameters.iter().map(|name| format!("`{name}`")).collect();
-        let note = NOTES
-            .iter()
-            .find(|(name, _)| *name == row.name)
-            .map_or("", |(_, note)| note);
+        let note = NOTES.iter().find(|(name, _)| *name == row.name).map_or("", |(_, note)| note);
         // Writing to a string cannot fail.
-        let _ = writeln!(
-            text,
-            "| {} | {supported} | {} | {note} |",
-            row.name,
-            parameters.join(", ")
-        );
+        let _ = writeln!(text, "| {} | {supported} | {} | {note} |", row.name, parameters.join(", "));
     }
     text
 }
@@ -243,12 +219,7 @@ fn rejected_headers() -> String {
         operations.sort_unstable();
         let accepted: Vec<String> = no_op_values(name).iter().map(|value| format!("`{value}`")).collect();
         // Writing to a string cannot fail.
-        let _ = writeln!(
-            text,
-            "| `{name}` | {} | {} |",
-            accepted.join(", "),
-            operations.join(", ")
-        );
+        let _ = writeln!(text, "| `{name}` | {} | {} |", accepted.join(", "), operations.join(", "));
     }
     text
 }

@@ -16,41 +16,15 @@ const NONE: Names = &[];
 const LIST_BUCKETS: Names = &["prefix", "max-buckets", "continuation-token", "bucket-region"];
 const ID: Names = &["id"];
 const TOKEN: Names = &["continuation-token"];
-const LIST_VERSIONS: Names = &[
-    "prefix",
-    "delimiter",
-    "max-keys",
-    "encoding-type",
-    "key-marker",
-    "version-id-marker",
-];
+const LIST_VERSIONS: Names = &["prefix", "delimiter", "max-keys", "encoding-type", "key-marker", "version-id-marker"];
 const LIST_V1: Names = &["prefix", "delimiter", "max-keys", "encoding-type", "marker"];
-const LIST_V2: Names = &[
-    "prefix",
-    "delimiter",
-    "max-keys",
-    "encoding-type",
-    "continuation-token",
-    "start-after",
-    "fetch-owner",
-];
-const LIST_UPLOADS: Names = &[
-    "prefix",
-    "delimiter",
-    "encoding-type",
-    "key-marker",
-    "upload-id-marker",
-    "max-uploads",
-];
+const LIST_V2: Names =
+    &["prefix", "delimiter", "max-keys", "encoding-type", "continuation-token", "start-after", "fetch-owner"];
+const LIST_UPLOADS: Names = &["prefix", "delimiter", "encoding-type", "key-marker", "upload-id-marker", "max-uploads"];
 const LIST_PARTS: Names = &["max-parts", "part-number-marker", "encoding-type"];
 const VERSION: Names = &["versionId"];
 const ANNOTATION: Names = &["annotationName", "versionId"];
-const ANNOTATIONS: Names = &[
-    "annotation-prefix",
-    "continuation-token",
-    "max-annotation-results",
-    "versionId",
-];
+const ANNOTATIONS: Names = &["annotation-prefix", "continuation-token", "max-annotation-results", "versionId"];
 const RESPONSE: Names = &[
     "response-content-type",
     "response-content-language",
@@ -87,11 +61,7 @@ const SOURCE: Names = &[
     "x-amz-source-expected-bucket-owner",
 ];
 const SOURCE_RANGE: Names = &["x-amz-copy-source-range"];
-const DIRECTIVES: Names = &[
-    "x-amz-metadata-directive",
-    "x-amz-tagging-directive",
-    "x-amz-object-annotation-directive",
-];
+const DIRECTIVES: Names = &["x-amz-metadata-directive", "x-amz-tagging-directive", "x-amz-object-annotation-directive"];
 const OBJECT_SIZE: Names = &["x-amz-mp-object-size"];
 const ATTRIBUTE_SELECTION: Names = &["x-amz-object-attributes", "x-amz-max-parts", "x-amz-part-number-marker"];
 const ATTRIBUTES: Names = &["x-amz-optional-object-attributes"];
@@ -104,25 +74,13 @@ const MFA: Names = &["x-amz-mfa"];
 const VALIDATION: Names = &["x-amz-skip-destination-validation"];
 
 const fn row(name: &'static str, method: &'static str, scope: Scope, selectors: Names, support: Support) -> Operation {
-    Operation {
-        name,
-        method,
-        scope,
-        selectors,
-        support,
-        parameters: NONE,
-        headers: &[],
-    }
+    Operation { name, method, scope, selectors, support, parameters: NONE, headers: &[] }
 }
 
 impl Operation {
     /// Sets the supported parameters and groups of headers.
     const fn with(self, parameters: Names, headers: &'static [Names]) -> Operation {
-        Operation {
-            parameters,
-            headers,
-            ..self
-        }
+        Operation { parameters, headers, ..self }
     }
 }
 

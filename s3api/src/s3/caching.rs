@@ -64,9 +64,7 @@ pub(super) fn forbid_compression(request: &HeaderMap, response: &mut HeaderMap) 
         return;
     }
     // nginx and Traefik ignore `no-transform`, but skip a response that has an encoding.
-    response
-        .entry(CONTENT_ENCODING)
-        .or_insert(HeaderValue::from_static("identity"));
+    response.entry(CONTENT_ENCODING).or_insert(HeaderValue::from_static("identity"));
     if !contains(response, CACHE_CONTROL, "no-transform") {
         append(response, CACHE_CONTROL, "no-transform");
     }

@@ -52,20 +52,14 @@ impl PendingChange {
     ) -> Option<Box<PendingChange>> {
         let bucket = target.bucket().filter(|_| is_change(&parts.method, target))?;
         let change = BucketChange {
-            operation: Operation::from_request(&parts.method, target, query, &parts.headers)
-                .ok()?
-                .name,
+            operation: Operation::from_request(&parts.method, target, query, &parts.headers).ok()?.name,
             bucket: bucket.clone(),
             access_key: None,
             session: None,
             address: details.peer.address,
             status: None,
         };
-        Some(Box::new(PendingChange {
-            change,
-            details: details.clone(),
-            log: Arc::clone(log),
-        }))
+        Some(Box::new(PendingChange { change, details: details.clone(), log: Arc::clone(log) }))
     }
 
     pub(crate) fn record_result(&mut self, result: &Result<S3Response, S3Error>) {

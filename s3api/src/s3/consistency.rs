@@ -149,9 +149,10 @@ impl ReadWithMode {
         let headers = [(CONSISTENCY, mode.to_string()), (SESSION, token.to_string())];
         let headers = headers.into_iter().chain(stale_s);
         match result {
-            Ok(response) => Ok(headers.fold(response, |response, (name, value)| {
-                response.header(HeaderName::from_static(name), value)
-            })),
+            Ok(response) => {
+                Ok(headers
+                    .fold(response, |response, (name, value)| response.header(HeaderName::from_static(name), value)))
+            }
             Err(error) if [Code::NoSuchKey, Code::PreconditionFailed, Code::InvalidRange].contains(&error.code) => {
                 Err(headers.fold(error, |error, (name, value)| error.header(name, value)))
             }

@@ -58,9 +58,8 @@ impl Facts for RequestFacts<'_> {
             // Whether this key exists for an action differs between `Allow` and `Deny`, so the policy checks that
             // itself.
             Key::ExistingTag(tag) => {
-                let tags = self
-                    .object
-                    .map(|object| self.existing_tags.get_or_init(|| Tags::from_metadata(&object.metadata)));
+                let tags =
+                    self.object.map(|object| self.existing_tags.get_or_init(|| Tags::from_metadata(&object.metadata)));
                 return borrowed(tags.and_then(|tags| tags.get(tag)));
             }
             Key::Claim(name) => {
@@ -89,10 +88,7 @@ impl Facts for RequestFacts<'_> {
             Source::RetainUntil => owned(self.retain_until().map(clock::iso_ms)),
             Source::RetentionDays => {
                 let remaining_s = |until: Timestamp| until.seconds().saturating_sub_signed(context.now.seconds());
-                owned(
-                    self.retain_until()
-                        .map(|until| remaining_s(until).div_ceil(DAY_MS / 1000)),
-                )
+                owned(self.retain_until().map(|until| remaining_s(until).div_ceil(DAY_MS / 1000)))
             }
             Source::Date => owned([clock::iso(context.now)]),
             Source::Epoch => owned([context.now.seconds()]),
@@ -148,12 +144,9 @@ impl<'c> RequestFacts<'c> {
         let context = &self.request.context;
         let from_upload = || context.upload.get().map(|upload| &upload.tags);
         let from_header = || {
-            let text = self
-                .header(TAGGING)
-                .filter(|_| DESCRIBING_OPERATIONS.contains(&context.operation.name));
+            let text = self.header(TAGGING).filter(|_| DESCRIBING_OPERATIONS.contains(&context.operation.name));
             let tags = text.and_then(Tags::decode);
-            tags.and_then(|tags| tags.checked(OBJECT_TAGS_MAX).ok())
-                .unwrap_or_default()
+            tags.and_then(|tags| tags.checked(OBJECT_TAGS_MAX).ok()).unwrap_or_default()
         };
         let recorded = context.new_tags.get().or_else(from_upload);
         recorded.unwrap_or_else(|| self.header_tags.get_or_init(from_header))
@@ -192,9 +185,7 @@ impl<'c> RequestFacts<'c> {
             }
             _ if LOCK.contains(&name) && self.request.context.new_lock.get().is_some() => {
                 let mut values = self.request.context.new_lock.get()?.iter();
-                return values
-                    .find(|(header, _)| *header == name)
-                    .map(|(_, value)| value.as_str());
+                return values.find(|(header, _)| *header == name).map(|(_, value)| value.as_str());
             }
             PAYLOAD_HASH => !operation.is_form(),
             _ if !name.starts_with("x-amz-") => true,
@@ -229,20 +220,12 @@ impl<'c> RequestFacts<'c> {
         let (auth_type, is_version_4, date) = match self.header(AUTHORIZATION.as_str()) {
             // Forms of Version 4 must have the date as a field, and those of Version 2 have none.
             _ if self.request.context.operation.is_form() => ("POST", date.is_some(), date),
-            Some(text) => (
-                "REST-HEADER",
-                text.trim_start().starts_with("AWS4"),
-                date.or(self.header("date")),
-            ),
+            Some(text) => ("REST-HEADER", text.trim_start().starts_with("AWS4"), date.or(self.header("date"))),
             None if query.has("X-Amz-Signature") => ("REST-QUERY-STRING", true, query.get("X-Amz-Date")),
             None => ("REST-QUERY-STRING", false, None),
         };
         let version = if is_version_4 { "AWS4-HMAC-SHA256" } else { "AWS" };
-        Some(Signature {
-            auth_type,
-            version,
-            date,
-        })
+        Some(Signature { auth_type, version, date })
     }
 }
 

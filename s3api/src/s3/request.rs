@@ -74,11 +74,7 @@ impl S3Request {
             address: details.peer.address,
             id: Arc::clone(&details.request_id),
         });
-        Ok(Origin {
-            caller,
-            invocation,
-            request,
-        })
+        Ok(Origin { caller, invocation, request })
     }
 
     /// The caller as the initiator of a multipart upload. The users of a role are separate initiators.

@@ -21,9 +21,8 @@ impl UnsupportedLog {
     pub(crate) fn log(&self, message: &str, user_agent: Option<&HeaderValue>) {
         let message = truncate(message);
         if self.is_new(&message) {
-            let user_agent = user_agent.map_or_else(String::new, |name| {
-                String::from_utf8_lossy(name.as_bytes()).into_owned()
-            });
+            let user_agent =
+                user_agent.map_or_else(String::new, |name| String::from_utf8_lossy(name.as_bytes()).into_owned());
             // Fields are quoted and escaped, so a client cannot forge a log line.
             warn!(
                 program = truncate(&user_agent),

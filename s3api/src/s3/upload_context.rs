@@ -56,11 +56,6 @@ fn implied_headers(metadata: &Metadata) -> Tags {
 }
 
 fn collect<'v>(value: impl Fn(&str) -> Option<&'v str>) -> Tags {
-    let header = |name: &str| {
-        Some(Tag {
-            key: name.to_owned(),
-            value: value(name)?.to_owned(),
-        })
-    };
+    let header = |name: &str| Some(Tag { key: name.to_owned(), value: value(name)?.to_owned() });
     UPLOAD_HEADERS.into_iter().filter_map(header).collect()
 }

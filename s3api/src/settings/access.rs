@@ -64,19 +64,13 @@ pub fn unmatchable_denials(bucket: &BucketInfo, settings: &Settings, directory: 
 
 impl Rules {
     pub(super) fn from_settings(settings: &Settings, bucket: &BucketInfo) -> Rules {
-        let policy = match settings
-            .get(Setting::Policy)
-            .map(|text| Policy::parse(text, &bucket.name))
-        {
+        let policy = match settings.get(Setting::Policy).map(|text| Policy::parse(text, &bucket.name)) {
             None => PolicyRule::None,
             Some(Ok(mut policy)) => {
                 if let Some(names) = settings.get(Setting::PolicyKeys).and_then(Tags::decode) {
                     policy.resolve(&names);
                 }
-                PolicyRule::Parsed {
-                    is_public: policy.is_public(),
-                    policy,
-                }
+                PolicyRule::Parsed { is_public: policy.is_public(), policy }
             }
             Some(Err(_)) => PolicyRule::Unreadable,
         };

@@ -103,10 +103,7 @@ impl Consistency {
             true => ReadMode::Bounded,
             false => ReadMode::Linearizable,
         };
-        Consistency {
-            mode,
-            ..Consistency::default()
-        }
+        Consistency { mode, ..Consistency::default() }
     }
 
     /// Whether any read may be served by a single replica.
@@ -151,13 +148,10 @@ impl ContentAddressing {
 impl Settings {
     /// How objects are read. If a later version wrote a document that this one cannot parse, reads are linearizable.
     pub fn consistency(&self) -> Consistency {
-        *self
-            .parsed
-            .consistency
-            .get_or_init(|| match self.get(Setting::Consistency) {
-                Some(document) => serde_json::from_str(document).unwrap_or_default(),
-                None => Consistency::initial(self.content_addressing().is_some()),
-            })
+        *self.parsed.consistency.get_or_init(|| match self.get(Setting::Consistency) {
+            Some(document) => serde_json::from_str(document).unwrap_or_default(),
+            None => Consistency::initial(self.content_addressing().is_some()),
+        })
     }
 
     /// The configuration of a content-addressed bucket; `None` for other buckets.
@@ -172,10 +166,7 @@ mod tests {
     use super::*;
 
     fn bounded() -> Consistency {
-        Consistency {
-            mode: ReadMode::Bounded,
-            ..Consistency::default()
-        }
+        Consistency { mode: ReadMode::Bounded, ..Consistency::default() }
     }
 
     fn with_consistency(settings: &Settings, consistency: Consistency) -> Settings {
@@ -216,10 +207,9 @@ mod tests {
     #[test]
     fn initial_configuration_is_not_stored() {
         let addressed = ContentAddressing::default().settings();
-        for (new_settings, initial, other) in [
-            (Settings::default(), Consistency::default(), bounded()),
-            (addressed, bounded(), Consistency::default()),
-        ] {
+        for (new_settings, initial, other) in
+            [(Settings::default(), Consistency::default(), bounded()), (addressed, bounded(), Consistency::default())]
+        {
             assert_eq!(new_settings.consistency(), initial);
             let changed = with_consistency(&new_settings, other);
             assert_eq!(changed.consistency(), other);
@@ -230,14 +220,8 @@ mod tests {
     #[test]
     fn documents_of_a_later_version_fall_back_to_the_strictest_behaviour() {
         let change = SettingsChange::from([
-            (
-                Setting::Consistency,
-                Some(r#"{"mode": "bounded", "zones": 2}"#.to_owned()),
-            ),
-            (
-                Setting::ContentAddressing,
-                Some(r#"{"allow_delete": "later"}"#.to_owned()),
-            ),
+            (Setting::Consistency, Some(r#"{"mode": "bounded", "zones": 2}"#.to_owned())),
+            (Setting::ContentAddressing, Some(r#"{"allow_delete": "later"}"#.to_owned())),
         ]);
         let settings = Settings::default().changed(&change).unwrap();
         assert!(!settings.consistency().allows_local_reads());

@@ -28,8 +28,7 @@ impl ContentAddressing {
 impl Settings {
     /// Whether the bucket is content-addressed and does not allow deletion.
     pub fn forbids_deletion(&self) -> bool {
-        self.content_addressing()
-            .is_some_and(|addressing| !addressing.allow_delete)
+        self.content_addressing().is_some_and(|addressing| !addressing.allow_delete)
     }
 
     /// The part of [`Settings::check_transition`] that concerns content addressing.
@@ -38,10 +37,7 @@ impl Settings {
         if self.get(Setting::ContentAddressing) != next.get(Setting::ContentAddressing) {
             return invalid("Content addressing is fixed when a bucket is created. Create a new bucket instead.");
         }
-        let is_versioned = next
-            .get(Setting::Versioning)
-            .or(next.get(Setting::ObjectLock))
-            .is_some();
+        let is_versioned = next.get(Setting::Versioning).or(next.get(Setting::ObjectLock)).is_some();
         if is_versioned && next.content_addressing().is_some() {
             return invalid(
                 "A content-addressed bucket cannot have versioning or Object Lock, because each key has only one \

@@ -114,9 +114,7 @@ impl Rule {
             return Err(invalid(format!("ExposeHeader \"{name}\" {text}")));
         }
         if rule.text("ID").is_some_and(|id| id.chars().count() > ID_MAX_CHARACTERS) {
-            return Err(invalid(format!(
-                "A rule ID can have at most {ID_MAX_CHARACTERS} characters."
-            )));
+            return Err(invalid(format!("A rule ID can have at most {ID_MAX_CHARACTERS} characters.")));
         }
         let age = rule.integer("MaxAgeSeconds");
         if age.is_some_and(|seconds| seconds < 0) {
@@ -132,34 +130,22 @@ impl Rule {
         Ok(Rule {
             origins: patterns("AllowedOrigin", &list("AllowedOrigin"))?,
             methods,
-            headers: patterns(
-                "AllowedHeader",
-                &headers.iter().map(|name| name.to_lowercase()).collect::<Vec<_>>(),
-            )?,
-            response_headers: response_headers
-                .into_iter()
-                .map(value)
-                .collect::<Result<_, S3Error>>()?,
+            headers: patterns("AllowedHeader", &headers.iter().map(|name| name.to_lowercase()).collect::<Vec<_>>())?,
+            response_headers: response_headers.into_iter().map(value).collect::<Result<_, S3Error>>()?,
         })
     }
 
     fn allow(&self, request: &CorsRequest) -> Option<HeaderMap> {
         let is_allowed = |header: &String| self.headers.iter().any(|pattern| pattern.matches(header));
         let matches = self.methods.contains(&request.method) && request.headers.iter().all(is_allowed);
-        let mut origins = self
-            .origins
-            .iter()
-            .filter(|pattern| matches && pattern.matches(&request.origin));
+        let mut origins = self.origins.iter().filter(|pattern| matches && pattern.matches(&request.origin));
         let first = origins.next()?;
         let mut response: HeaderMap = self.response_headers.iter().cloned().collect();
         // The standard allows credentials only with an explicit origin, not with `*`.
         if first.is_wildcard() && origins.all(Pattern::is_wildcard) {
             response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
         } else {
-            response.insert(
-                ACCESS_CONTROL_ALLOW_ORIGIN,
-                HeaderValue::from_str(&request.origin).ok()?,
-            );
+            response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_str(&request.origin).ok()?);
             response.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
         }
         if !request.headers.is_empty() {
@@ -178,15 +164,8 @@ impl Pattern {
             Some((prefix, suffix)) => (prefix, Some(suffix.to_owned())),
             None => (text, None),
         };
-        let pattern = Pattern {
-            prefix: prefix.to_owned(),
-            suffix,
-        };
-        pattern
-            .suffix
-            .as_ref()
-            .is_none_or(|suffix| !suffix.contains('*'))
-            .then_some(pattern)
+        let pattern = Pattern { prefix: prefix.to_owned(), suffix };
+        pattern.suffix.as_ref().is_none_or(|suffix| !suffix.contains('*')).then_some(pattern)
     }
 
     fn matches(&self, text: &str) -> bool {
@@ -210,13 +189,8 @@ impl CorsRequest {
         let names = text(ACCESS_CONTROL_REQUEST_HEADERS).unwrap_or_default().split(',');
         Some(CorsRequest {
             origin,
-            method: text(ACCESS_CONTROL_REQUEST_METHOD)
-                .unwrap_or(method.as_str())
-                .to_owned(),
-            headers: names
-                .map(|name| name.trim().to_lowercase())
-                .filter(|name| !name.is_empty())
-                .collect(),
+            method: text(ACCESS_CONTROL_REQUEST_METHOD).unwrap_or(method.as_str()).to_owned(),
+            headers: names.map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty()).collect(),
         })
     }
 }
@@ -279,10 +253,7 @@ mod tests {
         let explicit = rules.allow(&request("https://a", "PUT", &["x-amz-date", "x-amz-acl"]));
         assert_eq!(header(&explicit, ACCESS_CONTROL_ALLOW_ORIGIN), Some("https://a"));
         assert_eq!(header(&explicit, ACCESS_CONTROL_ALLOW_CREDENTIALS), Some("true"));
-        assert_eq!(
-            header(&explicit, ACCESS_CONTROL_ALLOW_HEADERS),
-            Some("x-amz-date, x-amz-acl")
-        );
+        assert_eq!(header(&explicit, ACCESS_CONTROL_ALLOW_HEADERS), Some("x-amz-date, x-amz-acl"));
         assert_eq!(header(&explicit, ACCESS_CONTROL_MAX_AGE), Some("7"));
         assert_eq!(header(&explicit, ACCESS_CONTROL_EXPOSE_HEADERS), Some("ETag"));
         let wildcard = rules.allow(&request("https://b", "PUT", &[]));
@@ -303,10 +274,7 @@ mod tests {
         };
         let cases = [
             (rule("*", "PATCH", ""), "Unsupported method is PATCH"),
-            (
-                rule("*a*", "GET", ""),
-                "AllowedOrigin \"*a*\" can not have more than one wildcard.",
-            ),
+            (rule("*a*", "GET", ""), "AllowedOrigin \"*a*\" can not have more than one wildcard."),
             (
                 rule("*", "GET", "<AllowedHeader>**</AllowedHeader>"),
                 "AllowedHeader \"**\" can not have more than one wildcard.",
@@ -320,11 +288,7 @@ mod tests {
             assert_eq!(code, Code::InvalidRequest, "{message}");
             assert!(message.contains(expected), "{message}");
         }
-        for rules in [
-            "",
-            "<CORSRule/>",
-            "<CORSRule><AllowedMethod>GET</AllowedMethod></CORSRule>",
-        ] {
+        for rules in ["", "<CORSRule/>", "<CORSRule><AllowedMethod>GET</AllowedMethod></CORSRule>"] {
             assert_eq!(rejected(rules).0, Code::MalformedXML, "{rules}");
         }
     }

@@ -21,16 +21,10 @@ const RULE: Schema = group(
     &[
         group(
             "ApplyServerSideEncryptionByDefault",
-            &[
-                choice("SSEAlgorithm", &["AES256", "aws:kms", "aws:kms:dsse"]),
-                token("KMSMasterKeyID"),
-            ],
+            &[choice("SSEAlgorithm", &["AES256", "aws:kms", "aws:kms:dsse"]), token("KMSMasterKeyID")],
         ),
         boolean("BucketKeyEnabled"),
-        group(
-            "BlockedEncryptionTypes",
-            &[choice("EncryptionType", &["SSE-C", "NONE"]).repeated()],
-        ),
+        group("BlockedEncryptionTypes", &[choice("EncryptionType", &["SSE-C", "NONE"]).repeated()]),
     ],
 );
 
@@ -69,11 +63,7 @@ impl FromStr for Defaults {
             }
             None => return Err(InvalidDefaults),
         };
-        Ok(Defaults {
-            algorithm: Some(algorithm.to_owned()),
-            key: key.map(str::to_owned),
-            ..Defaults::default()
-        })
+        Ok(Defaults { algorithm: Some(algorithm.to_owned()), key: key.map(str::to_owned), ..Defaults::default() })
     }
 }
 
@@ -137,16 +127,12 @@ impl Defaults {
                 return Err(S3Error::with(Code::InvalidArgument, text));
             }
             None if key.is_some() || blocked.is_empty() => {
-                return Err(malformed(
-                    "ApplyServerSideEncryptionByDefault must contain an SSEAlgorithm",
-                ));
+                return Err(malformed("ApplyServerSideEncryptionByDefault must contain an SSEAlgorithm"));
             }
             Some(_) | None => {}
         }
         if key.is_some_and(|key| key.len() > KEY_ID_MAX_BYTES) {
-            return Err(malformed(&format!(
-                "KMSMasterKeyID is longer than {KEY_ID_MAX_BYTES} bytes"
-            )));
+            return Err(malformed(&format!("KMSMasterKeyID is longer than {KEY_ID_MAX_BYTES} bytes")));
         }
         Ok(Defaults {
             algorithm: algorithm.map(str::to_owned),
@@ -218,10 +204,7 @@ mod tests {
                 &by_default("<SSEAlgorithm>AES256</SSEAlgorithm><KMSMasterKeyID>a</KMSMasterKeyID>"),
                 Code::InvalidArgument,
             ),
-            (
-                &by_default("<SSEAlgorithm>aws:kms:dsse</SSEAlgorithm>"),
-                Code::NotImplemented,
-            ),
+            (&by_default("<SSEAlgorithm>aws:kms:dsse</SSEAlgorithm>"), Code::NotImplemented),
         ];
         for (rule, code) in rejected {
             assert_eq!(parse(rule), Err(code), "{rule}");

@@ -222,9 +222,7 @@ impl Eq for Parsed {}
 fn rule_ids(document: &[u8]) -> impl Fn(usize) -> String {
     let document_hash = std::cell::LazyCell::new(move || Sha256::new().chain_update(document));
     move |position| {
-        let digest = Sha256::clone(&document_hash)
-            .chain_update(position.to_le_bytes())
-            .finalize();
+        let digest = Sha256::clone(&document_hash).chain_update(position.to_le_bytes()).finalize();
         hex(digest.first_chunk::<16>().map_or(&[], |start| start))
     }
 }
@@ -240,10 +238,7 @@ mod tests {
         let change = SettingsChange::from([(Setting::Policy, None), (Setting::Website, Some("<w/>".to_owned()))]);
         let changed = settings.changed(&change).unwrap();
         assert_eq!(changed.get(Setting::Policy), None);
-        assert_eq!(
-            (changed.get(Setting::Cors), changed.get(Setting::Website)),
-            (Some("<a/>"), Some("<w/>"))
-        );
+        assert_eq!((changed.get(Setting::Cors), changed.get(Setting::Website)), (Some("<a/>"), Some("<w/>")));
         assert_eq!(changed.documents.get("mood").map(String::as_str), Some("good"));
     }
 
@@ -254,15 +249,7 @@ mod tests {
         let long = "x".repeat(SETTINGS_MAX_BYTES - "cors".len());
         let fits = SettingsChange::from([(Setting::Cors, Some(long))]);
         let settings = Settings::default().changed(&fits).unwrap();
-        assert_eq!(
-            settings.changed(&SettingsChange::from([(Setting::Acl, Some("x".to_owned()))])),
-            None
-        );
-        assert!(
-            settings
-                .changed(&SettingsChange::from([(Setting::Cors, None)]))
-                .unwrap()
-                .is_empty()
-        );
+        assert_eq!(settings.changed(&SettingsChange::from([(Setting::Acl, Some("x".to_owned()))])), None);
+        assert!(settings.changed(&SettingsChange::from([(Setting::Cors, None)])).unwrap().is_empty());
     }
 }

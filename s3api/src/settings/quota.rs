@@ -31,10 +31,7 @@ impl Usage {
     /// The saturating sum of two usages.
     #[must_use]
     pub fn plus(self, other: Usage) -> Usage {
-        Usage {
-            objects: self.objects.saturating_add(other.objects),
-            bytes: self.bytes.saturating_add(other.bytes),
-        }
+        Usage { objects: self.objects.saturating_add(other.objects), bytes: self.bytes.saturating_add(other.bytes) }
     }
 }
 
@@ -43,9 +40,7 @@ impl Quota {
     /// unlimited.
     pub fn from_settings(settings: &Settings) -> Quota {
         let document = settings.get(Setting::Quota);
-        document
-            .and_then(|document| serde_json::from_str(document).ok())
-            .unwrap_or_default()
+        document.and_then(|document| serde_json::from_str(document).ok()).unwrap_or_default()
     }
 
     /// Whether there is no limit.
@@ -82,10 +77,7 @@ mod tests {
 
     #[test]
     fn quota_rejects_only_writes_that_grow_usage_beyond_a_limit() {
-        let quota = Quota {
-            objects: Some(3),
-            bytes: Some(100),
-        };
+        let quota = Quota { objects: Some(3), bytes: Some(100) };
         assert_eq!(quota.admits(usage(2, 90), usage(1, 10)), Ok(()));
         assert_eq!(quota.admits(usage(3, 90), usage(1, 0)), Err(ExceededQuota::Objects(3)));
         assert_eq!(quota.admits(usage(2, 90), usage(1, 11)), Err(ExceededQuota::Bytes(100)));
@@ -96,10 +88,7 @@ mod tests {
 
     #[test]
     fn quota_round_trips_through_settings() {
-        let quota = Quota {
-            objects: None,
-            bytes: Some(1 << 40),
-        };
+        let quota = Quota { objects: None, bytes: Some(1 << 40) };
         let settings = Settings::default().changed(&quota.change()).unwrap();
         assert_eq!(Quota::from_settings(&settings), quota);
         let none = settings.changed(&Quota::default().change()).unwrap();

@@ -25,19 +25,11 @@ const VERSIONING: Schema = group(
 );
 const OBJECT_LOCK: Schema = group(
     "ObjectLockConfiguration",
-    &[
-        choice("ObjectLockEnabled", &["Enabled"]).required(),
-        group("Rule", &[DEFAULT_RETENTION.required()]),
-    ],
+    &[choice("ObjectLockEnabled", &["Enabled"]).required(), group("Rule", &[DEFAULT_RETENTION.required()])],
 );
 const DEFAULT_RETENTION: Schema = group(
     "DefaultRetention",
-    &[
-        choice("Mode", &["GOVERNANCE", "COMPLIANCE"]).required(),
-        int("Days"),
-        int("Years"),
-        opaque("DefaultEventHold"),
-    ],
+    &[choice("Mode", &["GOVERNANCE", "COMPLIANCE"]).required(), int("Days"), int("Years"), opaque("DefaultEventHold")],
 );
 
 /// The versioning state of a bucket.
@@ -127,12 +119,8 @@ impl ObjectLock {
     /// Parses a request body or a stored document.
     pub(crate) fn parse(document: &[u8]) -> Result<ObjectLock, S3Error> {
         let configuration = xml::read(document, &OBJECT_LOCK)?;
-        let retention = configuration
-            .child("Rule")
-            .and_then(|rule| rule.child("DefaultRetention"));
-        Ok(ObjectLock {
-            default_retention: retention.map(DefaultRetention::parse).transpose()?,
-        })
+        let retention = configuration.child("Rule").and_then(|rule| rule.child("DefaultRetention"));
+        Ok(ObjectLock { default_retention: retention.map(DefaultRetention::parse).transpose()? })
     }
 }
 
@@ -149,10 +137,7 @@ impl DefaultRetention {
 
     /// The retention of a version that is written at the time `written`.
     pub fn starting_at(&self, written: Timestamp) -> Retention {
-        Retention {
-            mode: self.mode,
-            until: Timestamp::from_ms(written.ms().saturating_add(self.period_ms())),
-        }
+        Retention { mode: self.mode, until: Timestamp::from_ms(written.ms().saturating_add(self.period_ms())) }
     }
 
     fn parse(element: &Element) -> Result<DefaultRetention, S3Error> {
@@ -181,13 +166,10 @@ impl DefaultRetention {
 impl Settings {
     /// The versioning state. A document that this release cannot parse counts as enabled, because that loses no data.
     pub fn versioning(&self) -> Versioning {
-        *self
-            .parsed
-            .versioning
-            .get_or_init(|| match self.get(Setting::Versioning) {
-                Some(document) => Versioning::parse(document.as_bytes()).unwrap_or(Versioning::Enabled),
-                None => Versioning::Unversioned,
-            })
+        *self.parsed.versioning.get_or_init(|| match self.get(Setting::Versioning) {
+            Some(document) => Versioning::parse(document.as_bytes()).unwrap_or(Versioning::Enabled),
+            None => Versioning::Unversioned,
+        })
     }
 
     /// The Object Lock configuration; `None` if the bucket does not have Object Lock.

@@ -16,20 +16,11 @@ const CONFIGURATION: Schema = group(
     &[
         group("ErrorDocument", &[text("Key").required()]),
         group("IndexDocument", &[text("Suffix").required()]),
-        group(
-            "RedirectAllRequestsTo",
-            &[token("HostName").required(), token("Protocol")],
-        ),
-        group(
-            "RoutingRules",
-            &[group("RoutingRule", &[CONDITION, REDIRECT.required()]).repeated()],
-        ),
+        group("RedirectAllRequestsTo", &[token("HostName").required(), token("Protocol")]),
+        group("RoutingRules", &[group("RoutingRule", &[CONDITION, REDIRECT.required()]).repeated()]),
     ],
 );
-const CONDITION: Schema = group(
-    "Condition",
-    &[token("HttpErrorCodeReturnedEquals"), text("KeyPrefixEquals")],
-);
+const CONDITION: Schema = group("Condition", &[token("HttpErrorCodeReturnedEquals"), text("KeyPrefixEquals")]);
 const REDIRECT: Schema = group(
     "Redirect",
     &[
@@ -119,9 +110,7 @@ impl Website {
             return Pages::from_xml(index, error, rules).map(Website::Serve);
         };
         if index.is_some() || error.is_some() || !rules.is_empty() {
-            return Err(invalid(
-                "RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules.",
-            ));
+            return Err(invalid("RedirectAllRequestsTo cannot be provided in conjunction with other Routing Rules."));
         }
         if redirect_all.text("HostName") == Some("") {
             return Err(invalid("Valid HostName required in RedirectAllRequestsTo"));
@@ -137,11 +126,7 @@ impl Pages {
             return Err(S3Error::argument("IndexDocument", &index, text));
         }
         if error.as_deref() == Some("") {
-            return Err(S3Error::argument(
-                "ErrorDocument",
-                "",
-                "The ErrorDocument Key is not well formed",
-            ));
+            return Err(S3Error::argument("ErrorDocument", "", "The ErrorDocument Key is not well formed"));
         }
         if rules.len() > RULES_MAX {
             return Err(invalid(format!(
@@ -150,11 +135,7 @@ impl Pages {
             )));
         }
         let rules: Result<Vec<Rule>, S3Error> = rules.into_iter().map(Rule::from_xml).collect();
-        Ok(Pages {
-            index,
-            error,
-            rules: rules?,
-        })
+        Ok(Pages { index, error, rules: rules? })
     }
 }
 
@@ -172,9 +153,7 @@ impl Rule {
             (Some(key), None) => NewKey::Whole(key.to_owned()),
             (None, Some(prefix)) => NewKey::Prefix(prefix.to_owned()),
             (Some(_), Some(_)) => {
-                return Err(invalid(
-                    "You can only define ReplaceKeyPrefix or ReplaceKey but not both.",
-                ));
+                return Err(invalid("You can only define ReplaceKeyPrefix or ReplaceKey but not both."));
             }
         };
         let rule = Rule {
@@ -201,18 +180,12 @@ impl Rule {
 
 fn parse_target(redirect: &Element) -> Result<RedirectTarget, S3Error> {
     let protocol = redirect.text("Protocol").map(str::to_owned);
-    if protocol
-        .as_ref()
-        .is_some_and(|protocol| protocol != "http" && protocol != "https")
-    {
+    if protocol.as_ref().is_some_and(|protocol| protocol != "http" && protocol != "https") {
         return Err(invalid(
             "Invalid protocol, protocol can be http or https. If not defined the protocol will be selected automatically.",
         ));
     }
-    let host = redirect
-        .text("HostName")
-        .filter(|host| !host.is_empty())
-        .map(str::to_owned);
+    let host = redirect.text("HostName").filter(|host| !host.is_empty()).map(str::to_owned);
     Ok(RedirectTarget { host, protocol })
 }
 
@@ -221,10 +194,7 @@ fn parse_status(code: Option<&str>) -> Result<StatusCode, S3Error> {
     let Some(code) = code else {
         return Ok(StatusCode::MOVED_PERMANENTLY);
     };
-    let number = code
-        .parse()
-        .ok()
-        .filter(|number| [200, 404].contains(number) || (301..400).contains(number));
+    let number = code.parse().ok().filter(|number| [200, 404].contains(number) || (301..400).contains(number));
     let status = number.and_then(|number| StatusCode::from_u16(number).ok());
     status.ok_or_else(|| {
         let text = format!("The provided HTTP redirect code ({code}) is not valid. Valid codes are 3XX except 300.");
@@ -274,10 +244,7 @@ mod tests {
         assert_eq!(pages.rules, [rule]);
         let redirect_all =
             "<RedirectAllRequestsTo><HostName>example.org</HostName><Protocol>https</Protocol></RedirectAllRequestsTo>";
-        let target = RedirectTarget {
-            host: Some("example.org".to_owned()),
-            protocol: Some("https".to_owned()),
-        };
+        let target = RedirectTarget { host: Some("example.org".to_owned()), protocol: Some("https".to_owned()) };
         assert_eq!(read(redirect_all), Ok(Website::RedirectAll(target)));
     }
 
@@ -293,24 +260,12 @@ mod tests {
         let many = rule(to_host).repeat(51);
         for (result, code, expected) in [
             (read(""), Code::InvalidArgument, "must be provided"),
-            (
-                read(&format!("{INDEX}{redirect_all}")),
-                Code::InvalidRequest,
-                "in conjunction",
-            ),
-            (
-                read(&INDEX.replace("index", "a/index")),
-                Code::InvalidArgument,
-                "not well formed",
-            ),
+            (read(&format!("{INDEX}{redirect_all}")), Code::InvalidRequest, "in conjunction"),
+            (read(&INDEX.replace("index", "a/index")), Code::InvalidArgument, "not well formed"),
             (read_rules(&many), Code::InvalidRequest, "51 routing rules provided"),
             (read_rules(&rule("")), Code::MalformedXML, ""),
             (redirect(""), Code::MalformedXML, "at least one"),
-            (
-                redirect("<Protocol>ftp</Protocol>"),
-                Code::InvalidRequest,
-                "Invalid protocol",
-            ),
+            (redirect("<Protocol>ftp</Protocol>"), Code::InvalidRequest, "Invalid protocol"),
             (
                 redirect("<HostName>a</HostName><HttpRedirectCode>300</HttpRedirectCode>"),
                 Code::InvalidRequest,

@@ -118,8 +118,7 @@ impl AnnotationName {
 
 /// Whether `text` consists only of characters that are valid in a name.
 pub(crate) fn has_only_name_characters(text: &str) -> bool {
-    text.chars()
-        .all(|letter| letter.is_alphabetic() || letter.is_ascii_digit() || matches!(letter, '_' | '.' | '-'))
+    text.chars().all(|letter| letter.is_alphabetic() || letter.is_ascii_digit() || matches!(letter, '_' | '.' | '-'))
 }
 
 /// Allows a map of names to be searched by `&str`, which has the same order.
@@ -138,11 +137,7 @@ impl fmt::Display for AnnotationName {
 impl AnnotationScan {
     /// A scan of the first `limit` annotations, without a prefix.
     pub fn first(limit: usize) -> AnnotationScan {
-        AnnotationScan {
-            prefix: String::new(),
-            after: None,
-            limit,
-        }
+        AnnotationScan { prefix: String::new(), after: None, limit }
     }
 }
 
@@ -160,10 +155,7 @@ pub async fn seal(ring: &dyn KeyRing, object: &Metadata, text: Body) -> Result<(
     let wrapping_key = ring.cluster_key(name, None).await?;
     let wrapping_key = wrapping_key.ok_or_else(|| encryption_error(UnsealError::NoSuchKey(name.to_owned())))?;
     let (seal, key) = Seal::new(ring, Scheme::Gcm, method, &wrapping_key);
-    let metadata = Metadata {
-        internal: seal.to_internal_metadata(),
-        ..Metadata::default()
-    };
+    let metadata = Metadata { internal: seal.to_internal_metadata(), ..Metadata::default() };
     Ok((metadata, text.encrypted(Some(&key))))
 }
 

@@ -74,10 +74,7 @@ pub async fn explain(
         let decision = decide(Some(&identity), &request, &facts);
         facts.explain(&decision)
     };
-    if action
-        .get(..4)
-        .is_some_and(|service| service.eq_ignore_ascii_case("sts:"))
-    {
+    if action.get(..4).is_some_and(|service| service.eq_ignore_ascii_case("sts:")) {
         return Ok(global(Query::Service { action, resource }, true));
     }
     let (action, kind) = parse_action(action)?;
@@ -162,10 +159,7 @@ impl BucketCheck<'_> {
 
 impl<'f> RecordedFacts<'f> {
     fn new(facts: &'f dyn Facts) -> RecordedFacts<'f> {
-        RecordedFacts {
-            facts,
-            tested_keys: RefCell::default(),
-        }
+        RecordedFacts { facts, tested_keys: RefCell::default() }
     }
 
     fn explain(&self, decision: &Decision<'_>) -> Explanation {
@@ -181,10 +175,9 @@ impl Facts for RecordedFacts<'_> {
     fn values(&self, key: &Key) -> Vec<Cow<'_, str>> {
         use Source::{Caller, CallerArn, CallerKind, CallerName, Date, Epoch, Never};
         let depends_on_client = match key {
-            Key::Known(known) => !matches!(
-                known.source,
-                Caller | CallerArn | CallerKind | CallerName | Date | Epoch | Never
-            ),
+            Key::Known(known) => {
+                !matches!(known.source, Caller | CallerArn | CallerKind | CallerName | Date | Epoch | Never)
+            }
             Key::RequestTag(_) => true,
             Key::ExistingTag(_) | Key::Claim(_) => false,
         };
@@ -196,11 +189,7 @@ impl Facts for RecordedFacts<'_> {
 }
 
 fn denial(reason: &str) -> Explanation {
-    Explanation {
-        is_allowed: false,
-        reason: reason.to_owned(),
-        tested_keys: BTreeSet::new(),
-    }
+    Explanation { is_allowed: false, reason: reason.to_owned(), tested_keys: BTreeSet::new() }
 }
 
 /// The permission that a key's grant must include for the operations of this action.
@@ -218,11 +207,7 @@ fn required_grant(action: &str, kind: ResourceKind, context: &Context) -> Action
 
 /// Parses one action, with or without `s3:`.
 fn parse_action(text: &str) -> Result<(&'static str, ResourceKind), StoreError> {
-    let name = if text.contains(':') {
-        text.to_owned()
-    } else {
-        format!("s3:{text}")
-    };
+    let name = if text.contains(':') { text.to_owned() } else { format!("s3:{text}") };
     match actions::expand_for_identity(&name).as_deref() {
         Ok([action]) if !text.contains(['*', '?']) => Ok(*action),
         Ok(_) | Err(_) => Err(StoreError::InvalidRequest(format!(
@@ -241,13 +226,7 @@ fn parse_resource(text: &str, action: &str, kind: ResourceKind) -> Result<(Bucke
         (_, _, _) => None,
     };
     resource.ok_or_else(|| {
-        let form = if kind == ResourceKind::Object {
-            "BUCKET/KEY"
-        } else {
-            "BUCKET"
-        };
-        StoreError::InvalidRequest(format!(
-            "\"{text}\" is not a resource of s3:{action}; write it as {form}"
-        ))
+        let form = if kind == ResourceKind::Object { "BUCKET/KEY" } else { "BUCKET" };
+        StoreError::InvalidRequest(format!("\"{text}\" is not a resource of s3:{action}; write it as {form}"))
     })
 }

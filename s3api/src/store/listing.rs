@@ -43,12 +43,7 @@ pub struct Query {
 impl Query {
     /// A listing from the first key with this prefix, without a delimiter.
     pub fn first_page(prefix: &str, limit: usize) -> Self {
-        Query {
-            prefix: prefix.to_owned(),
-            delimiter: None,
-            from: UploadBound::Key(Bound::Unbounded),
-            limit,
-        }
+        Query { prefix: prefix.to_owned(), delimiter: None, from: UploadBound::Key(Bound::Unbounded), limit }
     }
 }
 
@@ -113,25 +108,10 @@ pub(crate) async fn list_objects_until(
 ) -> Result<Listing<ListedObject>, StoreError> {
     let scan = |UploadScan { prefix, from, limit }, until| async move {
         let from = from.into_key();
-        Ok(store
-            .scan(
-                bucket,
-                Scan {
-                    prefix,
-                    from,
-                    limit,
-                    until,
-                },
-            )
-            .await?
-            .into())
+        Ok(store.scan(bucket, Scan { prefix, from, limit, until }).await?.into())
     };
     let mut builder = ListingBuilder::new(query);
-    let guesses = Guesses {
-        store,
-        bucket,
-        markers: DeleteMarkers::Omit,
-    };
+    let guesses = Guesses { store, bucket, markers: DeleteMarkers::Omit };
     builder.fill(Some(guesses), scan, is_late).await?;
     Ok(builder.finish())
 }
@@ -165,17 +145,8 @@ pub(crate) async fn list_uploads_until(
 impl<T: Listed> ListingBuilder<T> {
     /// Starts a listing.
     pub(super) fn new(query: Query) -> ListingBuilder<T> {
-        let state = if query.limit == 0 {
-            Progress::End
-        } else {
-            Progress::From(query.start())
-        };
-        ListingBuilder {
-            query,
-            entries: Vec::new(),
-            following: None,
-            state,
-        }
+        let state = if query.limit == 0 { Progress::End } else { Progress::From(query.start()) };
+        ListingBuilder { query, entries: Vec::new(), following: None, state }
     }
 
     /// Completes the page with the results of `scan`, whose second argument is [`Scan::until`]. With `guesses`, it
@@ -228,9 +199,7 @@ impl<T: Listed> ListingBuilder<T> {
         self.state = match (page.resume, self.entries.last()) {
             (None, _) => Progress::End,
             (Some(resume), Some(Entry::Prefix(prefix))) if resume.key().is_some_and(|key| key.starts_with(prefix)) => {
-                successor(prefix).map_or(Progress::End, |next| {
-                    Progress::From(UploadBound::Key(Bound::Included(next)))
-                })
+                successor(prefix).map_or(Progress::End, |next| Progress::From(UploadBound::Key(Bound::Included(next))))
             }
             (Some(resume), _) => Progress::From(resume),
         };
@@ -250,21 +219,14 @@ impl<T: Listed> ListingBuilder<T> {
 
     /// Returns the page.
     pub(super) fn finish(self) -> Listing<T> {
-        Listing {
-            entries: self.entries,
-            truncated: self.state == Progress::Full,
-        }
+        Listing { entries: self.entries, truncated: self.state == Progress::Full }
     }
 
     /// Adds an item, or its common prefix unless that is already listed. Returns `false` if the entry does not fit.
     fn push(&mut self, item: T) -> bool {
         let entry = match self.query.common_prefix(item.key()) {
             Some(common) => {
-                if self
-                    .entries
-                    .last()
-                    .is_some_and(|last| matches!(last, Entry::Prefix(prefix) if prefix == common))
-                {
+                if self.entries.last().is_some_and(|last| matches!(last, Entry::Prefix(prefix) if prefix == common)) {
                     return true;
                 }
                 Entry::Prefix(common.to_owned())

@@ -119,9 +119,7 @@ pub fn assemble<'a>(
     if !ascending {
         return Err(StoreError::InvalidPartOrder);
     }
-    let (algorithm, kind) = upload
-        .checksum
-        .unwrap_or((Algorithm::Crc64Nvme, ChecksumKind::FullObject));
+    let (algorithm, kind) = upload.checksum.unwrap_or((Algorithm::Crc64Nvme, ChecksumKind::FullObject));
     if completion.kind.is_some_and(|declared| declared != kind) {
         let text = format!("The upload was created with the checksum type {}", kind.name());
         return Err(StoreError::InvalidRequest(text));
@@ -138,29 +136,16 @@ pub fn assemble<'a>(
         )));
     }
     let checksum = object_checksum(algorithm, kind, &parts);
-    if completion
-        .checksum
-        .is_some_and(|declared| Some(declared) != checksum.map(|checksum| checksum.value))
-    {
+    if completion.checksum.is_some_and(|declared| Some(declared) != checksum.map(|checksum| checksum.value)) {
         return Err(StoreError::BadDigest);
     }
-    Ok(Assembly {
-        size,
-        etag: etag(&parts),
-        checksum,
-        parts: describe(algorithm, &parts),
-    })
+    Ok(Assembly { size, etag: etag(&parts), checksum, parts: describe(algorithm, &parts) })
 }
 
 impl PartInfo {
     /// Describes a part that was just stored.
     pub fn new(number: u16, modified: Timestamp, digests: &Digests) -> PartInfo {
-        let Digests {
-            size,
-            checksums,
-            encryption,
-            ..
-        } = digests;
+        let Digests { size, checksums, encryption, .. } = digests;
         PartInfo {
             number,
             size: *size,
@@ -173,10 +158,7 @@ impl PartInfo {
 
     /// The part's checksum for `algorithm`, if it was computed.
     pub fn checksum(&self, algorithm: Algorithm) -> Option<Checksum> {
-        self.checksums
-            .iter()
-            .copied()
-            .find(|checksum| checksum.algorithm() == algorithm)
+        self.checksums.iter().copied().find(|checksum| checksum.algorithm() == algorithm)
     }
 }
 
@@ -184,39 +166,25 @@ fn find_matching_part<'a>(
     declared: &NamedPart,
     stored: impl Fn(u16) -> Option<&'a PartInfo>,
 ) -> Result<&'a PartInfo, StoreError> {
-    let invalid_part = StoreError::InvalidPart {
-        number: declared.number,
-    };
+    let invalid_part = StoreError::InvalidPart { number: declared.number };
     let part = stored(declared.number).ok_or(invalid_part.clone())?;
-    let same_checksum = declared
-        .checksum
-        .is_none_or(|checksum| part.checksums.contains(&checksum));
-    if part.etag == declared.etag && same_checksum {
-        Ok(part)
-    } else {
-        Err(invalid_part)
-    }
+    let same_checksum = declared.checksum.is_none_or(|checksum| part.checksums.contains(&checksum));
+    if part.etag == declared.etag && same_checksum { Ok(part) } else { Err(invalid_part) }
 }
 
 fn check_sizes(parts: &[&PartInfo], part_min_bytes: u64) -> Result<(), StoreError> {
     let Some((_, all_but_last)) = parts.split_last() else {
-        return Err(StoreError::InvalidRequest(
-            "You must specify at least one part".to_owned(),
-        ));
+        return Err(StoreError::InvalidRequest("You must specify at least one part".to_owned()));
     };
     match all_but_last.iter().find(|part| part.size < part_min_bytes) {
-        Some(part) => Err(StoreError::EntityTooSmall {
-            number: part.number,
-            size: part.size,
-        }),
+        Some(part) => Err(StoreError::EntityTooSmall { number: part.number, size: part.size }),
         None => Ok(()),
     }
 }
 
 fn total_size(parts: &[&PartInfo]) -> Result<u64, StoreError> {
     let sum = parts.iter().try_fold(0_u64, |sum, part| sum.checked_add(part.size));
-    sum.filter(|&sum| sum <= OBJECT_MAX_BYTES)
-        .ok_or(StoreError::EntityTooLarge)
+    sum.filter(|&sum| sum <= OBJECT_MAX_BYTES).ok_or(StoreError::EntityTooLarge)
 }
 
 fn etag(parts: &[&PartInfo]) -> Etag {
@@ -232,21 +200,16 @@ fn etag(parts: &[&PartInfo]) -> Etag {
 }
 
 fn object_checksum(algorithm: Algorithm, kind: ChecksumKind, parts: &[&PartInfo]) -> Option<ObjectChecksum> {
-    let checksums: Vec<(Checksum, u64)> = parts
-        .iter()
-        .map(|part| Some((part.checksum(algorithm)?, part.size)))
-        .collect::<Option<_>>()?;
+    let checksums: Vec<(Checksum, u64)> =
+        parts.iter().map(|part| Some((part.checksum(algorithm)?, part.size))).collect::<Option<_>>()?;
     let value = match kind {
         ChecksumKind::FullObject => {
             let ((first, _), rest) = checksums.split_first()?;
-            rest.iter()
-                .try_fold(*first, |combined, (next, len)| combined.combine(*next, *len))?
+            rest.iter().try_fold(*first, |combined, (next, len)| combined.combine(*next, *len))?
         }
         ChecksumKind::Composite => {
             let mut hasher = algorithm.hasher();
-            checksums
-                .iter()
-                .for_each(|(checksum, _)| hasher.update(&checksum.to_bytes()));
+            checksums.iter().for_each(|(checksum, _)| hasher.update(&checksum.to_bytes()));
             hasher.finish()
         }
     };
@@ -254,11 +217,8 @@ fn object_checksum(algorithm: Algorithm, kind: ChecksumKind, parts: &[&PartInfo]
 }
 
 fn describe(algorithm: Algorithm, parts: &[&PartInfo]) -> Vec<ObjectPart> {
-    let describe = |part: &&PartInfo| ObjectPart {
-        number: part.number,
-        size: part.size,
-        checksum: part.checksum(algorithm),
-    };
+    let describe =
+        |part: &&PartInfo| ObjectPart { number: part.number, size: part.size, checksum: part.checksum(algorithm) };
     parts.iter().map(describe).collect()
 }
 
@@ -282,11 +242,7 @@ pub async fn encrypt_part(
     };
     let unsealed = unsealed.await.map_err(encryption_error)?;
     if let Some((key, seal)) = unsealed {
-        body.encryption = Some(Box::new(Encryption::new(
-            &key,
-            Stream::Part(id),
-            seal.response_headers(),
-        )));
+        body.encryption = Some(Box::new(Encryption::new(&key, Stream::Part(id), seal.response_headers())));
     }
     Ok(())
 }
@@ -372,21 +328,12 @@ mod tests {
     }
 
     fn completion_of(parts: &[PartInfo]) -> Completion {
-        let to_named = |part: &PartInfo| NamedPart {
-            number: part.number,
-            etag: part.etag.clone(),
-            checksum: None,
-        };
-        Completion {
-            parts: parts.iter().map(to_named).collect(),
-            ..Completion::default()
-        }
+        let to_named = |part: &PartInfo| NamedPart { number: part.number, etag: part.etag.clone(), checksum: None };
+        Completion { parts: parts.iter().map(to_named).collect(), ..Completion::default() }
     }
 
     fn try_assemble(upload: &UploadInfo, stored: &[PartInfo], completion: &Completion) -> Result<Assembly, StoreError> {
-        assemble(upload, completion, PART_MIN_BYTES, |number| {
-            stored.iter().find(|part| part.number == number)
-        })
+        assemble(upload, completion, PART_MIN_BYTES, |number| stored.iter().find(|part| part.number == number))
     }
 
     #[tokio::test]
@@ -409,10 +356,7 @@ mod tests {
     async fn composite_checksum_hashes_the_part_checksums() {
         let upload = upload(Some((Algorithm::Sha256, ChecksumKind::Composite)));
         let parts = [part(&upload, 1, b"only").await];
-        let checksum = try_assemble(&upload, &parts, &completion_of(&parts))
-            .unwrap()
-            .checksum
-            .unwrap();
+        let checksum = try_assemble(&upload, &parts, &completion_of(&parts)).unwrap().checksum.unwrap();
         let inner = Checksum::of(Algorithm::Sha256, b"only").to_bytes();
         assert_eq!(checksum.value, Checksum::of(Algorithm::Sha256, &inner));
         assert!(checksum.to_text(1).ends_with("=-1"));
@@ -440,42 +384,21 @@ mod tests {
         assert_eq!(try_assemble(&upload, &stored, &both), Err(small.clone()));
         let lookup = |number: u16| stored.iter().find(|part| part.number == number);
         assert_eq!(assemble(&upload, &both, 6, lookup), Err(small));
-        assert!(
-            assemble(&upload, &both, 5, lookup).is_ok(),
-            "the last part may be smaller"
-        );
+        assert!(assemble(&upload, &both, 5, lookup).is_ok(), "the last part may be smaller");
         let mut reversed = both.clone();
         reversed.parts.reverse();
-        assert_eq!(
-            try_assemble(&upload, &stored, &reversed),
-            Err(StoreError::InvalidPartOrder)
-        );
+        assert_eq!(try_assemble(&upload, &stored, &reversed), Err(StoreError::InvalidPartOrder));
         let mut renamed = valid.clone();
         renamed.parts[0].etag = Etag::parse("other");
-        assert_eq!(
-            try_assemble(&upload, &stored, &renamed),
-            Err(StoreError::InvalidPart { number: 2 })
-        );
+        assert_eq!(try_assemble(&upload, &stored, &renamed), Err(StoreError::InvalidPart { number: 2 }));
         let mut missing = valid.clone();
         missing.parts[0].number = 3;
-        assert_eq!(
-            try_assemble(&upload, &stored, &missing),
-            Err(StoreError::InvalidPart { number: 3 })
-        );
+        assert_eq!(try_assemble(&upload, &stored, &missing), Err(StoreError::InvalidPart { number: 3 }));
         let wrong_checksum = Some(Checksum::of(Algorithm::Crc64Nvme, b"other"));
-        let other_checksum = Completion {
-            checksum: wrong_checksum,
-            ..valid.clone()
-        };
-        assert_eq!(
-            try_assemble(&upload, &stored, &other_checksum),
-            Err(StoreError::BadDigest)
-        );
+        let other_checksum = Completion { checksum: wrong_checksum, ..valid.clone() };
+        assert_eq!(try_assemble(&upload, &stored, &other_checksum), Err(StoreError::BadDigest));
         let other_size = Completion { size: Some(5), ..valid };
-        assert!(matches!(
-            try_assemble(&upload, &stored, &other_size),
-            Err(StoreError::InvalidRequest(_))
-        ));
+        assert!(matches!(try_assemble(&upload, &stored, &other_size), Err(StoreError::InvalidRequest(_))));
         let no_parts = try_assemble(&upload, &stored, &Completion::default());
         assert!(matches!(no_parts, Err(StoreError::InvalidRequest(_))));
     }
@@ -484,10 +407,7 @@ mod tests {
     fn part_must_use_the_checksum_algorithm_of_its_upload() {
         let upload = upload(Some((Algorithm::Sha1, ChecksumKind::Composite)));
         let mut other = Body::from_bytes("").with_checksum_algorithm(Some(Algorithm::Crc32));
-        assert!(matches!(
-            prepare_part(&upload, &mut other),
-            Err(StoreError::InvalidRequest(_))
-        ));
+        assert!(matches!(prepare_part(&upload, &mut other), Err(StoreError::InvalidRequest(_))));
         let mut same = Body::from_bytes("").with_checksum_algorithm(Some(Algorithm::Sha1));
         assert_eq!(prepare_part(&upload, &mut same), Ok(()));
     }

@@ -31,11 +31,7 @@ pub struct OriginRequest {
 impl Origin {
     /// The origin of a change that no S3 request causes.
     pub fn new(caller: AccessKey) -> Origin {
-        Origin {
-            caller,
-            invocation: None,
-            request: None,
-        }
+        Origin { caller, invocation: None, request: None }
     }
 
     /// The request as an event notification describes it. Most changes cause no event, so it is built only on demand.

@@ -53,12 +53,7 @@ pub struct GetObject<'a> {
 impl<'a> GetObject<'a> {
     /// A linearizable read of a version.
     pub fn new(object: ObjectAddress<'a>) -> Self {
-        GetObject {
-            object,
-            guarantee: None,
-            is_copy_source: false,
-            needs_parts: false,
-        }
+        GetObject { object, guarantee: None, is_copy_source: false, needs_parts: false }
     }
 
     /// A linearizable read of the current version.
@@ -91,13 +86,7 @@ pub struct HeadObject<'a> {
 impl<'a> HeadObject<'a> {
     /// A linearizable read of a version.
     pub fn new(object: ObjectAddress<'a>) -> Self {
-        HeadObject {
-            object,
-            guarantee: None,
-            needs_checksums: false,
-            customer_key: None,
-            needs_parts: false,
-        }
+        HeadObject { object, guarantee: None, needs_checksums: false, customer_key: None, needs_parts: false }
     }
 
     /// A linearizable read of the current version.
@@ -114,11 +103,7 @@ impl<'a> HeadObject<'a> {
     /// Also requests the checksums that are stored encrypted.
     #[must_use]
     pub fn with_checksums(self, customer_key: Option<&'a CustomerKey>) -> Self {
-        HeadObject {
-            needs_checksums: true,
-            customer_key,
-            ..self
-        }
+        HeadObject { needs_checksums: true, customer_key, ..self }
     }
 }
 
@@ -137,11 +122,7 @@ pub struct Written {
 impl Written {
     /// A result without a change token.
     pub fn new(info: ObjectInfo, token: SessionToken) -> Self {
-        Written {
-            info,
-            token,
-            change_token: None,
-        }
+        Written { info, token, change_token: None }
     }
 }
 
@@ -210,12 +191,7 @@ pub struct CompleteUpload {
 impl CompleteUpload {
     /// A request without a customer key.
     pub fn new(upload: &UploadId, completion: Completion, condition: WriteCondition) -> Self {
-        CompleteUpload {
-            upload: upload.clone(),
-            completion,
-            condition,
-            customer_key: None,
-        }
+        CompleteUpload { upload: upload.clone(), completion, condition, customer_key: None }
     }
 }
 

@@ -39,11 +39,7 @@ impl BucketScan {
             let name = bucket.name.as_str();
             name.starts_with(&self.prefix) && self.after.as_deref().is_none_or(|after| name > after)
         });
-        let rest = if buckets.len() > self.limit {
-            Rest::More
-        } else {
-            Rest::End
-        };
+        let rest = if buckets.len() > self.limit { Rest::More } else { Rest::End };
         buckets.truncate(self.limit);
         BucketPage { buckets, rest }
     }
@@ -153,12 +149,7 @@ pub struct UploadInfo {
 impl Scan {
     /// A scan from the first key with this prefix.
     pub fn first_page(prefix: &str, limit: usize) -> Self {
-        Scan {
-            prefix: prefix.to_owned(),
-            from: Bound::Unbounded,
-            limit,
-            until: None,
-        }
+        Scan { prefix: prefix.to_owned(), from: Bound::Unbounded, limit, until: None }
     }
 
     /// Whether `key` has the prefix and is within the bound.
@@ -175,11 +166,7 @@ impl Scan {
 impl UploadScan {
     /// A scan from the first key with this prefix.
     pub fn first_page(prefix: &str, limit: usize) -> Self {
-        UploadScan {
-            prefix: prefix.to_owned(),
-            from: UploadBound::Key(Bound::Unbounded),
-            limit,
-        }
+        UploadScan { prefix: prefix.to_owned(), from: UploadBound::Key(Bound::Unbounded), limit }
     }
 
     /// Whether the upload `id` of `key` has the prefix and is within the bound.

@@ -37,10 +37,7 @@ pub struct DeleteObject {
 impl DeleteObject {
     /// A request to delete the current version if it meets the condition.
     pub fn current(condition: WriteCondition) -> Self {
-        DeleteObject {
-            condition,
-            ..DeleteObject::default()
-        }
+        DeleteObject { condition, ..DeleteObject::default() }
     }
 }
 
@@ -92,13 +89,7 @@ pub struct VersionScan {
 impl VersionScan {
     /// A scan without change tokens.
     pub fn new(prefix: String, from: VersionBound, limit: usize) -> Self {
-        VersionScan {
-            prefix,
-            from,
-            limit,
-            with_tokens: false,
-            until: None,
-        }
+        VersionScan { prefix, from, limit, with_tokens: false, until: None }
     }
 }
 
@@ -152,27 +143,15 @@ pub(crate) async fn list_version_page_until(
                 VersionBound::After(key, VersionId::parse(&id).ok_or(StoreError::InvalidVersionId)?)
             }
         };
-        let scan = VersionScan {
-            prefix,
-            from,
-            limit,
-            with_tokens,
-            until,
-        };
+        let scan = VersionScan { prefix, from, limit, with_tokens, until };
         let Page { entries, resume } = store.scan_versions(bucket, scan).await?;
         let resume = resume.map(UploadBound::from);
         Ok(Page { entries, resume })
     };
     let mut builder = ListingBuilder::new(query);
-    let guesses = Guesses {
-        store,
-        bucket,
-        markers: DeleteMarkers::Include,
-    };
+    let guesses = Guesses { store, bucket, markers: DeleteMarkers::Include };
     builder.fill(Some(guesses), scan, is_late).await?;
-    let next = builder
-        .boundary()
-        .map(|(last, following)| position_between(store, last, following));
+    let next = builder.boundary().map(|(last, following)| position_between(store, last, following));
     Ok((builder.finish(), next))
 }
 
@@ -188,10 +167,9 @@ fn position_between(
     let following = following.item();
     let older = following.filter(|following| following.key == last.key);
     match older {
-        Some(older) if last.version.is_null() => VersionBound::After(
-            name,
-            store.marker_before(&older.version).unwrap_or_else(VersionId::null),
-        ),
+        Some(older) if last.version.is_null() => {
+            VersionBound::After(name, store.marker_before(&older.version).unwrap_or_else(VersionId::null))
+        }
         // Skip to the next key, because a write can move the null version above those that were already listed.
         None if last.version.is_null() && !last.is_latest => VersionBound::Key(Bound::Excluded(name)),
         Some(_) | None => VersionBound::After(name, last.version.clone()),

@@ -11,10 +11,7 @@ use trellis_s3api_testing::memory::MemoryStore;
 
 #[tokio::main]
 async fn main() -> std::io::Result<()> {
-    let port = std::env::args()
-        .nth(1)
-        .and_then(|port| port.parse().ok())
-        .unwrap_or(9000);
+    let port = std::env::args().nth(1).and_then(|port| port.parse().ok()).unwrap_or(9000);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
     let store = MemoryStore::new().with_key("trellis", "trellis-secret");
     let server = S3Server::new(Arc::new(store), S3ServerConfig::default());

@@ -33,18 +33,14 @@ async fn every_body_encoding_stores_the_same_bytes() {
     let requests = [
         put(&*body),
         put(&*body).hash("UNSIGNED-PAYLOAD"),
-        put(&*body)
-            .hash("UNSIGNED-PAYLOAD")
-            .header("x-amz-checksum-crc32", &*crc),
+        put(&*body).hash("UNSIGNED-PAYLOAD").header("x-amz-checksum-crc32", &*crc),
         put(&*body).hash(SIGNED).chunked(&server, 65_536, None),
         put(&*body).hash(SIGNED).chunked(&server, 8192, None),
         put(&*body).hash(SIGNED_TRAILER).chunked(&server, 65_536, trailer),
         put(&*body).hash(UNSIGNED_TRAILER).chunked(&server, 65_536, trailer),
         // Some clients send the whole body as one chunk.
         put(&*body).hash(UNSIGNED_TRAILER).chunked(&server, usize::MAX, trailer),
-        put(&*body)
-            .hash(UNSIGNED_TRAILER)
-            .chunked(&server, 100_000, Some(("x-amz-checksum-sha256", &sha))),
+        put(&*body).hash(UNSIGNED_TRAILER).chunked(&server, 100_000, Some(("x-amz-checksum-sha256", &sha))),
     ];
     for (index, request) in requests.into_iter().enumerate() {
         let response = request.send(&server).await;
@@ -56,12 +52,7 @@ async fn every_body_encoding_stores_the_same_bytes() {
         server.delete("/bucket/key").await.expect(204, "");
     }
     for encoding in [SIGNED, UNSIGNED_TRAILER] {
-        put("")
-            .hash(encoding)
-            .chunked(&server, 10, None)
-            .send(&server)
-            .await
-            .expect(200, "");
+        put("").hash(encoding).chunked(&server, 10, None).send(&server).await.expect(200, "");
         assert_eq!(server.head("/bucket/key").await.header("content-length"), Some("0"));
     }
 }
@@ -81,25 +72,13 @@ async fn chunk_framing_is_never_stored_as_content() {
         (framed(None).with(without("content-encoding")), None),
         // A body whose length equals its decoded length is not framed, whatever its headers claim.
         (framed(None).with(|request| request.body = b"hello".to_vec()), None),
-        (
-            compressed.clone().header("content-encoding", "AWS-Chunked, gzip"),
-            Some("gzip"),
-        ),
-        (
-            compressed
-                .unsigned("content-encoding", "aws-chunked")
-                .unsigned("content-encoding", "gzip"),
-            Some("gzip"),
-        ),
+        (compressed.clone().header("content-encoding", "AWS-Chunked, gzip"), Some("gzip")),
+        (compressed.unsigned("content-encoding", "aws-chunked").unsigned("content-encoding", "gzip"), Some("gzip")),
     ];
     for (index, (request, encoding)) in decoded.into_iter().enumerate() {
         request.send(&server).await.expect(200, "");
         let stored = server.get("/bucket/key").await;
-        assert_eq!(
-            (stored.text().as_str(), stored.header("content-encoding")),
-            ("hello", encoding),
-            "{index}"
-        );
+        assert_eq!((stored.text().as_str(), stored.header("content-encoding")), ("hello", encoding), "{index}");
         server.delete("/bucket/key").await.expect(204, "");
     }
     let hash = |request: Request| {
@@ -132,10 +111,7 @@ async fn aws_chunked_header_alone_does_not_enable_decoding() {
         let copied = put("hello").hash(hash).header("content-encoding", "aws-chunked");
         copied.send(&server).await.expect(200, "");
         let stored = server.get("/bucket/key").await;
-        assert_eq!(
-            (stored.text().as_str(), stored.header("content-encoding")),
-            ("hello", None)
-        );
+        assert_eq!((stored.text().as_str(), stored.header("content-encoding")), ("hello", None));
         server.delete("/bucket/key").await.expect(204, "");
     }
 }
@@ -152,26 +128,10 @@ async fn altered_bodies_are_not_stored() {
     let hash = hex_sha256(&large_body());
     let altered = [
         (put(large_body()).hash(&hash), "XAmzContentSHA256Mismatch"),
-        (
-            put(large_body())
-                .hash("UNSIGNED-PAYLOAD")
-                .header("x-amz-checksum-crc32", &*crc),
-            "BadDigest",
-        ),
-        (
-            put(large_body()).hash(SIGNED).chunked(&server, 65_536, None),
-            "SignatureDoesNotMatch",
-        ),
-        (
-            put(large_body()).hash(SIGNED_TRAILER).chunked(&server, 65_536, trailer),
-            "SignatureDoesNotMatch",
-        ),
-        (
-            put(large_body())
-                .hash(UNSIGNED_TRAILER)
-                .chunked(&server, 65_536, trailer),
-            "BadDigest",
-        ),
+        (put(large_body()).hash("UNSIGNED-PAYLOAD").header("x-amz-checksum-crc32", &*crc), "BadDigest"),
+        (put(large_body()).hash(SIGNED).chunked(&server, 65_536, None), "SignatureDoesNotMatch"),
+        (put(large_body()).hash(SIGNED_TRAILER).chunked(&server, 65_536, trailer), "SignatureDoesNotMatch"),
+        (put(large_body()).hash(UNSIGNED_TRAILER).chunked(&server, 65_536, trailer), "BadDigest"),
     ];
     for (request, code) in altered {
         let status = if code == "SignatureDoesNotMatch" { 403 } else { 400 };
@@ -179,10 +139,7 @@ async fn altered_bodies_are_not_stored() {
         assert_nothing_stored(&server).await;
     }
     let md5 = |value: &str| put("hello").header("content-md5", value);
-    md5("AAAAAAAAAAAAAAAAAAAAAA==")
-        .send(&server)
-        .await
-        .expect(400, "BadDigest");
+    md5("AAAAAAAAAAAAAAAAAAAAAA==").send(&server).await.expect(400, "BadDigest");
     md5("nonsense").send(&server).await.expect(400, "InvalidDigest");
     assert_nothing_stored(&server).await;
     md5("XUFAKrxLKna5cZ2REBfFkg==").send(&server).await.expect(200, "");
@@ -203,11 +160,7 @@ async fn trailers_must_be_signed_and_present() {
         }
     };
     let signed = || put("hello").hash(SIGNED_TRAILER).chunked(&server, 10, trailer);
-    signed()
-        .with(swap("x-amz-trailer-signature:", "x-other:"))
-        .send(&server)
-        .await
-        .expect(400, "InvalidRequest");
+    signed().with(swap("x-amz-trailer-signature:", "x-other:")).send(&server).await.expect(400, "InvalidRequest");
     signed()
         .with(swap("trailer-signature:", "trailer-signature:0"))
         .send(&server)
@@ -219,16 +172,10 @@ async fn trailers_must_be_signed_and_present() {
         .send(&server)
         .await
         .expect(400, "InvalidRequest");
-    let unknown = put("hello")
-        .hash(UNSIGNED_TRAILER)
-        .chunked(&server, 10, Some(("x-amz-other", "1")));
+    let unknown = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 10, Some(("x-amz-other", "1")));
     unknown.send(&server).await.expect(400, "InvalidRequest");
     let no_chunk_signature = put("hello").hash(SIGNED).chunked(&server, 10, None);
-    no_chunk_signature
-        .with(swap(";chunk-signature", ";other"))
-        .send(&server)
-        .await
-        .expect(400, "InvalidRequest");
+    no_chunk_signature.with(swap(";chunk-signature", ";other")).send(&server).await.expect(400, "InvalidRequest");
     let without_checksum = put("hello").header("x-amz-sdk-checksum-algorithm", "CRC32");
     without_checksum.send(&server).await.expect(400, "InvalidRequest");
     assert_nothing_stored(&server).await;
@@ -255,45 +202,27 @@ async fn truncated_bodies_are_not_stored() {
     }
     // The HTTP body is complete, but its final `aws-chunked` chunk is missing.
     let truncated = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 10, None);
-    truncated
-        .with(|request| request.body.truncate(10))
-        .send(&server)
-        .await
-        .expect(400, "IncompleteBody");
+    truncated.with(|request| request.body.truncate(10)).send(&server).await.expect(400, "IncompleteBody");
     let long = put("hello").hash(UNSIGNED_TRAILER).chunked(&server, 10, None);
     let understate_length = |request: &mut Request| {
-        request
-            .headers
-            .retain(|(name, _)| name != "x-amz-decoded-content-length");
+        request.headers.retain(|(name, _)| name != "x-amz-decoded-content-length");
         *request = request.clone().header("x-amz-decoded-content-length", "4");
     };
-    long.with(understate_length)
-        .send(&server)
-        .await
-        .expect(400, "IncompleteBody");
+    long.with(understate_length).send(&server).await.expect(400, "IncompleteBody");
     assert_nothing_stored(&server).await;
 }
 
 #[tokio::test]
 async fn missing_or_invalid_lengths_are_rejected() {
     let server = Server::start().await;
-    let unknown = put("0\r\n\r\n")
-        .hash("UNSIGNED-PAYLOAD")
-        .header("transfer-encoding", "chunked");
+    let unknown = put("0\r\n\r\n").hash("UNSIGNED-PAYLOAD").header("transfer-encoding", "chunked");
     unknown.send(&server).await.expect(411, "MissingContentLength");
     // A body of 1 TiB is rejected before any of it is read.
-    let huge = put("")
-        .hash("UNSIGNED-PAYLOAD")
-        .header("content-length", "1099511627776");
+    let huge = put("").hash("UNSIGNED-PAYLOAD").header("content-length", "1099511627776");
     huge.send(&server).await.expect(400, "EntityTooLarge");
     let no_decoded_length = put("0\r\n\r\n").hash(UNSIGNED_TRAILER);
-    no_decoded_length
-        .send(&server)
-        .await
-        .expect(411, "MissingContentLength");
-    let invalid = put("0\r\n\r\n")
-        .hash(UNSIGNED_TRAILER)
-        .header("x-amz-decoded-content-length", "-1");
+    no_decoded_length.send(&server).await.expect(411, "MissingContentLength");
+    let invalid = put("0\r\n\r\n").hash(UNSIGNED_TRAILER).header("x-amz-decoded-content-length", "-1");
     invalid.send(&server).await.expect(400, "InvalidArgument");
     assert_nothing_stored(&server).await;
 }
@@ -303,10 +232,7 @@ async fn batch_delete_reports_1000_keys_and_rejects_1001() {
     let server = Server::start().await;
     let keys: Vec<String> = (0..1001).map(|number| format!("{number:01024}")).collect();
     let delete = |keys: &[String]| {
-        let objects: String = keys
-            .iter()
-            .map(|key| format!("<Object><Key>{key}</Key></Object>"))
-            .collect();
+        let objects: String = keys.iter().map(|key| format!("<Object><Key>{key}</Key></Object>")).collect();
         Request::new("POST", "/bucket?delete").body(format!("<Delete>{objects}</Delete>"))
     };
     let report = delete(&keys[..1000]).send(&server).await;
@@ -318,63 +244,31 @@ async fn batch_delete_reports_1000_keys_and_rejects_1001() {
 
 #[tokio::test]
 async fn oversized_malformed_or_corrupt_xml_is_rejected() {
-    let server = Server::start_with(S3ServerConfig {
-        xml_max_bytes: 1000,
-        ..S3ServerConfig::default()
-    })
-    .await;
+    let server = Server::start_with(S3ServerConfig { xml_max_bytes: 1000, ..S3ServerConfig::default() }).await;
     server.put("/bucket", "").await.expect(200, "");
     let delete = |body: &str| Request::new("POST", "/bucket?delete").body(body);
-    delete(&"x".repeat(1001))
-        .send(&server)
-        .await
-        .expect(400, "MaxMessageLengthExceeded");
-    let endless = Request::new("POST", "/bucket?delete")
-        .hash("UNSIGNED-PAYLOAD")
-        .header("transfer-encoding", "chunked");
+    delete(&"x".repeat(1001)).send(&server).await.expect(400, "MaxMessageLengthExceeded");
+    let endless =
+        Request::new("POST", "/bucket?delete").hash("UNSIGNED-PAYLOAD").header("transfer-encoding", "chunked");
     let endless = endless.body(format!("7d0\r\n{}\r\n0\r\n\r\n", "x".repeat(2000)));
     endless.send(&server).await.expect(400, "MaxMessageLengthExceeded");
-    for invalid in [
-        "",
-        "<",
-        "<Delete>",
-        "<Delete></Delete>",
-        "<Other/>",
-        "\u{0}",
-        "<Delete><Object></Object></Delete>",
-    ] {
+    for invalid in ["", "<", "<Delete>", "<Delete></Delete>", "<Other/>", "\u{0}", "<Delete><Object></Object></Delete>"]
+    {
         delete(invalid).send(&server).await.expect(400, "MalformedXML");
     }
     let valid = "<Delete><Object><Key>a</Key></Object></Delete>";
     delete(valid).send(&server).await.expect(200, "");
-    delete(valid)
-        .header("content-md5", "AAAAAAAAAAAAAAAAAAAAAA==")
-        .send(&server)
-        .await
-        .expect(400, "BadDigest");
-    delete(valid)
-        .header("x-amz-checksum-crc32", "AAAAAA==")
-        .send(&server)
-        .await
-        .expect(400, "BadDigest");
-    delete(valid)
-        .hash(&hex_sha256(b"other"))
-        .send(&server)
-        .await
-        .expect(400, "XAmzContentSHA256Mismatch");
+    delete(valid).header("content-md5", "AAAAAAAAAAAAAAAAAAAAAA==").send(&server).await.expect(400, "BadDigest");
+    delete(valid).header("x-amz-checksum-crc32", "AAAAAA==").send(&server).await.expect(400, "BadDigest");
+    delete(valid).hash(&hex_sha256(b"other")).send(&server).await.expect(400, "XAmzContentSHA256Mismatch");
 }
 
 #[tokio::test]
 async fn stalled_body_times_out() {
-    let config = S3ServerConfig {
-        body_idle_timeout_ms: 50,
-        ..S3ServerConfig::default()
-    };
+    let config = S3ServerConfig { body_idle_timeout_ms: 50, ..S3ServerConfig::default() };
     let server = Server::start_with(config).await;
     server.put("/bucket", "").await.expect(200, "");
-    let bytes = put("hello")
-        .unsigned("connection", "close")
-        .bytes(&server.address.to_string());
+    let bytes = put("hello").unsigned("connection", "close").bytes(&server.address.to_string());
     let mut stream = server.connect().await;
     stream.write_all(&bytes[..bytes.len() - 1]).await.unwrap();
     Response::read(&mut stream).await.expect(400, "RequestTimeout");

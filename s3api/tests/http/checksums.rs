@@ -16,17 +16,11 @@ fn percent_encode(text: &str) -> String {
 }
 
 async fn head(server: &Server, path: &str) -> Response {
-    Request::new("HEAD", path)
-        .header(CHECKSUM_MODE.0, CHECKSUM_MODE.1)
-        .send(server)
-        .await
+    Request::new("HEAD", path).header(CHECKSUM_MODE.0, CHECKSUM_MODE.1).send(server).await
 }
 
 fn checksum_headers(response: &Response, algorithm: Algorithm) -> (Option<&str>, Option<&str>) {
-    (
-        response.header(algorithm.header()),
-        response.header("x-amz-checksum-type"),
-    )
+    (response.header(algorithm.header()), response.header("x-amz-checksum-type"))
 }
 
 #[tokio::test]
@@ -69,16 +63,8 @@ async fn objects_keep_the_requested_checksum_algorithm() {
             .header("x-amz-copy-source", "bucket/CRC32/header")
             .header("x-amz-checksum-algorithm", name);
         let copy = copy.send(&server).await;
-        assert_eq!(
-            copy.element(algorithm.element()).as_deref(),
-            Some(&*value),
-            "{}",
-            copy.text()
-        );
-        assert_eq!(
-            checksum_headers(&head(&server, &path("copy")).await, algorithm),
-            expected
-        );
+        assert_eq!(copy.element(algorithm.element()).as_deref(), Some(&*value), "{}", copy.text());
+        assert_eq!(checksum_headers(&head(&server, &path("copy")).await, algorithm), expected);
     }
 }
 
@@ -144,33 +130,16 @@ async fn parts_have_the_checksum_of_their_upload() {
         let expected = match kind {
             ChecksumKind::FullObject => value.clone(),
             ChecksumKind::Composite => {
-                format!(
-                    "{}-1",
-                    checksum(algorithm, &Checksum::of(algorithm, b"part").to_bytes())
-                )
+                format!("{}-1", checksum(algorithm, &Checksum::of(algorithm, b"part").to_bytes()))
             }
         };
-        let completed = complete(&value)
-            .header(algorithm.header(), &*expected)
-            .send(&server)
-            .await;
-        assert_eq!(
-            completed.element(element).as_deref(),
-            Some(&*expected),
-            "{}",
-            completed.text()
-        );
+        let completed = complete(&value).header(algorithm.header(), &*expected).send(&server).await;
+        assert_eq!(completed.element(element).as_deref(), Some(&*expected), "{}", completed.text());
         assert_eq!(completed.element("ChecksumType").as_deref(), Some(kind.name()));
         let response = head(&server, &path).await;
-        assert_eq!(
-            checksum_headers(&response, algorithm),
-            (Some(&*expected), Some(kind.name()))
-        );
+        assert_eq!(checksum_headers(&response, algorithm), (Some(&*expected), Some(kind.name())));
         // A read of one part returns that part's checksum, so the client can verify it separately.
         let response = head(&server, &format!("{path}?partNumber=1")).await;
-        assert_eq!(
-            checksum_headers(&response, algorithm),
-            (Some(&*value), Some(kind.name()))
-        );
+        assert_eq!(checksum_headers(&response, algorithm), (Some(&*value), Some(kind.name())));
     }
 }

@@ -55,10 +55,7 @@ impl Server {
     pub(crate) async fn start_with(config: S3ServerConfig) -> Server {
         let store = Arc::new(MemoryStore::new().with_key(KEY, SECRET));
         store.add_key(GUEST, SECRET, BucketCreation::Denied);
-        let config = S3ServerConfig {
-            clock: Arc::new(|| WallTime::from_seconds(NOW)),
-            ..config
-        };
+        let config = S3ServerConfig { clock: Arc::new(|| WallTime::from_seconds(NOW)), ..config };
         Server::listen(S3Server::new(store.clone(), config), store, Service::S3).await
     }
 
@@ -80,13 +77,7 @@ impl Server {
                 Service::K2v => task_api.serve_k2v(vec![listener.into()], shutdown).await,
             }
         });
-        Server {
-            address,
-            api,
-            store,
-            stop: Some(stop),
-            task,
-        }
+        Server { address, api, store, stop: Some(stop), task }
     }
 
     /// Shuts the server down gracefully, and waits until it has stopped.
@@ -224,11 +215,8 @@ impl Request {
 
     /// Returns all headers to send, including `authorization`, and the signature.
     pub(crate) fn signed(&self, host: &str) -> (Vec<(String, String)>, String) {
-        let mut headers: Vec<(String, String)> = self
-            .headers
-            .iter()
-            .map(|(name, value)| (name.to_lowercase(), value.clone()))
-            .collect();
+        let mut headers: Vec<(String, String)> =
+            self.headers.iter().map(|(name, value)| (name.to_lowercase(), value.clone())).collect();
         headers.push(("host".to_owned(), host.to_owned()));
         if self.anonymous {
             headers.extend(self.unsigned.clone());
@@ -262,10 +250,7 @@ impl Request {
 
     /// Encodes the body as `aws-chunked`, followed by `trailer`. The chunks are signed if the payload hash requires it.
     pub(crate) fn chunked(mut self, server: &Server, chunk_size: usize, trailer: Option<(&str, &str)>) -> Request {
-        let signed = self
-            .hash
-            .as_ref()
-            .is_some_and(|hash| hash.starts_with("STREAMING-AWS4"));
+        let signed = self.hash.as_ref().is_some_and(|hash| hash.starts_with("STREAMING-AWS4"));
         let body = std::mem::take(&mut self.body);
         self = self.header("x-amz-decoded-content-length", body.len().to_string());
         self = self.header("content-encoding", "aws-chunked");
@@ -276,24 +261,17 @@ impl Request {
         let chunks = body.chunks(chunk_size).chain(std::iter::once(&body[..0]));
         for chunk in chunks {
             previous = self.signer().chunk_signature(&previous, chunk);
-            let extension = if signed {
-                format!(";chunk-signature={previous}")
-            } else {
-                String::new()
-            };
-            self.body
-                .extend_from_slice(format!("{:x}{extension}\r\n", chunk.len()).as_bytes());
+            let extension = if signed { format!(";chunk-signature={previous}") } else { String::new() };
+            self.body.extend_from_slice(format!("{:x}{extension}\r\n", chunk.len()).as_bytes());
             self.body.extend_from_slice(chunk);
-            self.body
-                .extend_from_slice(if chunk.is_empty() { b"" } else { b"\r\n" });
+            self.body.extend_from_slice(if chunk.is_empty() { b"" } else { b"\r\n" });
         }
         if let Some((name, value)) = trailer {
             let line = format!("{name}:{value}");
             self.body.extend_from_slice(format!("{line}\r\n").as_bytes());
             if signed {
                 let signature = self.signer().trailer_signature(&previous, &line);
-                self.body
-                    .extend_from_slice(format!("x-amz-trailer-signature:{signature}\r\n").as_bytes());
+                self.body.extend_from_slice(format!("x-amz-trailer-signature:{signature}\r\n").as_bytes());
             }
         }
         self.body.extend_from_slice(b"\r\n");
@@ -347,21 +325,12 @@ impl Response {
         let mut lines = head.split("\r\n");
         let status = lines.next().unwrap().split(' ').nth(1).unwrap().parse().unwrap();
         let headers = lines.map(|line| line.split_once(": ").unwrap());
-        let headers = headers
-            .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
-            .collect();
-        Response {
-            status,
-            headers,
-            body: bytes[end + 4..].to_vec(),
-        }
+        let headers = headers.map(|(name, value)| (name.to_lowercase(), value.to_owned())).collect();
+        Response { status, headers, body: bytes[end + 4..].to_vec() }
     }
 
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        self.headers
-            .iter()
-            .find(|(header_name, _)| header_name == name)
-            .map(|(_, value)| value.as_str())
+        self.headers.iter().find(|(header_name, _)| header_name == name).map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn text(&self) -> String {
@@ -372,18 +341,14 @@ impl Response {
     pub(crate) fn element(&self, name: &str) -> Option<String> {
         let text = self.text();
         let (_, rest) = text.split_once(&format!("<{name}>"))?;
-        rest.split_once(&format!("</{name}>"))
-            .map(|(content, _)| content.to_owned())
+        rest.split_once(&format!("</{name}>")).map(|(content, _)| content.to_owned())
     }
 
     /// The text of all XML elements with this name, each up to the first closing tag.
     pub(crate) fn elements(&self, name: &str) -> Vec<String> {
         let text = self.text();
         let tag = format!("<{name}>");
-        text.split(&tag)
-            .skip(1)
-            .map(|part| part.split("</").next().unwrap().to_owned())
-            .collect()
+        text.split(&tag).skip(1).map(|part| part.split("</").next().unwrap().to_owned()).collect()
     }
 
     /// The HTTP status and the S3 error code, which is empty if there is none.

@@ -21,10 +21,7 @@ async fn write_then_read(server: &Server, bytes: &[u8]) -> Response {
     let mut stream = server.connect().await;
     stream.write_all(bytes).await.expect("the server keeps reading");
     let mut response = Vec::new();
-    stream
-        .read_to_end(&mut response)
-        .await
-        .expect("the connection closes cleanly");
+    stream.read_to_end(&mut response).await.expect("the connection closes cleanly");
     Response::parse(&response)
 }
 
@@ -54,10 +51,7 @@ async fn endless_rejected_body_closes_the_connection() {
     let server = Server::start().await;
     let request = Request::new("PUT", "/nothing-here/key").header("content-length", (1_u64 << 40).to_string());
     let mut stream = server.connect().await;
-    stream
-        .write_all(&request.bytes(&server.address.to_string()))
-        .await
-        .unwrap();
+    stream.write_all(&request.bytes(&server.address.to_string())).await.unwrap();
     let chunk = vec![0; 1 << 20];
     let mut written = 0;
     while stream.write_all(&chunk).await.is_ok() {
@@ -70,9 +64,7 @@ async fn endless_rejected_body_closes_the_connection() {
 async fn http_2_body_is_drained_after_the_error_response() {
     let server = Server::start().await;
     let stream = TcpStream::connect(server.address).await.unwrap();
-    let (mut client, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
-        .await
-        .unwrap();
+    let (mut client, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     let (chunks, receiver) = mpsc::channel::<Bytes>(1);
     let body = stream::unfold(receiver, async |mut receiver| {
         let chunk = receiver.recv().await?;

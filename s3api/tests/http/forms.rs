@@ -19,10 +19,7 @@ pub(crate) fn form(fields: &[(&str, &str)], file: &[u8]) -> Request {
                 Content-Type: text/plain\r\n\r\n";
     let end = b"\r\n------WebKitFormBoundaryAbC--\r\n";
     let body = [start.as_bytes(), head.as_bytes(), file, end].concat();
-    Request::new("POST", "/bucket")
-        .anonymous()
-        .unsigned("content-type", FORM_CONTENT_TYPE)
-        .body(body)
+    Request::new("POST", "/bucket").anonymous().unsigned("content-type", FORM_CONTENT_TYPE).body(body)
 }
 
 fn policy(conditions: &str) -> String {
@@ -41,12 +38,7 @@ pub(crate) fn signed_form(fields: &[(&str, &str)], conditions: &str, file: &str)
 }
 
 fn signed_by(key: &str, fields: &[(&str, &str)], conditions: &str, file: &str) -> Request {
-    signed_with(
-        format!("{key}/20130524/us-east-1/s3/aws4_request"),
-        fields,
-        conditions,
-        file,
-    )
+    signed_with(format!("{key}/20130524/us-east-1/s3/aws4_request"), fields, conditions, file)
 }
 
 fn signed_with(credential: String, fields: &[(&str, &str)], conditions: &str, file: &str) -> Request {
@@ -56,19 +48,13 @@ fn signed_with(credential: String, fields: &[(&str, &str)], conditions: &str, fi
         ("X-Amz-Date", NOW_COMPACT),
     ];
     let fields = [fields, &signing].concat();
-    let unconstrained = fields
-        .iter()
-        .filter(|(name, _)| !conditions.contains(&format!("${name}\"")));
-    let mut all_conditions: Vec<String> = unconstrained
-        .map(|(name, value)| format!("[\"eq\",\"${name}\",\"{value}\"]"))
-        .collect();
+    let unconstrained = fields.iter().filter(|(name, _)| !conditions.contains(&format!("${name}\"")));
+    let mut all_conditions: Vec<String> =
+        unconstrained.map(|(name, value)| format!("[\"eq\",\"${name}\",\"{value}\"]")).collect();
     all_conditions.extend((!conditions.is_empty()).then(|| conditions.to_owned()));
     let policy = policy(&all_conditions.join(","));
     let signature = Request::new("POST", "/").signer().sign_text(&policy);
-    form(
-        &[&fields[..], &[("policy", &policy), ("x-amz-signature", &signature)]].concat(),
-        file.as_bytes(),
-    )
+    form(&[&fields[..], &[("policy", &policy), ("x-amz-signature", &signature)]].concat(), file.as_bytes())
 }
 
 #[tokio::test]
@@ -79,10 +65,7 @@ async fn signed_form_stores_the_file_with_its_fields() {
         ("Content-Type", "text/x-notes"),
         ("Cache-Control", "max-age=7"),
         ("x-amz-meta-Colour", "gr\u{fc}n"),
-        (
-            "tagging",
-            "<Tagging><TagSet><Tag><Key>a b</Key><Value/></Tag></TagSet></Tagging>",
-        ),
+        ("tagging", "<Tagging><TagSet><Tag><Key>a b</Key><Value/></Tag></TagSet></Tagging>"),
         ("x-amz-checksum-sha256", "LPJNul+wow4m6DsqxbninhsWHlwfp0JecwQzYpOLmCQ="),
     ];
     let response = post(&server, &fields, "[\"starts-with\",\"$key\",\"user/\"]", "hello").await;
@@ -98,20 +81,13 @@ async fn signed_form_stores_the_file_with_its_fields() {
     let tags = server.get("/bucket/user/notes.txt?tagging").await;
     assert_eq!(tags.elements("Key"), ["a b"]);
 
-    let wrong_checksum = [
-        ("key", "a"),
-        ("x-amz-checksum-sha256", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="),
-    ];
-    post(&server, &wrong_checksum, "", "hello")
-        .await
-        .expect(400, "BadDigest");
+    let wrong_checksum = [("key", "a"), ("x-amz-checksum-sha256", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=")];
+    post(&server, &wrong_checksum, "", "hello").await.expect(400, "BadDigest");
     let size = "[\"content-length-range\",5,10]";
     let large = post(&server, &[("key", "a")], size, "hello world").await;
     large.expect(400, "EntityTooLarge");
     assert_eq!(large.element("ProposedSize").as_deref(), Some("11"));
-    post(&server, &[("key", "a")], size, "hi")
-        .await
-        .expect(400, "EntityTooSmall");
+    post(&server, &[("key", "a")], size, "hi").await.expect(400, "EntityTooSmall");
     server.get("/bucket/a").await.expect(404, "NoSuchKey");
     post(&server, &[("key", "a")], size, "0123456789").await.expect(204, "");
 }
@@ -131,18 +107,12 @@ async fn success_action_fields_select_the_response() {
 
     let etag = "%225d41402abc4b2a76b9719d911017c592%22";
     for (field, page, location) in [
-        (
-            "success_action_redirect",
-            "https://a.example/done",
-            "https://a.example/done?",
-        ),
+        ("success_action_redirect", "https://a.example/done", "https://a.example/done?"),
         ("redirect", "http://a.example/?x=1#top", "http://a.example/?x=1&"),
     ] {
         let response = post(&server, &[("key", "a&b"), (field, page)], "", "hello").await;
         assert_eq!((response.status, response.text().as_str()), (303, ""));
-        let fragment = page
-            .split_once('#')
-            .map_or(String::new(), |(_, fragment)| format!("#{fragment}"));
+        let fragment = page.split_once('#').map_or(String::new(), |(_, fragment)| format!("#{fragment}"));
         let expected = format!("{location}bucket=bucket&key=a%26b&etag={etag}{fragment}");
         assert_eq!(response.header("location"), Some(expected.as_str()));
     }
@@ -160,19 +130,9 @@ async fn form_accepts_signature_version_2() {
     let server = Server::start().await;
     let policy = policy("[\"starts-with\",\"$key\",\"\"]");
     let signature = sign_version_2(SECRET, &policy);
-    let fields = |signature| {
-        [
-            ("key", "a"),
-            ("AWSAccessKeyId", KEY),
-            ("signature", signature),
-            ("pOLICy", &policy),
-        ]
-    };
+    let fields = |signature| [("key", "a"), ("AWSAccessKeyId", KEY), ("signature", signature), ("pOLICy", &policy)];
     form(&fields(&signature), b"hello").send(&server).await.expect(204, "");
-    form(&fields("AAAA"), b"hello")
-        .send(&server)
-        .await
-        .expect(403, "SignatureDoesNotMatch");
+    form(&fields("AAAA"), b"hello").send(&server).await.expect(403, "SignatureDoesNotMatch");
     let response = form(&fields(&signature)[..2], b"hello").send(&server).await;
     response.expect(400, "InvalidArgument");
     assert_eq!(response.element("ArgumentName").as_deref(), Some("Signature"));
@@ -189,38 +149,20 @@ async fn form_that_its_policy_does_not_allow_is_rejected() {
     let acl = "form-data; name=\"acl\"\r\n\r\nprivate\r\n------WebKitFormBoundaryAbC\r\nContent-Disposition: form-data; name=\"key\"";
     let body = body.replacen("form-data; name=\"key\"", acl, 1);
     assert_rejected(valid.clone().body(body), 403, "AccessDenied").await;
-    assert_rejected(
-        signed_form(&[("key", "a")], "[\"eq\",\"$key\",\"b\"]", "hello"),
-        403,
-        "AccessDenied",
-    )
-    .await;
-    assert_rejected(
-        signed_form(&[("key", "a")], "[\"eq\"]", "hello"),
-        400,
-        "InvalidPolicyDocument",
-    )
-    .await;
-    let with_authorization = Request::new("POST", "/bucket")
-        .header("content-type", FORM_CONTENT_TYPE)
-        .body(valid.body.clone());
+    assert_rejected(signed_form(&[("key", "a")], "[\"eq\",\"$key\",\"b\"]", "hello"), 403, "AccessDenied").await;
+    assert_rejected(signed_form(&[("key", "a")], "[\"eq\"]", "hello"), 400, "InvalidPolicyDocument").await;
+    let with_authorization =
+        Request::new("POST", "/bucket").header("content-type", FORM_CONTENT_TYPE).body(valid.body.clone());
     assert_rejected(with_authorization, 400, "InvalidArgument").await;
     let without_content_type = valid.clone().with(|request| request.unsigned.clear());
     assert_rejected(without_content_type, 412, "PreconditionFailed").await;
-    let truncated = valid
-        .clone()
-        .with(|request| request.body.truncate(request.body.len() - 9));
+    let truncated = valid.clone().with(|request| request.body.truncate(request.body.len() - 9));
     assert_rejected(truncated, 400, "IncompleteBody").await;
     // The policy does not cover request headers, so they must not affect the object.
-    let with_headers = valid
-        .unsigned("x-amz-meta-a", "b")
-        .unsigned("cache-control", "no-cache");
+    let with_headers = valid.unsigned("x-amz-meta-a", "b").unsigned("cache-control", "no-cache");
     with_headers.send(&server).await.expect(204, "");
     let stored = server.get("/bucket/a").await;
-    assert_eq!(
-        (stored.header("x-amz-meta-a"), stored.header("cache-control")),
-        (None, None)
-    );
+    assert_eq!((stored.header("x-amz-meta-a"), stored.header("cache-control")), (None, None));
     // A form has only the permissions of the key that signed it.
     let guest = signed_by(GUEST, &[("key", "b")], "", "hello");
     assert_rejected(guest, 403, "AccessDenied").await;
@@ -250,9 +192,7 @@ async fn filename_substitution_respects_the_form_size_limit() {
 async fn oversized_file_is_rejected_before_it_is_fully_received() {
     let server = Server::start().await;
     let request = signed_form(&[("key", "a")], "[\"content-length-range\",0,1000]", "#");
-    let request = request
-        .unsigned("content-length", "1000000000")
-        .unsigned("connection", "close");
+    let request = request.unsigned("content-length", "1000000000").unsigned("connection", "close");
     let bytes = request.bytes(&server.address.to_string());
     let start = bytes.iter().rposition(|byte| *byte == b'#').unwrap();
     let mut stream = server.connect().await;
@@ -267,14 +207,8 @@ async fn oversized_file_is_rejected_before_it_is_fully_received() {
 #[tokio::test]
 async fn the_credential_may_end_with_one_slash() {
     let server = Server::start().await;
-    let form = |end| {
-        signed_with(
-            format!("{KEY}/20130524/us-east-1/s3/aws4_request{end}"),
-            &[("key", "a")],
-            "",
-            "hello",
-        )
-    };
+    let form =
+        |end| signed_with(format!("{KEY}/20130524/us-east-1/s3/aws4_request{end}"), &[("key", "a")], "", "hello");
     form("/").send(&server).await.expect(204, "");
     form("//").send(&server).await.expect(400, "InvalidArgument");
 }
@@ -285,17 +219,10 @@ async fn the_filename_variable_is_empty_if_no_file_was_selected() {
     let send = async |key, parameter| {
         let form = signed_form(&[("key", key)], "[\"starts-with\",\"$key\",\"\"]", "");
         let body = String::from_utf8(form.body.clone()).unwrap();
-        form.body(body.replace("; filename=\"notes.txt\"", parameter))
-            .send(&server)
-            .await
+        form.body(body.replace("; filename=\"notes.txt\"", parameter)).send(&server).await
     };
     send("user/${filename}", "; filename=\"\"").await.expect(204, "");
     send("field/${filename}", "").await.expect(204, "");
-    send("${filename}", "; filename=\"\"")
-        .await
-        .expect(400, "InvalidArgument");
-    assert_eq!(
-        server.get("/bucket").await.elements("Key"),
-        ["field/${filename}", "user/"]
-    );
+    send("${filename}", "; filename=\"\"").await.expect(400, "InvalidArgument");
+    assert_eq!(server.get("/bucket").await.elements("Key"), ["field/${filename}", "user/"]);
 }

@@ -60,10 +60,7 @@ async fn unversioned_objects_are_listed_as_null_versions() {
     assert_eq!(all.elements("Owner").len(), 4);
     assert_eq!(all.elements("ChecksumAlgorithm"), ["CRC64NVME"; 4]);
     assert_eq!(list("prefix=d&versions").await.elements("Key"), ["d/1", "d/2"]);
-    assert_eq!(
-        list("encoding-type=url&prefix=a&versions").await.elements("Key"),
-        ["a%20b"]
-    );
+    assert_eq!(list("encoding-type=url&prefix=a&versions").await.elements("Key"), ["a%20b"]);
 
     // Clients pass both markers of a page back unchanged.
     let (mut keys, mut markers) = (Vec::new(), String::new());
@@ -82,10 +79,7 @@ async fn unversioned_objects_are_listed_as_null_versions() {
         markers = format!("&key-marker={key}{version}");
     }
     assert_eq!(keys, ["a b", "d/", "e"]);
-    for invalid in [
-        "version-id-marker=null&versions",
-        "key-marker=a&version-id-marker=7&versions",
-    ] {
+    for invalid in ["version-id-marker=null&versions", "key-marker=a&version-id-marker=7&versions"] {
         list(invalid).await.expect(400, "InvalidArgument");
     }
 
@@ -115,9 +109,7 @@ async fn listing_elements_have_the_same_order_as_in_s3() {
         let (before, line) = line.split_once("<LastModified>").unwrap();
         let (_, line) = line.split_once("</LastModified>").unwrap();
         assert_eq!(before, expected_before);
-        let rest = line
-            .strip_prefix(&*expected_after)
-            .unwrap_or_else(|| panic!("{query}: {line}"));
+        let rest = line.strip_prefix(&*expected_after).unwrap_or_else(|| panic!("{query}: {line}"));
         assert_eq!(rest.starts_with("<Owner>"), has_owner, "{query}: {rest}");
         assert!(rest.contains("<StorageClass>STANDARD</StorageClass></"), "{rest}");
     }
@@ -126,15 +118,8 @@ async fn listing_elements_have_the_same_order_as_in_s3() {
 #[tokio::test]
 async fn times_are_whole_seconds_except_in_listings_of_versions() {
     let server = start(&["key"]).await;
-    let upload = server
-        .post("/bucket/key?uploads", "")
-        .await
-        .element("UploadId")
-        .unwrap();
-    server
-        .put(&format!("/bucket/key?partNumber=1&uploadId={upload}"), "part")
-        .await
-        .expect(200, "");
+    let upload = server.post("/bucket/key?uploads", "").await.element("UploadId").unwrap();
+    server.put(&format!("/bucket/key?partNumber=1&uploadId={upload}"), "part").await.expect(200, "");
     for (path, element) in [
         ("/", "CreationDate"),
         ("/bucket", "LastModified"),
@@ -155,33 +140,18 @@ async fn not_modified_response_includes_the_cache_headers() {
     let server = Server::start().await;
     let cache_headers = [("cache-control", "max-age=60"), ("expires", PAST)];
     let put = Request::new("PUT", "/bucket/key").header("content-type", "text/x");
-    let put = cache_headers
-        .iter()
-        .fold(put, |request, (name, value)| request.header(name, *value));
+    let put = cache_headers.iter().fold(put, |request, (name, value)| request.header(name, *value));
     let etag = put.send(&server).await.header("etag").unwrap().to_owned();
-    let modified = server
-        .head("/bucket/key")
-        .await
-        .header("last-modified")
-        .unwrap()
-        .to_owned();
+    let modified = server.head("/bucket/key").await.header("last-modified").unwrap().to_owned();
     for method in ["GET", "HEAD"] {
         let revalidate = |path: &str| Request::new(method, path).header("if-none-match", &*etag);
         let response = revalidate("/bucket/key").send(&server).await;
         assert_eq!(response.status, 304);
-        for (name, value) in cache_headers
-            .into_iter()
-            .chain([("etag", &*etag), ("last-modified", &*modified)])
-        {
+        for (name, value) in cache_headers.into_iter().chain([("etag", &*etag), ("last-modified", &*modified)]) {
             assert_eq!(response.header(name), Some(value), "{name}");
         }
-        assert_eq!(
-            (response.header("content-type"), response.header("accept-ranges")),
-            (None, None)
-        );
-        let response = revalidate("/bucket/key?response-cache-control=no-cache")
-            .send(&server)
-            .await;
+        assert_eq!((response.header("content-type"), response.header("accept-ranges")), (None, None));
+        let response = revalidate("/bucket/key?response-cache-control=no-cache").send(&server).await;
         assert_eq!(response.header("cache-control"), Some("no-cache"));
     }
 }

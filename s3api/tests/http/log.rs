@@ -27,15 +27,8 @@ async fn start_server() -> (Server, UnboundedReceiver<RequestRecord>) {
 #[tokio::test]
 async fn record_identifies_the_caller_and_the_operation() {
     let (server, mut records) = start_server().await;
-    let put = Request::new("PUT", "/a%0Ab")
-        .body("hello")
-        .unsigned("user-agent", "program/1");
-    let response = send_to(
-        "bucket.localhost",
-        put.unsigned("x-forwarded-for", "192.0.2.1"),
-        &server,
-    )
-    .await;
+    let put = Request::new("PUT", "/a%0Ab").body("hello").unsigned("user-agent", "program/1");
+    let response = send_to("bucket.localhost", put.unsigned("x-forwarded-for", "192.0.2.1"), &server).await;
     let record = records.recv().await.unwrap();
     let expected = RequestRecord {
         began: WallTime::from_seconds(NOW),
@@ -61,10 +54,7 @@ async fn record_identifies_the_caller_and_the_operation() {
 
     server.get("/bucket/a%0Ab").await.expect(200, "");
     assert_eq!(records.recv().await.unwrap().sent_bytes, 5);
-    signed_form(&[("key", "form")], "", "hello")
-        .send(&server)
-        .await
-        .expect(204, "");
+    signed_form(&[("key", "form")], "", "hello").send(&server).await.expect(204, "");
     let form = records.recv().await.unwrap();
     assert_eq!((form.operation, form.access_key.as_deref()), ("PostObject", Some(KEY)));
     assert_eq!(form.key.as_deref(), Some("form"));
@@ -77,19 +67,13 @@ async fn record_has_the_error_code_but_no_signature() {
     presigned.clone().send(&server).await.expect(404, "NoSuchKey");
     let record = records.recv().await.unwrap();
     assert_eq!((record.status, record.error), (404, Some("NoSuchKey")));
-    assert_eq!(
-        (record.path.as_str(), record.access_key.as_deref()),
-        ("/bucket/none", Some(KEY))
-    );
+    assert_eq!((record.path.as_str(), record.access_key.as_deref()), ("/bucket/none", Some(KEY)));
 
     // A request with an invalid signature is not attributed to its access key.
     let forged = presigned.with(|request| request.path = request.path.replace("/none", "/other"));
     forged.send(&server).await.expect(403, "SignatureDoesNotMatch");
     let record = records.recv().await.unwrap();
-    assert_eq!(
-        (record.operation, record.access_key, record.status),
-        ("none", None, 403)
-    );
+    assert_eq!((record.operation, record.access_key, record.status), ("none", None, 403));
     assert_eq!(record.key.as_deref(), Some("other"));
     let health = Request::new("GET", "/health").anonymous().send(&server).await;
     assert_eq!((health.status, records.try_recv().ok()), (200, None));
@@ -105,14 +89,8 @@ async fn website_record_identifies_the_bucket_and_key() {
     for host in ["bucket.localhost", "bucket"] {
         site.send("GET", host, "/a%20b?x=1", &[]).await;
         let record = records.recv().await.unwrap();
-        assert_eq!(
-            (record.operation, record.access_key, record.status),
-            ("Website", None, 404)
-        );
+        assert_eq!((record.operation, record.access_key, record.status), ("Website", None, 404));
         assert_eq!(record.bucket.as_deref(), Some("bucket"), "{host}");
-        assert_eq!(
-            (record.path.as_str(), record.key.as_deref()),
-            ("/bucket/a%20b", Some("a b"))
-        );
+        assert_eq!((record.path.as_str(), record.key.as_deref()), ("/bucket/a%20b", Some("a b")));
     }
 }

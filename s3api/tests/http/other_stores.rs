@@ -10,10 +10,7 @@ use crate::permissions::condition_keys::set_policy;
 use crate::permissions::policies::by_guest;
 
 async fn with_any_region() -> Server {
-    let config = S3ServerConfig {
-        region: ANY_REGION.to_owned(),
-        ..S3ServerConfig::default()
-    };
+    let config = S3ServerConfig { region: ANY_REGION.to_owned(), ..S3ServerConfig::default() };
     Server::start_with(config).await
 }
 
@@ -34,28 +31,16 @@ async fn server_without_a_region_accepts_every_region_and_reports_the_default() 
     for region in ["auto", "minio", "us-east-1", ""] {
         let location = format!("<LocationConstraint>{region}</LocationConstraint>");
         let document = format!("<CreateBucketConfiguration>{location}</CreateBucketConfiguration>");
-        in_region(region, "PUT", "/bucket")
-            .body(document)
-            .send(&server)
-            .await
-            .expect(200, "");
-        let upload = in_region(region, "PUT", "/bucket/key")
-            .body("content")
-            .hash("STREAMING-AWS4-HMAC-SHA256-PAYLOAD");
+        in_region(region, "PUT", "/bucket").body(document).send(&server).await.expect(200, "");
+        let upload = in_region(region, "PUT", "/bucket/key").body("content").hash("STREAMING-AWS4-HMAC-SHA256-PAYLOAD");
         upload.chunked(&server, 4, None).send(&server).await.expect(200, "");
         let download = in_region(region, "GET", "/bucket/key").presigned(&server, 60);
         assert_eq!(download.send(&server).await.text(), "content");
         let forged = in_region(region, "GET", "/bucket/key").with(|request| request.secret.push('x'));
         forged.send(&server).await.expect(403, "SignatureDoesNotMatch");
     }
-    assert_eq!(
-        server.head("/bucket").await.header("x-amz-bucket-region"),
-        Some("us-east-1")
-    );
-    assert_eq!(
-        server.get("/?bucket-region=auto").await.elements("BucketRegion"),
-        ["us-east-1"]
-    );
+    assert_eq!(server.head("/bucket").await.header("x-amz-bucket-region"), Some("us-east-1"));
+    assert_eq!(server.get("/?bucket-region=auto").await.elements("BucketRegion"), ["us-east-1"]);
     assert!(!server.get("/bucket?location").await.text().contains('*'));
 }
 
@@ -70,10 +55,7 @@ async fn headers_of_minio_are_rejected_and_change_nothing() {
         ("PUT", "/bucket/key", "x-minio-source-mtime"),
         ("PUT", "/bucket/key", "x-amz-meta-snowball-auto-extract"),
     ] {
-        assert_rejected_by_name(
-            &Request::new(method, path).header(name, "true").send(&server).await,
-            name,
-        );
+        assert_rejected_by_name(&Request::new(method, path).header(name, "true").send(&server).await, name);
     }
     let plain = Request::new("GET", "/bucket/key").header("x-minio-extract", "false");
     assert_eq!(plain.send(&server).await.text(), "original");
@@ -187,10 +169,7 @@ async fn exported_lifecycle_rules_are_stored_in_the_form_of_aws() {
     }
     for (rule, name) in [
         (expiration.replace("false", "true"), "ExpiredObjectAllVersions"),
-        (
-            "<DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>".to_owned(),
-            "DelMarkerExpiration",
-        ),
+        ("<DelMarkerExpiration><Days>1</Days></DelMarkerExpiration>".to_owned(), "DelMarkerExpiration"),
     ] {
         assert_rejected_by_name(&server.put("/bucket?lifecycle", lifecycle(&rule)).await, name);
     }

@@ -16,10 +16,7 @@ async fn with_sessions() -> Server {
     let store = &*server.store;
     let bucket = store.bucket(&BucketName::parse("bucket").unwrap()).await.unwrap();
     let origin = Origin::new(bucket.owner.clone());
-    let consistency = Consistency {
-        mode: ReadMode::Session,
-        ..Consistency::default()
-    };
+    let consistency = Consistency { mode: ReadMode::Session, ..Consistency::default() };
     let change = consistency.change(&Settings::default());
     store.change_settings(&origin, &bucket, change).await.unwrap();
     server
@@ -50,10 +47,7 @@ async fn other_buckets_ignore_the_mode_and_add_no_headers() {
     assert_eq!(server.put("/bucket/key", "content").await.header(SESSION), None);
     let read = Request::new("GET", "/bucket/key").header(MODE, "bounded");
     let read = read.send(&server).await;
-    assert_eq!(
-        (read.status, read.header(MODE), read.header(SESSION)),
-        (200, None, None)
-    );
+    assert_eq!((read.status, read.header(MODE), read.header(SESSION)), (200, None, None));
 }
 
 #[tokio::test]

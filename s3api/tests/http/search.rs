@@ -16,20 +16,13 @@ async fn put(server: &Server, key: &str, project: &str, headers: &[(&str, &str)]
     let request = Request::new("PUT", &format!("/bucket/{key}"))
         .header("x-amz-tagging", format!("project={project}"))
         .header("x-amz-meta-project", project);
-    let request = headers
-        .iter()
-        .fold(request, |request, (name, value)| request.header(name, *value));
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(name, *value));
     request.body(key).send(server).await.expect(200, "");
 }
 
 async fn with_objects() -> Server {
     let server = Server::start().await;
-    for (key, project) in [
-        ("a", "moon"),
-        ("open/b", "mars"),
-        ("open/c", "moon"),
-        ("secret/d", "moon"),
-    ] {
+    for (key, project) in [("a", "moon"), ("open/b", "mars"), ("open/c", "moon"), ("secret/d", "moon")] {
         put(&server, key, project, &[]).await;
     }
     server
@@ -58,9 +51,7 @@ fn continuation(response: &Response) -> Option<String> {
 async fn guest_pages(server: &Server, query: &str) -> Vec<Vec<String>> {
     let (mut pages, mut token) = (Vec::new(), Some(String::new()));
     while let Some(parameter) = token {
-        let response = by_guest(search(&format!("&max-keys=1{parameter}"), query))
-            .send(server)
-            .await;
+        let response = by_guest(search(&format!("&max-keys=1{parameter}"), query)).send(server).await;
         pages.push(keys(&response));
         token = continuation(&response);
     }
@@ -85,10 +76,7 @@ async fn a_search_returns_the_matches_under_every_name_of_the_query() {
         assert_eq!(keys(&request.send(&server).await), ["a", "open/c", "secret/d"]);
     }
     assert_eq!(keys(&search("&prefix=open%2F", MOON).send(&server).await), ["open/c"]);
-    assert_eq!(
-        keys(&search("&start-after=open%2Fc", MOON).send(&server).await),
-        ["secret/d"]
-    );
+    assert_eq!(keys(&search("&start-after=open%2Fc", MOON).send(&server).await), ["secret/d"]);
     assert!(keys(&search("&max-keys=0", MOON).send(&server).await).is_empty());
     assert_eq!(server.get(LIST).await.header("x-trellis-query-applied"), None);
 }
@@ -99,10 +87,7 @@ async fn a_token_continues_a_search_and_no_plain_listing() {
     grant(&server, GUEST, Access::Read);
     assert_eq!(guest_pages(&server, MOON).await, [["a"], ["open/c"], ["secret/d"]]);
     let token = continuation(&search("&max-keys=1", MOON).send(&server).await).unwrap();
-    server
-        .get(&format!("{LIST}{token}"))
-        .await
-        .expect(400, "InvalidArgument");
+    server.get(&format!("{LIST}{token}")).await.expect(400, "InvalidArgument");
     let token = continuation(&server.get(&format!("{LIST}&max-keys=1")).await).unwrap();
     search(&token, MOON).send(&server).await.expect(400, "InvalidArgument");
 }
@@ -135,15 +120,8 @@ async fn a_query_that_cannot_be_applied_is_rejected() {
 async fn a_query_must_be_covered_by_the_signature() {
     let server = with_objects().await;
     for name in [QUERY, "x-tigris-query"] {
-        for request in [
-            Request::new("GET", LIST),
-            Request::new("GET", LIST).presigned(&server, 60),
-        ] {
-            request
-                .unsigned(name, MOON)
-                .send(&server)
-                .await
-                .expect(403, "AccessDenied");
+        for request in [Request::new("GET", LIST), Request::new("GET", LIST).presigned(&server, 60)] {
+            request.unsigned(name, MOON).send(&server).await.expect(403, "AccessDenied");
         }
     }
     let version_2 = format!("{LIST}&AWSAccessKeyId={GUEST}&Signature=a&Expires=1369440000");
@@ -161,22 +139,12 @@ async fn a_query_must_be_covered_by_the_signature() {
 async fn each_attribute_requires_its_own_permission() {
     let server = with_objects().await;
     let matching_keys = async |query: &str| guest_pages(&server, query).await.concat();
-    by_guest(search("", MOON))
-        .send(&server)
-        .await
-        .expect(403, "AccessDenied");
+    by_guest(search("", MOON)).send(&server).await.expect(403, "AccessDenied");
     let list = statement("Allow", "ListBucket", "");
     set_policy(&server, json!([list, statement("Allow", "GetObject", "/open/*")])).await;
-    assert!(
-        matching_keys("tags.project = 'moon' OR tags.project != 'moon'")
-            .await
-            .is_empty()
-    );
+    assert!(matching_keys("tags.project = 'moon' OR tags.project != 'moon'").await.is_empty());
     assert_eq!(matching_keys("x-amz-meta-project = 'moon'").await, ["open/c"]);
-    assert_eq!(
-        matching_keys("x-amz-meta-project != 'mars' OR size = 1").await,
-        ["a", "open/c"]
-    );
+    assert_eq!(matching_keys("x-amz-meta-project != 'mars' OR size = 1").await, ["a", "open/c"]);
 
     put(&server, "shared", "moon", &[("x-amz-acl", "public-read")]).await;
     assert_eq!(matching_keys("x-amz-meta-project = 'moon'").await, ["open/c", "shared"]);
@@ -217,16 +185,7 @@ async fn the_metadata_of_an_sse_c_object_never_matches() {
         ("x-amz-server-side-encryption-customer-key-md5", md5),
     ];
     put(&server, "customer", "moon", &headers).await;
-    put(
-        &server,
-        "managed",
-        "moon",
-        &[("x-amz-server-side-encryption", "AES256")],
-    )
-    .await;
-    assert_eq!(
-        keys(&search("", "x-amz-meta-project = 'moon'").send(&server).await),
-        ["managed"]
-    );
+    put(&server, "managed", "moon", &[("x-amz-server-side-encryption", "AES256")]).await;
+    assert_eq!(keys(&search("", "x-amz-meta-project = 'moon'").send(&server).await), ["managed"]);
     assert_eq!(keys(&search("", MOON).send(&server).await), ["customer", "managed"]);
 }

@@ -25,21 +25,13 @@ async fn a_bucket_is_created_with_its_tags() {
         server.put("/tagged", document)
     };
     server
-        .put(
-            "/tagged",
-            "<CreateBucketConfiguration><Region>x</Region></CreateBucketConfiguration>",
-        )
+        .put("/tagged", "<CreateBucketConfiguration><Region>x</Region></CreateBucketConfiguration>")
         .await
         .expect(400, "MalformedXML");
     create("<Tag><Key>team</Key></Tag>").await.expect(400, "MalformedXML");
-    create("<Tag><Key>team</Key><Value>x</Value></Tag>")
-        .await
-        .expect(200, "");
+    create("<Tag><Key>team</Key><Value>x</Value></Tag>").await.expect(200, "");
     let tags = server.get("/tagged?tagging").await;
-    assert_eq!(
-        (tags.elements("Key"), tags.elements("Value")),
-        (vec!["team".to_owned()], vec!["x".to_owned()])
-    );
+    assert_eq!((tags.elements("Key"), tags.elements("Value")), (vec!["team".to_owned()], vec!["x".to_owned()]));
 }
 
 #[tokio::test]
@@ -50,19 +42,13 @@ async fn tags_of_an_object_change_without_the_object() {
     assert_eq!(tags(&server, "/bucket/key").await, ["a=dark red", "b=1", "c="]);
     let before = server.get("/bucket/key").await;
     assert_eq!(before.header("x-amz-tagging-count"), Some("3"));
-    assert_eq!(
-        server.head("/bucket/key").await.header("x-amz-tagging-count"),
-        Some("3")
-    );
+    assert_eq!(server.head("/bucket/key").await.header("x-amz-tagging-count"), Some("3"));
 
     let changed = server.put("/bucket/key?tagging", tagging(&[("x", " y ")])).await;
     changed.expect(200, "");
     assert_eq!(tags(&server, "/bucket/key").await, ["x= y "]);
     let after = server.get("/bucket/key").await;
-    assert_eq!(
-        (after.text(), after.header("etag")),
-        (before.text(), before.header("etag"))
-    );
+    assert_eq!((after.text(), after.header("etag")), (before.text(), before.header("etag")));
 
     server.delete("/bucket/key?tagging").await.expect(204, "");
     assert!(tags(&server, "/bucket/key").await.is_empty());
@@ -89,13 +75,8 @@ async fn multipart_upload_keeps_its_tags() {
     let server = Server::start().await;
     let create = Request::new("POST", "/bucket/key?uploads").header("x-amz-tagging", "a=1&b=2");
     let upload = create.send(&server).await.element("UploadId").unwrap();
-    let part = server
-        .put(&format!("/bucket/key?partNumber=1&uploadId={upload}"), "hello")
-        .await;
-    let part = format!(
-        "<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>",
-        part.header("etag").unwrap()
-    );
+    let part = server.put(&format!("/bucket/key?partNumber=1&uploadId={upload}"), "hello").await;
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", part.header("etag").unwrap());
     let document = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
     let completed = server.post(&format!("/bucket/key?uploadId={upload}"), document).await;
     completed.expect(200, "");
@@ -140,10 +121,7 @@ async fn putting_bucket_tags_replaces_all_of_them() {
     let response = server.put("/bucket?tagging", tagging(&[("a", "1"), ("b", "")])).await;
     response.expect(204, "");
     assert_eq!(tags(&server, "/bucket").await, ["a=1", "b="]);
-    server
-        .put("/bucket?tagging", tagging(&[("c", "3")]))
-        .await
-        .expect(204, "");
+    server.put("/bucket?tagging", tagging(&[("c", "3")])).await.expect(204, "");
     assert_eq!(tags(&server, "/bucket").await, ["c=3"]);
     for _ in 0..2 {
         server.delete("/bucket?tagging").await.expect(204, "");
@@ -165,11 +143,7 @@ async fn invalid_tags_are_rejected() {
         ("/bucket/key", tagging(&[("a", "?")]), "InvalidTag"),
         ("/bucket", tagging(&[("aws:a", "1")]), "InvalidTag"),
         ("/bucket", "<Tagging/>".to_owned(), "MalformedXML"),
-        (
-            "/bucket",
-            "<Tagging><TagSet><Tag><Key>a</Key></Tag></TagSet></Tagging>".to_owned(),
-            "MalformedXML",
-        ),
+        ("/bucket", "<Tagging><TagSet><Tag><Key>a</Key></Tag></TagSet></Tagging>".to_owned(), "MalformedXML"),
     ];
     for (path, document, code) in cases {
         let rejected = server.put(&format!("{path}?tagging"), document.clone()).await;
@@ -177,11 +151,7 @@ async fn invalid_tags_are_rejected() {
     }
     assert!(tags(&server, "/bucket/key").await.is_empty());
     server.put("/bucket?tagging", tagging(&many[1..])).await.expect(204, "");
-    for (header, code) in [
-        ("a=1&a=2", "InvalidArgument"),
-        ("a=%ff", "InvalidArgument"),
-        ("a=%3F", "InvalidTag"),
-    ] {
+    for (header, code) in [("a=1&a=2", "InvalidArgument"), ("a=%ff", "InvalidArgument"), ("a=%3F", "InvalidTag")] {
         let put = Request::new("PUT", "/bucket/key").header("x-amz-tagging", header);
         put.send(&server).await.expect(400, code);
     }

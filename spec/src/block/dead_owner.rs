@@ -12,11 +12,7 @@ impl DeadOwner {
     /// The proof for the pages and annotations of a dead version.
     pub fn of_version(proof: &Dead) -> Self {
         let subject = proof.subject();
-        DeadOwner(NeededBy::Version {
-            row: subject.owner.clone(),
-            version: subject.version,
-            until: subject.until,
-        })
+        DeadOwner(NeededBy::Version { row: subject.owner.clone(), version: subject.version, until: subject.until })
     }
 
     /// The proof for the parts of the upload at `address`, if the upload is final and `proofs` show that its object is dead
@@ -47,11 +43,7 @@ impl DeadOwner {
         match (&self.0, owner) {
             (
                 NeededBy::Version { row, version, until },
-                NeededBy::Version {
-                    row: needed_row,
-                    version: needed_version,
-                    until: needed_until,
-                },
+                NeededBy::Version { row: needed_row, version: needed_version, until: needed_until },
             ) => row == needed_row && version == needed_version && needed_until <= until,
             (proved, _) => proved == owner,
         }

@@ -48,10 +48,7 @@ mod tests {
     #[test]
     fn staleness_must_be_below_the_shorter_period() {
         for (normal_ms, low_space_ms) in [(10, 20), (20, 10)] {
-            let periods = GracePeriods {
-                normal_ms,
-                low_space_ms,
-            };
+            let periods = GracePeriods { normal_ms, low_space_ms };
             assert!(periods.covers_staleness::<Sound>(9) && !periods.covers_staleness::<Sound>(10));
         }
     }

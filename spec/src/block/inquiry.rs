@@ -182,9 +182,7 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
         match step {
             Step::Wait => Step::Wait,
             Step::Ask(request) => self.send(request),
-            Step::Again { above } => Step::Again {
-                above: above.max(self.last_proposal()),
-            },
+            Step::Again { above } => Step::Again { above: above.max(self.last_proposal()) },
             Step::Done(SettleOutcome::Settled(value)) => self.evaluate(Some(value)),
             Step::Done(SettleOutcome::Gated | SettleOutcome::NoQuorum) => Step::Done(Finding::NoQuorum),
         }
@@ -200,9 +198,8 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
         let may_yield = |chosen: &Accepted<V>| {
             self.is_attempt && is_unversioned_write(chosen) && !R::has_flaw(Flaw::StaleWriteProvesDead)
         };
-        let is_past_deadline = chosen
-            .as_ref()
-            .is_some_and(|chosen| chosen.ballot.time > self.subject.until && !may_yield(chosen));
+        let is_past_deadline =
+            chosen.as_ref().is_some_and(|chosen| chosen.ballot.time > self.subject.until && !may_yield(chosen));
         let current = chosen.filter(|chosen| {
             let live = chosen.content.live();
             live.is_some_and(|value| value.names(self.subject.version))
@@ -214,19 +211,14 @@ impl<V: RefersToBlocks, R: Rules> Inquiry<V, R> {
             }
             None => {
                 self.phase = Phase::Settling(Settle::new(self.sets.clone(), self.round));
-                Step::Again {
-                    above: self.last_proposal(),
-                }
+                Step::Again { above: self.last_proposal() }
             }
         }
     }
 
     /// Every stamp under which the version may be proposed is at or below this one.
     fn last_proposal(&self) -> Stamp {
-        Stamp {
-            time: self.subject.until,
-            by: Incarnation(u64::MAX),
-        }
+        Stamp { time: self.subject.until, by: Incarnation(u64::MAX) }
     }
 
     fn send(&mut self, request: RoundRequest<V>) -> InquiryStep<V> {

@@ -57,20 +57,12 @@ pub fn drop_if_covered(
     has_other_references: bool,
     now_us: u64,
 ) -> DropOutcome {
-    if dead.covers(reference) {
-        drop_reference(has_other_references, now_us)
-    } else {
-        DropOutcome::Kept
-    }
+    if dead.covers(reference) { drop_reference(has_other_references, now_us) } else { DropOutcome::Kept }
 }
 
 /// Drops a reference unconditionally. `has_other_references` is whether the block has other references on this replica.
 pub fn drop_reference(has_other_references: bool, now_us: u64) -> DropOutcome {
-    if has_other_references {
-        DropOutcome::Gone
-    } else {
-        DropOutcome::Replaced(Mark { since_us: now_us })
-    }
+    if has_other_references { DropOutcome::Gone } else { DropOutcome::Replaced(Mark { since_us: now_us }) }
 }
 
 /// Whether the grace period of an unreferenced block has ended. Its deletion also needs [evidence](super::Unused). The

@@ -49,10 +49,8 @@ pub fn cleared_by_handover<R: Rules>(
     let oldest_active = knowledge.view(partition).lo;
     let has_owned = knowledge.entered(me, partition).is_some();
     let is_assigned = knowledge.since(oldest_active).any(|layout| layout.holds(me, partition));
-    let counted = BlockRecords {
-        has_marks: records.has_marks && !R::has_flaw(Flaw::MarkedPartitionCleared),
-        ..records
-    };
+    let counted =
+        BlockRecords { has_marks: records.has_marks && !R::has_flaw(Flaw::MarkedPartitionCleared), ..records };
     let is_cleared = has_owned && !is_assigned && counted.is_empty();
     (is_cleared && !R::has_flaw(Flaw::EmptiedPartitionRetained)).then_some(oldest_active)
 }

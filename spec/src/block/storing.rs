@@ -72,11 +72,7 @@ impl<R: Rules> Storing<R> {
             StorePayload::Data if R::has_flaw(Flaw::DataBeforeReference) => StoreStep::Fill,
             StorePayload::Data | StorePayload::Nothing => StoreStep::Refer,
         };
-        Storing {
-            payload,
-            next,
-            rules: PhantomData,
-        }
+        Storing { payload, next, rules: PhantomData }
     }
 
     /// The next action.
@@ -106,10 +102,7 @@ impl<R: Rules> Storing<R> {
             Data::Verified => StoreReply::Both,
             Data::Absent => StoreReply::NeedData,
         };
-        Storing {
-            next: StoreStep::Reply(reply),
-            ..self
-        }
+        Storing { next: StoreStep::Reply(reply), ..self }
     }
 }
 
@@ -166,17 +159,8 @@ pub struct Placing<R> {
 impl<R: Rules> Placing<R> {
     /// Creates the machine for a block that is sent to all members of `sets`.
     pub fn new(block: Block, sets: ReplicaSets) -> Self {
-        let sets = if R::has_flaw(Flaw::BlockNewestSetOnly) {
-            sets.newest_only()
-        } else {
-            sets
-        };
-        Placing {
-            block,
-            sets,
-            replies: BTreeMap::new(),
-            rules: PhantomData,
-        }
+        let sets = if R::has_flaw(Flaw::BlockNewestSetOnly) { sets.newest_only() } else { sets };
+        Placing { block, sets, replies: BTreeMap::new(), rules: PhantomData }
     }
 
     /// Records a replica's reply. Only its first reply counts.
@@ -231,10 +215,7 @@ impl<R: Rules> Machine<(NodeId, StoreReply)> for Placing<R> {
 
     fn on(&mut self, (from, reply): (NodeId, StoreReply)) -> PlacingStatus {
         self.on_reply(from, reply);
-        PlacingStatus {
-            verdict: self.verdict(),
-            needs_data: self.needs_data(),
-        }
+        PlacingStatus { verdict: self.verdict(), needs_data: self.needs_data() }
     }
 }
 
@@ -263,10 +244,7 @@ mod tests {
         let steps_without_payload = |data| steps(Storing::new(StorePayload::Nothing), data);
         let expected_steps = |reply| vec![StoreStep::Refer, StoreStep::Look, StoreStep::Reply(reply)];
         assert_eq!(steps_without_payload(Data::Verified), expected_steps(StoreReply::Both));
-        assert_eq!(
-            steps_without_payload(Data::Absent),
-            expected_steps(StoreReply::NeedData)
-        );
+        assert_eq!(steps_without_payload(Data::Absent), expected_steps(StoreReply::NeedData));
     }
 
     #[test]

@@ -39,11 +39,7 @@ pub struct Pulling<R> {
 impl<R: Rules> Pulling<R> {
     /// Creates a pull from `sources`, the replica sets of every active layout before the newest.
     pub fn new(sources: ReplicaSets) -> Self {
-        Pulling {
-            sources,
-            replies: BTreeMap::new(),
-            rules: PhantomData,
-        }
+        Pulling { sources, replies: BTreeMap::new(), rules: PhantomData }
     }
 
     /// Records the references of a source that has adopted the view.

@@ -46,13 +46,7 @@ impl UnreadableSince {
     /// Creates an empty tracker. At most `shared_max` blocks that have lost one reference and still have others are
     /// tracked individually.
     pub fn new(shared_max: usize) -> Self {
-        UnreadableSince {
-            versions: BTreeMap::new(),
-            shared: BTreeMap::new(),
-            shared_max,
-            evicted_us: 0,
-            round: 0,
-        }
+        UnreadableSince { versions: BTreeMap::new(), shared: BTreeMap::new(), shared_max, evicted_us: 0, round: 0 }
     }
 
     /// Records that a version has been replaced. `replaced_by` is the operation that overwrote its row, or `None` if
@@ -60,11 +54,7 @@ impl UnreadableSince {
     pub fn record(&mut self, version: Version, replaced_by: Option<OpId>, now_us: u64) {
         if self.versions.len() < VERSIONS_MAX || self.versions.contains_key(&version) {
             let round = self.round;
-            let fresh = Entry {
-                since_us: now_us,
-                replaced_by,
-                round,
-            };
+            let fresh = Entry { since_us: now_us, replaced_by, round };
             self.versions.entry(version).or_insert(fresh).round = round;
         }
     }
@@ -146,11 +136,7 @@ mod tests {
         unreadable.record(version(1), None, 100);
         unreadable.record(version(1), None, 150);
         assert_eq!(unreadable.block_since_us::<Sound>(&version(1), block, 900), 100);
-        assert_eq!(
-            unreadable.block_since_us::<Sound>(&version(2), block, 900),
-            900,
-            "the version is not tracked"
-        );
+        assert_eq!(unreadable.block_since_us::<Sound>(&version(2), block, 900), 900, "the version is not tracked");
         unreadable.record_drop(block, 500, DropOutcome::Gone);
         assert_eq!(unreadable.block_since_us::<Sound>(&version(1), block, 900), 500);
         unreadable.record_drop(block, 500, DropOutcome::Replaced(Mark { since_us: 500 }));

@@ -156,10 +156,7 @@ impl<R: Rules> ReferenceQuery<R> {
         };
         // Without a surviving owner, there is nobody to supply evidence.
         let is_unused = !members.is_empty() && (has_quorum || self.has_agreed_leaf) || trusts_mark;
-        is_unused.then_some(Unused {
-            marked: self.marked,
-            view: self.view,
-        })
+        is_unused.then_some(Unused { marked: self.marked, view: self.view })
     }
 
     fn has_voted(&self, node: NodeId) -> bool {

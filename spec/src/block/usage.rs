@@ -49,15 +49,8 @@ impl BlockUse {
         } else if let Some(part) = row.part() {
             (owner_at(key, part.version), blocks_in(&part.body)?)
         } else if let Some(annotation) = row.annotation() {
-            (
-                owner_at(key, annotation.text.version),
-                blocks_in(&annotation.text.body)?,
-            )
-        } else if let Row::Page(Page {
-            needed_by,
-            listed: Manifest::Blocks(blocks),
-        }) = row
-        {
+            (owner_at(key, annotation.text.version), blocks_in(&annotation.text.body)?)
+        } else if let Row::Page(Page { needed_by, listed: Manifest::Blocks(blocks) }) = row {
             (owner_of_page(needed_by), blocks)
         } else if let Row::Manifest(Manifest::Blocks(blocks)) = row {
             (None, blocks)
@@ -71,12 +64,7 @@ impl BlockUse {
     /// The reference that keeps one of the blocks for this use.
     pub fn reference(&self, block: &Block) -> Option<BlockReference> {
         let (owner, version, until) = self.owner.clone()?;
-        Some(BlockReference {
-            block: block.name,
-            owner,
-            version,
-            until,
-        })
+        Some(BlockReference { block: block.name, owner, version, until })
     }
 }
 

@@ -40,11 +40,7 @@ impl<K> Generation<K> {
 impl<K: Ord + Clone> ChangeLog<K> {
     /// Starts the log of a replica that has this vector. The driver must [record](Self::record) every later batch.
     pub fn new(vector: &VersionVector) -> Self {
-        ChangeLog {
-            older: Generation::after(vector),
-            newer: Generation::after(vector),
-            received: vector.clone(),
-        }
+        ChangeLog { older: Generation::after(vector), newer: Generation::after(vector), received: vector.clone() }
     }
 
     /// The number of values in the older and in the newer generation.

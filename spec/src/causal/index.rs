@@ -56,10 +56,7 @@ pub struct IndexScan<K, R> {
 impl<K: Ord + Clone, R: Rules> IndexScan<K, R> {
     /// Creates the scan.
     pub fn new(sets: ReplicaSets) -> Self {
-        IndexScan {
-            round: Round::new(sets),
-            rules: PhantomData,
-        }
+        IndexScan { round: Round::new(sets), rules: PhantomData }
     }
 
     fn decide(&self) -> Step<(), Option<IndexPage<K>>> {
@@ -144,11 +141,7 @@ pub struct EmptinessCheck<R> {
 impl<R: Rules> EmptinessCheck<R> {
     /// Creates the check for the deletion that closed the gates under `ballot`.
     pub fn new(ballot: Stamp, sets: ReplicaSets) -> Self {
-        EmptinessCheck {
-            ballot,
-            round: Round::new(sets),
-            rules: PhantomData,
-        }
+        EmptinessCheck { ballot, round: Round::new(sets), rules: PhantomData }
     }
 
     fn decide(&self) -> Step<(), Option<Emptiness>> {

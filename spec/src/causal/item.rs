@@ -39,12 +39,7 @@ impl<B: AsRef<[u8]>> Value<B> {
     pub fn new(dot: Dot, token: &Token, bytes: Option<B>, time_ms: u64) -> Self {
         let entry = Entry {
             // A forged token could name the write's own dot.
-            replaces: token
-                .dots()
-                .iter()
-                .copied()
-                .filter(|replaced| *replaced != dot)
-                .collect(),
+            replaces: token.dots().iter().copied().filter(|replaced| *replaced != dot).collect(),
             length: bytes.as_ref().map(|bytes| bytes.as_ref().len() as u64),
             time_ms,
         };
@@ -114,10 +109,7 @@ pub struct ItemChange<B> {
 
 impl<B> Default for ItemRows<B> {
     fn default() -> Self {
-        ItemRows {
-            item: Item::default(),
-            values: BTreeMap::new(),
-        }
+        ItemRows { item: Item::default(), values: BTreeMap::new() }
     }
 }
 

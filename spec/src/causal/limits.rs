@@ -47,20 +47,11 @@ pub fn needs_digests<B>(item: &Item, value: &Value<B>) -> bool {
 
 /// Whether a write grows an item beyond a limit. A write that shrinks an oversized item is allowed.
 pub(super) fn exceeds_limits(before: &Item, after: &Item, digests: &ContentDigests) -> bool {
-    let limits = [
-        ITEM_VALUES_MAX,
-        ITEM_BYTES_MAX,
-        ITEM_VALUES_MAX,
-        DUPLICATE_BYTES_MAX,
-        ITEM_DOTS_MAX,
-        ITEM_DOTS_MAX,
-    ];
+    let limits = [ITEM_VALUES_MAX, ITEM_BYTES_MAX, ITEM_VALUES_MAX, DUPLICATE_BYTES_MAX, ITEM_DOTS_MAX, ITEM_DOTS_MAX];
     let sizes = |item: &Item| {
         let (mut distinct, mut duplicates, mut seen) = (Amount::default(), Amount::default(), BTreeSet::new());
         for (dot, entry) in &item.entries {
-            let is_distinct = digests
-                .get(dot)
-                .is_none_or(|digest| seen.insert((entry.length, *digest)));
+            let is_distinct = digests.get(dot).is_none_or(|digest| seen.insert((entry.length, *digest)));
             let amount = if is_distinct { &mut distinct } else { &mut duplicates };
             amount.values += 1;
             amount.bytes += length_of(entry);
@@ -97,11 +88,7 @@ impl<B> Value<B> {
     /// The dot must belong to a write that was [rejected by all replicas](is_rejected_by_all), or that an acknowledged
     /// write has replaced. Otherwise a sync would remove the value from a replica that has it.
     pub fn cancellation(dot: Dot) -> Self {
-        let entry = Entry {
-            replaces: alloc::vec![dot],
-            length: None,
-            time_ms: 0,
-        };
+        let entry = Entry { replaces: alloc::vec![dot], length: None, time_ms: 0 };
         let bytes = None;
         Value { dot, entry, bytes }
     }

@@ -99,10 +99,6 @@ impl<'a, B: Clone, R: Rules> Merge<'a, B, R> {
         let is_obsolete = |dot: &Dot| !entries.contains_key(dot) && !self.lost.contains(dot);
         let delete: Vec<Dot> = self.rows.values.keys().copied().filter(is_obsolete).collect();
         let is_changed = self.item != self.rows.item || !self.put.is_empty() || !delete.is_empty();
-        is_changed.then_some(ItemChange {
-            item: self.item,
-            put: self.put,
-            delete,
-        })
+        is_changed.then_some(ItemChange { item: self.item, put: self.put, delete })
     }
 }

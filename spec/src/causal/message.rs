@@ -61,10 +61,7 @@ pub enum Rejection {
 
 impl<B> Default for Offer<B> {
     fn default() -> Self {
-        Offer {
-            values: Vec::new(),
-            gone: Vec::new(),
-        }
+        Offer { values: Vec::new(), gone: Vec::new() }
     }
 }
 

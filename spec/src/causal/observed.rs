@@ -19,10 +19,7 @@ pub(super) struct Observed<B> {
 
 impl<B> Default for Observed<B> {
     fn default() -> Self {
-        Observed {
-            values: BTreeMap::new(),
-            declined: BTreeSet::new(),
-        }
+        Observed { values: BTreeMap::new(), declined: BTreeSet::new() }
     }
 }
 
@@ -45,8 +42,7 @@ impl<B: Clone> Observed<B> {
     /// Records which of the offered values are not among the ascending `dots` of a response.
     pub(super) fn add_declined(&mut self, offer: &Offer<B>, dots: &[Dot]) {
         let offered = offer.values.iter().map(|value| value.dot);
-        self.declined
-            .extend(offered.filter(|dot| dots.binary_search(dot).is_err()));
+        self.declined.extend(offered.filter(|dot| dots.binary_search(dot).is_err()));
     }
 
     pub(super) fn into_values(self) -> Vec<Value<B>> {

@@ -105,14 +105,7 @@ impl<B: Clone, R: Rules> Operation<B, R> {
             }
             Command::Purge(before_ms) => (Goal::FindTombstones(before_ms), Request::Read(Audience::All)),
         };
-        Operation {
-            goal,
-            request,
-            round: Round::new(sets),
-            observed,
-            is_informed: false,
-            rules: PhantomData,
-        }
+        Operation { goal, request, round: Round::new(sets), observed, is_informed: false, rules: PhantomData }
     }
 
     /// Whether this is a poll for which a quorum is watching the item, so that it cannot miss an acknowledged write.

@@ -64,10 +64,7 @@ pub struct Scan<K, B, R> {
 impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
     /// Creates the scan.
     pub fn new(sets: ReplicaSets) -> Self {
-        Scan {
-            round: Round::new(sets),
-            rules: PhantomData,
-        }
+        Scan { round: Round::new(sets), rules: PhantomData }
     }
 
     fn decide(&self) -> Step<(), Option<Page<K, B>>> {
@@ -125,9 +122,7 @@ impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
         let dots = |scanned: &Scanned<K, B>| scanned.items.get(key).map_or(Vec::new(), |values| dots_of(values));
         let is_agreed = |candidate: &Vec<Dot>| {
             R::has_flaw(Flaw::ListingWithoutRepair)
-                || (self.round).has_quorum(R::has_flaw(Flaw::ListingFromOne), &|scanned| {
-                    dots(scanned) == *candidate
-                })
+                || (self.round).has_quorum(R::has_flaw(Flaw::ListingFromOne), &|scanned| dots(scanned) == *candidate)
         };
         let mut observed = Observed::default();
         observed.add(reports.iter().copied().flatten().cloned());
@@ -179,11 +174,7 @@ pub struct Changes {
 impl Changes {
     /// Starts from the client's marker, or from the default marker if it has none.
     pub fn since(previous: Marker) -> Self {
-        Changes {
-            previous,
-            common: None,
-            returned: BTreeSet::new(),
-        }
+        Changes { previous, common: None, returned: BTreeSet::new() }
     }
 
     /// Records a page.
@@ -250,11 +241,7 @@ pub struct RangeWatch<R> {
 impl<R: Rules> RangeWatch<R> {
     /// Creates the watch.
     pub fn new(marker: Marker, sets: ReplicaSets) -> Self {
-        RangeWatch {
-            marker,
-            round: Round::new(sets),
-            rules: PhantomData,
-        }
+        RangeWatch { marker, round: Round::new(sets), rules: PhantomData }
     }
 
     /// Whether a quorum is watching the range, so that the poll cannot miss an acknowledged write.

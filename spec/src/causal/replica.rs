@@ -40,11 +40,7 @@ pub struct Batch<K, B> {
 
 impl<K, B> Default for Batch<K, B> {
     fn default() -> Self {
-        Batch {
-            items: Vec::new(),
-            received: VersionVector::default(),
-            generation: None,
-        }
+        Batch { items: Vec::new(), received: VersionVector::default(), generation: None }
     }
 }
 
@@ -64,11 +60,7 @@ impl<K> Default for Replica<K> {
 impl<K> Replica<K> {
     /// Restores a replica from its durable state.
     pub fn new(vector: VersionVector, generation: u64) -> Self {
-        Replica {
-            vector,
-            generation,
-            sync: SyncState::default(),
-        }
+        Replica { vector, generation, sync: SyncState::default() }
     }
 
     /// The dots that have arrived. One that has no row on this replica was replaced or purged.
@@ -128,10 +120,7 @@ impl<K: Ord + Clone> Replica<K> {
             Request::Write(_) => Response::Written,
             Request::Watch(token, _) if !token.is_outdated_by::<R>(item.entries.keys().copied()) => Response::Watching,
             Request::Read(_) | Request::Offer(_) | Request::Watch(..) => {
-                let after = ItemRows {
-                    item: item.clone(),
-                    values: rows.values.clone(),
-                };
+                let after = ItemRows { item: item.clone(), values: rows.values.clone() };
                 Response::Values(after.to_values())
             }
         };
@@ -148,11 +137,7 @@ impl<K: Ord + Clone> Replica<K> {
         if pruned == *item {
             return Batch::default();
         }
-        let change = ItemChange {
-            item: pruned,
-            put: Default::default(),
-            delete: Vec::new(),
-        };
+        let change = ItemChange { item: pruned, put: Default::default(), delete: Vec::new() };
         Batch {
             items: alloc::vec![(key.clone(), change)],
             received: VersionVector::default(),

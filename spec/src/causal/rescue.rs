@@ -79,23 +79,12 @@ pub fn rebuilt_values<B: Clone, R: Rules>(
     let needs_entry = |dot: &Dot| {
         replies.values().flatten().all(|value| value.dot != *dot) && !R::has_flaw(Flaw::UnknownValueLeftOut)
     };
-    let placeholder = |dot| Value {
-        dot,
-        entry: Entry {
-            replaces: Vec::new(),
-            length: Some(0),
-            time_ms: 0,
-        },
-        bytes: None,
-    };
+    let placeholder =
+        |dot| Value { dot, entry: Entry { replaces: Vec::new(), length: Some(0), time_ms: 0 }, bytes: None };
     let placeholders = lost.keys().copied().filter(needs_entry).map(placeholder).collect();
     replies.insert(me, placeholders);
     // Without sources, no value counts as unacknowledged.
-    let rescue = Rescue {
-        sources: ReplicaSets::default(),
-        vectors: BTreeMap::new(),
-        remaining,
-    };
+    let rescue = Rescue { sources: ReplicaSets::default(), vectors: BTreeMap::new(), remaining };
     rescue.decide::<B, R>(&lost, &replies).ok()
 }
 

@@ -53,12 +53,7 @@ pub(super) struct Round<T> {
 
 impl<T> Round<T> {
     pub(super) fn new(sets: ReplicaSets) -> Self {
-        Round {
-            number: 0,
-            responses: BTreeMap::new(),
-            has_timed_out: false,
-            sets,
-        }
+        Round { number: 0, responses: BTreeMap::new(), has_timed_out: false, sets }
     }
 
     /// Starts the next round.

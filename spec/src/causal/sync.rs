@@ -45,11 +45,7 @@ impl Summary {
     /// The single, empty page that stands for the source's items. It is valid only if those items, at the time of this
     /// summary, were identical to the receiver's items now.
     pub fn page_without_differences<K, B>(&self) -> SourcePage<K, B> {
-        SourcePage {
-            rows: BTreeMap::new(),
-            bound: None,
-            generation: self.generation,
-        }
+        SourcePage { rows: BTreeMap::new(), bound: None, generation: self.generation }
     }
 }
 
@@ -74,11 +70,7 @@ impl<B> SourceRow<B> {
     /// values that it replaces, and leave nothing in their place.
     pub fn adds_no_content(&self, rows: &ItemRows<B>) -> bool {
         let is_stored = |dot| rows.item.entries.contains_key(dot) && rows.values.contains_key(dot);
-        self.lost.iter().all(is_stored)
-            && self
-                .values
-                .iter()
-                .all(|value| !value.is_live() || is_stored(&value.dot))
+        self.lost.iter().all(is_stored) && self.values.iter().all(|value| !value.is_live() || is_stored(&value.dot))
     }
 }
 
@@ -150,11 +142,7 @@ enum Source<K> {
 
 impl<K> Default for SyncState<K> {
     fn default() -> Self {
-        SyncState {
-            sets: ReplicaSets::default(),
-            sources: BTreeMap::new(),
-            last_id: 0,
-        }
+        SyncState { sets: ReplicaSets::default(), sources: BTreeMap::new(), last_id: 0 }
     }
 }
 
@@ -215,21 +203,14 @@ impl<B: Clone> ItemRows<B> {
             lost.clear();
         }
         let early = self.item.early.iter().copied();
-        SourceRow {
-            values,
-            early: early.filter(|_| !R::has_flaw(Flaw::EarlyDotsNotExported)).collect(),
-            lost,
-        }
+        SourceRow { values, early: early.filter(|_| !R::has_flaw(Flaw::EarlyDotsNotExported)).collect(), lost }
     }
 }
 
 impl<K: Ord + Clone> Replica<K> {
     /// Responds to [`Pull::Summary`].
     pub fn summary(&self) -> Summary {
-        Summary {
-            vector: self.vector.clone(),
-            generation: self.generation,
-        }
+        Summary { vector: self.vector.clone(), generation: self.generation }
     }
 
     /// Starts a sync, abandoning any other, and returns the ID under which to send [`Pull::Summary`] to all sources.

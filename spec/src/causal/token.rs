@@ -140,11 +140,7 @@ impl Marker {
             return Err(DecodeError::Malformed);
         };
         let run = |ends: &[Dot]| match *ends {
-            [first, last] if first.by == last.by => Ok(Run {
-                by: first.by,
-                first: first.number,
-                last: last.number,
-            }),
+            [first, last] if first.by == last.by => Ok(Run { by: first.by, first: first.number, last: last.number }),
             _ => Err(DecodeError::Malformed),
         };
         let runs: Vec<Run> = ends.chunks(2).map(run).collect::<Result<_, _>>()?;
@@ -166,10 +162,7 @@ impl DatedMarker {
     pub fn decode(text: &str) -> Result<Self, DecodeError> {
         let marker = Marker::decode(text)?;
         let (dates, writes): (Vec<Run>, Vec<Run>) = marker.0.runs().iter().partition(|run| run.by == DATE);
-        Ok(DatedMarker {
-            seen: Marker(writes.into()),
-            date_ms: dates.first().map(|run| run.first),
-        })
+        Ok(DatedMarker { seen: Marker(writes.into()), date_ms: dates.first().map(|run| run.first) })
     }
 }
 
@@ -213,12 +206,7 @@ fn parse(text: &str) -> Option<(u8, Vec<Dot>)> {
         for (letter, shift) in chunk.iter().zip([18, 12, 6, 0]) {
             bits |= ALPHABET.iter().position(|other| other == letter)? << shift;
         }
-        bytes.extend(
-            [16, 8, 0]
-                .iter()
-                .take(chunk.len() - 1)
-                .map(|shift| (bits >> shift) as u8),
-        );
+        bytes.extend([16, 8, 0].iter().take(chunk.len() - 1).map(|shift| (bits >> shift) as u8));
     }
     let (header, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
     let mut dots = Vec::new();

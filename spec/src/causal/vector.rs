@@ -25,9 +25,7 @@ pub struct DotIssuer {
 impl DotIssuer {
     /// Creates the issuer. A process must keep it until it exits, even if it loses its role in the partition.
     pub const fn new(by: Incarnation) -> Self {
-        DotIssuer {
-            next: Dot { by, number: 1 },
-        }
+        DotIssuer { next: Dot { by, number: 1 } }
     }
 
     /// Returns a dot that was never issued before.
@@ -96,11 +94,7 @@ impl VersionVector {
     /// Adds a dot.
     pub fn insert(&mut self, dot: Dot) {
         let Err(at) = self.find(dot) else { return };
-        let mut run = Run {
-            by: dot.by,
-            first: dot.number,
-            last: dot.number,
-        };
+        let mut run = Run { by: dot.by, first: dot.number, last: dot.number };
         let end = at + usize::from(self.0.get(at).is_some_and(|next| run.absorb(*next)));
         let is_absorbed = at > 0 && self.0[at - 1].absorb(run);
         self.0.splice(at..end, (!is_absorbed).then_some(run));
@@ -110,14 +104,8 @@ impl VersionVector {
     pub fn remove(&mut self, dot: Dot) {
         let Ok(at) = self.find(dot) else { return };
         let (run, number) = (self.0[at], dot.number);
-        let below = (run.first < number).then(|| Run {
-            last: number - 1,
-            ..run
-        });
-        let above = (number < run.last).then(|| Run {
-            first: number + 1,
-            ..run
-        });
+        let below = (run.first < number).then(|| Run { last: number - 1, ..run });
+        let above = (number < run.last).then(|| Run { first: number + 1, ..run });
         self.0.splice(at..=at, below.into_iter().chain(above));
     }
 
@@ -170,11 +158,7 @@ impl From<Vec<Run>> for VersionVector {
 
 impl FromIterator<Dot> for VersionVector {
     fn from_iter<T: IntoIterator<Item = Dot>>(dots: T) -> Self {
-        let run = |Dot { by, number }| Run {
-            by,
-            first: number,
-            last: number,
-        };
+        let run = |Dot { by, number }| Run { by, first: number, last: number };
         dots.into_iter().map(run).collect::<Vec<_>>().into()
     }
 }

@@ -262,20 +262,14 @@ impl<P: Copy + Ord> Calendar<P> {
             let (record, since_us) = self.record.unwrap_or((Record::at(now.wall_us), now.monotonic_us));
             let record = record.advanced::<R>(now.monotonic_us.saturating_sub(since_us), now.wall_us);
             self.record = Some((record, now.monotonic_us));
-            let dates = record.dates(
-                now.wall_us,
-                self.is_record_stale && !R::has_flaw(Flaw::StaleRecordDatesWrites),
-            );
+            let dates = record.dates(now.wall_us, self.is_record_stale && !R::has_flaw(Flaw::StaleRecordDatesWrites));
             self.is_record_stale &= dates.trust != Trust::Confirmed;
             return dates;
         }
         if let Some(agreed) = self.agreed {
             self.due_us = now.time_on(agreed).min(now.wall_us);
         }
-        let mut dates = Dates {
-            trust: self.trust,
-            ..Dates::exact(now.wall_us)
-        };
+        let mut dates = Dates { trust: self.trust, ..Dates::exact(now.wall_us) };
         if !R::has_flaw(Flaw::DueByOwnClock) {
             dates.due_us = self.due_us.min(now.wall_us);
         }
@@ -296,9 +290,7 @@ impl<P: Copy + Ord> Calendar<P> {
     /// age of a newer one is running time.
     pub fn collection_us<R: Rules>(&mut self, now: Now, grace_us: u64) -> u64 {
         let dates = self.dates::<R>(now);
-        let steady_us = now
-            .monotonic_us
-            .saturating_sub(self.jumped_us.unwrap_or(self.started_us));
+        let steady_us = now.monotonic_us.saturating_sub(self.jumped_us.unwrap_or(self.started_us));
         let is_steady = steady_us >= grace_us || R::has_flaw(Flaw::JumpEndsGrace);
         match dates.trust.allows_collection() && !dates.trust.allows_expiry() && is_steady {
             true => dates.creation_us,
@@ -354,11 +346,7 @@ impl<P: Copy + Ord> Calendar<P> {
         let bounds = self.readings.get(peer)?;
         let offset = (bounds.earliest - self.own_origin).max(0) + (bounds.latest - self.own_origin).min(0);
         let offset = i64::try_from(offset).unwrap_or(if offset < 0 { i64::MIN } else { i64::MAX });
-        Some(if offset.unsigned_abs() > self.skew_us {
-            offset
-        } else {
-            0
-        })
+        Some(if offset.unsigned_abs() > self.skew_us { offset } else { 0 })
     }
 
     /// Compares this node's clock with the readings of its peers.

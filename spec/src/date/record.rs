@@ -31,11 +31,7 @@ pub struct Record {
 impl Record {
     /// The record of a date that was just accepted.
     pub fn at(wall_us: u64) -> Self {
-        Record {
-            expected_us: wall_us,
-            jump_us: 0,
-            waited_us: 0,
-        }
+        Record { expected_us: wall_us, jump_us: 0, waited_us: 0 }
     }
 
     /// Whether this record must replace the one on disk, which happens once an hour and after a jump.
@@ -63,11 +59,7 @@ impl Record {
             false => (self.jump_us, self.waited_us.saturating_add(elapsed_us)),
         };
         match waited_us < GRACE_US {
-            true => Record {
-                expected_us,
-                jump_us,
-                waited_us,
-            },
+            true => Record { expected_us, jump_us, waited_us },
             false => Record::at(wall_us),
         }
     }
@@ -83,10 +75,7 @@ impl Record {
         Dates {
             trust: match remaining_us {
                 None if is_stale => Trust::StartedBehind { expected_us },
-                _ => Trust::Jumped {
-                    expected_us,
-                    remaining_us,
-                },
+                _ => Trust::Jumped { expected_us, remaining_us },
             },
             due_us: wall_us.min(expected_us),
             ..Dates::exact(wall_us.max(expected_us))

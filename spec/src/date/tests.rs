@@ -11,10 +11,7 @@ const TODAY: u64 = 50 * YEAR;
 
 /// The clocks of a node that has run for `monotonic_us`, and whose wall clock showed `started_us` at its start.
 fn now(started_us: u64, monotonic_us: u64) -> Now {
-    Now {
-        wall_us: started_us + monotonic_us,
-        monotonic_us,
-    }
+    Now { wall_us: started_us + monotonic_us, monotonic_us }
 }
 
 /// A node whose clock shows `own_us`, after its peers have replied with these clocks.
@@ -59,10 +56,7 @@ fn slow_reply_is_not_mistaken_for_skew() {
 #[test]
 fn due_date_stops_without_a_majority_while_writes_continue() {
     let mut calendar = cluster_node(TODAY, &[Some(TODAY), None]);
-    assert_eq!(
-        calendar.dates::<Sound>(now(TODAY, SECOND)),
-        Dates::exact(TODAY + SECOND)
-    );
+    assert_eq!(calendar.dates::<Sound>(now(TODAY, SECOND)), Dates::exact(TODAY + SECOND));
     calendar.on_reading::<Sound>(0, None, now(TODAY, SECOND));
     let dates = calendar.dates::<Sound>(now(TODAY, YEAR));
     assert_eq!((dates.trust, dates.due_us), (Trust::Retained, TODAY + SECOND));
@@ -95,12 +89,7 @@ fn much_larger_jump_restarts_the_grace_period() {
     let mut calendar = single_node(Record::at(TODAY - 2 * JUMP_MAX_US));
     calendar.dates::<Sound>(now(TODAY, 0));
     calendar.dates::<Sound>(now(TODAY + YEAR, GRACE_US - 1));
-    assert!(
-        !calendar
-            .dates::<Sound>(now(TODAY + YEAR, GRACE_US))
-            .trust
-            .allows_expiry()
-    );
+    assert!(!calendar.dates::<Sound>(now(TODAY + YEAR, GRACE_US)).trust.allows_expiry());
 }
 
 #[test]

@@ -145,9 +145,7 @@ mod tests {
 
     fn summaries(trees: impl IntoIterator<Item = (NodeId, Tree)>) -> BTreeMap<NodeId, Summary> {
         let watermark = Stamp::ZERO;
-        let reported = trees
-            .into_iter()
-            .map(|(node, tree)| (node, Summary { tree, watermark }));
+        let reported = trees.into_iter().map(|(node, tree)| (node, Summary { tree, watermark }));
         reported.collect()
     }
 
@@ -206,11 +204,7 @@ mod tests {
         let (sets, me) = (sets(), NodeId(0));
         let comparison = Comparison { me, sets: &sets };
         let mut roots = BTreeMap::from([(NodeId(1), Digest([1; 8])), (NodeId(2), Digest([1; 8]))]);
-        assert_eq!(
-            comparison.evaluate_roots(&roots, |_| false),
-            Roots::Open,
-            "the node's own root is outstanding"
-        );
+        assert_eq!(comparison.evaluate_roots(&roots, |_| false), Roots::Open, "the node's own root is outstanding");
         assert_eq!(
             comparison.evaluate_roots(&roots, |node| node == me),
             Roots::TooFew,
@@ -218,19 +212,10 @@ mod tests {
         );
         roots.insert(me, Digest([2; 8]));
         assert_eq!(comparison.evaluate_roots(&roots, |_| false), Roots::Open);
-        assert_eq!(
-            comparison.evaluate_roots(&roots, |node| node == NodeId(4)),
-            Roots::Differing
-        );
+        assert_eq!(comparison.evaluate_roots(&roots, |node| node == NodeId(4)), Roots::Differing);
         let two_roots = BTreeMap::from([(me, Digest([2; 8])), (NodeId(1), Digest([1; 8]))]);
-        assert_eq!(
-            comparison.evaluate_roots(&two_roots, |node| node == NodeId(4)),
-            Roots::Open
-        );
-        assert_eq!(
-            comparison.evaluate_roots(&two_roots, |node| node > NodeId(1)),
-            Roots::TooFew
-        );
+        assert_eq!(comparison.evaluate_roots(&two_roots, |node| node == NodeId(4)), Roots::Open);
+        assert_eq!(comparison.evaluate_roots(&two_roots, |node| node > NodeId(1)), Roots::TooFew);
         roots.insert(NodeId(3), Digest([2; 8]));
         roots.insert(NodeId(4), Digest([2; 8]));
         assert_eq!(comparison.evaluate_roots(&roots, |_| false), Roots::Alike);

@@ -162,19 +162,13 @@ impl Tree {
 
     /// Adds all entries of another tree.
     pub fn add_all(&mut self, other: &Tree) {
-        other
-            .0
-            .iter()
-            .for_each(|(leaf, digest)| self.add_to_leaf(*leaf, digest.sum()));
+        other.0.iter().for_each(|(leaf, digest)| self.add_to_leaf(*leaf, digest.sum()));
     }
 
     /// Mixes the node's ID into every leaf that is non-empty in `other`, so that those leaves match on no other node.
     pub fn salt_leaves(&mut self, other: &Tree, node: NodeId) {
         let salt = |digest: &Digest| hash(&digest.0, &[&node.0.to_le_bytes()]);
-        other
-            .0
-            .iter()
-            .for_each(|(leaf, digest)| self.add_to_leaf(*leaf, salt(digest)));
+        other.0.iter().for_each(|(leaf, digest)| self.add_to_leaf(*leaf, salt(digest)));
     }
 
     fn add_to_leaf(&mut self, leaf: Leaf, delta: u64) {
@@ -263,9 +257,7 @@ mod tests {
     }
 
     fn differing(first: &Tree, other: &Tree) -> Vec<Leaf> {
-        Leaf::all()
-            .filter(|leaf| first.leaf(*leaf) != other.leaf(*leaf))
-            .collect()
+        Leaf::all().filter(|leaf| first.leaf(*leaf) != other.leaf(*leaf)).collect()
     }
 
     proptest! {
@@ -347,10 +339,7 @@ mod tests {
         let mut counts = BTreeMap::<Leaf, usize>::new();
         keys.for_each(|key| *counts.entry(Leaf::of(&key)).or_default() += 1);
         assert_eq!(counts.len(), usize::from(LEAVES));
-        assert!(
-            counts.values().all(|count| *count < 60),
-            "expected about twenty keys per leaf"
-        );
+        assert!(counts.values().all(|count| *count < 60), "expected about twenty keys per leaf");
     }
 
     #[test]
@@ -374,11 +363,7 @@ mod tests {
         let leaf = |leaf, sum| (Leaf(leaf), Digest::from_sum(sum));
         let valid = vec![leaf(0, 1), leaf(7, 2), leaf(LEAVES - 1, 1)];
         assert_eq!(Tree::try_from(valid.clone()), Ok(Tree(valid)));
-        for invalid in [
-            [leaf(7, 1), leaf(7, 2)],
-            [leaf(7, 1), leaf(6, 2)],
-            [leaf(1, 1), leaf(2, 0)],
-        ] {
+        for invalid in [[leaf(7, 1), leaf(7, 2)], [leaf(7, 1), leaf(6, 2)], [leaf(1, 1), leaf(2, 0)]] {
             assert_eq!(Tree::try_from(invalid.to_vec()), Err(NotATree));
         }
         assert_eq!(Tree::try_from(vec![leaf(LEAVES, 1)]), Err(NotATree));

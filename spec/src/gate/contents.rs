@@ -36,14 +36,8 @@ impl Contents {
     pub fn tables<R: Rules>(self) -> impl Iterator<Item = Table> {
         let has_versions = self.open_gate.is_versioned() && !R::has_flaw(Flaw::DeletionSkipsVersions);
         let has_items = self.has_items && !R::has_flaw(Flaw::DeletionSkipsItems);
-        let tables = [
-            (Table::Objects, true),
-            (Table::Versions, has_versions),
-            (Table::Items, has_items),
-        ];
-        tables
-            .into_iter()
-            .filter_map(|(table, is_used)| is_used.then_some(table))
+        let tables = [(Table::Objects, true), (Table::Versions, has_versions), (Table::Items, has_items)];
+        tables.into_iter().filter_map(|(table, is_used)| is_used.then_some(table))
     }
 }
 

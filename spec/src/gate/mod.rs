@@ -75,10 +75,9 @@ impl Gate {
             Request::Write(new) | Request::WriteBack(new) | Request::Accept(new) => {
                 self.is_closed() && is_live(new) && !R::has_flaw(Flaw::GateUnchecked)
             }
-            Request::Prepare {
-                purpose: Purpose::Reserve { kind, .. },
-                ..
-            } => self.is_closed() && *kind != WriteKind::Tombstone && !R::has_flaw(Flaw::GateUnchecked),
+            Request::Prepare { purpose: Purpose::Reserve { kind, .. }, .. } => {
+                self.is_closed() && *kind != WriteKind::Tombstone && !R::has_flaw(Flaw::GateUnchecked)
+            }
             // A versioned gate rejects these promises in `refuses_unversioned`, because a versioned key needs ballots
             // to discard its failed attempts.
             Request::Prepare { purpose, .. } => {
@@ -100,10 +99,7 @@ impl Gate {
 
     /// Combines the reports of two replicas. The result is closed if either is, and versioned if either is.
     pub fn combined(self, other: Gate) -> Gate {
-        match (
-            self.is_closed() || other.is_closed(),
-            self.is_versioned() || other.is_versioned(),
-        ) {
+        match (self.is_closed() || other.is_closed(), self.is_versioned() || other.is_versioned()) {
             (true, true) => Gate::ClosedVersioned,
             (true, false) => Gate::Closed,
             (false, _) => self.max(other),
@@ -239,16 +235,10 @@ impl Deletion {
     pub const fn step(&self) -> DeletionStep {
         match *self {
             Deletion::Claiming => DeletionStep::Claim,
-            Deletion::Closing(ballot) => DeletionStep::SetGate(GateState {
-                gate: Gate::Closed,
-                ballot,
-            }),
+            Deletion::Closing(ballot) => DeletionStep::SetGate(GateState { gate: Gate::Closed, ballot }),
             Deletion::Listing(ballot) => DeletionStep::List(ballot),
             Deletion::Deciding(decision) => DeletionStep::Decide(decision),
-            Deletion::Opening(ballot) => DeletionStep::SetGate(GateState {
-                gate: Gate::Open,
-                ballot,
-            }),
+            Deletion::Opening(ballot) => DeletionStep::SetGate(GateState { gate: Gate::Open, ballot }),
             Deletion::Over(outcome) => DeletionStep::Done(outcome),
         }
     }
@@ -367,10 +357,7 @@ mod tests {
 
     #[test]
     fn only_a_newer_gate_is_adopted() {
-        let state = |time| GateState {
-            gate: Gate::Enabled,
-            ballot: Stamp::new(time, 1),
-        };
+        let state = |time| GateState { gate: Gate::Enabled, ballot: Stamp::new(time, 1) };
         let adopted = [4, 5, 6].map(|time| state(5).adopted::<Sound>(state(time)));
         assert_eq!(adopted, [None, None, Some(state(6))]);
     }

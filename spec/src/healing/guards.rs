@@ -27,11 +27,7 @@ pub(super) struct Guards<'a, R> {
 
 impl<'a, R: Rules> Guards<'a, R> {
     pub(super) fn new(evidence: &'a Evidence) -> Option<Self> {
-        Some(Guards {
-            evidence,
-            newest: evidence.knowledge.newest()?,
-            rules: PhantomData,
-        })
+        Some(Guards { evidence, newest: evidence.knowledge.newest()?, rules: PhantomData })
     }
 
     /// The members that are heading for this change, with the result of the guards that concern only that member.
@@ -75,8 +71,7 @@ impl<'a, R: Rules> Guards<'a, R> {
     /// The observations of the storage nodes that serve.
     fn voters(&self) -> impl Iterator<Item = &'a Observation> {
         let evidence = self.evidence;
-        self.storage_nodes()
-            .filter_map(move |member| evidence.serving(member.id))
+        self.storage_nodes().filter_map(move |member| evidence.serving(member.id))
     }
 
     fn quorum(&self) -> usize {
@@ -123,8 +118,7 @@ impl<'a, R: Rules> Guards<'a, R> {
     }
 
     fn all_serve_except(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        self.storage_nodes()
-            .all(|member| nodes.contains(&member.id) || self.evidence.serving(member.id).is_some())
+        self.storage_nodes().all(|member| nodes.contains(&member.id) || self.evidence.serving(member.id).is_some())
     }
 
     /// The guards that do not depend on the placement. `removes_all_failed` is whether the change leaves out every
@@ -134,23 +128,14 @@ impl<'a, R: Rules> Guards<'a, R> {
         let is_held = evidence.due_us < evidence.hold_until_us;
         Self::guard(Flaw::HealingIgnoresHold, is_held.then_some(Blocker::Hold))?;
         let is_minority = self.voters().count() < self.quorum();
-        Self::guard(
-            Flaw::HealingWithoutAgreement,
-            is_minority.then_some(Blocker::NoMajority),
-        )?;
+        Self::guard(Flaw::HealingWithoutAgreement, is_minority.then_some(Blocker::NoMajority))?;
         let is_stuck = self.newest.row_partitions().any(|rows| !self.has_quorum(rows));
         Self::guard(Flaw::HealingWithoutQuorum, is_stuck.then_some(Blocker::NoQuorum))?;
-        let is_migrating = self
-            .newest
-            .partitions()
-            .any(|partition| self.is_migrating(partition, removes_all_failed));
+        let is_migrating = self.newest.partitions().any(|partition| self.is_migrating(partition, removes_all_failed));
         Self::guard(Flaw::HealingDuringMigration, is_migrating.then_some(Blocker::Migration))?;
         let is_reconciling = |node: &NodeId| evidence.serving(*node).is_some_and(|node| node.is_reconciling);
         let unreconciled = self.storage_nodes().map(|member| member.id).find(is_reconciling);
-        Self::guard(
-            Flaw::HealingBeforeReconciliation,
-            unreconciled.map(Blocker::Reconciliation),
-        )
+        Self::guard(Flaw::HealingBeforeReconciliation, unreconciled.map(Blocker::Reconciliation))
     }
 
     /// Whether a majority of the partition's replicas serves. The next layout then has one too, because only healthy
@@ -183,30 +168,20 @@ impl<'a, R: Rules> Guards<'a, R> {
             site.clone().count() > 1 && site.all(|other| !self.evidence.is_online(other.id))
         };
         let blocker = self.storage_nodes().find(is_site_down);
-        Self::guard(
-            Flaw::HealingDuringSiteOutage,
-            blocker.map(|member| Blocker::SiteOutage(member.id)),
-        )
+        Self::guard(Flaw::HealingDuringSiteOutage, blocker.map(|member| Blocker::SiteOutage(member.id)))
     }
 
     fn check_kept_share(&self) -> Result<(), Blocker> {
         let members = self.newest.members.iter();
         let all = members.filter(|member| member.role != Role::Gateway).count();
         let is_mass_failure = self.voters().count() * 100 < all * KEPT_PERCENT_MIN;
-        Self::guard(
-            Flaw::HealingDuringMassFailure,
-            is_mass_failure.then_some(Blocker::MassFailure),
-        )
+        Self::guard(Flaw::HealingDuringMassFailure, is_mass_failure.then_some(Blocker::MassFailure))
     }
 
     /// The optimal successor with the same requirements as the newest layout, apart from the roles of these nodes.
     fn successor(&self, change: RoleChange, nodes: &BTreeSet<NodeId>) -> Option<Layout> {
         let (knowledge, mut requirements) = (&self.evidence.knowledge, self.newest.requirements());
-        for member in requirements
-            .members
-            .iter_mut()
-            .filter(|member| nodes.contains(&member.id))
-        {
+        for member in requirements.members.iter_mut().filter(|member| nodes.contains(&member.id)) {
             member.role = member.role.absent_if(change == RoleChange::LeaveOut);
         }
         let oldest_active = |partition| knowledge.view(partition).lo;
@@ -241,27 +216,15 @@ impl<'a, R: Rules> Guards<'a, R> {
         loads.retain(|_, load| load.is_receiver);
         let is_unhealthy = |node: &NodeId| self.evidence.serving(*node).is_none_or(|node| node.row_disk.is_none());
         let unhealthy = loads.keys().copied().find(is_unhealthy);
-        Self::guard(
-            Flaw::HealingOntoUnhealthyNode,
-            unhealthy.map(Blocker::UnhealthyReceiver),
-        )?;
+        Self::guard(Flaw::HealingOntoUnhealthyNode, unhealthy.map(Blocker::UnhealthyReceiver))?;
         let is_uncounted = next.partitions().any(|partition| !sizes.contains_key(&partition));
-        Self::guard(
-            Flaw::HealingIgnoresUncounted,
-            is_uncounted.then_some(Blocker::Uncounted),
-        )?;
+        Self::guard(Flaw::HealingIgnoresUncounted, is_uncounted.then_some(Blocker::Uncounted))?;
         for (node, load) in loads {
             let capacity_bytes = next.member(node).map_or(0, |member| member.role.capacity_bytes());
             let exceeds_capacity = !is_below_limit(load.total_bytes, capacity_bytes);
-            Self::guard(
-                Flaw::HealingIgnoresCapacity,
-                exceeds_capacity.then_some(Blocker::Capacity(node)),
-            )?;
+            Self::guard(Flaw::HealingIgnoresCapacity, exceeds_capacity.then_some(Blocker::Capacity(node)))?;
             let fills_disk = self.evidence.serving(node).is_some_and(|node| load.fills_disk(node));
-            Self::guard(
-                Flaw::HealingIgnoresDiskSpace,
-                fills_disk.then_some(Blocker::DiskSpace(node)),
-            )?;
+            Self::guard(Flaw::HealingIgnoresDiskSpace, fills_disk.then_some(Blocker::DiskSpace(node)))?;
         }
         Ok(())
     }
@@ -320,10 +283,7 @@ mod tests {
     fn evidence(layout: &Layout, free_bytes: u64) -> Evidence {
         let observation = Observation {
             is_serving: true,
-            row_disk: Some(DiskSpace {
-                size_bytes: 1000,
-                free_bytes,
-            }),
+            row_disk: Some(DiskSpace { size_bytes: 1000, free_bytes }),
             partition_bytes: layout.partitions().map(|partition| (partition, 10)).collect(),
             ..Observation::default()
         };
@@ -360,9 +320,7 @@ mod tests {
 
     #[test]
     fn node_is_left_out_only_if_every_zone_stays_within_the_parity() {
-        let members = (1..)
-            .zip(["a", "a", "a", "b", "b"])
-            .map(|(id, zone)| Member::test(id, zone));
+        let members = (1..).zip(["a", "a", "a", "b", "b"]).map(|(id, zone)| Member::test(id, zone));
         let mut requirements = LayoutRequirements {
             members: members.collect(),
             replication_factor: 4,
@@ -372,9 +330,7 @@ mod tests {
         let evidence = evidence(&first(requirements, 1).unwrap(), 500);
         let guards = Guards::<Sound>::new(&evidence).unwrap();
         for (node, expected) in [(1, Ok(())), (5, Err(Blocker::ZoneLoss))] {
-            let next = guards
-                .successor(RoleChange::LeaveOut, &BTreeSet::from([NodeId(node)]))
-                .unwrap();
+            let next = guards.successor(RoleChange::LeaveOut, &BTreeSet::from([NodeId(node)])).unwrap();
             assert_eq!((next.code(), guards.check_zones(&next)), (Some(Code::TwoTwo), expected));
         }
     }
@@ -400,21 +356,11 @@ mod tests {
         for node in (last_failed + 1..=5).map(NodeId) {
             evidence.observations.insert(node, observation.clone());
             for partition in layout.partitions() {
-                let announcement = Announcement {
-                    node,
-                    partition,
-                    version,
-                };
+                let announcement = Announcement { node, partition, version };
                 evidence.announcements.record(&evidence.knowledge, &announcement);
             }
         }
-        evidence.knowledge.adopt_view(
-            Partition(0),
-            View {
-                lo: version,
-                hi: version,
-            },
-        );
+        evidence.knowledge.adopt_view(Partition(0), View { lo: version, hi: version });
         let guards = Guards::<Sound>::new(&evidence).unwrap();
         guards.check_cluster(guards.all_serve_except(&[NodeId(1)].into())).err()
     }
@@ -431,19 +377,9 @@ mod tests {
         let first = Layout::test(4, 1, &[0, 1, 2]);
         let (mut evidence, partition, version) = (evidence(&first, 500), Partition(0), first.version.next());
         evidence.knowledge.learn(first.followed_by(&[1, 2, 3])).unwrap();
-        evidence.knowledge.adopt_view(
-            partition,
-            View {
-                lo: version,
-                hi: version,
-            },
-        );
+        evidence.knowledge.adopt_view(partition, View { lo: version, hi: version });
         let is_migrating = [2, 3, 4].map(NodeId).map(|node| {
-            let announcement = Announcement {
-                node,
-                partition,
-                version,
-            };
+            let announcement = Announcement { node, partition, version };
             evidence.announcements.record(&evidence.knowledge, &announcement);
             Guards::<Sound>::new(&evidence).unwrap().is_migrating(partition, true)
         });

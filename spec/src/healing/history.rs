@@ -8,11 +8,7 @@ use crate::quorum::NodeId;
 /// The newest layout that left out a node, readmitted one or was forced; zero if there is none.
 pub(super) fn last_role_change(knowledge: &Knowledge) -> LayoutVersion {
     let changes_roles = |(next, previous): &(&Layout, &Layout)| {
-        next.forced.is_some()
-            || left_out(previous, next)
-                .chain(left_out(next, previous))
-                .next()
-                .is_some()
+        next.forced.is_some() || left_out(previous, next).chain(left_out(next, previous)).next().is_some()
     };
     let change = successions(knowledge).find(changes_roles);
     change.map(|(next, _)| next.version).unwrap_or_default()

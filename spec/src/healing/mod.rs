@@ -143,11 +143,7 @@ fn evaluate<R: Rules>(guards: &Guards<'_, R>, change: RoleChange, decision: &mut
     let due_plan = (!due.is_empty()).then(|| guards.plan(change, &due));
     let later_plan = (all != due).then(|| guards.plan(change, &all));
     for pending in pending.iter_mut().filter(|pending| pending.blocker.is_none()) {
-        let plan = if pending.remaining_ms == 0 {
-            &due_plan
-        } else {
-            &later_plan
-        };
+        let plan = if pending.remaining_ms == 0 { &due_plan } else { &later_plan };
         pending.blocker = plan.as_ref().and_then(|plan| plan.as_ref().err().copied());
     }
     decision.pending.extend(pending);

@@ -29,11 +29,7 @@ impl AnnouncementSet {
 
     /// All recorded announcements.
     pub fn announcements(&self) -> impl Iterator<Item = Announcement> {
-        self.0.iter().map(|(&(partition, node), &version)| Announcement {
-            node,
-            partition,
-            version,
-        })
+        self.0.iter().map(|(&(partition, node), &version)| Announcement { node, partition, version })
     }
 
     /// Whether [`record`](Self::record) would add this announcement.
@@ -48,8 +44,7 @@ impl AnnouncementSet {
     pub fn record(&mut self, knowledge: &Knowledge, announcement: &Announcement) -> bool {
         let is_new = self.is_new(knowledge, announcement);
         if is_new {
-            self.0
-                .insert((announcement.partition, announcement.node), announcement.version);
+            self.0.insert((announcement.partition, announcement.node), announcement.version);
         }
         is_new
     }
@@ -96,9 +91,7 @@ impl AnnouncementSet {
         if is_retained(knowledge, me, partition, entered) {
             return false;
         }
-        let has_reentered = knowledge
-            .entered(me, partition)
-            .is_some_and(|latest_entry| entered < latest_entry);
+        let has_reentered = knowledge.entered(me, partition).is_some_and(|latest_entry| entered < latest_entry);
         let proof = self.drop_proof::<R>(knowledge, me, partition);
         has_reentered || proof.is_some_and(|proof| proof.entered() >= entered)
     }
@@ -113,9 +106,7 @@ impl FromIterator<Announcement> for AnnouncementSet {
     fn from_iter<T: IntoIterator<Item = Announcement>>(stored: T) -> Self {
         let stored = stored.into_iter();
         AnnouncementSet(
-            stored
-                .map(|announcement| ((announcement.partition, announcement.node), announcement.version))
-                .collect(),
+            stored.map(|announcement| ((announcement.partition, announcement.node), announcement.version)).collect(),
         )
     }
 }
@@ -163,27 +154,15 @@ mod tests {
         let layout1 = Layout::test(6, 1, &[0, 1, 2]);
         let layout2 = layout1.followed_by(&[1, 2, 3]);
         let obsolete_by_node = |doubtful: BTreeSet<Partition>| {
-            let forced = Forced {
-                doubtful,
-                ..Forced::default()
-            };
-            let layout3 = Layout {
-                forced: Some(forced),
-                ..layout2.followed_by(&[2, 3, 4])
-            };
-            let layout4 = Layout {
-                forced: None,
-                ..layout3.followed_by(&[3, 4, 5])
-            };
+            let forced = Forced { doubtful, ..Forced::default() };
+            let layout3 = Layout { forced: Some(forced), ..layout2.followed_by(&[2, 3, 4]) };
+            let layout4 = Layout { forced: None, ..layout3.followed_by(&[3, 4, 5]) };
             let mut knowledge = Knowledge::of(layout1.clone());
             for layout in [layout2.clone(), layout3, layout4] {
                 knowledge.learn(layout).unwrap();
             }
-            let synced = [4, 5, 6].map(|node| Announcement {
-                node: NodeId(node),
-                partition: P,
-                version: LayoutVersion(4),
-            });
+            let synced =
+                [4, 5, 6].map(|node| Announcement { node: NodeId(node), partition: P, version: LayoutVersion(4) });
             let announcements = AnnouncementSet::from_iter(synced);
             let certificate = announcements.certificate::<Sound>(&knowledge, NodeId(1), P).unwrap();
             knowledge.retire(&certificate);

@@ -25,11 +25,7 @@ pub struct LayoutRequirements {
 
 /// Creates layout 1 on `members`, with each partition in as many zones as possible.
 pub fn initial(members: Vec<Member>, replication_factor: u8, partitions: u32) -> Result<Layout, AssignError> {
-    let requirements = LayoutRequirements {
-        members,
-        replication_factor,
-        redundancy: ZoneRedundancy::Maximum,
-    };
+    let requirements = LayoutRequirements { members, replication_factor, redundancy: ZoneRedundancy::Maximum };
     first(requirements, partitions)
 }
 
@@ -65,10 +61,7 @@ pub fn barred(knowledge: &Knowledge, lo: impl Fn(Partition) -> LayoutVersion) ->
         if newest.has_shares_in(partition) {
             return BTreeSet::new();
         }
-        let view = View {
-            lo: lo(partition),
-            hi: newest.version,
-        };
+        let view = View { lo: lo(partition), hi: newest.version };
         assign::barred(&knowledge.replicas(partition, view))
     };
     let partition_pairs = newest.row_partitions().zip(newest.block_partitions());
@@ -88,21 +81,13 @@ impl LayoutRequirements {
 
     /// Returns the successor of `newest` without an assignment.
     pub(super) fn draft_after(self, newest: &Layout, barred: BTreeMap<Partition, BTreeSet<NodeId>>) -> Layout {
-        Layout {
-            version: newest.version.next(),
-            previous: newest.hash(),
-            ..self.draft(barred)
-        }
+        Layout { version: newest.version.next(), previous: newest.hash(), ..self.draft(barred) }
     }
 
     /// Returns layout 1 without an assignment.
     fn draft(mut self, barred: BTreeMap<Partition, BTreeSet<NodeId>>) -> Layout {
         self.set_code(self.code().filter(|code| code.width() == self.replication_factor));
-        let LayoutRequirements {
-            mut members,
-            replication_factor,
-            redundancy,
-        } = self;
+        let LayoutRequirements { mut members, replication_factor, redundancy } = self;
         members.sort_by_key(|member| member.id);
         Layout {
             version: LayoutVersion(1),
@@ -136,9 +121,8 @@ impl Layout {
     /// The history from which the layout's placement was computed. `before` is the preceding layout, if there is one.
     pub fn placement_history(&self, before: Option<&Layout>) -> History {
         History {
-            previous: before.map_or_else(Vec::new, |before| {
-                before.row_partitions().map(|p| before.replicas(p)).collect()
-            }),
+            previous: before
+                .map_or_else(Vec::new, |before| before.row_partitions().map(|p| before.replicas(p)).collect()),
             barred: self.barred.clone(),
             pinned: BTreeSet::new(),
         }
@@ -147,10 +131,7 @@ impl Layout {
     /// The layout's placement, with its proof of optimality.
     pub fn placement(&self) -> Placement {
         Placement {
-            replicas: self
-                .row_partitions()
-                .map(|partition| self.replicas(partition))
-                .collect(),
+            replicas: self.row_partitions().map(|partition| self.replicas(partition)).collect(),
             proof: self.proof.clone(),
         }
     }
@@ -190,10 +171,7 @@ mod tests {
     const TIB: u64 = 1 << 40;
 
     fn member(id: u64, zone: &str, role: Role) -> Member {
-        Member {
-            role,
-            ..Member::test(id, zone)
-        }
+        Member { role, ..Member::test(id, zone) }
     }
 
     fn cluster() -> Vec<Member> {
@@ -203,11 +181,7 @@ mod tests {
     }
 
     fn requirements_of(members: Vec<Member>) -> LayoutRequirements {
-        LayoutRequirements {
-            members,
-            replication_factor: 3,
-            redundancy: ZoneRedundancy::Maximum,
-        }
+        LayoutRequirements { members, replication_factor: 3, redundancy: ZoneRedundancy::Maximum }
     }
 
     #[test]
@@ -220,11 +194,7 @@ mod tests {
             successor(newest, requirements, BTreeMap::new()).unwrap()
         };
         let votes = |layout: &Layout| electors::<Sound>(layout).members().contains(&NodeId(4));
-        let stores = |layout: &Layout| {
-            layout
-                .row_partitions()
-                .any(|partition| layout.holds(NodeId(4), partition))
-        };
+        let stores = |layout: &Layout| layout.row_partitions().any(|partition| layout.holds(NodeId(4), partition));
         let reduced = next(&full, Some(NodeId(4)));
         let rejoined = next(&reduced, None);
         assert_eq!([&full, &reduced, &rejoined].map(votes), [true, false, true]);
@@ -238,15 +208,10 @@ mod tests {
         assert_eq!(layout.check(None), Ok(()));
         assert_eq!(layout.usable_bytes(), 2 * TIB);
         for node in (1..=6).map(NodeId) {
-            let owned = layout
-                .row_partitions()
-                .filter(|partition| layout.holds(node, *partition));
+            let owned = layout.row_partitions().filter(|partition| layout.holds(node, *partition));
             assert_eq!(owned.count(), 128);
         }
-        let worse = Layout {
-            assignment: vec![vec![0, 2, 4]; 256],
-            ..layout
-        };
+        let worse = Layout { assignment: vec![vec![0, 2, 4]; 256], ..layout };
         assert!(matches!(worse.check(None), Err(Violation::TooMuch(_))));
     }
 
@@ -266,15 +231,8 @@ mod tests {
         let layout2 = successor(&layout1, requirements_of(grown), BTreeMap::new()).unwrap();
         assert_eq!((layout2.version, layout2.previous), (LayoutVersion(2), layout1.hash()));
         assert_eq!(layout2.check(Some(&layout1)), Ok(()));
-        assert!(
-            layout2
-                .row_partitions()
-                .all(|partition| !layout2.holds(NodeId(7), partition))
-        );
-        let other = Layout {
-            assignment: first(layout2.requirements(), 64).unwrap().assignment,
-            ..layout2.clone()
-        };
+        assert!(layout2.row_partitions().all(|partition| !layout2.holds(NodeId(7), partition)));
+        let other = Layout { assignment: first(layout2.requirements(), 64).unwrap().assignment, ..layout2.clone() };
         assert_ne!(other.assignment, layout2.assignment);
         assert!(other.check(Some(&layout1)).is_err());
     }
@@ -286,10 +244,7 @@ mod tests {
         let layout2 = successor(&layout1, without(1), BTreeMap::new()).unwrap();
         let mut knowledge = Knowledge::of(layout1.clone());
         knowledge.learn(layout2.clone()).unwrap();
-        let owned: BTreeSet<Partition> = layout1
-            .row_partitions()
-            .filter(|p| layout1.holds(NodeId(1), *p))
-            .collect();
+        let owned: BTreeSet<Partition> = layout1.row_partitions().filter(|p| layout1.holds(NodeId(1), *p)).collect();
         let barred_below = |rows: u64, blocks: u64| {
             let lo = |partition: Partition| LayoutVersion(if partition.0 < 4 { rows } else { blocks });
             barred(&knowledge, lo).into_keys().collect::<BTreeSet<Partition>>()
@@ -297,12 +252,8 @@ mod tests {
         assert!(!owned.is_empty());
         assert!(barred_below(1, 1).is_superset(&owned) && barred_below(2, 1).is_superset(&owned));
         assert!(barred_below(2, 2).is_empty());
-        let rejoined = successor(
-            &layout2,
-            requirements_of(cluster()),
-            barred(&knowledge, |_| LayoutVersion(1)),
-        )
-        .unwrap();
+        let rejoined =
+            successor(&layout2, requirements_of(cluster()), barred(&knowledge, |_| LayoutVersion(1))).unwrap();
         assert!(owned.iter().all(|partition| !rejoined.holds(NodeId(1), *partition)));
         assert_eq!(rejoined.check(Some(&layout2)), Ok(()));
     }

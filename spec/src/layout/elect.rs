@@ -60,10 +60,7 @@ pub enum CandidateError {
 impl<V: Value, R: Rules> Nomination<V, R> {
     /// Nominates a candidate.
     pub fn new(candidate: V) -> Self {
-        Nomination {
-            candidate,
-            rules: PhantomData,
-        }
+        Nomination { candidate, rules: PhantomData }
     }
 }
 
@@ -108,10 +105,9 @@ pub fn electors<R: Rules>(layout: &Layout) -> ReplicaSets {
 pub fn serve_elector<V: Value, R: Rules>(cell: &Cell<V>, request: &Request<V>) -> Served<V> {
     match request {
         Request::Read(_) | Request::Prepare { .. } | Request::Accept(_) => cell.serve::<R>(Stamp::ZERO, request),
-        Request::Write(_) | Request::WriteBack(_) => Served {
-            reply: Reply::Nack { seen: cell.promised },
-            changed: None,
-        },
+        Request::Write(_) | Request::WriteBack(_) => {
+            Served { reply: Reply::Nack { seen: cell.promised }, changed: None }
+        }
     }
 }
 
@@ -135,8 +131,7 @@ pub fn check_candidate<R: Rules>(
         return Err(CandidateError::Partitions);
     }
     check_forced(knowledge, next)?;
-    next.partitions()
-        .try_for_each(|partition| check_partition::<R>(knowledge, next, partition, lo(partition)))
+    next.partitions().try_for_each(|partition| check_partition::<R>(knowledge, next, partition, lo(partition)))
 }
 
 /// Checks that no lost node is a member, and that a forced layout raises the epoch.
@@ -188,10 +183,7 @@ mod tests {
     fn newest() -> Layout {
         let member = |id| Member::test(id, "z");
         let base = initial(vec![member(1), member(2), member(3), member(4)], 2, 2).unwrap();
-        Layout {
-            assignment: vec![vec![0, 1]; 2],
-            ..base
-        }
+        Layout { assignment: vec![vec![0, 1]; 2], ..base }
     }
 
     fn next(replicas: &[u16]) -> Layout {
@@ -215,15 +207,9 @@ mod tests {
         assert_eq!(check(&next(&[1])), Err(CandidateError::Replicas(Partition(0))));
         assert_eq!(check(&next(&[1, 1])), Err(CandidateError::Replicas(Partition(0))));
         assert_eq!(check(&next(&[1, 9])), Err(CandidateError::Replicas(Partition(0))));
-        let orphan = Layout {
-            previous: [7; 32],
-            ..next(&[1, 2])
-        };
+        let orphan = Layout { previous: [7; 32], ..next(&[1, 2]) };
         assert_eq!(check(&orphan), Err(CandidateError::Previous));
-        let halved = Layout {
-            assignment: vec![vec![0, 1]],
-            ..next(&[1, 2])
-        };
+        let halved = Layout { assignment: vec![vec![0, 1]], ..next(&[1, 2]) };
         assert_eq!(check(&halved), Err(CandidateError::Partitions));
     }
 
@@ -245,17 +231,11 @@ mod tests {
         let check = |knowledge: &Knowledge, layout: &Layout, lo| {
             check_candidate::<Sound>(knowledge, layout, |_| LayoutVersion(lo))
         };
-        assert_eq!(
-            check(&knowledge, &third, 1),
-            Err(CandidateError::ComesBack(NodeId(1), Partition(0)))
-        );
+        assert_eq!(check(&knowledge, &third, 1), Err(CandidateError::ComesBack(NodeId(1), Partition(0))));
         assert_eq!(check(&knowledge, &third, 2), Ok(()));
         knowledge.learn(third).unwrap();
         let fourth = append(&[2, 0]);
-        assert_eq!(
-            check(&knowledge, &fourth, 1),
-            Err(CandidateError::TooManyActive(Partition(0)))
-        );
+        assert_eq!(check(&knowledge, &fourth, 1), Err(CandidateError::TooManyActive(Partition(0))));
         assert_eq!(check(&knowledge, &fourth, 2), Ok(()));
     }
 
@@ -264,56 +244,26 @@ mod tests {
         let force = |epoch, lost: u64, before: &Layout, replicas: &[u16]| Layout {
             version: before.version.next(),
             previous: before.hash(),
-            members: before
-                .members
-                .iter()
-                .filter(|member| member.id != NodeId(4))
-                .cloned()
-                .collect(),
-            forced: Some(Forced {
-                epoch: Epoch(epoch),
-                lost: BTreeSet::from([NodeId(lost)]),
-                ..Forced::default()
-            }),
+            members: before.members.iter().filter(|member| member.id != NodeId(4)).cloned().collect(),
+            forced: Some(Forced { epoch: Epoch(epoch), lost: BTreeSet::from([NodeId(lost)]), ..Forced::default() }),
             ..next(replicas)
         };
         let newest = newest();
         let mut knowledge = Knowledge::of(newest.clone());
         let check =
             |knowledge: &Knowledge, layout: &Layout| check_candidate::<Sound>(knowledge, layout, |_| LayoutVersion(1));
-        assert_eq!(
-            check(&knowledge, &force(1, 3, &newest, &[0, 1])),
-            Err(CandidateError::Lost(NodeId(3)))
-        );
-        assert_eq!(
-            check(&knowledge, &force(0, 4, &newest, &[0, 1])),
-            Err(CandidateError::Epoch(Epoch(0)))
-        );
+        assert_eq!(check(&knowledge, &force(1, 3, &newest, &[0, 1])), Err(CandidateError::Lost(NodeId(3))));
+        assert_eq!(check(&knowledge, &force(0, 4, &newest, &[0, 1])), Err(CandidateError::Epoch(Epoch(0))));
         let mut last = newest;
         for epoch in 1..=4 {
             let next = force(epoch, 4, &last, &[0, 1]);
-            assert_eq!(
-                check(&knowledge, &next),
-                Ok(()),
-                "the limit on active layouts does not apply"
-            );
+            assert_eq!(check(&knowledge, &next), Ok(()), "the limit on active layouts does not apply");
             knowledge.learn(next.clone()).unwrap();
             last = next;
         }
-        assert_eq!(
-            check(&knowledge, &force(4, 4, &last, &[0, 1])),
-            Err(CandidateError::Epoch(Epoch(4)))
-        );
-        let elected = Layout {
-            members: self::newest().members,
-            forced: None,
-            ..force(5, 4, &last, &[0, 1])
-        };
-        assert_eq!(
-            check(&knowledge, &elected),
-            Err(CandidateError::Lost(NodeId(4))),
-            "a lost node stays lost"
-        );
+        assert_eq!(check(&knowledge, &force(4, 4, &last, &[0, 1])), Err(CandidateError::Epoch(Epoch(4))));
+        let elected = Layout { members: self::newest().members, forced: None, ..force(5, 4, &last, &[0, 1]) };
+        assert_eq!(check(&knowledge, &elected), Err(CandidateError::Lost(NodeId(4))), "a lost node stays lost");
     }
 
     #[test]

@@ -58,11 +58,8 @@ impl FencingState {
         if is_ahead && !ignores_view {
             return Err(Refusal::Stale(local_view));
         }
-        let view = if ignores_view || R::has_flaw(Flaw::ViewNotAdopted) {
-            local_view
-        } else {
-            local_view.join(requested)
-        };
+        let view =
+            if ignores_view || R::has_flaw(Flaw::ViewNotAdopted) { local_view } else { local_view.join(requested) };
         // Layouts are learned in order and never discarded, so a node that knows the newest one knows all earlier ones.
         let is_known = view.hi <= local_view.hi && local_view.hi > LayoutVersion::default();
         if !is_known {

@@ -62,12 +62,7 @@ pub struct Forced {
 impl Forced {
     /// Determines from `knowledge` which partitions may lose data if the nodes in `lost` are declared lost.
     pub fn assess(knowledge: &Knowledge, epoch: Epoch, lost: BTreeSet<NodeId>) -> Self {
-        let mut forced = Forced {
-            epoch,
-            lost,
-            doubtful: BTreeSet::new(),
-            gone: BTreeSet::new(),
-        };
+        let mut forced = Forced { epoch, lost, doubtful: BTreeSet::new(), gone: BTreeSet::new() };
         let Some(newest) = knowledge.newest() else {
             return forced;
         };
@@ -231,10 +226,7 @@ mod tests {
         }
         let lost = [3, 4, 5];
         let (drafted, current) = (assess(&in_transition(), &lost), assess(&migrated, &lost));
-        assert!(
-            !drafted.covers(&current),
-            "partitions that were at risk now have no survivor"
-        );
+        assert!(!drafted.covers(&current), "partitions that were at risk now have no survivor");
     }
 
     #[test]
@@ -312,10 +304,7 @@ mod tests {
     #[test]
     fn node_rejects_requests_once_it_learns_that_it_is_lost() {
         let knowledge = with_forced_layout(Knowledge::of(first_layout()), &[1], &[2, 3, 4]);
-        let view = View {
-            lo: LayoutVersion(1),
-            hi: LayoutVersion(2),
-        };
+        let view = View { lo: LayoutVersion(1), hi: LayoutVersion(2) };
         let admit = |node| knowledge.admit::<Sound>(NodeId(node), P, view).map(|_| ());
         assert_eq!(admit(1), Err(Refusal::NotOwner(view)));
         assert_eq!(admit(2), Ok(()));

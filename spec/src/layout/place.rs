@@ -34,11 +34,7 @@ impl Layout {
             }
         }
         let assignment = placement.to_member_indices(&self.members);
-        Ok(Layout {
-            assignment: assignment.expect("the placement uses only members"),
-            proof: placement.proof,
-            ..self
-        })
+        Ok(Layout { assignment: assignment.expect("the placement uses only members"), proof: placement.proof, ..self })
     }
 
     /// Gives the owners the slots that they had in `earlier`, which has the same code.
@@ -48,10 +44,7 @@ impl Layout {
             *owners = in_slots(owners, &self.inherited_slots(Some(earlier), partition), partition);
         }
         let assignment = placement.to_member_indices(&self.members);
-        Layout {
-            assignment: assignment.expect("the placement uses only members"),
-            ..self
-        }
+        Layout { assignment: assignment.expect("the placement uses only members"), ..self }
     }
 
     /// Verifies that the witness is in every partition, and that the other replicas are placed optimally.
@@ -73,10 +66,7 @@ impl Layout {
     /// Verifies that the owners that stay keep their slots. Another slot would make them rebuild their fragments.
     pub(super) fn check_slots(&self, before: Option<&Layout>) -> Result<(), Violation> {
         let moves_a_slot = |partition: &Partition| {
-            let mut slots = self
-                .inherited_slots(before, *partition)
-                .into_iter()
-                .zip(self.shares(*partition));
+            let mut slots = self.inherited_slots(before, *partition).into_iter().zip(self.shares(*partition));
             slots.any(|(old, (new, _))| old != new && self.holds(old, *partition))
         };
         let moved = self.row_partitions().find(moves_a_slot);
@@ -101,11 +91,7 @@ impl Layout {
             Some(code) => Some(usize::from(code.parity())).filter(|limit| requirements.can_limit_zones_to(*limit)),
             None => assign::zone_limit(&requirements),
         };
-        Inputs {
-            requirements,
-            history,
-            zone_limit,
-        }
+        Inputs { requirements, history, zone_limit }
     }
 
     fn partition_barred_to_witness(&self) -> Option<Partition> {
@@ -127,16 +113,9 @@ impl Layout {
 fn in_slots(owners: &[NodeId], inherited: &[NodeId], partition: Partition) -> Vec<NodeId> {
     let kept = |slot: usize| inherited.get(slot).copied().filter(|owner| owners.contains(owner));
     let slots: Vec<Option<NodeId>> = (0..owners.len()).map(kept).collect();
-    let mut new: Vec<NodeId> = owners
-        .iter()
-        .copied()
-        .filter(|owner| !slots.contains(&Some(*owner)))
-        .collect();
+    let mut new: Vec<NodeId> = owners.iter().copied().filter(|owner| !slots.contains(&Some(*owner))).collect();
     let rotation = usize::from(partition.0) % new.len().max(1);
     new.rotate_left(rotation);
     let mut new = new.into_iter();
-    slots
-        .into_iter()
-        .filter_map(|kept| kept.or_else(|| new.next()))
-        .collect()
+    slots.into_iter().filter_map(|kept| kept.or_else(|| new.next())).collect()
 }

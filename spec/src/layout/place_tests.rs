@@ -45,10 +45,7 @@ fn new_code_spreads_every_slot_over_all_nodes() {
         assert_eq!((layout.code(), layout.check(None)), (Some(code), Ok(())));
         for slot in 0..width {
             let count = layout.assignment.iter().filter(|entry| entry[slot] == 0).count();
-            assert!(
-                count.abs_diff(64 / width) <= 1,
-                "{code}: slot {slot} in {count} partitions"
-            );
+            assert!(count.abs_diff(64 / width) <= 1, "{code}: slot {slot} in {count} partitions");
         }
     }
 }
@@ -84,23 +81,12 @@ fn zone_holds_at_most_m_slots_whenever_that_is_possible() {
         (Code::FourTwo, "aaabbc", false),
     ];
     for (code, zones, is_possible) in cases {
-        for redundancy in [
-            ZoneRedundancy::Maximum,
-            ZoneRedundancy::AtLeast(1),
-            ZoneRedundancy::AtLeast(2),
-        ] {
-            let coded = LayoutRequirements {
-                redundancy,
-                ..cluster(zones, Some(code))
-            };
+        for redundancy in [ZoneRedundancy::Maximum, ZoneRedundancy::AtLeast(1), ZoneRedundancy::AtLeast(2)] {
+            let coded = LayoutRequirements { redundancy, ..cluster(zones, Some(code)) };
             let copies = first(cluster(zones, None), 16).unwrap();
             let converted = next(&copies, |requirements| *requirements = coded.clone());
             for layout in [first(coded, 16).unwrap(), converted] {
-                assert_eq!(
-                    layout.zones_beyond_parity().is_empty(),
-                    is_possible,
-                    "{code} on {zones}"
-                );
+                assert_eq!(layout.zones_beyond_parity().is_empty(), is_possible, "{code} on {zones}");
             }
         }
     }
@@ -123,10 +109,7 @@ fn witness_holds_nothing_with_fewer_than_three_replicas() {
     let before = first(cluster("awb", None), 4).unwrap();
     let after = next(&before, |requirements| requirements.replication_factor = 2);
     assert!(!after.has_shares() && after.assignment.iter().all(|entry| entry[..] == [0, 2]));
-    assert_eq!(
-        next(&after, |requirements| requirements.replication_factor = 3).assignment,
-        before.assignment
-    );
+    assert_eq!(next(&after, |requirements| requirements.replication_factor = 3).assignment, before.assignment);
 }
 
 #[test]
@@ -135,8 +118,5 @@ fn witness_is_neither_left_out_nor_assigned_a_barred_partition() {
     let requirements = layout.requirements().without_offline(|node| node == NodeId(3));
     assert_eq!(requirements, layout.requirements());
     let barred = BTreeMap::from([(Partition(2), BTreeSet::from([NodeId(3)]))]);
-    assert_eq!(
-        successor(&layout, requirements, barred),
-        Err(AssignError::Stuck(Partition(2)))
-    );
+    assert_eq!(successor(&layout, requirements, barred), Err(AssignError::Stuck(Partition(2))));
 }

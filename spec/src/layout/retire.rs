@@ -253,10 +253,7 @@ mod tests {
             .retire(&Certificate::of::<Sound>(&knowledge, NodeId(1), P, LayoutVersion(2), synced(&[2, 3])).unwrap());
         assert_eq!(droppable(&knowledge, 1, &[2, 3]), None);
         assert_eq!(droppable(&knowledge, 2, &[2, 3, 4]), None, "node 2 is still an owner");
-        assert_eq!(
-            droppable(&knowledge, 1, &[2, 3, 4]).unwrap().entered(),
-            LayoutVersion(1)
-        );
+        assert_eq!(droppable(&knowledge, 1, &[2, 3, 4]).unwrap().entered(), LayoutVersion(1));
     }
 
     #[test]

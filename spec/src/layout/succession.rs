@@ -70,11 +70,7 @@ fn substitution(newest: &Layout, draft: Layout) -> Option<Layout> {
         bottleneck: bottleneck.filter_map(|node| substitutes.get(node).copied()).collect(),
         ..Proof::default()
     };
-    let next = Layout {
-        assignment,
-        proof,
-        ..draft
-    };
+    let next = Layout { assignment, proof, ..draft };
     matches!(next.check(Some(newest)), Ok(()) | Err(Violation::Size)).then_some(next)
 }
 
@@ -113,18 +109,11 @@ mod tests {
 
     fn member(id: u64, zone: u64, gigabytes: u64) -> Member {
         let capacity_bytes = gigabytes << 30;
-        Member {
-            role: Role::Storage { capacity_bytes },
-            ..Member::test(id, &format!("zone-{zone}"))
-        }
+        Member { role: Role::Storage { capacity_bytes }, ..Member::test(id, &format!("zone-{zone}")) }
     }
 
     fn requirements(members: Vec<Member>, replication_factor: u8, code: Option<Code>) -> LayoutRequirements {
-        let mut requirements = LayoutRequirements {
-            members,
-            replication_factor,
-            redundancy: ZoneRedundancy::Maximum,
-        };
+        let mut requirements = LayoutRequirements { members, replication_factor, redundancy: ZoneRedundancy::Maximum };
         requirements.set_code(code);
         requirements
     }

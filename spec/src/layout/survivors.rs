@@ -96,10 +96,7 @@ mod tests {
         let forced = Forced::assess(knowledge, Epoch(1), lost.iter().copied().map(NodeId).collect());
         forced.surviving_data(knowledge, partition, false, |node| {
             let (synced, complete_until_us) = replicas[node.0 as usize - 1];
-            SurvivingReplica {
-                synced: LayoutVersion(synced),
-                complete_until_us,
-            }
+            SurvivingReplica { synced: LayoutVersion(synced), complete_until_us }
         })
     }
 

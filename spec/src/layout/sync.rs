@@ -76,11 +76,7 @@ enum Phase<K, V, R> {
     /// The settled rows of the page are being copied.
     Copying(Page<K>),
     /// The unsettled rows of the page are being settled, one at a time.
-    Settling {
-        page: Page<K>,
-        key: K,
-        settle: Settle<V, R>,
-    },
+    Settling { page: Page<K>, key: K, settle: Settle<V, R> },
     /// The sync has finished.
     Done,
     /// The gates and fences of a page are being stored. The next page starts at `next`; after the last, `watermark` is
@@ -323,10 +319,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
     fn pull(&mut self) -> SyncStep<K, V> {
         self.round += 1;
         self.phase = Phase::Pulling(BTreeMap::new());
-        SyncStep::Pull {
-            round: self.round,
-            from: self.from.clone(),
-        }
+        SyncStep::Pull { round: self.round, from: self.from.clone() }
     }
 
     /// Once a quorum has replied, stores the gates or adopts the highest watermark if necessary, and then evaluates the
@@ -337,11 +330,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         };
         let quorum_reduction = if R::has_flaw(Flaw::SyncFromOne) { usize::MAX } else { 0 };
         let vote = |node| {
-            if pages.contains_key(&node) {
-                Vote::Yes
-            } else {
-                Vote::Open
-            }
+            if pages.contains_key(&node) { Vote::Yes } else { Vote::Open }
         };
         if self.sources.pulled.verdict_short_of(quorum_reduction, vote) != Verdict::Reached {
             return SyncStep::Wait;
@@ -352,9 +341,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
         if let Some((_, end)) = &self.gates {
             let next = common_bound(pages).filter(|bound| bound < end);
             let keys = keys(pages, Some(next.as_ref().unwrap_or(end))).into_iter();
-            let gates: Vec<_> = keys
-                .filter_map(|key| newest_gate(pages, &key).map(|gate| (key, gate)))
-                .collect();
+            let gates: Vec<_> = keys.filter_map(|key| newest_gate(pages, &key).map(|gate| (key, gate))).collect();
             if gates.is_empty() {
                 return self.after_gates(next, watermark);
             }
@@ -393,11 +380,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             }
         }
         self.phase = Phase::Copying(Page { unsettled, bound });
-        if copies.is_empty() {
-            self.next_row()
-        } else {
-            SyncStep::Copy(copies)
-        }
+        if copies.is_empty() { self.next_row() } else { SyncStep::Copy(copies) }
     }
 
     fn next_row(&mut self) -> SyncStep<K, V> {

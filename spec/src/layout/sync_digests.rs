@@ -49,21 +49,14 @@ impl Sources {
         local: &Tree,
         summaries: &BTreeMap<NodeId, Summary>,
     ) -> Option<DigestComparison> {
-        let quorum_reduction = if R::has_flaw(Flaw::ComparedToOne) {
-            usize::MAX
-        } else {
-            0
-        };
+        let quorum_reduction = if R::has_flaw(Flaw::ComparedToOne) { usize::MAX } else { 0 };
         let remaining = differing_leaves(local, summaries, |is_counted| {
             let vote = |node| if is_counted(node) { Vote::Yes } else { Vote::No };
             self.pulled.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
         })?;
         let watermarks = summaries.values().map(|summary| summary.watermark);
         Some(DigestComparison {
-            watermark: watermarks
-                .filter(|_| !R::has_flaw(Flaw::FloorNotSynced))
-                .max()
-                .unwrap_or_default(),
+            watermark: watermarks.filter(|_| !R::has_flaw(Flaw::FloorNotSynced)).max().unwrap_or_default(),
             remaining,
             announcement: self.announcement(),
         })

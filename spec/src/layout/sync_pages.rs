@@ -55,10 +55,7 @@ pub(super) fn common_bound<K: Ord + Clone, V>(pages: &Pages<K, V>) -> Option<K> 
 /// The keys below the bound that are in any page.
 pub(super) fn keys<K: Ord + Clone, V>(pages: &Pages<K, V>, bound: Option<&K>) -> Vec<K> {
     let page_keys = pages.values().flat_map(|page| page.rows.iter().map(|(key, _)| key));
-    let mut keys: Vec<K> = page_keys
-        .filter(|key| bound.is_none_or(|bound| *key < bound))
-        .cloned()
-        .collect();
+    let mut keys: Vec<K> = page_keys.filter(|key| bound.is_none_or(|bound| *key < bound)).cloned().collect();
     keys.sort();
     keys.dedup();
     keys
@@ -73,17 +70,8 @@ pub(super) fn newest_gate<K: Ord, V: Value>(pages: &Pages<K, V>, key: &K) -> Opt
 /// Evaluates a row on the pages, which must come from a majority of each set.
 pub(super) fn row_state<K: Ord, V: Value, R: Rules>(sets: &ReplicaSets, pages: &Pages<K, V>, key: &K) -> RowState<V> {
     let cells: BTreeMap<NodeId, Cell<V>> = pages.iter().map(|(node, page)| (*node, cell(page, key))).collect();
-    let newest = cells
-        .values()
-        .filter_map(|cell| cell.accepted.clone())
-        .max_by_key(|accepted| accepted.ballot);
-    let in_set = |set: &[NodeId]| {
-        cells
-            .iter()
-            .filter(|(node, _)| set.contains(node))
-            .map(|(_, cell)| cell)
-            .collect()
-    };
+    let newest = cells.values().filter_map(|cell| cell.accepted.clone()).max_by_key(|accepted| accepted.ballot);
+    let in_set = |set: &[NodeId]| cells.iter().filter(|(node, _)| set.contains(node)).map(|(_, cell)| cell).collect();
     if newest.as_ref().is_some_and(keeps_stamp) && !R::has_flaw(Flaw::GateSettled) {
         return RowState::Settled(newest);
     }

@@ -83,11 +83,7 @@ impl Sources {
 
     /// The announcement that the node sends when the sync has finished.
     pub fn announcement(&self) -> Announcement {
-        Announcement {
-            node: self.me,
-            partition: self.partition,
-            version: self.view.hi,
-        }
+        Announcement { node: self.me, partition: self.partition, version: self.view.hi }
     }
 
     /// The replica sets to pull from. A page needs a majority of each.

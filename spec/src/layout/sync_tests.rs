@@ -32,27 +32,15 @@ fn stamp(time: u64) -> Stamp {
 }
 
 fn value(time: u64, text: &'static str) -> Accepted<Text> {
-    Accepted {
-        ballot: stamp(time),
-        op: OpId([time as u8; 16]),
-        base: None,
-        content: Content::Value(Text(text)),
-    }
+    Accepted { ballot: stamp(time), op: OpId([time as u8; 16]), base: None, content: Content::Value(Text(text)) }
 }
 
 fn cell(promised: u64, accepted: Option<Accepted<Text>>) -> Cell<Text> {
-    Cell {
-        promised: stamp(promised),
-        accepted,
-    }
+    Cell { promised: stamp(promised), accepted }
 }
 
 fn pulled_page(rows: Vec<(u8, Cell<Text>)>, bound: Option<u8>) -> Pulled<u8, Text> {
-    Pulled {
-        rows,
-        bound,
-        watermark: stamp(3),
-    }
+    Pulled { rows, bound, watermark: stamp(3) }
 }
 
 fn started_sync(knowledge: &Knowledge, health: Health) -> Sync<u8, Text, Sound> {
@@ -68,27 +56,16 @@ fn settled_rows_are_copied_page_by_page() {
     let accepted_value = value(5, "a");
     let page = |bound| pulled_page(vec![(7, cell(5, Some(accepted_value.clone())))], bound);
     assert_eq!(sync.on_pulled(1, NodeId(1), page(Some(9))), SyncStep::Wait);
-    assert_eq!(
-        sync.on_pulled(1, ME, page(None)),
-        SyncStep::Wait,
-        "node 4 is not an owner in layout 1"
-    );
+    assert_eq!(sync.on_pulled(1, ME, page(None)), SyncStep::Wait, "node 4 is not an owner in layout 1");
     assert_eq!(sync.on_pulled(1, NodeId(3), page(None)), SyncStep::Raise(stamp(3)));
     assert_eq!(sync.on_raised(), SyncStep::Copy(vec![(7, accepted_value)]));
-    let next = SyncStep::Pull {
-        round: 2,
-        from: Some(9),
-    };
+    let next = SyncStep::Pull { round: 2, from: Some(9) };
     assert_eq!(sync.on_copied(Vec::new()), next);
     sync.on_pulled(2, NodeId(2), pulled_page(Vec::new(), None));
     let SyncStep::Done(synced) = sync.on_pulled(2, NodeId(3), pulled_page(Vec::new(), None)) else {
         panic!("the sync should have finished")
     };
-    let announcement = Announcement {
-        node: ME,
-        partition: P,
-        version: LayoutVersion(2),
-    };
+    let announcement = Announcement { node: ME, partition: P, version: LayoutVersion(2) };
     assert_eq!(synced.announcement(), announcement);
 }
 
@@ -96,50 +73,26 @@ fn settled_rows_are_copied_page_by_page() {
 fn row_with_a_higher_promise_is_settled_on_a_quorum_with_the_syncing_node() {
     let mut sync = started_sync(&in_transition(), Health::Whole);
     let accepted_value = value(5, "a");
-    sync.on_pulled(
-        1,
-        NodeId(1),
-        pulled_page(vec![(7, cell(5, Some(accepted_value.clone())))], None),
-    );
-    sync.on_pulled(
-        1,
-        NodeId(2),
-        pulled_page(vec![(7, cell(8, Some(accepted_value.clone())))], None),
-    );
+    sync.on_pulled(1, NodeId(1), pulled_page(vec![(7, cell(5, Some(accepted_value.clone())))], None));
+    sync.on_pulled(1, NodeId(2), pulled_page(vec![(7, cell(8, Some(accepted_value.clone())))], None));
     let step = sync.on_raised();
     assert_eq!(step, SyncStep::Again { above: stamp(8) });
-    let SyncStep::Ask(7, prepare) = sync.again(stamp(9)) else {
-        panic!("expected a prepare request")
-    };
+    let SyncStep::Ask(7, prepare) = sync.again(stamp(9)) else { panic!("expected a prepare request") };
     for node in [1, 2, 3] {
-        let promise = Reply::Promise {
-            accepted: Some(accepted_value.clone()),
-            watermark: Stamp::ZERO,
-        };
+        let promise = Reply::Promise { accepted: Some(accepted_value.clone()), watermark: Stamp::ZERO };
         assert_eq!(sync.on_reply(prepare.round, NodeId(node), promise), SyncStep::Wait);
     }
-    let SyncStep::Ask(7, accept) = sync.on_reply(
-        prepare.round,
-        ME,
-        Reply::Promise {
-            accepted: None,
-            watermark: Stamp::ZERO,
-        },
-    ) else {
+    let SyncStep::Ask(7, accept) =
+        sync.on_reply(prepare.round, ME, Reply::Promise { accepted: None, watermark: Stamp::ZERO })
+    else {
         panic!("expected an accept request after a quorum of promises")
     };
-    let settled = Accepted {
-        base: Some(stamp(5)),
-        ..accepted_value.with_ballot(stamp(9))
-    };
+    let settled = Accepted { base: Some(stamp(5)), ..accepted_value.with_ballot(stamp(9)) };
     assert_eq!(accept.request, Request::Accept(settled));
     for node in [1, 2, 3] {
         assert_eq!(sync.on_reply(accept.round, NodeId(node), Reply::Accept), SyncStep::Wait);
     }
-    assert!(matches!(
-        sync.on_reply(accept.round, ME, Reply::Accept),
-        SyncStep::Done(_)
-    ));
+    assert!(matches!(sync.on_reply(accept.round, ME, Reply::Accept), SyncStep::Done(_)));
 }
 
 #[test]
@@ -162,10 +115,7 @@ fn newer_view_discards_the_pulled_pages() {
     let restart = sync.on_view(Sources::of::<Sound>(&knowledge, ME, P, Health::Whole));
     assert_eq!(restart, SyncStep::Pull { round: 2, from: None });
     assert_eq!(sync.sources().pull_nodes(), [2, 3, 4].map(NodeId).to_vec());
-    assert_eq!(
-        sync.on_pulled(2, NodeId(3), pulled_page(Vec::new(), None)),
-        SyncStep::Wait
-    );
+    assert_eq!(sync.on_pulled(2, NodeId(3), pulled_page(Vec::new(), None)), SyncStep::Wait);
 }
 
 #[test]
@@ -190,10 +140,7 @@ fn summary(node: u64, rows: &[KeyedRow]) -> Summary {
         }
     }
     tree.salt_leaves(&unsettled, NodeId(node));
-    Summary {
-        tree,
-        watermark: stamp(node),
-    }
+    Summary { tree, watermark: stamp(node) }
 }
 
 #[test]
@@ -202,9 +149,7 @@ fn leaves_that_match_a_majority_are_not_pulled() {
     let shared_rows = [(1, cell(5, Some(value(5, "a")))), (2, cell(7, Some(value(7, "b"))))];
     let local = summary(4, &shared_rows).tree;
     let compare = |summaries: &[(u64, &[KeyedRow])]| {
-        let summaries = summaries
-            .iter()
-            .map(|(node, rows)| (NodeId(*node), summary(*node, rows)));
+        let summaries = summaries.iter().map(|(node, rows)| (NodeId(*node), summary(*node, rows)));
         sources.compare::<Sound>(&local, &summaries.collect())
     };
     assert_eq!(compare(&[(2, &shared_rows)]), None, "one source is not a majority");
@@ -212,29 +157,20 @@ fn leaves_that_match_a_majority_are_not_pulled() {
     for others in [&shared_rows[..], &[]] {
         let comparison = compare(&[(1, others), (2, &shared_rows), (3, &shared_rows)]).unwrap();
         assert_eq!(comparison.watermark(), stamp(3));
-        assert_eq!(
-            comparison.on_raised().map(|synced| synced.announcement()),
-            Some(sources.announcement())
-        );
+        assert_eq!(comparison.on_raised().map(|synced| synced.announcement()), Some(sources.announcement()));
     }
     let leaves_of = |keys: &[u8]| keys.iter().map(|key| Leaf::of(&[*key])).collect::<LeafSet>();
     let newer = [shared_rows[0].clone(), (2, cell(8, Some(value(8, "c"))))];
     let promised = [shared_rows[0].clone(), (2, cell(8, Some(value(7, "b"))))];
     for differing in [&newer[..], &promised, &shared_rows[..1]] {
         let comparison = compare(&[(2, &shared_rows), (3, differing)]).unwrap();
-        assert_eq!(
-            (comparison.on_raised(), *comparison.remaining_leaves()),
-            (None, leaves_of(&[2]))
-        );
+        assert_eq!((comparison.on_raised(), *comparison.remaining_leaves()), (None, leaves_of(&[2])));
     }
     // All replicas hold the same value with the same promise above it, so the row must still be settled.
     let local = summary(4, &promised).tree;
     let summaries = [1, 2, 3].map(|node| (NodeId(node), summary(node, &promised)));
     let comparison = sources.compare::<Sound>(&local, &summaries.into()).unwrap();
-    assert_eq!(
-        (comparison.on_raised(), *comparison.remaining_leaves()),
-        (None, leaves_of(&[2]))
-    );
+    assert_eq!((comparison.on_raised(), *comparison.remaining_leaves()), (None, leaves_of(&[2])));
 }
 
 #[test]
@@ -247,10 +183,7 @@ fn node_that_is_its_own_only_source_skips_references_but_no_rows() {
     let local = summary(4, &[(2, cell(8, Some(value(7, "b"))))]);
     let summaries = [(ME, local.clone())].into();
     let rows = sources.compare::<Sound>(&local.tree, &summaries).unwrap();
-    assert_eq!(
-        (rows.on_raised(), *rows.remaining_leaves()),
-        (None, Leaf::all().collect())
-    );
+    assert_eq!((rows.on_raised(), *rows.remaining_leaves()), (None, Leaf::all().collect()));
     let references = sources.compare_references::<Sound>(&local.tree, &summaries).unwrap();
     assert!(references.on_raised().is_some());
 }
@@ -277,10 +210,7 @@ fn entering_node_stores_the_newest_gates_of_every_page_before_it_opens() {
     let page = pulled_page(vec![gate(10, 4), gate(11, 6)], Some(12));
     assert_eq!(sync.on_pulled(1, NodeId(1), page), SyncStep::Wait);
     let step = sync.on_pulled(1, NodeId(2), pulled_page(vec![gate(10, 5), gate(13, 7)], Some(25)));
-    assert_eq!(
-        step,
-        SyncStep::Copy(vec![(10, value(5, "gate")), (11, value(6, "gate"))])
-    );
+    assert_eq!(step, SyncStep::Copy(vec![(10, value(5, "gate")), (11, value(6, "gate"))]));
     assert_eq!(sync.on_copied(Vec::new()), pull(2, Some(12)));
 
     let page = || pulled_page(vec![gate(13, 7), (25, cell(8, Some(value(8, "object"))))], Some(26));
@@ -294,10 +224,7 @@ fn entering_node_stores_the_newest_gates_of_every_page_before_it_opens() {
 #[test]
 fn entering_node_opens_after_one_round_if_there_are_no_gates() {
     let mut sync = entering_sync();
-    assert_eq!(
-        sync.on_pulled(1, NodeId(1), pulled_page(Vec::new(), Some(20))),
-        SyncStep::Wait
-    );
+    assert_eq!(sync.on_pulled(1, NodeId(1), pulled_page(Vec::new(), Some(20))), SyncStep::Wait);
     let step = sync.on_pulled(1, NodeId(2), pulled_page(Vec::new(), None));
     assert_eq!(step, SyncStep::Raise(stamp(3)));
 }
@@ -313,16 +240,11 @@ fn entering_node_pulls_all_gates_again_when_its_view_rises() {
 /// A sync that has requested promises for its only row, and the round of that request.
 fn settling_sync() -> (Sync<u8, Text, Sound>, u32) {
     let mut sync = started_sync(&in_transition(), Health::Whole);
-    assert_eq!(
-        (sync.on(SyncInput::SetAside), sync.settling_sets()),
-        (SyncStep::Wait, None)
-    );
+    assert_eq!((sync.on(SyncInput::SetAside), sync.settling_sets()), (SyncStep::Wait, None));
     sync.on_pulled(1, NodeId(1), pulled_page(vec![(7, cell(5, Some(value(5, "a"))))], None));
     sync.on_pulled(1, NodeId(2), pulled_page(Vec::new(), None));
     sync.on_raised();
-    let SyncStep::Ask(7, prepare) = sync.again(stamp(9)) else {
-        panic!("expected a prepare request")
-    };
+    let SyncStep::Ask(7, prepare) = sync.again(stamp(9)) else { panic!("expected a prepare request") };
     assert_eq!(sync.settling_sets().unwrap().members(), [1, 2, 3, 4].map(NodeId));
     (sync, prepare.round)
 }
@@ -331,10 +253,7 @@ fn settling_sync() -> (Sync<u8, Text, Sound>, u32) {
 fn unstored_vote_counts_only_in_the_older_layout() {
     let has_quorum = |full, rounds_ago, others: &[u64]| {
         let (mut sync, round) = settling_sync();
-        let promise = || Reply::Promise {
-            accepted: None,
-            watermark: Stamp::ZERO,
-        };
+        let promise = || Reply::Promise { accepted: None, watermark: Stamp::ZERO };
         sync.on(SyncInput::Unstored(round - rounds_ago, NodeId(full), promise()));
         (others.iter()).any(|node| matches!(sync.on_reply(round, NodeId(*node), promise()), SyncStep::Ask(..)))
     };

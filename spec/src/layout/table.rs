@@ -138,10 +138,7 @@ impl Layout {
     pub fn is_block_partition(&self, partition: Partition) -> bool {
         let entry_count = self.entry_count();
         // Twice the maximum number of entries would overflow a `u16`.
-        partition
-            .0
-            .checked_sub(entry_count)
-            .is_some_and(|entry| entry < entry_count)
+        partition.0.checked_sub(entry_count).is_some_and(|entry| entry < entry_count)
     }
 
     /// All row and block partitions.
@@ -179,11 +176,7 @@ impl Layout {
     /// Whether the node is a replica of the partition.
     pub fn holds(&self, node: NodeId, partition: Partition) -> bool {
         let mut members = self.member_indices(partition).iter();
-        members.any(|index| {
-            self.members
-                .get(usize::from(*index))
-                .is_some_and(|member| member.id == node)
-        })
+        members.any(|index| self.members.get(usize::from(*index)).is_some_and(|member| member.id == node))
     }
 
     /// The member with this ID.
@@ -291,10 +284,7 @@ impl FieldHasher {
 impl Member {
     /// A storage node with a capacity of 1 TiB.
     pub(crate) fn test(id: u64, zone: &str) -> Self {
-        Member {
-            id: NodeId(id),
-            ..Member::storage([0; 32], [0; 16], zone, 1 << 40)
-        }
+        Member { id: NodeId(id), ..Member::storage([0; 32], [0; 16], zone, 1 << 40) }
     }
 }
 
@@ -304,10 +294,7 @@ impl Layout {
     pub(crate) fn test(nodes: u64, partitions: u32, replicas: &[u16]) -> Self {
         let members = (1..=nodes).map(|id| Member::test(id, "z")).collect();
         let base = super::initial(members, 3, partitions).expect("enough nodes for three replicas");
-        Layout {
-            assignment: alloc::vec![replicas.to_vec(); base.assignment.len()],
-            ..base
-        }
+        Layout { assignment: alloc::vec![replicas.to_vec(); base.assignment.len()], ..base }
     }
 
     /// The successor of this layout, in which every partition has these member indices.
@@ -323,7 +310,5 @@ impl Layout {
 
 /// The first eight bytes of a hash, as a big-endian number.
 pub(super) fn leading_u64(hash: &[u8]) -> u64 {
-    hash.iter()
-        .take(8)
-        .fold(0, |number, byte| number << 8 | u64::from(*byte))
+    hash.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte))
 }

@@ -71,9 +71,7 @@ pub fn apply_update<R: Rules>(
             delta.raised.extend((lo > before).then_some((*partition, lo)));
         }
         LayoutUpdate::Synced(received) => {
-            let new = received
-                .iter()
-                .filter(|announcement| synced_nodes.record(knowledge, announcement));
+            let new = received.iter().filter(|announcement| synced_nodes.record(knowledge, announcement));
             delta.heard = new.copied().collect();
             // Only announcements can complete a certificate: none are recorded for a layout before it is learned.
             let partitions: BTreeSet<Partition> =
@@ -117,29 +115,16 @@ mod tests {
     }
 
     fn synced(node: u64) -> Announcement {
-        Announcement {
-            node: NodeId(node),
-            partition: P,
-            version: LayoutVersion(2),
-        }
+        Announcement { node: NodeId(node), partition: P, version: LayoutVersion(2) }
     }
 
     #[test]
     fn delta_omits_known_layouts_and_updates_that_arrive_early() {
         let layout1 = Layout::test(4, 1, &[0, 1, 2]);
-        let (layout2, layout3) = (
-            layout1.followed_by(&[1, 2, 3]),
-            layout1.followed_by(&[1, 2, 3]).followed_by(&[0, 1, 2]),
-        );
-        let mut node = Node {
-            knowledge: Knowledge::of(layout1.clone()),
-            synced_nodes: AnnouncementSet::default(),
-        };
-        assert!(
-            node.apply(LayoutUpdate::Elected(vec![layout3.clone()]))
-                .unwrap()
-                .is_empty()
-        );
+        let (layout2, layout3) =
+            (layout1.followed_by(&[1, 2, 3]), layout1.followed_by(&[1, 2, 3]).followed_by(&[0, 1, 2]));
+        let mut node = Node { knowledge: Knowledge::of(layout1.clone()), synced_nodes: AnnouncementSet::default() };
+        assert!(node.apply(LayoutUpdate::Elected(vec![layout3.clone()])).unwrap().is_empty());
         assert!(node.apply(LayoutUpdate::Synced(vec![synced(2)])).unwrap().is_empty());
         let all_layouts = LayoutUpdate::Elected(vec![layout1.clone(), layout2, layout3]);
         let learned = vec![LayoutVersion(2), LayoutVersion(3)];
@@ -157,22 +142,11 @@ mod tests {
             let mut knowledge = Knowledge::of(layout1.clone());
             knowledge.learn(layout1.followed_by(&[1, 2, 3])).unwrap();
             let synced_nodes = AnnouncementSet::default();
-            Node {
-                knowledge,
-                synced_nodes,
-            }
+            Node { knowledge, synced_nodes }
         };
         let mut informed = node();
-        assert!(
-            informed
-                .apply(LayoutUpdate::Synced(vec![synced(2)]))
-                .unwrap()
-                .raised
-                .is_empty()
-        );
-        let delta = informed
-            .apply(LayoutUpdate::Synced(vec![synced(2), synced(1), synced(4)]))
-            .unwrap();
+        assert!(informed.apply(LayoutUpdate::Synced(vec![synced(2)])).unwrap().raised.is_empty());
+        let delta = informed.apply(LayoutUpdate::Synced(vec![synced(2), synced(1), synced(4)])).unwrap();
         assert_eq!((delta.heard, delta.raised), (vec![synced(4)], raised.clone()));
         let (lo, hi) = (LayoutVersion(2), LayoutVersion(2));
         let newer_view = LayoutUpdate::Viewed(P, View { lo, hi });

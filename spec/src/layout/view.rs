@@ -91,10 +91,7 @@ pub enum LearnError {
 impl View {
     /// The component-wise maximum of two views.
     pub fn join(self, other: View) -> View {
-        View {
-            lo: self.lo.max(other.lo),
-            hi: self.hi.max(other.hi),
-        }
+        View { lo: self.lo.max(other.lo), hi: self.hi.max(other.hi) }
     }
 
     /// Whether this view is older than `other` in either component.
@@ -106,12 +103,7 @@ impl View {
 impl Admitted {
     /// Creates the proof. Only epoch fencing may call this.
     pub(super) fn new(partition: Partition, view: View, entered: LayoutVersion, raises_view: bool) -> Self {
-        Admitted {
-            partition,
-            view,
-            entered,
-            raises_view,
-        }
+        Admitted { partition, view, entered, raises_view }
     }
 
     /// The partition that the request can access.
@@ -155,10 +147,7 @@ impl Knowledge {
     pub fn decree(&self) -> Decree {
         let mut decrees = self.newest_first().filter_map(|layout| {
             let epoch = layout.forced.as_ref()?.epoch;
-            Some(Decree {
-                epoch,
-                layout: layout.hash(),
-            })
+            Some(Decree { epoch, layout: layout.hash() })
         });
         decrees.next().unwrap_or_default()
     }
@@ -187,10 +176,7 @@ impl Knowledge {
     pub fn view(&self, partition: Partition) -> View {
         let oldest = self.layouts.keys().next().copied().unwrap_or_default();
         let lo = self.lo.get(&partition).copied().unwrap_or(oldest);
-        View {
-            lo,
-            hi: self.layouts.keys().next_back().copied().unwrap_or_default(),
-        }
+        View { lo, hi: self.layouts.keys().next_back().copied().unwrap_or_default() }
     }
 
     /// The replicas of a partition in every layout of a view. A phase needs a quorum of each set.
@@ -200,11 +186,7 @@ impl Knowledge {
             sets.drain(..sets.len().saturating_sub(1));
         }
         let sets: ReplicaSets = sets.into_iter().collect();
-        if R::has_flaw(Flaw::QuorumOfUnion) {
-            ReplicaSets::new(alloc::vec![sets.members()])
-        } else {
-            sets
-        }
+        if R::has_flaw(Flaw::QuorumOfUnion) { ReplicaSets::new(alloc::vec![sets.members()]) } else { sets }
     }
 
     /// The surviving replicas in every layout of a view, oldest first. Layouts without survivors are skipped.
@@ -246,8 +228,7 @@ impl Knowledge {
     pub(super) fn survivors(&self, partition: Partition, lost: &BTreeSet<NodeId>) -> Vec<SurvivorLevel> {
         let survives = |node: &&NodeId| !lost.contains(node) && !self.lost.contains(node);
         let sets = self.replicas(partition, self.view(partition)).into_iter();
-        sets.map(|set| SurvivorLevel::of(set.iter().filter(survives).count(), set.len()))
-            .collect()
+        sets.map(|set| SurvivorLevel::of(set.iter().filter(survives).count(), set.len())).collect()
     }
 
     fn active(&self, view: View) -> impl Iterator<Item = &Layout> {
@@ -258,11 +239,7 @@ impl Knowledge {
     /// Adds a layout, which must be already known or the successor of the newest known layout.
     pub fn learn(&mut self, layout: Layout) -> Result<Learned, LearnError> {
         if let Some(existing) = self.layouts.get(&layout.version) {
-            return if **existing == layout {
-                Ok(Learned::Known)
-            } else {
-                Err(LearnError::Conflict(layout.version))
-            };
+            return if **existing == layout { Ok(Learned::Known) } else { Err(LearnError::Conflict(layout.version)) };
         }
         if let Some(newest) = self.newest() {
             let next = newest.version.next();
@@ -321,10 +298,7 @@ impl Knowledge {
     /// The state against which the node `me` checks requests for a partition.
     pub fn fencing_state(&self, me: NodeId, partition: Partition) -> FencingState {
         let tenure = self.latest_tenure(me, partition).filter(|_| !self.lost.contains(&me));
-        FencingState {
-            view: self.view(partition),
-            tenure,
-        }
+        FencingState { view: self.view(partition), tenure }
     }
 
     /// Epoch fencing: decides whether the node `me` can serve a request for `partition` that carries the view
@@ -354,10 +328,7 @@ mod tests {
     }
 
     fn view(lo: u64, hi: u64) -> View {
-        View {
-            lo: LayoutVersion(lo),
-            hi: LayoutVersion(hi),
-        }
+        View { lo: LayoutVersion(lo), hi: LayoutVersion(hi) }
     }
 
     const P: Partition = Partition(3);
@@ -366,10 +337,7 @@ mod tests {
     fn owner_admits_a_request_with_the_same_view() {
         let (knowledge, _) = three_layouts();
         let admitted = knowledge.admit::<Sound>(NodeId(2), P, view(1, 1)).unwrap();
-        assert_eq!(
-            (admitted.partition(), admitted.view(), admitted.raises_view()),
-            (P, view(1, 1), false)
-        );
+        assert_eq!((admitted.partition(), admitted.view(), admitted.raises_view()), (P, view(1, 1), false));
         assert_eq!(admitted.entered(), LayoutVersion(1));
     }
 
@@ -377,10 +345,7 @@ mod tests {
     fn request_is_rejected_for_a_stale_view_an_unknown_layout_or_a_non_owner() {
         let (mut knowledge, [_, layout2, _]) = three_layouts();
         let admit = |knowledge: &Knowledge, node, view| knowledge.admit::<Sound>(NodeId(node), P, view);
-        assert_eq!(
-            admit(&knowledge, 2, view(1, 2)),
-            Err(Refusal::NeedLayout(LayoutVersion(2)))
-        );
+        assert_eq!(admit(&knowledge, 2, view(1, 2)), Err(Refusal::NeedLayout(LayoutVersion(2))));
         assert_eq!(admit(&knowledge, 9, view(1, 1)), Err(Refusal::NotOwner(view(1, 1))));
         assert_eq!(knowledge.learn(layout2), Ok(Learned::New));
         assert_eq!(admit(&knowledge, 2, view(1, 1)), Err(Refusal::Stale(view(1, 2))));
@@ -398,15 +363,9 @@ mod tests {
         assert_eq!(knowledge.learn(layout2.clone()), Ok(Learned::New));
         assert_eq!(knowledge.learn(layout2.clone()), Ok(Learned::Known));
         let forged = layout1.followed_by(&[1, 2, 3]);
-        assert_eq!(
-            knowledge.learn(forged.clone()),
-            Err(LearnError::Conflict(LayoutVersion(2)))
-        );
+        assert_eq!(knowledge.learn(forged.clone()), Err(LearnError::Conflict(LayoutVersion(2))));
         let after_forged = forged.followed_by(&[0, 1, 2]);
-        assert_eq!(
-            knowledge.learn(after_forged),
-            Err(LearnError::Conflict(LayoutVersion(2)))
-        );
+        assert_eq!(knowledge.learn(after_forged), Err(LearnError::Conflict(LayoutVersion(2))));
         assert_eq!(knowledge.learn(layout3), Ok(Learned::New));
     }
 
@@ -414,20 +373,11 @@ mod tests {
     fn node_that_reenters_starts_a_new_tenure() {
         let (mut knowledge, [_, layout2, layout3]) = three_layouts();
         let entered = |knowledge: &Knowledge, node| knowledge.entered(NodeId(node), P).map(|version| version.0);
-        assert_eq!(
-            [1, 3, 4].map(|node| entered(&knowledge, node)),
-            [Some(1), Some(1), None]
-        );
+        assert_eq!([1, 3, 4].map(|node| entered(&knowledge, node)), [Some(1), Some(1), None]);
         knowledge.learn(layout2).unwrap();
-        assert_eq!(
-            [1, 3, 4].map(|node| entered(&knowledge, node)),
-            [Some(1), Some(1), Some(2)]
-        );
+        assert_eq!([1, 3, 4].map(|node| entered(&knowledge, node)), [Some(1), Some(1), Some(2)]);
         knowledge.learn(layout3).unwrap();
-        assert_eq!(
-            [1, 3, 4].map(|node| entered(&knowledge, node)),
-            [Some(1), Some(3), Some(2)]
-        );
+        assert_eq!([1, 3, 4].map(|node| entered(&knowledge, node)), [Some(1), Some(3), Some(2)]);
     }
 
     #[test]

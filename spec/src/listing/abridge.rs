@@ -41,8 +41,7 @@ impl<K: AsRef<[u8]>, V: Value> Abridge for Scanned<K, V> {
         let mut omitted = Tombstones::default();
         if self.rows.iter().filter(|(_, row)| is_dead(row)).count() >= min_rows {
             let last = self.rows.pop_if(|_| self.bound.is_some());
-            self.rows
-                .retain(|(key, row)| !omitted.try_add(key.as_ref(), row, u64::MAX));
+            self.rows.retain(|(key, row)| !omitted.try_add(key.as_ref(), row, u64::MAX));
             self.rows.extend(last);
         }
         omitted
@@ -63,10 +62,7 @@ impl<P: Value> Abridge for VersionsPage<P> {
                 let Some(stamp) = id.stamp().filter(|_| is_dead(row)) else {
                     return true;
                 };
-                omitted.insert(
-                    key,
-                    &[&row_digest(row), &stamp.time.to_le_bytes(), &stamp.by.0.to_le_bytes()],
-                );
+                omitted.insert(key, &[&row_digest(row), &stamp.time.to_le_bytes(), &stamp.by.0.to_le_bytes()]);
                 false
             });
             let current = snapshot.current.iter().map(|row| (b'c', row));

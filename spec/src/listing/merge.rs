@@ -29,11 +29,7 @@ pub(super) fn merge<K: Ord + Clone, V: Value, R: Rules>(
         }
         rows.push((key, newest));
     }
-    Page {
-        rows: rows.into_iter().collect(),
-        suspects,
-        bound,
-    }
+    Page { rows: rows.into_iter().collect(), suspects, bound }
 }
 
 /// Consumes the lowest remaining key of all replies, and returns its newest value. Sets `holders` to the replicas that
@@ -42,9 +38,7 @@ fn next_row<K: Ord, V: Value>(
     replies: &mut [(NodeId, RemainingRows<K, V>)],
     holders: &mut Vec<NodeId>,
 ) -> Option<(K, Accepted<V>)> {
-    let keys = replies
-        .iter_mut()
-        .map(|(_, remaining)| remaining.peek().map(|(key, _)| key));
+    let keys = replies.iter_mut().map(|(_, remaining)| remaining.peek().map(|(key, _)| key));
     let (_, first) = keys.zip(0..).filter_map(|(key, index)| Some((key?, index))).min()?;
     let (node, remaining) = replies.get_mut::<usize>(first)?;
     let (key, mut newest) = remaining.next()?;

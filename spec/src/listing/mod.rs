@@ -89,12 +89,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Machine<(NodeId, Scanned<K, V>)> for Li
 impl<K: Ord + Clone, V: Value, R: Rules> Listing<K, V, R> {
     /// Creates a listing whose request is sent to every replica of `sets`.
     pub fn new(sets: ReplicaSets, filter: ReplyFilter) -> Self {
-        Listing {
-            sets: sets.for_reads::<R>(),
-            filter,
-            replies: BTreeMap::new(),
-            rules: PhantomData,
-        }
+        Listing { sets: sets.for_reads::<R>(), filter, replies: BTreeMap::new(), rules: PhantomData }
     }
 
     /// Handles one replica's reply. Any result other than [`ListingStep::Wait`] finishes the listing.
@@ -147,18 +142,12 @@ impl<K: Ord + Clone, V: Value> Page<K, V> {
     pub fn emptiness<R: Rules>(&self) -> Emptiness {
         let is_skipped = |key: &K| R::has_flaw(Flaw::DeletionSkipsSuspects) && self.suspects.contains(key);
         let is_live = |(key, accepted): (&K, &Accepted<V>)| accepted.content.live().is_some() && !is_skipped(key);
-        if self.rows.iter().any(is_live) {
-            Emptiness::Live
-        } else {
-            Emptiness::Empty
-        }
+        if self.rows.iter().any(is_live) { Emptiness::Live } else { Emptiness::Empty }
     }
 
     /// The live rows, in key order. Meaningful once no suspect is left.
     pub fn live(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.rows
-            .iter()
-            .filter_map(|(key, accepted)| Some((key, accepted.content.live()?)))
+        self.rows.iter().filter_map(|(key, accepted)| Some((key, accepted.content.live()?)))
     }
 }
 

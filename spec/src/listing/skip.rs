@@ -85,11 +85,7 @@ pub enum SkipStep<K> {
 impl<K, R: Rules> Skip<K, R> {
     /// Creates a query that is sent to the replicas of `sets`.
     pub fn new(sets: ReplicaSets) -> Self {
-        Skip {
-            sets: sets.for_reads::<R>(),
-            replies: BTreeMap::new(),
-            rules: PhantomData,
-        }
+        Skip { sets: sets.for_reads::<R>(), replies: BTreeMap::new(), rules: PhantomData }
     }
 
     fn is_majority(&self, counts: impl Fn(&TombstoneRun<K>) -> bool) -> bool {

@@ -21,27 +21,15 @@ impl Value for Number {
 }
 
 fn live(time: u64, value: u8) -> Accepted<Number> {
-    Accepted {
-        ballot: Stamp::new(time, 1),
-        op: OpId([value; 16]),
-        base: None,
-        content: Content::Value(Number(value)),
-    }
+    Accepted { ballot: Stamp::new(time, 1), op: OpId([value; 16]), base: None, content: Content::Value(Number(value)) }
 }
 
 fn tombstone(time: u64) -> Accepted<Number> {
-    Accepted {
-        content: Content::Tombstone,
-        ..live(time, 0)
-    }
+    Accepted { content: Content::Tombstone, ..live(time, 0) }
 }
 
 fn scanned(rows: Vec<(u8, Accepted<Number>)>, bound: Option<u8>) -> Scanned<u8, Number> {
-    Scanned {
-        rows,
-        bound,
-        gate: GateState::default(),
-    }
+    Scanned { rows, bound, gate: GateState::default() }
 }
 
 fn page(first: Scanned<u8, Number>, second: Scanned<u8, Number>) -> Page<u8, Number> {
@@ -78,10 +66,7 @@ fn differing_rows_and_tombstones_are_suspects_until_repaired() {
 
 #[test]
 fn page_ends_where_the_shortest_reply_ends() {
-    let page = page(
-        scanned(vec![(1, live(5, 1))], Some(2)),
-        scanned(vec![(1, live(5, 1)), (2, live(6, 2))], None),
-    );
+    let page = page(scanned(vec![(1, live(5, 1))], Some(2)), scanned(vec![(1, live(5, 1)), (2, live(6, 2))], None));
     assert_eq!((page.bound, page.rows.len()), (Some(2), 1));
 }
 
@@ -89,23 +74,14 @@ fn page_ends_where_the_shortest_reply_ends() {
 fn live_row_missing_on_one_replica_is_a_suspect() {
     // The replica may have purged a tombstone, or may never have had the row. Only a read can determine which.
     let without_row = scanned(vec![], None);
-    assert_eq!(
-        page(scanned(vec![(1, live(5, 1))], None), without_row).suspects,
-        vec![1]
-    );
+    assert_eq!(page(scanned(vec![(1, live(5, 1))], None), without_row).suspects, vec![1]);
 }
 
 #[test]
 fn a_deletion_counts_a_live_row_that_one_replica_shows() {
     let with_live_row = page(scanned(vec![(1, live(5, 1))], None), scanned(vec![], None));
-    assert_eq!(
-        (with_live_row.suspects.as_slice(), with_live_row.emptiness::<Sound>()),
-        (&[1][..], Emptiness::Live)
-    );
-    let deleted = page(
-        scanned(vec![(1, live(5, 1))], None),
-        scanned(vec![(1, tombstone(6))], None),
-    );
+    assert_eq!((with_live_row.suspects.as_slice(), with_live_row.emptiness::<Sound>()), (&[1][..], Emptiness::Live));
+    let deleted = page(scanned(vec![(1, live(5, 1))], None), scanned(vec![(1, tombstone(6))], None));
     assert_eq!(deleted.emptiness::<Sound>(), Emptiness::Empty);
 }
 
@@ -113,19 +89,13 @@ fn a_deletion_counts_a_live_row_that_one_replica_shows() {
 fn a_deletion_counts_only_gates_that_it_closed() {
     let sets = ReplicaSets::new(vec![vec![NodeId(1), NodeId(2), NodeId(3)]]);
     let closed = |time| Scanned {
-        gate: GateState {
-            gate: crate::row::Gate::Closed,
-            ballot: Stamp::new(time, 1),
-        },
+        gate: GateState { gate: crate::row::Gate::Closed, ballot: Stamp::new(time, 1) },
         ..scanned(vec![], None)
     };
     let mut listing: Listing<u8, Number, Sound> = Listing::new(sets, ReplyFilter::GateClosedUnder(Stamp::new(4, 1)));
     assert_eq!(listing.on_scanned(NodeId(1), closed(4)), ListingStep::Wait);
     assert_eq!(listing.on_scanned(NodeId(2), closed(8)), ListingStep::Wait);
-    assert_eq!(
-        listing.on_scanned(NodeId(3), scanned(vec![], None)),
-        ListingStep::Overtaken
-    );
+    assert_eq!(listing.on_scanned(NodeId(3), scanned(vec![], None)), ListingStep::Overtaken);
 }
 
 #[test]

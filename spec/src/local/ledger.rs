@@ -80,11 +80,7 @@ impl Ledger {
 
     /// Records the start of a comparison, before any digest is requested. It replaces one that has not finished.
     pub fn start_comparison(&mut self, now_ms: u64, fences: Fences) {
-        self.running = Some(Comparison {
-            started_ms: now_ms,
-            fences,
-            ..Comparison::default()
-        });
+        self.running = Some(Comparison { started_ms: now_ms, fences, ..Comparison::default() });
     }
 
     /// Whether a comparison of such digests may be passed to [`finish_comparison`](Self::finish_comparison).

@@ -181,10 +181,7 @@ mod tests {
     #[test]
     fn only_an_offline_read_accepts_an_unconfirmed_value_and_only_of_an_unconditional_write() {
         let accepted = |change| accepted_after(Token::None, change);
-        assert_eq!(
-            accepted(|report| report.is_confirmed = false),
-            [false, false, true, false]
-        );
+        assert_eq!(accepted(|report| report.is_confirmed = false), [false, false, true, false]);
         let proposal = accepted(|report| {
             report.is_confirmed = false;
             report.accepted.iter_mut().for_each(|row| row.base = Some(Stamp::ZERO));
@@ -213,9 +210,6 @@ mod tests {
     #[test]
     fn session_read_accepts_no_value_older_than_its_token() {
         let tokens = [Token::Ballot(BALLOT), Token::Ballot(Stamp::new(6, 1)), Token::Quorum];
-        assert_eq!(
-            tokens.map(|token| accepted_after(token, |_| ())[1]),
-            [true, false, false]
-        );
+        assert_eq!(tokens.map(|token| accepted_after(token, |_| ())[1]), [true, false, false]);
     }
 }

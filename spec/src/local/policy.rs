@@ -63,10 +63,7 @@ impl Policy {
             Guarantee::Session(token) if R::has_flaw(Flaw::SessionUsesOfflineLimit) => {
                 Mode::Session { max_stale_ms, token }
             }
-            Guarantee::Session(token) => Mode::Session {
-                max_stale_ms: self.max_stale_ms,
-                token,
-            },
+            Guarantee::Session(token) => Mode::Session { max_stale_ms: self.max_stale_ms, token },
             Guarantee::ContentAddressed if self.is_permanent || R::has_flaw(Flaw::DeletableObjectUnbounded) => {
                 Mode::Immutable { max_stale_ms: u64::MAX }
             }

@@ -104,10 +104,7 @@ fn a_comparison_covers_only_the_stable_keys_of_an_unchanged_fence() {
         bucket: SHARD,
         shard: SHARD,
         version,
-        stable: KeySpan {
-            from: RowKey::new(),
-            to: Some(b"m".to_vec()),
-        },
+        stable: KeySpan { from: RowKey::new(), to: Some(b"m".to_vec()) },
         end: None,
     };
     let staleness = |newest, name, version| {

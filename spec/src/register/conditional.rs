@@ -133,10 +133,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
     fn prepare(&mut self) -> ConditionalStep<V> {
         self.rounds += 1;
         self.phase = Phase::Preparing(Round::numbered(self.rounds));
-        self.send(Request::Prepare {
-            ballot: self.ballot,
-            purpose: Purpose::Propose,
-        })
+        self.send(Request::Prepare { ballot: self.ballot, purpose: Purpose::Propose })
     }
 
     fn propose(&mut self, value: Accepted<V>) -> ConditionalStep<V> {
@@ -157,11 +154,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
     }
 
     fn send(&self, request: Request<V>) -> ConditionalStep<V> {
-        Step::Ask(RoundRequest {
-            round: self.rounds,
-            audience: Audience::All,
-            request,
-        })
+        Step::Ask(RoundRequest { round: self.rounds, audience: Audience::All, request })
     }
 
     fn on_read_reply(&mut self, from: NodeId, reply: ReadReply<V>) -> ConditionalStep<V> {
@@ -186,24 +179,16 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
             return Step::Wait;
         };
         round.insert(from, promise);
-        match round.verdict(
-            &self.sets,
-            quorum_shortfall::<R>(Flaw::PrepareBelowQuorum),
-            PrepareReply::is_yes,
-        ) {
+        match round.verdict(&self.sets, quorum_shortfall::<R>(Flaw::PrepareBelowQuorum), PrepareReply::is_yes) {
             Verdict::Reached => {
                 let watermark = round.watermark();
                 let current = round.newest::<R>().cloned();
-                let on_majority = round.agrees_on(
-                    &self.sets,
-                    current.as_ref().map_or(Stamp::ZERO, |accepted| accepted.ballot),
-                );
+                let on_majority =
+                    round.agrees_on(&self.sets, current.as_ref().map_or(Stamp::ZERO, |accepted| accepted.ballot));
                 self.evaluate(current, watermark, on_majority)
             }
             Verdict::Pending => Step::Wait,
-            Verdict::Impossible => Step::Again {
-                above: round.newest_nack().unwrap_or(self.ballot),
-            },
+            Verdict::Impossible => Step::Again { above: round.newest_nack().unwrap_or(self.ballot) },
         }
     }
 
@@ -216,12 +201,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
                 Decision::Write(content) => {
                     let base =
                         Some(current.map_or_else(|| purged_ballot_bound::<R>(watermark), |accepted| accepted.ballot));
-                    self.propose(Accepted {
-                        ballot: self.ballot,
-                        op: self.op,
-                        base,
-                        content,
-                    })
+                    self.propose(Accepted { ballot: self.ballot, op: self.op, base, content })
                 }
                 // A value on a majority needs no settling, unless an earlier proposal of this operation could still
                 // take effect.
@@ -245,11 +225,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
         }
         match self.first_proposal {
             Some(first) if current.ballot > first && current.base.is_none_or(|base| base >= first) => {
-                if R::has_flaw(Flaw::RepeatsReplacedProposal) {
-                    Lineage::Void
-                } else {
-                    Lineage::Replaced
-                }
+                if R::has_flaw(Flaw::RepeatsReplacedProposal) { Lineage::Void } else { Lineage::Replaced }
             }
             Some(_) | None => Lineage::Void,
         }
@@ -276,9 +252,7 @@ impl<V: Value, C: Change<V>, R: Rules> Conditional<V, C, R> {
             }
             Verdict::Pending => Step::Wait,
             Verdict::Impossible if round.is_gated() => Step::Done(ConditionalOutcome::Gated),
-            Verdict::Impossible => Step::Again {
-                above: round.newest_nack().unwrap_or(self.ballot),
-            },
+            Verdict::Impossible => Step::Again { above: round.newest_nack().unwrap_or(self.ballot) },
         }
     }
 
@@ -308,11 +282,7 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
 
     fn again(&mut self, stamp: Stamp) -> ConditionalStep<V> {
         self.ballot = stamp;
-        if self.first_proposal.is_none() {
-            self.recheck()
-        } else {
-            self.prepare()
-        }
+        if self.first_proposal.is_none() { self.recheck() } else { self.prepare() }
     }
 
     fn on_reply(&mut self, round: u32, from: NodeId, reply: Reply<V>) -> ConditionalStep<V> {
@@ -347,10 +317,6 @@ impl<V: Value, C: Change<V>, R: Rules> Attempt<V> for Conditional<V, C, R> {
     }
 
     fn on_deadline(&self) -> ConditionalOutcome<V> {
-        if self.first_proposal.is_none() {
-            ConditionalOutcome::NoQuorum
-        } else {
-            ConditionalOutcome::Unknown
-        }
+        if self.first_proposal.is_none() { ConditionalOutcome::NoQuorum } else { ConditionalOutcome::Unknown }
     }
 }

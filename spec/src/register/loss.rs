@@ -59,11 +59,7 @@ pub struct Survey<'a, V> {
 /// the placeholder then replaces. The row must still accept the promised ballot, which repairs it, so the promise excludes
 /// only earlier microseconds. The stamp of the placeholder must be from one of those.
 pub fn promised_ceiling<V, R: Rules>(request: &Request<V>) -> Option<Stamp> {
-    let Request::Prepare {
-        ballot,
-        purpose: Purpose::Settle,
-    } = request
-    else {
+    let Request::Prepare { ballot, purpose: Purpose::Settle } = request else {
         return None;
     };
     (!R::has_flaw(Flaw::CorruptPromiseForgotten)).then(|| Stamp::new(ballot.time.saturating_sub(1), 0))
@@ -158,8 +154,7 @@ impl<V: Value> Survey<'_, V> {
         };
         let may_be_chosen =
             |set: &ReplicaSet| set.nodes().iter().filter(may_have_accepted).count() >= majority(set.nodes().len());
-        self.values()
-            .any(|value| is_older(value) && value.content.live().is_some())
+        self.values().any(|value| is_older(value) && value.content.live().is_some())
             && !self.sets.iter().any(may_be_chosen)
             && !R::has_flaw(Flaw::LostDespiteQuorum)
     }
@@ -178,11 +173,7 @@ impl<V: Value> Survey<'_, V> {
                 *holding = Holding::Corrupt;
             }
         }
-        let survey = Survey {
-            sets: self.sets,
-            remaining: self.remaining,
-            replies: &replies,
-        };
+        let survey = Survey { sets: self.sets, remaining: self.remaining, replies: &replies };
         if !survey.is_blocked::<R>() {
             return None;
         }
@@ -212,12 +203,7 @@ mod tests {
     use crate::register::tests::Text;
 
     fn value(time: u64, op: u8) -> Accepted<Text> {
-        Accepted {
-            ballot: Stamp::new(time, 1),
-            op: OpId([op; 16]),
-            base: None,
-            content: Content::Value(Text("a")),
-        }
+        Accepted { ballot: Stamp::new(time, 1), op: OpId([op; 16]), base: None, content: Content::Value(Text("a")) }
     }
 
     /// Applies a rule to one reply per letter. The surveyed head is `value(5, 5)`. `?` is offline, and `-` is removed too.
@@ -231,24 +217,16 @@ mod tests {
                 'o' => Holding::Intact(Some(value(3, 3))),
                 's' => Holding::Intact(Some(value(5, 5))),
                 'n' => Holding::Intact(Some(value(7, 7))),
-                't' => Holding::Intact(Some(Accepted {
-                    content: Content::Tombstone,
-                    ..value(3, 3)
-                })),
+                't' => Holding::Intact(Some(Accepted { content: Content::Tombstone, ..value(3, 3) })),
                 _ => return None,
             })
         };
         let nodes = || (0..).map(NodeId).zip(letters.chars());
-        let remaining: Vec<_> = nodes()
-            .filter(|(_, letter)| *letter != '-')
-            .map(|(node, _)| node)
-            .collect();
+        let remaining: Vec<_> = nodes().filter(|(_, letter)| *letter != '-').map(|(node, _)| node).collect();
         rule(Survey {
             sets: &ReplicaSets::new(vec![nodes().map(|(node, _)| node).collect()]),
             remaining: &remaining,
-            replies: &nodes()
-                .filter_map(|(node, letter)| Some((node, holding(letter)?)))
-                .collect(),
+            replies: &nodes().filter_map(|(node, letter)| Some((node, holding(letter)?))).collect(),
         })
     }
 
@@ -268,9 +246,7 @@ mod tests {
         let (row, revert) = (Some(Loss::Row), Some(Loss::Revert));
         let options = [(true, false), (true, true), (false, false), (false, true)];
         let losses = |letters| {
-            decide(letters, |survey| {
-                options.map(|(fits, is_forced)| survey.loss_of_head::<Sound>(fits, is_forced))
-            })
+            decide(letters, |survey| options.map(|(fits, is_forced)| survey.loss_of_head::<Sound>(fits, is_forced)))
         };
         assert_eq!(losses("ce-"), [row, row, None, revert]);
         assert_eq!(losses("co-"), [None, revert, None, revert]);
@@ -281,26 +257,16 @@ mod tests {
     fn promise_of_a_corrupt_head_admits_its_ballot_and_outlasts_a_replacement() {
         let (ballot, purpose) = (Stamp::new(9, 1), Purpose::Settle);
         let ceiling = promised_ceiling::<Text, Sound>(&Request::Prepare { ballot, purpose }).unwrap();
-        for row in [
-            substitute::<_, Sound>(ceiling),
-            replacement::<_, Sound>(None, Stamp::new(5, 1), ceiling),
-        ] {
-            let accepts = |time| {
-                row.serve::<Sound>(Stamp::ZERO, &Request::Accept(value(time, 1)))
-                    .changed
-                    .is_some()
-            };
+        for row in [substitute::<_, Sound>(ceiling), replacement::<_, Sound>(None, Stamp::new(5, 1), ceiling)] {
+            let accepts = |time| row.serve::<Sound>(Stamp::ZERO, &Request::Accept(value(time, 1))).changed.is_some();
             assert_eq!([8, 9].map(accepts), [false, true]);
         }
     }
 
     #[test]
     fn unstored_promises_count_only_if_no_quorum_avoids_the_stored_ones() {
-        let counts = |letters| {
-            decide(letters, |survey| {
-                counts_unstored::<_, Sound>(survey.sets, NodeId(0), survey.replies)
-            })
-        };
+        let counts =
+            |letters| decide(letters, |survey| counts_unstored::<_, Sound>(survey.sets, NodeId(0), survey.replies));
         assert_eq!(["ce?", "c?", "c??", "cc?"].map(counts), [true, true, false, false]);
     }
 }

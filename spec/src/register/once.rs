@@ -155,10 +155,7 @@ impl<V: Value, R: Rules> Once<V, R> {
             sets,
             first_route: route.clone(),
             route,
-            value: Accepted {
-                op,
-                ..Accepted::anonymous(Stamp::ZERO, content)
-            },
+            value: Accepted { op, ..Accepted::anonymous(Stamp::ZERO, content) },
             until,
             phase: Phase::AwaitingStamp,
             round: 0,
@@ -170,19 +167,11 @@ impl<V: Value, R: Rules> Once<V, R> {
 
     /// Starts the protocol under the current stamp and view.
     fn begin(&mut self) -> OnceStep<V> {
-        let member = |node| Member {
-            node,
-            is_eligible: false,
-            status: Status::Unasked,
-        };
+        let member = |node| Member { node, is_eligible: false, status: Status::Unasked };
         self.members.clear();
         self.members.extend(self.sets.members().into_iter().map(member));
         // A sole replica is a quorum, and needs no reservation.
-        if self
-            .members
-            .iter()
-            .any(|member| self.completes_quorum(member.node, None))
-        {
+        if self.members.iter().any(|member| self.completes_quorum(member.node, None)) {
             return self.offer();
         }
         let suffices = |near: &NodeId| {
@@ -200,15 +189,9 @@ impl<V: Value, R: Rules> Once<V, R> {
                 member.status = Status::Asked;
             }
         }
-        let purpose = Purpose::Reserve {
-            kind: self.value.content.write_kind(),
-            is_alone: near.is_some(),
-        };
+        let purpose = Purpose::Reserve { kind: self.value.content.write_kind(), is_alone: near.is_some() };
         let ballot = self.value.ballot;
-        self.ask(
-            near.map_or(Audience::All, Audience::One),
-            Request::Prepare { ballot, purpose },
-        )
+        self.ask(near.map_or(Audience::All, Audience::One), Request::Prepare { ballot, purpose })
     }
 
     fn offer(&mut self) -> OnceStep<V> {
@@ -244,11 +227,7 @@ impl<V: Value, R: Rules> Once<V, R> {
     }
 
     fn ask(&self, audience: Audience, request: Request<V>) -> OnceStep<V> {
-        Step::Ask(RoundRequest {
-            round: self.round,
-            audience,
-            request,
-        })
+        Step::Ask(RoundRequest { round: self.round, audience, request })
     }
 
     fn on_status(&mut self, round: u32, from: NodeId, status: Status) -> OnceStep<V> {
@@ -282,9 +261,7 @@ impl<V: Value, R: Rules> Once<V, R> {
 
     fn continue_offer(&mut self) -> OnceStep<V> {
         let shortfall = quorum_shortfall::<R>(Flaw::WriteBelowQuorum);
-        let verdict = self
-            .sets
-            .verdict_short_of(shortfall, |node| self.status_of(node).vote());
+        let verdict = self.sets.verdict_short_of(shortfall, |node| self.status_of(node).vote());
         let is_accepted = self.has(AGREED);
         match verdict {
             Verdict::Reached => return Step::Done(OnceOutcome::Written(self.value.ballot)),

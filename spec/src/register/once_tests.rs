@@ -37,10 +37,7 @@ fn sets(replicas: u64) -> ReplicaSets {
 
 /// The route of a coordinator on replica 0.
 fn route(silent: &[u64]) -> Route {
-    Route {
-        near: Some(NodeId(0)),
-        silent: silent.iter().copied().map(NodeId).collect(),
-    }
+    Route { near: Some(NodeId(0)), silent: silent.iter().copied().map(NodeId).collect() }
 }
 
 impl Driver {

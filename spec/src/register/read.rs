@@ -47,11 +47,7 @@ enum Phase<V, R> {
     /// Querying all replicas.
     Reading(Round<ReadReply<V>>),
     /// The newest value is known, and its inline body is being fetched from one replica that holds it.
-    Fetching {
-        newest: Accepted<V>,
-        holders: Vec<NodeId>,
-        after_fetch: AfterFetch,
-    },
+    Fetching { newest: Accepted<V>, holders: Vec<NodeId>, after_fetch: AfterFetch },
     /// Writing the newest value back to a majority.
     WritingBack(Accepted<V>, Round<AcceptReply>),
     /// Settling the row, because the write-back was rejected.
@@ -94,11 +90,7 @@ impl<V: Value, R: Rules> Read<V, R> {
     }
 
     fn send(&self, audience: Audience, request: Request<V>) -> ReadStep<V> {
-        Step::Ask(RoundRequest {
-            round: self.rounds,
-            audience,
-            request,
-        })
+        Step::Ask(RoundRequest { round: self.rounds, audience, request })
     }
 
     fn on_read_reply(&mut self, from: NodeId, reply: ReadReply<V>) -> ReadStep<V> {
@@ -116,11 +108,8 @@ impl<V: Value, R: Rules> Read<V, R> {
         // any majority would hold the tombstone, or would have purged it and rejected older values since. If a
         // watermark rejects the write-back, the row is settled.
         let on_majority = round.agrees_on(&self.sets, newest.ballot);
-        let after_fetch = if on_majority || R::has_flaw(Flaw::NoWriteBack) {
-            AfterFetch::Return
-        } else {
-            AfterFetch::WriteBack
-        };
+        let after_fetch =
+            if on_majority || R::has_flaw(Flaw::NoWriteBack) { AfterFetch::Return } else { AfterFetch::WriteBack };
         self.with_newest(newest, after_fetch)
     }
 
@@ -144,32 +133,23 @@ impl<V: Value, R: Rules> Read<V, R> {
         }
         let mut holders = self.holders(newest.ballot);
         let Some(holder) = holders.pop() else { return Step::Wait };
-        self.phase = Phase::Fetching {
-            newest,
-            holders,
-            after_fetch,
-        };
+        self.phase = Phase::Fetching { newest, holders, after_fetch };
         self.send(Audience::One(holder), Request::Read(Fetch::Full))
     }
 
     /// The replicas that hold the value with this ballot, and from which it has not been requested yet.
     fn holders(&self, ballot: Stamp) -> Vec<NodeId> {
         match &self.phase {
-            Phase::Reading(round) => round
-                .replies()
-                .filter(|(_, reply)| reply.ballot() == ballot)
-                .map(|(node, _)| node)
-                .collect(),
+            Phase::Reading(round) => {
+                round.replies().filter(|(_, reply)| reply.ballot() == ballot).map(|(node, _)| node).collect()
+            }
             Phase::Fetching { holders, .. } => holders.clone(),
             Phase::WritingBack(..) | Phase::Settling(_) => Vec::new(),
         }
     }
 
     fn on_fetch_reply(&mut self, reply: ReadReply<V>) -> ReadStep<V> {
-        let Phase::Fetching {
-            newest, after_fetch, ..
-        } = &self.phase
-        else {
+        let Phase::Fetching { newest, after_fetch, .. } = &self.phase else {
             return Step::Wait;
         };
         let after_fetch = *after_fetch;
@@ -195,20 +175,14 @@ impl<V: Value, R: Rules> Read<V, R> {
             return Step::Wait;
         };
         round.insert(from, vote);
-        match round.verdict(
-            &self.sets,
-            quorum_shortfall::<R>(Flaw::WriteBackBelowQuorum),
-            AcceptReply::is_yes,
-        ) {
+        match round.verdict(&self.sets, quorum_shortfall::<R>(Flaw::WriteBackBelowQuorum), AcceptReply::is_yes) {
             Verdict::Reached => {
                 let value = value.clone();
                 self.with_newest(value, AfterFetch::Return)
             }
             Verdict::Pending => Step::Wait,
             Verdict::Impossible if round.is_gated() => Step::Done(ReadOutcome::Gated),
-            Verdict::Impossible => Step::Again {
-                above: round.newest_nack().unwrap_or(value.ballot),
-            },
+            Verdict::Impossible => Step::Again { above: round.newest_nack().unwrap_or(value.ballot) },
         }
     }
 
@@ -266,9 +240,7 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
     fn on_straggler_timeout(&mut self) -> ReadStep<V> {
         match &mut self.phase {
             Phase::Reading(_) => Step::Wait,
-            Phase::Fetching {
-                newest, after_fetch, ..
-            } => {
+            Phase::Fetching { newest, after_fetch, .. } => {
                 let (newest, after_fetch) = (newest.clone(), *after_fetch);
                 self.fetch_body(newest, after_fetch)
             }

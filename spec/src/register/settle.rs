@@ -72,24 +72,14 @@ pub(super) fn value_to_settle<V: Value, R: Rules>(
 
 /// An upper bound on the ballot of a tombstone that may have been purged, if the promises report no row.
 pub(super) fn purged_ballot_bound<R: Rules>(watermark: Stamp) -> Stamp {
-    if R::has_flaw(Flaw::BaseIgnoresFloor) {
-        Stamp::ZERO
-    } else {
-        watermark
-    }
+    if R::has_flaw(Flaw::BaseIgnoresFloor) { Stamp::ZERO } else { watermark }
 }
 
 impl<V: Value, R: Rules> Settle<V, R> {
     /// Creates an attempt whose rounds are numbered from `rounds` + 1, so that it can continue a read or a sync.
     pub fn new(sets: ReplicaSets, rounds: u32) -> Self {
         let phase = Phase::Preparing(Round::numbered(rounds));
-        Settle {
-            sets,
-            rounds,
-            ballot: Stamp::ZERO,
-            phase,
-            rules: PhantomData,
-        }
+        Settle { sets, rounds, ballot: Stamp::ZERO, phase, rules: PhantomData }
     }
 
     /// The number of the latest round.
@@ -101,10 +91,7 @@ impl<V: Value, R: Rules> Settle<V, R> {
         self.rounds += 1;
         self.ballot = ballot;
         self.phase = Phase::Preparing(Round::numbered(self.rounds));
-        self.send(Request::Prepare {
-            ballot,
-            purpose: Purpose::Settle,
-        })
+        self.send(Request::Prepare { ballot, purpose: Purpose::Settle })
     }
 
     fn accept(&mut self, value: Accepted<V>) -> Step<V, SettleOutcome<V>> {
@@ -114,11 +101,7 @@ impl<V: Value, R: Rules> Settle<V, R> {
     }
 
     fn send(&self, request: Request<V>) -> Step<V, SettleOutcome<V>> {
-        Step::Ask(RoundRequest {
-            round: self.rounds,
-            audience: Audience::All,
-            request,
-        })
+        Step::Ask(RoundRequest { round: self.rounds, audience: Audience::All, request })
     }
 
     fn newest_nack(&self) -> Option<Stamp> {
@@ -133,19 +116,13 @@ impl<V: Value, R: Rules> Settle<V, R> {
             return Step::Wait;
         };
         round.insert(from, promise);
-        match round.verdict(
-            &self.sets,
-            quorum_shortfall::<R>(Flaw::PrepareBelowQuorum),
-            PrepareReply::is_yes,
-        ) {
+        match round.verdict(&self.sets, quorum_shortfall::<R>(Flaw::PrepareBelowQuorum), PrepareReply::is_yes) {
             Verdict::Reached => {
                 let value = value_to_settle::<V, R>(round.newest::<R>(), round.watermark(), self.ballot);
                 self.accept(value)
             }
             Verdict::Pending => Step::Wait,
-            Verdict::Impossible => Step::Again {
-                above: round.newest_nack().unwrap_or(self.ballot),
-            },
+            Verdict::Impossible => Step::Again { above: round.newest_nack().unwrap_or(self.ballot) },
         }
     }
 
@@ -158,9 +135,7 @@ impl<V: Value, R: Rules> Settle<V, R> {
             Verdict::Reached => Step::Done(SettleOutcome::Settled(value.clone())),
             Verdict::Pending => Step::Wait,
             Verdict::Impossible if round.is_gated() => Step::Done(SettleOutcome::Gated),
-            Verdict::Impossible => Step::Again {
-                above: round.newest_nack().unwrap_or(self.ballot),
-            },
+            Verdict::Impossible => Step::Again { above: round.newest_nack().unwrap_or(self.ballot) },
         }
     }
 }

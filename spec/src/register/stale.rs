@@ -60,10 +60,7 @@ mod tests {
     use crate::version::Version;
 
     fn written(time: u64, content: Content<Version<Text>>) -> Accepted<Version<Text>> {
-        Accepted {
-            op: OpId([1; 16]),
-            ..Accepted::anonymous(Stamp::new(time, 1), content)
-        }
+        Accepted { op: OpId([1; 16]), ..Accepted::anonymous(Stamp::new(time, 1), content) }
     }
 
     fn unversioned_writes() -> [Accepted<Version<Text>>; 2] {
@@ -72,18 +69,12 @@ mod tests {
 
     #[test]
     fn null_version_outranks_unversioned_put_and_delete_until_they_are_settled() {
-        let version = Version {
-            stamp: Stamp::new(101, 1),
-            ..Version::legacy(Text("new"))
-        };
+        let version = Version { stamp: Stamp::new(101, 1), ..Version::legacy(Text("new")) };
         let null = written(101, Content::Value(version));
         for write in unversioned_writes() {
             assert_eq!(choose::<_, Sound>([&write, &null].into_iter()), Some(&null));
             assert_eq!(choose::<_, Sound>([&write].into_iter()), Some(&write));
-            let settled = Accepted {
-                base: Some(write.ballot),
-                ..write.with_ballot(Stamp::new(300, 1))
-            };
+            let settled = Accepted { base: Some(write.ballot), ..write.with_ballot(Stamp::new(300, 1)) };
             assert_eq!(choose::<_, Sound>([&settled, &null].into_iter()), Some(&settled));
         }
     }

@@ -84,11 +84,7 @@ impl Replicas {
                             next = attempt.on_reply(round_request.round, node, reply);
                         }
                     }
-                    if matches!(next, Step::Wait) {
-                        attempt.on_straggler_timeout()
-                    } else {
-                        next
-                    }
+                    if matches!(next, Step::Wait) { attempt.on_straggler_timeout() } else { next }
                 }
             };
         }
@@ -112,11 +108,7 @@ impl Replicas {
 
     fn create(&mut self, id: u8, value: &'static str, reachable: &[u64], times: &[u64]) -> ConditionalOutcome<Text> {
         let change = IfAbsent(Text(value));
-        self.run(
-            &mut Conditional::<_, _, Sound>::new(Self::sets(), op(id), change, u64::MAX),
-            reachable,
-            times,
-        )
+        self.run(&mut Conditional::<_, _, Sound>::new(Self::sets(), op(id), change, u64::MAX), reachable, times)
     }
 }
 
@@ -142,20 +134,14 @@ fn read_writes_a_minority_value_back_to_a_majority() {
 fn write_from_a_slow_clock_retries_in_available_mode() {
     let mut replicas = Replicas::new();
     replicas.write(1, "a", &[1, 2, 3], &[50]);
-    assert_eq!(
-        replicas.write(2, "b", &[1, 2, 3], &[20, 60]),
-        WriteOutcome::Written(stamp(60))
-    );
+    assert_eq!(replicas.write(2, "b", &[1, 2, 3], &[20, 60]), WriteOutcome::Written(stamp(60)));
     assert_eq!(replicas.read(&[1, 3], &[0]), Some("b"));
 }
 
 #[test]
 fn second_conditional_create_fails_on_the_value_of_the_first() {
     let mut replicas = Replicas::new();
-    assert!(matches!(
-        replicas.create(1, "a", &[1, 2], &[10]),
-        ConditionalOutcome::Written(_)
-    ));
+    assert!(matches!(replicas.create(1, "a", &[1, 2], &[10]), ConditionalOutcome::Written(_)));
     let outcome = replicas.create(2, "b", &[2, 3], &[20]);
     assert!(
         matches!(outcome, ConditionalOutcome::Refused(Some(accepted)) if accepted.op == op(1) && accepted.ballot == stamp(20))
@@ -167,10 +153,7 @@ fn second_conditional_create_fails_on_the_value_of_the_first() {
 fn a_promise_left_by_a_dead_coordinator_does_not_stop_a_read() {
     let mut replicas = Replicas::new();
     replicas.write(1, "a", &[1], &[10]);
-    let prepare = Request::Prepare {
-        ballot: stamp(40),
-        purpose: Purpose::Propose,
-    };
+    let prepare = Request::Prepare { ballot: stamp(40), purpose: Purpose::Propose };
     replicas.serve(NodeId(2), &prepare);
     replicas.serve(NodeId(3), &prepare);
     assert_eq!(replicas.read(&[1, 2], &[0, 50]), Some("a"));
@@ -220,9 +203,7 @@ impl Replicas {
     fn propose_to_one(&mut self, attempt: &mut Conditional<Text, IfAbsent, Sound>) {
         let mut step = attempt.start(stamp(10));
         for reachable in [[1, 2].as_slice(), &[1]] {
-            let Step::Ask(round_request) = step else {
-                panic!("{step:?}")
-            };
+            let Step::Ask(round_request) = step else { panic!("{step:?}") };
             step = Step::Wait;
             for node in reachable.iter().map(|id| NodeId(*id)) {
                 let reply = self.serve(node, &round_request.request);
@@ -258,23 +239,16 @@ impl Replicas {
 }
 
 fn other_sets() -> ReplicaSets {
-    ReplicaSets::new(vec![
-        vec![NodeId(1), NodeId(2), NodeId(3)],
-        vec![NodeId(3), NodeId(4), NodeId(5)],
-    ])
+    ReplicaSets::new(vec![vec![NodeId(1), NodeId(2), NodeId(3)], vec![NodeId(3), NodeId(4), NodeId(5)]])
 }
 
 #[test]
 fn view_change_resends_a_write_under_its_stamp_and_discards_earlier_replies() {
     let content = Content::Value(Text("a"));
     let mut write = Write::<_, Sound>::new(WriteMode::Strict, Replicas::sets(), op(1), content, u64::MAX);
-    let Step::Ask(first) = write.start(stamp(10)) else {
-        panic!()
-    };
+    let Step::Ask(first) = write.start(stamp(10)) else { panic!() };
     assert_eq!(write.on_reply(first.round, NodeId(1), Reply::Accept), Step::Wait);
-    let Step::Ask(second) = write.on_view(other_sets()) else {
-        panic!()
-    };
+    let Step::Ask(second) = write.on_view(other_sets()) else { panic!() };
     assert_eq!(second.request, first.request);
     assert_eq!(write.on_reply(first.round, NodeId(2), Reply::Accept), Step::Wait);
     for node in [2, 3] {
@@ -297,15 +271,11 @@ fn a_read_whose_quorum_changes_during_its_write_back_starts_again() {
     let mut replicas = Replicas::new();
     assert_eq!(replicas.write(1, "a", &[1], &[10]), WriteOutcome::Unknown);
     let mut read = Read::<_, Sound>::new(Replicas::sets(), Fetch::Full);
-    let Step::Ask(first) = read.start(Stamp::ZERO) else {
-        panic!()
-    };
+    let Step::Ask(first) = read.start(Stamp::ZERO) else { panic!() };
     let [_, step] = [1, 2].map(|id| read.on_reply(first.round, NodeId(id), replicas.serve(NodeId(id), &first.request)));
     assert!(matches!(step, Step::Ask(round_request) if matches!(round_request.request, Request::WriteBack(_))));
 
-    let Step::Ask(retry) = read.on_view(ReplicaSets::new(vec![vec![NodeId(3)]])) else {
-        panic!()
-    };
+    let Step::Ask(retry) = read.on_view(ReplicaSets::new(vec![vec![NodeId(3)]])) else { panic!() };
     assert_eq!(retry.request, first.request);
     let done = read.on_reply(retry.round, NodeId(3), replicas.serve(NodeId(3), &retry.request));
     assert_eq!(done, Step::Done(ReadOutcome::Found(None)));
@@ -323,12 +293,7 @@ fn rejected_write_retries_above_the_highest_stamp_that_was_reported() {
 
 #[test]
 fn recheck_refuses_only_on_a_value_that_a_majority_holds() {
-    let rival = Accepted {
-        ballot: stamp(5),
-        op: op(2),
-        base: None,
-        content: Content::Value(Text("rival")),
-    };
+    let rival = Accepted { ballot: stamp(5), op: op(2), base: None, content: Content::Value(Text("rival")) };
     let after_replies = |second: Option<Accepted<Text>>| {
         let mut write = Conditional::<_, _, Sound>::new(Replicas::sets(), op(1), IfAbsent(Text("a")), u64::MAX);
         write.start(stamp(1));

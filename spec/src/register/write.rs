@@ -56,48 +56,25 @@ impl<V: Value, R: Rules> Write<V, R> {
     /// Creates a write of `content`. It never uses a stamp later than `until`, in microseconds.
     pub fn new(mode: WriteMode, sets: ReplicaSets, op: OpId, content: Content<V>, until: u64) -> Self {
         let round = Round::numbered(0);
-        Write {
-            mode,
-            sets,
-            op,
-            content,
-            until,
-            ballot: Stamp::ZERO,
-            round,
-            rules: PhantomData,
-        }
+        Write { mode, sets, op, content, until, ballot: Stamp::ZERO, round, rules: PhantomData }
     }
 
     fn send_under(&mut self, stamp: Stamp) -> Step<V, WriteOutcome> {
         if stamp.time > self.until && !R::has_flaw(Flaw::ProposedBeyondUntil) {
             return Step::Done(WriteOutcome::Unknown);
         }
-        self.round
-            .next(|vote| R::has_flaw(Flaw::EarlierMajorityCounts) && vote.is_yes());
+        self.round.next(|vote| R::has_flaw(Flaw::EarlierMajorityCounts) && vote.is_yes());
         self.ballot = stamp;
         self.send()
     }
 
     fn send(&self) -> Step<V, WriteOutcome> {
-        let new = Accepted {
-            ballot: self.ballot,
-            op: self.op,
-            base: None,
-            content: self.content.clone(),
-        };
-        Step::Ask(RoundRequest {
-            round: self.round.number,
-            audience: Audience::All,
-            request: Request::Write(new),
-        })
+        let new = Accepted { ballot: self.ballot, op: self.op, base: None, content: self.content.clone() };
+        Step::Ask(RoundRequest { round: self.round.number, audience: Audience::All, request: Request::Write(new) })
     }
 
     fn verdict(&self) -> Verdict {
-        self.round.verdict(
-            &self.sets,
-            quorum_shortfall::<R>(Flaw::WriteBelowQuorum),
-            AcceptReply::is_yes,
-        )
+        self.round.verdict(&self.sets, quorum_shortfall::<R>(Flaw::WriteBelowQuorum), AcceptReply::is_yes)
     }
 
     fn on_rejected(&self) -> Step<V, WriteOutcome> {
@@ -161,11 +138,6 @@ impl<V: Value, R: Rules> Attempt<V> for Write<V, R> {
 impl<V> Accepted<V> {
     /// A value that has neither the ID of an operation nor a base.
     pub fn anonymous(ballot: Stamp, content: Content<V>) -> Self {
-        Accepted {
-            ballot,
-            op: OpId::default(),
-            base: None,
-            content,
-        }
+        Accepted { ballot, op: OpId::default(), base: None, content }
     }
 }

@@ -14,10 +14,7 @@ use crate::stamp::Stamp;
 use crate::version::{Request, Response, RowId, Version, VersionId};
 
 /// A response, and the changes that it depends on.
-type Applied<S> = (
-    Response<<S as Store>::Payload>,
-    Option<Transaction<<S as Store>::Value>>,
-);
+type Applied<S> = (Response<<S as Store>::Payload>, Option<Transaction<<S as Store>::Value>>);
 type RowRequest<S> = register::Request<Version<<S as Store>::Payload>>;
 
 pub(super) fn serve<S: Store, R: Rules>(
@@ -70,10 +67,7 @@ pub(super) fn apply<S: Store, R: Rules>(
     let (mut loaded, version) = load::<S, R>(store, row, row_request)?;
     let clock = store.clock();
     if is_read(row_request) {
-        return Ok((
-            loaded.rows.serve::<R>(Stamp::ZERO, clock.due_ms, request).response,
-            None,
-        ));
+        return Ok((loaded.rows.serve::<R>(Stamp::ZERO, clock.due_ms, request).response, None));
     }
     let watermark = store.watermark()?;
     // A new stamp must exceed the ballots in the key's other rows too. If one of those is ahead of the clock, the limit
@@ -92,13 +86,11 @@ pub(super) fn apply<S: Store, R: Rules>(
     }
     let mark = loaded.changed_mark::<S, R>(store)?;
     let changed = previous.into_iter().flatten();
-    let changes = changed
-        .filter(|(row, _)| served.transaction.contains(row))
-        .map(|(row, before)| Change {
-            row: RowRef::OfKey(row),
-            before: stored_form(store, before),
-            after: stored_form(store, loaded.cell(row).clone()),
-        });
+    let changes = changed.filter(|(row, _)| served.transaction.contains(row)).map(|(row, before)| Change {
+        row: RowRef::OfKey(row),
+        before: stored_form(store, before),
+        after: stored_form(store, loaded.cell(row).clone()),
+    });
     let transaction = Transaction {
         changes: Changes::Key(changes.collect()),
         mark: mark.filter(|_| !R::has_flaw(Flaw::ChangedKeyUnmarked)),
@@ -162,11 +154,7 @@ fn discard<S: Store, R: Rules>(
         None => cell.serve::<R>(Stamp::ZERO, request),
     };
     let transaction = served.changed.map(|after| Transaction {
-        changes: Changes::Row(Change {
-            row,
-            before: Cell::default(),
-            after: stored_form(store, after),
-        }),
+        changes: Changes::Row(Change { row, before: Cell::default(), after: stored_form(store, after) }),
         mark: (!R::has_flaw(Flaw::CorruptKeyUnmarked)).then_some(true),
         replaces_corrupt_row: true,
     });
@@ -177,14 +165,7 @@ fn discard<S: Store, R: Rules>(
 /// The response to a request that the rule of the key has not evaluated.
 fn bare_response<P>(row: RowId, reply: register::Reply<Version<P>>, clock: Clock) -> Response<P> {
     match row {
-        RowId::Current => Response::Current {
-            reply,
-            agrees: true,
-            null: None,
-        },
-        RowId::Version(_) => Response::Version {
-            reply,
-            clock_ms: clock.due_ms,
-        },
+        RowId::Current => Response::Current { reply, agrees: true, null: None },
+        RowId::Version(_) => Response::Version { reply, clock_ms: clock.due_ms },
     }
 }

@@ -125,8 +125,7 @@ impl Target {
     /// register until the gate is versioned.
     pub(super) fn versioned_row<R: Rules>(self, gate: Gate) -> Option<RowId> {
         let is_governed = |row: &RowId| *row != RowId::Version(VersionId::Null) || gate.is_versioned();
-        self.row
-            .filter(|row| is_governed(row) && !R::has_flaw(Flaw::VersionedRowChangedAlone))
+        self.row.filter(|row| is_governed(row) && !R::has_flaw(Flaw::VersionedRowChangedAlone))
     }
 }
 

@@ -53,19 +53,12 @@ pub(super) fn serve<S: Store, R: Rules>(
         && rejection::<_, R>((&cell, watermark), gate.gate, clock.now_us, clock.skew_us, request).is_none()
     {
         let accepted = cell.accepted;
-        return Ok(Served::unchanged(Reply::Row(
-            register::Reply::Row { accepted },
-            gate.gate,
-        )));
+        return Ok(Served::unchanged(Reply::Row(register::Reply::Row { accepted }, gate.gate)));
     }
     let stored = StoredRow { cell, watermark, gate };
     let served = serve_row::<_, R>(admitted, &stored, clock.now_us, clock.skew_us, request);
     let transaction = served.changed.map(|after| Transaction {
-        changes: Changes::Row(Change {
-            row: RowRef::Target,
-            before: stored.cell,
-            after,
-        }),
+        changes: Changes::Row(Change { row: RowRef::Target, before: stored.cell, after }),
         mark: (versioned_row.is_some() && !R::has_flaw(Flaw::CorruptKeyUnmarked)).then_some(true),
         replaces_corrupt_row: is_corrupt,
     });
@@ -133,13 +126,10 @@ fn version_request<S: Store>(store: &S, request: &Request<S::Value>) -> Option<R
 fn row_reply<S: Store>(store: &S, reply: register::Reply<Version<S::Payload>>) -> register::Reply<S::Value> {
     let convert = |row: Option<Accepted<Version<S::Payload>>>| row?.try_map(|version| Some(store.value_of(version)));
     match reply {
-        register::Reply::Row { accepted } => register::Reply::Row {
-            accepted: convert(accepted),
-        },
-        register::Reply::Promise { accepted, watermark } => register::Reply::Promise {
-            accepted: convert(accepted),
-            watermark,
-        },
+        register::Reply::Row { accepted } => register::Reply::Row { accepted: convert(accepted) },
+        register::Reply::Promise { accepted, watermark } => {
+            register::Reply::Promise { accepted: convert(accepted), watermark }
+        }
         register::Reply::Accept => register::Reply::Accept,
         register::Reply::Nack { seen } => register::Reply::Nack { seen },
         register::Reply::Gated => register::Reply::Gated,

@@ -87,11 +87,7 @@ impl Store for Replica {
     }
 
     fn clock(&mut self) -> Clock {
-        Clock {
-            now_us: 100,
-            skew_us: 100,
-            due_ms: 0,
-        }
+        Clock { now_us: 100, skew_us: 100, due_ms: 0 }
     }
 
     fn ledger(&self) -> Option<&Ledger> {
@@ -104,13 +100,7 @@ impl Store for Replica {
 }
 
 fn fence(shard: ShardId, version: u64) -> Fence {
-    Fence {
-        bucket: SHARD,
-        shard,
-        version,
-        stable: KeySpan::EMPTY,
-        end: None,
-    }
+    Fence { bucket: SHARD, shard, version, stable: KeySpan::EMPTY, end: None }
 }
 
 /// A request about a row of `SHARD`.
@@ -125,12 +115,7 @@ fn request<'a>(header: Option<&'a Header>, operation: Operation<'a, Row, Object>
         needs_watermark: false,
     };
     let (shard, row) = (Some(SHARD), None);
-    Request {
-        fencing,
-        header,
-        target: Target { shard, row },
-        operation,
-    }
+    Request { fencing, header, target: Target { shard, row }, operation }
 }
 
 fn deletion(time: u64) -> register::Request<Row> {
@@ -140,10 +125,7 @@ fn deletion(time: u64) -> register::Request<Row> {
 /// The result of a request that carries this fence version. The replica has version 5 for `SHARD`, and version 7 for
 /// `OTHER_SHARD`.
 fn enter(carried: Option<Fence>) -> Outcome<Row, Object> {
-    let mut replica = Replica {
-        fences: alloc::vec![fence(SHARD, 5), fence(OTHER_SHARD, 7)],
-        ..Replica::default()
-    };
+    let mut replica = Replica { fences: alloc::vec![fence(SHARD, 5), fence(OTHER_SHARD, 7)], ..Replica::default() };
     let header = carried.map(Header::from);
     serve::<_, Sound>(&mut replica, &request(header.as_ref(), Operation::Enter))
 }
@@ -167,19 +149,13 @@ fn fence_of_the_header_is_loaded_only_once() {
 
 #[test]
 fn purge_watermark_applies_to_writes_and_is_not_loaded_for_reads() {
-    let mut replica = Replica {
-        watermark: Stamp::new(5, 1),
-        ..Replica::default()
-    };
+    let mut replica = Replica { watermark: Stamp::new(5, 1), ..Replica::default() };
     let read = register::Request::Read(Fetch::Metadata);
     assert!(serve::<_, Sound>(&mut replica, &request(None, Operation::Row(&read))).is_ok());
     assert_eq!(replica.watermark_loads, 0);
     let mut reply = |time| serve::<_, Sound>(&mut replica, &request(None, Operation::Row(&deletion(time))));
     let seen = Stamp::new(5, 1);
-    assert_eq!(
-        reply(4).unwrap().reply,
-        Reply::Row(register::Reply::Nack { seen }, Gate::Open)
-    );
+    assert_eq!(reply(4).unwrap().reply, Reply::Row(register::Reply::Nack { seen }, Gate::Open));
     assert_eq!(reply(6).unwrap().reply, Reply::Row(register::Reply::Accept, Gate::Open));
 }
 

@@ -106,34 +106,22 @@ impl Placement {
 impl Address {
     /// A bucket's row.
     pub fn bucket(bucket: BucketId) -> Self {
-        Address {
-            placement: Placement::System,
-            key: join(&[b"b", &bucket.0]),
-        }
+        Address { placement: Placement::System, key: join(&[b"b", &bucket.0]) }
     }
 
     /// A bucket name's row.
     pub fn name(name: &str) -> Self {
-        Address {
-            placement: Placement::System,
-            key: join(&[b"n", name.as_bytes()]),
-        }
+        Address { placement: Placement::System, key: join(&[b"n", name.as_bytes()]) }
     }
 
     /// An access key's row.
     pub fn access_key(id: &str) -> Self {
-        Address {
-            placement: Placement::System,
-            key: join(&[b"k", id.as_bytes()]),
-        }
+        Address { placement: Placement::System, key: join(&[b"k", id.as_bytes()]) }
     }
 
     /// An entry's row.
     pub fn entry(kind: &str, name: &str) -> Self {
-        Address {
-            placement: Placement::System,
-            key: join(&[&Self::entries(kind), name.as_bytes()]),
-        }
+        Address { placement: Placement::System, key: join(&[&Self::entries(kind), name.as_bytes()]) }
     }
 
     /// The common key prefix of all entries of one kind.
@@ -143,35 +131,23 @@ impl Address {
 
     /// The gate of a shard.
     pub fn gate(bucket: BucketId, shard: u16) -> Self {
-        Address {
-            placement: Placement::Index(bucket, shard),
-            key: join(&[b"g", &bucket.0]),
-        }
+        Address { placement: Placement::Index(bucket, shard), key: join(&[b"g", &bucket.0]) }
     }
 
     /// The gate of a shard of K2V items. Shards in the same partition share it.
     pub fn item_gate(bucket: BucketId, shard: u16) -> Self {
-        Address {
-            placement: Placement::Items(bucket, shard),
-            key: join(&[b"g", &bucket.0, b"k"]),
-        }
+        Address { placement: Placement::Items(bucket, shard), key: join(&[b"g", &bucket.0, b"k"]) }
     }
 
     /// An object's row in a bucket whose index has `shards` shards.
     pub fn object(bucket: BucketId, shards: u16, key: &ObjectKey) -> Self {
-        Address {
-            placement: Placement::Index(bucket, shard_of(shards, key)),
-            key: join(&[b"o", &bucket.0, key]),
-        }
+        Address { placement: Placement::Index(bucket, shard_of(shards, key)), key: join(&[b"o", &bucket.0, key]) }
     }
 
     /// An upload's row, in the shard of its object.
     pub fn upload(bucket: BucketId, shards: u16, key: &ObjectKey, upload: UploadId) -> Self {
         let row_key = join(&[b"u", &bucket.0, &terminate_key(key), &upload.0]);
-        Address {
-            placement: Placement::Index(bucket, shard_of(shards, key)),
-            key: row_key,
-        }
+        Address { placement: Placement::Index(bucket, shard_of(shards, key)), key: row_key }
     }
 
     /// If this is the address of an upload, returns the address of the object that it will create, and the upload's ID.
@@ -180,38 +156,25 @@ impl Address {
             return None;
         };
         let (key, upload) = bucket.upload_key(&self.key)?;
-        let object = Address {
-            placement: self.placement,
-            key: join(&[b"o", &bucket.0, &key]),
-        };
+        let object = Address { placement: self.placement, key: join(&[b"o", &bucket.0, &key]) };
         Some((object, upload))
     }
 
     /// A part's row.
     pub fn part(upload: UploadId, number: u16, op: OpId) -> Self {
         let key = join(&[b"p", &upload.0, &number.to_be_bytes(), &op.0]);
-        Address {
-            placement: Placement::Upload(upload),
-            key,
-        }
+        Address { placement: Placement::Upload(upload), key }
     }
 
     /// The lowest row key of the upload's parts whose numbers are `number` or higher.
     pub fn parts_from(upload: UploadId, number: u16) -> RowKey {
-        if number == 0 {
-            join(&[b"p", &upload.0])
-        } else {
-            join(&[b"p", &upload.0, &number.to_be_bytes()])
-        }
+        if number == 0 { join(&[b"p", &upload.0]) } else { join(&[b"p", &upload.0, &number.to_be_bytes()]) }
     }
 
     /// A page of a manifest.
     pub fn manifest(version: VersionId, page: u32) -> Self {
         let key = join(&[b"m", &version.0, &page.to_be_bytes()]);
-        Address {
-            placement: Placement::Manifest(version),
-            key,
-        }
+        Address { placement: Placement::Manifest(version), key }
     }
 
     /// The placement and common key prefix of all annotations of one object version.
@@ -225,10 +188,7 @@ impl Address {
 
     /// The row of the annotation `name`, given the prefix from [`annotations`](Self::annotations).
     pub fn annotation(annotations: &Address, name: &str) -> Self {
-        Address {
-            placement: annotations.placement,
-            key: join(&[&annotations.key, name.as_bytes()]),
-        }
+        Address { placement: annotations.placement, key: join(&[&annotations.key, name.as_bytes()]) }
     }
 
     /// Reconstructs the address of a part, a manifest page or an annotation, whose keys include their placements.
@@ -247,10 +207,7 @@ impl Address {
 
     /// A reference from a version to a block.
     pub fn reference(block: BlockName, version: VersionId) -> Self {
-        Address {
-            placement: Placement::Block(block),
-            key: join(&[b"r", &block.0, &version.0]),
-        }
+        Address { placement: Placement::Block(block), key: join(&[b"r", &block.0, &version.0]) }
     }
 }
 

@@ -57,10 +57,7 @@ impl AttributeChange {
     pub fn amendment(&self) -> ObjectChange {
         let mut headers = self.values.clone();
         headers.insert(self.mark_name.clone(), Some(self.mark.clone()));
-        ObjectChange {
-            headers,
-            ..ObjectChange::default()
-        }
+        ObjectChange { headers, ..ObjectChange::default() }
     }
 
     /// The object after this change.

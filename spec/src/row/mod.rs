@@ -80,14 +80,8 @@ impl Row {
     /// The object in a plain, extended or version row.
     pub fn object(&self) -> Option<&Object> {
         let (Row::Object(object)
-        | Row::Extended(Extended {
-            base: Base::Object(object),
-            ..
-        })
-        | Row::Version(Version {
-            body: version::Body::Object(object),
-            ..
-        })) = self
+        | Row::Extended(Extended { base: Base::Object(object), .. })
+        | Row::Version(Version { body: version::Body::Object(object), .. })) = self
         else {
             return None;
         };
@@ -97,14 +91,8 @@ impl Row {
     /// Like [`object`](Self::object), but mutable.
     pub fn object_mut(&mut self) -> Option<&mut Object> {
         let (Row::Object(object)
-        | Row::Extended(Extended {
-            base: Base::Object(object),
-            ..
-        })
-        | Row::Version(Version {
-            body: version::Body::Object(object),
-            ..
-        })) = self
+        | Row::Extended(Extended { base: Base::Object(object), .. })
+        | Row::Version(Version { body: version::Body::Object(object), .. })) = self
         else {
             return None;
         };
@@ -152,12 +140,7 @@ impl Row {
 
     /// The upload, if the row is one.
     pub fn upload(&self) -> Option<&Upload> {
-        let (Row::Upload(upload)
-        | Row::Extended(Extended {
-            base: Base::Upload(upload),
-            ..
-        })) = self
-        else {
+        let (Row::Upload(upload) | Row::Extended(Extended { base: Base::Upload(upload), .. })) = self else {
             return None;
         };
         Some(upload)
@@ -165,11 +148,7 @@ impl Row {
 
     /// The part, if the row is one.
     pub fn part(&self) -> Option<&Part> {
-        let (Row::Part(part)
-        | Row::Extended(Extended {
-            base: Base::Part(part), ..
-        })) = self
-        else {
+        let (Row::Part(part) | Row::Extended(Extended { base: Base::Part(part), .. })) = self else {
             return None;
         };
         Some(part)
@@ -177,11 +156,7 @@ impl Row {
 
     /// The gate, if the row is one.
     pub fn gate(&self) -> Option<&Gate> {
-        let (Row::Gate(gate)
-        | Row::Extended(Extended {
-            base: Base::Gate(gate), ..
-        })) = self
-        else {
+        let (Row::Gate(gate) | Row::Extended(Extended { base: Base::Gate(gate), .. })) = self else {
             return None;
         };
         Some(gate)
@@ -189,12 +164,7 @@ impl Row {
 
     /// The bucket, if the row is one.
     pub fn bucket(&self) -> Option<&Bucket> {
-        let (Row::Bucket(bucket)
-        | Row::Extended(Extended {
-            base: Base::Bucket(bucket),
-            ..
-        })) = self
-        else {
+        let (Row::Bucket(bucket) | Row::Extended(Extended { base: Base::Bucket(bucket), .. })) = self else {
             return None;
         };
         Some(bucket)
@@ -202,11 +172,7 @@ impl Row {
 
     /// The access key, if the row is one.
     pub fn access_key(&self) -> Option<&AccessKey> {
-        let (Row::AccessKey(access_key)
-        | Row::Extended(Extended {
-            base: Base::AccessKey(access_key),
-            ..
-        })) = self
+        let (Row::AccessKey(access_key) | Row::Extended(Extended { base: Base::AccessKey(access_key), .. })) = self
         else {
             return None;
         };
@@ -360,13 +326,7 @@ mod tests {
     #[test]
     fn only_gates_and_fences_keep_their_stamps() {
         let bucket = BucketId([1; 16]);
-        let fence = Fence {
-            bucket,
-            shard: bucket,
-            version: 1,
-            stable: KeySpan::EMPTY,
-            end: None,
-        };
+        let fence = Fence { bucket, shard: bucket, version: 1, stable: KeySpan::EMPTY, end: None };
         assert!(Row::Gate(Gate::Closed).keeps_stamp() && Row::Fence(fence).keeps_stamp());
         assert!(!Row::Name(BucketName { bucket }).keeps_stamp());
     }

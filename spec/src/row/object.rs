@@ -47,9 +47,7 @@ impl BlockName {
 impl fmt::Display for BlockName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (halves, _) = self.0.as_chunks();
-        halves
-            .iter()
-            .try_for_each(|half| write!(f, "{:032x}", u128::from_be_bytes(*half)))
+        halves.iter().try_for_each(|half| write!(f, "{:032x}", u128::from_be_bytes(*half)))
     }
 }
 
@@ -110,14 +108,7 @@ impl Object {
 
     /// Whether the objects are equal, ignoring whether their inline bodies are present.
     pub(super) fn has_same_head(&self, other: &Object) -> bool {
-        let Object {
-            version,
-            modified_ms,
-            size,
-            etag,
-            headers,
-            body,
-        } = other;
+        let Object { version, modified_ms, size, etag, headers, body } = other;
         (self.version, self.modified_ms, self.size) == (*version, *modified_ms, *size)
             && (&self.etag, &self.headers) == (etag, headers)
             && self.body.has_same_head(body)

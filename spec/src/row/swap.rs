@@ -65,10 +65,7 @@ impl Condition {
     /// Whether the preconditions hold for an object with this ETag or, if `etag` is `None`, for a missing object.
     pub fn holds(&self, etag: Option<&str>) -> bool {
         self.if_match.as_ref().is_none_or(|required| required.matches(etag))
-            && self
-                .if_none_match
-                .as_ref()
-                .is_none_or(|excluded| !excluded.matches(etag))
+            && self.if_none_match.as_ref().is_none_or(|excluded| !excluded.matches(etag))
     }
 }
 
@@ -89,11 +86,7 @@ fn etag(row: Option<&Row>) -> Option<&str> {
 
 impl Change<Row> for Swap {
     fn decide(&self, current: Option<&Accepted<Row>>) -> Decision<Row> {
-        if self.guard.holds(current) {
-            Decision::Write(self.content.clone())
-        } else {
-            Decision::Refuse
-        }
+        if self.guard.holds(current) { Decision::Write(self.content.clone()) } else { Decision::Refuse }
     }
 }
 
@@ -107,20 +100,11 @@ mod tests {
     #[test]
     fn conditions_follow_http_semantics() {
         let etags = |etag: &str| Some(Match::Etags(vec![etag.to_string()]));
-        let if_absent = Condition {
-            if_none_match: Some(Match::Any),
-            ..Condition::default()
-        };
+        let if_absent = Condition { if_none_match: Some(Match::Any), ..Condition::default() };
         assert!(if_absent.holds(None) && !if_absent.holds(Some("a")));
-        let matching = Condition {
-            if_match: etags("a"),
-            ..Condition::default()
-        };
+        let matching = Condition { if_match: etags("a"), ..Condition::default() };
         assert!(matching.holds(Some("a")) && !matching.holds(Some("b")) && !matching.holds(None));
-        let not_matching = Condition {
-            if_none_match: etags("a"),
-            ..Condition::default()
-        };
+        let not_matching = Condition { if_none_match: etags("a"), ..Condition::default() };
         assert!(not_matching.holds(Some("b")) && not_matching.holds(None) && !not_matching.holds(Some("a")));
     }
 

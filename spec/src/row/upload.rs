@@ -111,17 +111,7 @@ pub struct Part {
 impl Part {
     /// Whether the parts are equal, ignoring whether their inline bodies are present.
     pub(super) fn has_same_head(&self, other: &Part) -> bool {
-        let Part {
-            upload,
-            number,
-            version,
-            turn,
-            modified_ms,
-            size,
-            etag,
-            checksums,
-            body,
-        } = other;
+        let Part { upload, number, version, turn, modified_ms, size, etag, checksums, body } = other;
         (self.number, self.version, self.turn) == (*number, *version, *turn)
             && (self.modified_ms, self.size) == (*modified_ms, *size)
             && (&self.upload, &self.etag, &self.checksums) == (upload, etag, checksums)

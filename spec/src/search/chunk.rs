@@ -47,13 +47,7 @@ pub struct Chunker<K, M, R> {
 impl<K: Ord + Clone, M, R: Rules> Chunker<K, M, R> {
     /// Starts the first chunk at the first key of the range.
     pub fn new(from: K) -> Self {
-        Chunker {
-            complete: Vec::new(),
-            from,
-            hash: Some(Blake2b::new()),
-            matches: Vec::new(),
-            rules: PhantomData,
-        }
+        Chunker { complete: Vec::new(), from, hash: Some(Blake2b::new()), matches: Vec::new(), rules: PhantomData }
     }
 
     /// Adds a row or tombstone to the current chunk. `key` is its encoded key, and `matched` is set if it matches.

@@ -109,12 +109,7 @@ type SectionRef<'s, K, M> = (&'s K, Option<&'s K>, Option<&'s Chunk<K, M>>);
 impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
     /// Creates a round in which the replicas of `sets` scan from the key `from`.
     pub fn new(sets: ReplicaSets, from: K) -> Self {
-        Search {
-            sets: sets.for_reads::<R>(),
-            from,
-            replies: BTreeMap::new(),
-            rules: PhantomData,
-        }
+        Search { sets: sets.for_reads::<R>(), from, replies: BTreeMap::new(), rules: PhantomData }
     }
 
     /// Consecutive sections from the start of the range, as far as a majority has scanned. The search continues with
@@ -131,16 +126,13 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
                 None => R::has_flaw(Flaw::DisputedChunkSkipped).then(Vec::new),
             },
         };
-        self.is_majority(|_| true)
-            .then(|| self.plan().into_iter().map(section).collect())
+        self.is_majority(|_| true).then(|| self.plan().into_iter().map(section).collect())
     }
 
     fn plan(&self) -> Vec<SectionRef<'_, K, M>> {
         let chunks = self.replies.values().flatten();
-        let agreed: BTreeMap<&K, _> = chunks
-            .filter(|chunk| self.is_agreed(chunk))
-            .map(|chunk| (&chunk.from, chunk))
-            .collect();
+        let agreed: BTreeMap<&K, _> =
+            chunks.filter(|chunk| self.is_agreed(chunk)).map(|chunk| (&chunk.from, chunk)).collect();
         let (mut plan, mut next) = (Vec::new(), Some(&self.from));
         for (from, chunk) in agreed {
             let Some(position) = next.filter(|position| *position <= from) else {

@@ -40,11 +40,8 @@ fn a_missing_boundary_row_disputes_only_its_two_chunks_until_a_third_replica_rep
     assert_eq!(search.sections(), None);
     let lagging = chunks(&[(1, 1), (10, 2), (30, 5)], None);
     assert_eq!(search.on((NodeId(1), lagging)), SearchStep::Disputed);
-    let expected = vec![
-        section(0, Some(10), Some(&[(1, 1)])),
-        section(10, Some(30), None),
-        section(30, None, Some(&[(30, 5)])),
-    ];
+    let expected =
+        vec![section(0, Some(10), Some(&[(1, 1)])), section(10, Some(30), None), section(30, None, Some(&[(30, 5)]))];
     assert_eq!(search.sections(), Some(expected));
 
     assert_eq!(search.on((NodeId(2), chunks(&complete, None))), SearchStep::Done);

@@ -45,10 +45,7 @@ pub enum Disclosure {
 impl Secrets {
     /// The state of a node that has only its configured secret.
     pub fn new(secret: Secret) -> Self {
-        Secrets {
-            history: History::new(secret),
-            proposals: Vec::new(),
-        }
+        Secrets { history: History::new(secret), proposals: Vec::new() }
     }
 
     /// The secrets that the node has switched to.

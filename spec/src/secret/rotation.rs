@@ -61,13 +61,7 @@ pub enum RotationFailure {
 impl Rotation {
     /// Starts a run on a coordinator with this history. `secret` must be random, and used for no other run.
     pub fn new(history: History, membership: Membership, secret: Secret) -> Self {
-        Rotation {
-            membership,
-            secret,
-            base: history,
-            orphan: None,
-            step: RotationStep::ReadDecision,
-        }
+        Rotation { membership, secret, base: history, orphan: None, step: RotationStep::ReadDecision }
     }
 
     /// The next action.

@@ -10,10 +10,7 @@ const OLD: Secret = Secret([4; 32]);
 const NEW: Secret = Secret([5; 32]);
 
 fn membership() -> Membership {
-    Membership {
-        members: [MEMBER].into(),
-        revoked: [REVOKED].into(),
-    }
+    Membership { members: [MEMBER].into(), revoked: [REVOKED].into() }
 }
 
 fn rotated() -> History {
@@ -52,10 +49,7 @@ fn rotation_replaces_a_decision_whose_proposal_no_member_has() {
 use alloc::collections::BTreeSet;
 
 fn successor(history: &History, byte: u8) -> History {
-    let membership = Membership {
-        members: BTreeSet::from([[1; 32]]),
-        revoked: BTreeSet::new(),
-    };
+    let membership = Membership { members: BTreeSet::from([[1; 32]]), revoked: BTreeSet::new() };
     history.successor::<Sound>(Secret([byte; 32]), &membership)
 }
 

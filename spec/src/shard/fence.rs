@@ -88,10 +88,6 @@ impl Fence {
 impl From<Fence> for Header {
     /// The header of a request that neither reads a row for a client nor writes one.
     fn from(fence: Fence) -> Self {
-        Header {
-            fence,
-            watermark: Stamp::ZERO,
-            gate: GateState::default(),
-        }
+        Header { fence, watermark: Stamp::ZERO, gate: GateState::default() }
     }
 }

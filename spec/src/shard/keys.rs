@@ -27,10 +27,7 @@ pub struct KeySpan {
 
 impl KeySpan {
     /// A range without keys.
-    pub const EMPTY: KeySpan = KeySpan {
-        from: Vec::new(),
-        to: Some(Vec::new()),
-    };
+    pub const EMPTY: KeySpan = KeySpan { from: Vec::new(), to: Some(Vec::new()) };
 
     /// Whether the key is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
@@ -71,11 +68,7 @@ pub fn relocate(row: &mut [u8], shard: ShardId) {
 
 /// The row key that separates the rows of the object keys below `key` from all other rows of a table.
 pub fn row_bound(table: u8, shard: ShardId, key: &[u8]) -> RowKey {
-    let mut encoded = if is_escaped(table) {
-        terminate_key(key)
-    } else {
-        key.to_vec()
-    };
+    let mut encoded = if is_escaped(table) { terminate_key(key) } else { key.to_vec() };
     if is_escaped(table) {
         encoded.truncate(encoded.len() - 2);
     }

@@ -69,12 +69,7 @@ impl Route {
 impl ShardMap {
     /// The map of a bucket that has never been split. It has version 0, and is not stored.
     pub fn single(bucket: BucketId) -> Self {
-        let first = Shard {
-            id: bucket,
-            start: RowKey::new(),
-            version: 0,
-            created_ms: 0,
-        };
+        let first = Shard { id: bucket, start: RowKey::new(), version: 0, created_ms: 0 };
         ShardMap {
             bucket,
             version: 0,
@@ -133,11 +128,7 @@ impl ShardMap {
             Stage::Copying | Stage::Moved | Stage::Abandoned => return Route { shard, joint, end },
         };
         match *key < *moving.keys.from {
-            true => Route {
-                shard: moving.source,
-                joint: None,
-                end: Some(moving.keys.from.clone()),
-            },
+            true => Route { shard: moving.source, joint: None, end: Some(moving.keys.from.clone()) },
             false => Route { shard, joint, end },
         }
     }

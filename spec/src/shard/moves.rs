@@ -164,26 +164,9 @@ impl ShardMap {
             next.gate = gate;
         }
         let moving = match (change, next.moving.take()) {
-            (
-                Change::Start {
-                    from,
-                    destination,
-                    now_ms,
-                    bytes,
-                    overlap,
-                },
-                None,
-            ) => {
+            (Change::Start { from, destination, now_ms, bytes, overlap }, None) => {
                 let (source, keys) = self.range_to_move(from, destination)?;
-                Move {
-                    source,
-                    destination,
-                    keys,
-                    stage: Stage::Copying,
-                    started_ms: now_ms,
-                    bytes,
-                    overlap,
-                }
+                Move { source, destination, keys, stage: Stage::Copying, started_ms: now_ms, bytes, overlap }
             }
             (Change::Join(watermark), Some(moving)) if moving.stage == Stage::Copying => {
                 next.watermark = next.watermark.max(watermark);
@@ -193,19 +176,11 @@ impl ShardMap {
             (Change::Commit(overlap), Some(moving)) if moving.stage == Stage::Joint => {
                 next.hand_over(&moving);
                 let stage = Stage::Moved;
-                Move {
-                    stage,
-                    overlap,
-                    ..moving
-                }
+                Move { stage, overlap, ..moving }
             }
             (Change::Abandon, Some(moving)) if self.can_abandon::<R>() => {
                 let (stage, overlap) = (Stage::Abandoned, None);
-                Move {
-                    stage,
-                    overlap,
-                    ..moving
-                }
+                Move { stage, overlap, ..moving }
             }
             (Change::Finish, Some(moving)) if !moving.stage.is_open() => return Ok(next),
             _ => return Err(Rejected::WrongStage),
@@ -250,12 +225,7 @@ impl ShardMap {
             Some(next) if next.id == moving.destination => next.start = start,
             Some(_) | None => {
                 let (id, version, created_ms) = (moving.destination, self.version, moving.started_ms);
-                let shard = Shard {
-                    id,
-                    start,
-                    version,
-                    created_ms,
-                };
+                let shard = Shard { id, start, version, created_ms };
                 self.shards.insert(index + 1, shard);
             }
         }

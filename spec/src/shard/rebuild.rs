@@ -94,10 +94,7 @@ impl Fence {
 
     /// The keys that the shard does not claim, but for which a move may have brought it rows.
     pub fn unclaimed(&self) -> KeySpan {
-        KeySpan {
-            from: RowKey::new(),
-            to: self.claim().map_or_else(|| self.end.clone(), |claim| Some(claim.from)),
-        }
+        KeySpan { from: RowKey::new(), to: self.claim().map_or_else(|| self.end.clone(), |claim| Some(claim.from)) }
     }
 
     /// The keys that the shard claims. Returns `None` for a new destination, and for a first shard that moves as a
@@ -164,10 +161,7 @@ impl ShardMap {
         let fences = frozen.iter().map(|shard| &shard.fence);
         let era = self.frozen_era(fences.clone());
         let newest = fences.map(Fence::sequence).fold(self.version % ERA, u64::max);
-        let (version, watermark) = (
-            era + ERA + newest + SKIPPED_VERSIONS,
-            self.watermark.max(context.watermark),
-        );
+        let (version, watermark) = (era + ERA + newest + SKIPPED_VERSIONS, self.watermark.max(context.watermark));
         // Earlier releases acknowledged writes under a rolled-back map, and the watermark may have passed those since.
         let cutoff = context.forced.map_or(watermark, |forced| forced.min(watermark));
         let (mut shards, mut merges) = (Vec::new(), Vec::new());
@@ -209,11 +203,7 @@ impl ShardMap {
             shards,
             moving: None,
             watermark,
-            gate: if context.gate.ballot > self.gate.ballot {
-                context.gate
-            } else {
-                self.gate
-            },
+            gate: if context.gate.ballot > self.gate.ballot { context.gate } else { self.gate },
         };
         Rebuilt { map, merges }
     }
@@ -222,23 +212,14 @@ impl ShardMap {
     /// been chosen, so its source counts as not moving, and a new destination has version 0.
     pub fn newest_fences(&self, surviving: &[Fence]) -> Vec<Fence> {
         let mut newest: BTreeMap<ShardId, Fence> = BTreeMap::new();
-        let without_move = ShardMap {
-            moving: None,
-            ..self.clone()
-        };
+        let without_move = ShardMap { moving: None, ..self.clone() };
         let counted = self.counted_ids();
         let map_fences = self.gates().into_iter().map(|shard| match counted.contains(&shard) {
             true => without_move.fence(shard),
-            false => Fence {
-                version: 0,
-                ..self.fence(shard)
-            },
+            false => Fence { version: 0, ..self.fence(shard) },
         });
         for fence in surviving.iter().cloned().chain(map_fences) {
-            if newest
-                .get(&fence.shard)
-                .is_none_or(|old| old.sequence() < fence.sequence())
-            {
+            if newest.get(&fence.shard).is_none_or(|old| old.sequence() < fence.sequence()) {
                 newest.insert(fence.shard, fence);
             }
         }
@@ -290,10 +271,7 @@ fn ranges(frozen: &[FrozenShard]) -> Vec<Range<'_>> {
         }
     }
     winning.sort_by(|first, other| first.keys.from.cmp(&other.keys.from));
-    let unclaimed = |from, to| Range {
-        keys: KeySpan { from, to },
-        claimant: None,
-    };
+    let unclaimed = |from, to| Range { keys: KeySpan { from, to }, claimant: None };
     let (mut ranges, mut covered) = (Vec::new(), Some(RowKey::new()));
     for range in winning {
         let gap = covered.filter(|covered| *covered < range.keys.from);
@@ -308,10 +286,7 @@ fn ranges(frozen: &[FrozenShard]) -> Vec<Range<'_>> {
 fn intersection(first: &KeySpan, other: &KeySpan) -> Option<KeySpan> {
     let from = (&first.from).max(&other.from);
     let to = first.to.iter().chain(&other.to).min();
-    is_below(from, to).then(|| KeySpan {
-        from: from.clone(),
-        to: to.cloned(),
-    })
+    is_below(from, to).then(|| KeySpan { from: from.clone(), to: to.cloned() })
 }
 
 /// Whether a key is below an end, which is `None` if it is unbounded.

@@ -29,13 +29,7 @@ fn histories(moves: u8) -> Vec<Vec<ShardMap>> {
             let abandoned = vec![Change::Abandon, Change::Finish];
             for (destination, rest) in [(Some(new), &finished), (Some(new), &abandoned), (next, &finished)] {
                 let Some(destination) = destination else { continue };
-                let start = Change::Start {
-                    from: from.into(),
-                    destination,
-                    now_ms: 0,
-                    bytes: 0,
-                    overlap: None,
-                };
+                let start = Change::Start { from: from.into(), destination, now_ms: 0, bytes: 0, overlap: None };
                 let mut history = history.clone();
                 for change in [start].into_iter().chain(rest.iter().cloned()) {
                     let last = history.last().unwrap();
@@ -51,10 +45,7 @@ fn histories(moves: u8) -> Vec<Vec<ShardMap>> {
 
 /// The fences that a map sends to the shards of its move.
 fn sent_fences(map: &ShardMap) -> Vec<Fence> {
-    let shards = map
-        .current_move()
-        .into_iter()
-        .flat_map(|moving| [moving.source, moving.destination]);
+    let shards = map.current_move().into_iter().flat_map(|moving| [moving.source, moving.destination]);
     shards.map(|shard| map.fence(shard)).collect()
 }
 
@@ -65,12 +56,7 @@ fn rebuild(map: &ShardMap, frozen: &[Fence], filled: &[ShardId]) -> Rebuilt {
         lowest_unclaimed: (filled.contains(&fence.shard) && fence.unclaimed().contains(b"")).then(Vec::new),
         is_damaged: false,
     };
-    let context = RebuildContext {
-        watermark: Stamp::ZERO,
-        forced: None,
-        gate: GateState::default(),
-        now_ms: 0,
-    };
+    let context = RebuildContext { watermark: Stamp::ZERO, forced: None, gate: GateState::default(), now_ms: 0 };
     let new_shard = |_, keys: &KeySpan| BucketId([keys.from.first().copied().unwrap_or(99); 16]);
     map.rebuilt::<Sound>(&Vec::from_iter(frozen.iter().map(report)), context, new_shard)
 }
@@ -88,17 +74,11 @@ fn a_map_is_rebuilt_only_if_it_was_rolled_back() {
 #[test]
 fn a_bucket_without_a_move_regains_its_shards_without_copying_rows() {
     for history in histories(3) {
-        let (current, fences) = (
-            history.last().unwrap(),
-            Vec::from_iter(history.iter().flat_map(sent_fences)),
-        );
+        let (current, fences) = (history.last().unwrap(), Vec::from_iter(history.iter().flat_map(sent_fences)));
         let frozen = history[0].frozen::<Sound>(&fences, false).unwrap();
         let Rebuilt { map, merges } = rebuild(&history[0], &frozen, &[]);
         assert_eq!(merges, []);
-        assert!(
-            KEYS.iter()
-                .all(|key| map.route::<Sound>(key) == current.route::<Sound>(key))
-        );
+        assert!(KEYS.iter().all(|key| map.route::<Sound>(key) == current.route::<Sound>(key)));
         assert!(!fences.iter().chain(&frozen).any(|fence| map.is_contradicted_by(fence)));
     }
 }

@@ -93,11 +93,7 @@ pub enum UnstoredVote {
 impl JointRepair {
     /// Starts with the [`joint_quorum`] of these replicas.
     pub fn new(source: ReplicaSets, destination: ReplicaSets) -> Self {
-        JointRepair {
-            source,
-            destination,
-            full: BTreeSet::new(),
-        }
+        JointRepair { source, destination, full: BTreeSet::new() }
     }
 
     /// Handles an unstored vote from a member of the joint quorum.

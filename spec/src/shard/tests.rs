@@ -22,26 +22,14 @@ fn apply(map: &ShardMap, change: Change) -> Result<ShardMap, Rejected> {
 }
 
 fn start(from: &str, destination: ShardId) -> Change {
-    Change::Start {
-        from: from.into(),
-        destination,
-        now_ms: 0,
-        bytes: 0,
-        overlap: None,
-    }
+    Change::Start { from: from.into(), destination, now_ms: 0, bytes: 0, overlap: None }
 }
 
 /// The map in each of the three stages of a move, and after the move has finished.
 fn stages(map: &ShardMap, from: &str, destination: ShardId) -> [ShardMap; 4] {
     let mut map = map.clone();
     let watermark = Stamp::new(7, 0);
-    [
-        start(from, destination),
-        Change::Join(watermark),
-        Change::Commit(None),
-        Change::Finish,
-    ]
-    .map(|change| {
+    [start(from, destination), Change::Join(watermark), Change::Commit(None), Change::Finish].map(|change| {
         map = apply(&map, change).unwrap();
         map.clone()
     })
@@ -55,11 +43,7 @@ fn a_split_routes_the_upper_range_through_source_joint_and_destination() {
         routes(b"m").map(|route| (route.shard, route.joint)),
         [(BUCKET, None), (BUCKET, Some(SECOND)), (SECOND, None), (SECOND, None)]
     );
-    assert!(
-        routes(b"l")
-            .iter()
-            .all(|route| route.shard == BUCKET && route.joint.is_none())
-    );
+    assert!(routes(b"l").iter().all(|route| route.shard == BUCKET && route.joint.is_none()));
     assert_eq!(routes(b"l").map(|route| route.end.is_some()), [false, true, true, true]);
     assert_eq!(maps[1].header::<Sound>(SECOND).watermark, Stamp::new(7, 0));
 }
@@ -67,20 +51,13 @@ fn a_split_routes_the_upper_range_through_source_joint_and_destination() {
 #[test]
 fn fences_forbid_purges_during_a_move_and_release_the_range_after_it() {
     let [copying, joint, moved, finished] = stages(&ShardMap::single(BUCKET), "m", SECOND);
-    for fence in [&copying, &joint]
-        .into_iter()
-        .flat_map(|map| [map.fence(BUCKET), map.fence(SECOND)])
-    {
+    for fence in [&copying, &joint].into_iter().flat_map(|map| [map.fence(BUCKET), map.fence(SECOND)]) {
         assert!(!fence.allows_purge::<Sound>(fence.version, b"x"));
         assert_eq!(fence.removable_keys::<Sound>(), None);
     }
     let (source, destination) = (moved.fence(BUCKET), moved.fence(SECOND));
     assert!(source.rejects::<Sound>(joint.fence(BUCKET).version));
-    assert!(
-        source
-            .removable_keys::<Sound>()
-            .is_some_and(|keys| keys.contains(b"m") && !keys.contains(b"l"))
-    );
+    assert!(source.removable_keys::<Sound>().is_some_and(|keys| keys.contains(b"m") && !keys.contains(b"l")));
     assert!(destination.allows_purge::<Sound>(destination.version, b"x"));
     assert_eq!((finished.fence(BUCKET), finished.fence(SECOND)), (source, destination));
 }
@@ -93,12 +70,7 @@ fn a_merge_retires_the_source_and_cannot_be_abandoned_or_reversed() {
     assert_eq!(apply(&copying, Change::Abandon), Err(Rejected::WrongStage));
     assert_eq!(merged.shards().len(), 1);
     assert_eq!(merged.route::<Sound>(b"a").shard, SECOND);
-    assert!(
-        merged
-            .fence(BUCKET)
-            .removable_keys::<Sound>()
-            .is_some_and(|keys| keys.contains(b""))
-    );
+    assert!(merged.fence(BUCKET).removable_keys::<Sound>().is_some_and(|keys| keys.contains(b"")));
     assert_eq!(merged.gates(), [BUCKET, SECOND]);
 }
 
@@ -108,12 +80,7 @@ fn an_abandoned_destination_is_retired() {
     let abandoned = apply(&copying, Change::Abandon).unwrap();
     assert_eq!(abandoned.route::<Sound>(b"x").shard, BUCKET);
     assert!(abandoned.fence(SECOND).rejects::<Sound>(copying.fence(SECOND).version));
-    assert!(
-        abandoned
-            .fence(SECOND)
-            .removable_keys::<Sound>()
-            .is_some_and(|keys| keys.contains(b"x"))
-    );
+    assert!(abandoned.fence(SECOND).removable_keys::<Sound>().is_some_and(|keys| keys.contains(b"x")));
 }
 
 #[test]
@@ -122,10 +89,7 @@ fn the_map_of_an_inactive_or_full_bucket_does_not_change() {
         ShardMap::single(BUCKET).changed::<Sound>(start("m", SECOND), &BucketState::Deleted, GateState::default());
     assert_eq!(deleted, Err(Rejected::Inactive));
     let long = "k".repeat(200 << 10);
-    assert_eq!(
-        apply(&ShardMap::single(BUCKET), start(&long, SECOND)),
-        Err(Rejected::Full)
-    );
+    assert_eq!(apply(&ShardMap::single(BUCKET), start(&long, SECOND)), Err(Rejected::Full));
 }
 
 #[test]
@@ -176,11 +140,7 @@ fn only_rows_that_a_quorum_holds_without_a_higher_promise_are_copied() {
         promised: Stamp::new(promised, 0),
         accepted: Some(Accepted::anonymous(Stamp::new(ballot, 0), Content::Tombstone)),
     };
-    let page = |rows: Vec<(u8, Cell<Row>)>| Pulled {
-        rows,
-        bound: None,
-        watermark: Stamp::ZERO,
-    };
+    let page = |rows: Vec<(u8, Cell<Row>)>| Pulled { rows, bound: None, watermark: Stamp::ZERO };
     let first = page(vec![(1, cell(1, 1)), (2, cell(1, 5)), (3, cell(2, 2))]);
     let mut pages = BTreeMap::from([(NodeId(1), first)]);
     assert_eq!(transfer_page::<_, _, Sound>(&three_replicas(), &pages), None);
@@ -198,10 +158,7 @@ fn a_new_owner_accepts_copies_only_after_its_sync() {
 
 #[test]
 fn usage_of_an_overlapping_shard_is_constant_while_its_rows_are_removed() {
-    let usage = |objects| Usage {
-        objects,
-        ..Usage::default()
-    };
+    let usage = |objects| Usage { objects, ..Usage::default() };
     let (shard, range, rest) = (BUCKET, usage(40), usage(60));
     let corrected = [100, 80, 60, 130, 50].map(|reported| Overlap { shard, range, rest }.correct(usage(reported)));
     assert_eq!(corrected, [60, 60, 60, 90, 50].map(usage));

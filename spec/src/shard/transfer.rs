@@ -44,9 +44,7 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
         false => bounds.flatten().min(),
     };
     let keys = pages.values().flat_map(|page| &page.rows).map(|(key, _)| key);
-    let keys: BTreeSet<&K> = keys
-        .filter(|key| bound.as_ref().is_none_or(|bound| *key < bound))
-        .collect();
+    let keys: BTreeSet<&K> = keys.filter(|key| bound.as_ref().is_none_or(|bound| *key < bound)).collect();
     let (mut copies, mut unsettled, absent) = (Vec::new(), Vec::new(), Cell::default());
     for key in keys {
         let mut cells: Vec<(NodeId, &Cell<V>)> = Vec::with_capacity(pages.len());
@@ -59,21 +57,14 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
                 value_id(cell) == value_id(candidate)
                     && (!cell.has_open_promise() || R::has_flaw(Flaw::MoveIgnoresPromises))
             };
-            is_quorum(source, quorum_reduction, |node| {
-                cells.iter().any(|(from, cell)| *from == node && agrees(cell))
-            })
+            is_quorum(source, quorum_reduction, |node| cells.iter().any(|(from, cell)| *from == node && agrees(cell)))
         };
         match cells.iter().map(|(_, cell)| *cell).find(is_settled) {
             Some(cell) => {
                 let is_copied = |accepted: &Accepted<V>| {
                     accepted.content.live().is_some() || !R::has_flaw(Flaw::TombstoneNotCopied)
                 };
-                copies.extend(
-                    cell.accepted
-                        .clone()
-                        .filter(is_copied)
-                        .map(|accepted| (key.clone(), accepted)),
-                );
+                copies.extend(cell.accepted.clone().filter(is_copied).map(|accepted| (key.clone(), accepted)));
             }
             None if R::has_flaw(Flaw::UnsettledRowSkipped) => {}
             None => {
@@ -82,11 +73,7 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
             }
         }
     }
-    Some(TransferPage {
-        copies,
-        unsettled,
-        bound,
-    })
+    Some(TransferPage { copies, unsettled, bound })
 }
 
 /// Whether enough replicas of the destination have reported, under one view, that they store a copied value or a newer

@@ -42,11 +42,7 @@ fn is_stable<R: Rules>(view: View) -> bool {
 pub fn may_cut<R: Rules, V: PartialEq>(local: &LocalBlock<'_, V>, view: View, listed: &[V], verified: Pieces) -> bool {
     // Without a reference, the garbage collector could delete the share although that version is alive.
     let has_references = listed.iter().all(|reference| local.references.contains(reference));
-    let usable = if R::has_flaw(Flaw::CutUnverified) {
-        local.stored
-    } else {
-        verified
-    };
+    let usable = if R::has_flaw(Flaw::CutUnverified) { local.stored } else { verified };
     local.view == view
         && is_stable::<R>(view)
         && !listed.is_empty()
@@ -104,11 +100,7 @@ pub fn trimmed<R: Rules, V: PartialEq>(local: &LocalBlock<'_, V>, view: View, li
 
 /// The fragments that a node may delete without consulting others, because it can compute them from its copy.
 pub fn redundant<R: Rules>(stored: Pieces, verified: Pieces) -> Pieces {
-    let usable = if R::has_flaw(Flaw::UnverifiedCopyReplacesShare) {
-        stored
-    } else {
-        verified
-    };
+    let usable = if R::has_flaw(Flaw::UnverifiedCopyReplacesShare) { stored } else { verified };
     match usable.has_copy() {
         true => stored - Pieces::COPY,
         false => Pieces::NONE,

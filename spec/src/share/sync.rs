@@ -107,8 +107,6 @@ pub fn may_compare_digests<R: Rules>(
 ) -> bool {
     let newest = knowledge.newest().and_then(|layout| layout.share(me, partition));
     knowledge.since(synced).all(|layout| !layout.has_shares())
-        || knowledge
-            .since(synced)
-            .all(|layout| layout.share(me, partition) == newest)
+        || knowledge.since(synced).all(|layout| layout.share(me, partition) == newest)
         || R::has_flaw(Flaw::DigestsHideChangedShare)
 }

@@ -131,8 +131,7 @@ impl<V: Shape, R: Rules> RecordsInput<Listing<RowKey, V, R>, (NodeId, Scanned<Ro
     }
 
     fn note(&mut self, (from, reply): Self::Heard, output: &ListingStep<RowKey, V>) {
-        self.events
-            .push(ListingEvent::Scanned(from, reply, listing_step(output)));
+        self.events.push(ListingEvent::Scanned(from, reply, listing_step(output)));
     }
 }
 
@@ -171,8 +170,7 @@ impl<R: Rules> RecordsInput<Sync<RowKey, Row, R>, Input<RowKey, Row>> for SyncRu
     }
 
     fn note(&mut self, recorded: SyncInput, output: &SyncStep<RowKey, Row>) {
-        self.events
-            .push(SyncEvent::Stepped(recorded, sync_step(output, Omitted::of)));
+        self.events.push(SyncEvent::Stepped(recorded, sync_step(output, Omitted::of)));
     }
 }
 
@@ -198,9 +196,7 @@ impl Value for Omitted {
             Omitted::Head | Omitted::WithBody => Omitted::Head,
             Omitted::Whole => Omitted::Whole,
             Omitted::Gate => Omitted::Gate,
-            Omitted::Version { has_body } => Omitted::Version {
-                has_body: has_body.map(|_| false),
-            },
+            Omitted::Version { has_body } => Omitted::Version { has_body: has_body.map(|_| false) },
         }
     }
 
@@ -232,11 +228,7 @@ pub fn listing_step<V: Shape>(original: &ListingStep<RowKey, V>) -> ListingStep<
         ListingStep::Wait => ListingStep::Wait,
         ListingStep::Overtaken => ListingStep::Overtaken,
         ListingStep::Done(page) => ListingStep::Done(Page {
-            rows: page
-                .rows
-                .iter()
-                .map(|(key, stored)| (key.clone(), omit_value(stored)))
-                .collect(),
+            rows: page.rows.iter().map(|(key, stored)| (key.clone(), omit_value(stored))).collect(),
             suspects: page.suspects.clone(),
             bound: page.bound.clone(),
         }),
@@ -265,10 +257,7 @@ pub fn sync_step<V: Value>(
 ) -> SyncStep<RowKey, Omitted, Announcement> {
     match original {
         SyncStep::Wait => SyncStep::Wait,
-        SyncStep::Pull { round, from } => SyncStep::Pull {
-            round: *round,
-            from: from.clone(),
-        },
+        SyncStep::Pull { round, from } => SyncStep::Pull { round: *round, from: from.clone() },
         SyncStep::Raise(watermark) => SyncStep::Raise(*watermark),
         SyncStep::Copy(rows) => {
             let row = |(key, stored): &(RowKey, Accepted<V>)| (key.clone(), accepted(stored, &mut replace));
@@ -315,18 +304,11 @@ mod tests {
             limit: 1,
             events: Vec::new(),
         };
-        let reply = Scanned {
-            rows: Vec::new(),
-            bound: None,
-            gate: Default::default(),
-        };
+        let reply = Scanned { rows: Vec::new(), bound: None, gate: Default::default() };
         let (input, expected) = ((NodeId(1), reply.clone()), scanned(&reply));
         let recorded = RecordsInput::<Listing<RowKey, Row, Sound>, _>::receive(&mut run, &input);
         let step = listing.on_scanned(input.0, input.1);
         RecordsInput::<Listing<RowKey, Row, Sound>, _>::note(&mut run, recorded, &step);
-        assert_eq!(
-            run.events,
-            [ListingEvent::Scanned(NodeId(1), expected, ListingStep::Wait)]
-        );
+        assert_eq!(run.events, [ListingEvent::Scanned(NodeId(1), expected, ListingStep::Wait)]);
     }
 }

@@ -66,15 +66,8 @@ impl PurgeDecision {
     /// Decides from the replicas' reports whether the tombstone of a row may be purged.
     pub fn decide<R: Rules>(sets: &ReplicaSets, key: RowKey, tombstone: Stamp, reports: Vec<(NodeId, Stamp)>) -> Self {
         let mut collected = Reports::new(sets.clone());
-        reports
-            .iter()
-            .for_each(|(from, ballot)| collected.insert(*from, *ballot));
-        PurgeDecision {
-            key,
-            tombstone,
-            goes: collected.allow::<R>(tombstone),
-            reports,
-        }
+        reports.iter().for_each(|(from, ballot)| collected.insert(*from, *ballot));
+        PurgeDecision { key, tombstone, goes: collected.allow::<R>(tombstone), reports }
     }
 }
 

@@ -53,11 +53,7 @@ struct Log<'a, R, S> {
 impl<'a, M, R: Run<M>, S: Sink> Recorded<'a, M, R, S> {
     /// Wraps a machine in its initial state. If there is a `sink`, `run` creates the empty record.
     pub fn new(machine: M, sink: Option<&'a S>, run: impl FnOnce(&M) -> R) -> Self {
-        let log = sink.map(|sink| Log {
-            sink,
-            run: Box::new(run(&machine)),
-            rows: 0,
-        });
+        let log = sink.map(|sink| Log { sink, run: Box::new(run(&machine)), rows: 0 });
         Recorded { machine, log }
     }
 

@@ -213,9 +213,7 @@ impl<S: Store<Value = Row, Payload = Object>> Store for RecordingStore<'_, S> {
 
     fn row(&mut self, row: RowRef, fetch: Fetch) -> Loaded<Cell<Row>> {
         let loaded = self.store.row(row, fetch);
-        self.logged(loaded, |loaded, values| {
-            Load::Row(row, fetch, map_loaded(loaded, |cell| values.intern_cell(cell)))
-        })
+        self.logged(loaded, |loaded, values| Load::Row(row, fetch, map_loaded(loaded, |cell| values.intern_cell(cell))))
     }
 
     fn mark(&mut self) -> Loaded<bool> {
@@ -226,9 +224,8 @@ impl<S: Store<Value = Row, Payload = Object>> Store for RecordingStore<'_, S> {
     fn newest_version(&mut self, above: Stamp, below: Option<Stamp>) -> Loaded<Option<(Stamp, Cell<Row>)>> {
         let loaded = self.store.newest_version(above, below);
         self.logged(loaded, |loaded, values| {
-            let found = map_loaded(loaded, |found| {
-                found.as_ref().map(|(stamp, cell)| (*stamp, values.intern_cell(cell)))
-            });
+            let found =
+                map_loaded(loaded, |found| found.as_ref().map(|(stamp, cell)| (*stamp, values.intern_cell(cell))));
             Load::NewestVersion(above, below, found)
         })
     }
@@ -324,22 +321,14 @@ impl Values {
     fn intern_response(&mut self, response: &Response<Object>) -> Response<ValueRef> {
         let intern = &mut |original: &Version<Object>| map_version(original, &mut |object| self.intern_object(object));
         match response {
-            Response::Current {
-                reply: original,
-                agrees,
-                null,
-            } => Response::Current {
+            Response::Current { reply: original, agrees, null } => Response::Current {
                 reply: reply(original, intern),
                 agrees: *agrees,
                 null: null.as_ref().map(|null| accepted(null, intern)),
             },
-            Response::Version {
-                reply: original,
-                clock_ms,
-            } => Response::Version {
-                reply: reply(original, intern),
-                clock_ms: *clock_ms,
-            },
+            Response::Version { reply: original, clock_ms } => {
+                Response::Version { reply: reply(original, intern), clock_ms: *clock_ms }
+            }
             Response::Scan(snapshot) => Response::Scan(Snapshot {
                 current: snapshot.current.as_ref().map(|current| accepted(current, intern)),
                 versions: (snapshot.versions.iter().map(|(id, row)| (*id, accepted(row, intern)))).collect(),
@@ -350,11 +339,7 @@ impl Values {
     }
 
     fn intern_change(&mut self, change: &Change<Row>) -> Change<ValueRef> {
-        Change {
-            row: change.row,
-            before: self.intern_cell(&change.before),
-            after: self.intern_cell(&change.after),
-        }
+        Change { row: change.row, before: self.intern_cell(&change.before), after: self.intern_cell(&change.after) }
     }
 
     fn intern_cell(&mut self, original: &Cell<Row>) -> Cell<ValueRef> {

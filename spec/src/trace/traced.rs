@@ -92,12 +92,7 @@ impl<C: Change<Row> + Guarded, R: Rules> Traced for Conditional<Row, C, R> {
 impl<R: Rules> Traced for Inquiry<Row, R> {
     fn kind(&self, _: &mut Values) -> AttemptKind {
         let InquirySubject { owner, version, until } = self.subject.clone();
-        AttemptKind::Inquiry {
-            owner,
-            version,
-            until,
-            is_attempt: self.is_attempt,
-        }
+        AttemptKind::Inquiry { owner, version, until, is_attempt: self.is_attempt }
     }
 
     fn outcome<F: FnMut(&Row) -> ValueRef>(outcome: &Finding<Row>, intern: &mut F) -> Outcome {

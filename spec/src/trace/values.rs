@@ -73,19 +73,12 @@ struct Head<'a>(&'a Row);
 
 impl Serialize for Head<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.0.has_body() {
-            self.0.head().serialize(serializer)
-        } else {
-            self.0.serialize(serializer)
-        }
+        if self.0.has_body() { self.0.head().serialize(serializer) } else { self.0.serialize(serializer) }
     }
 }
 
 fn value_ref(value: usize, row: &Row) -> ValueRef {
-    ValueRef {
-        value: u32::try_from(value).unwrap_or(u32::MAX),
-        whole: row.is_whole(),
-    }
+    ValueRef { value: u32::try_from(value).unwrap_or(u32::MAX), whole: row.is_whole() }
 }
 
 /// Maps the value in a [`Content`] with `replace`.
@@ -108,10 +101,7 @@ pub fn accepted<'a, V, W>(original: &'a Accepted<V>, replace: &mut impl FnMut(&'
 
 /// Maps the value in a [`Cell`] with `replace`.
 pub fn cell<'a, V, W>(original: &'a Cell<V>, replace: &mut impl FnMut(&'a V) -> W) -> Cell<W> {
-    Cell {
-        promised: original.promised,
-        accepted: original.accepted.as_ref().map(|stored| accepted(stored, replace)),
-    }
+    Cell { promised: original.promised, accepted: original.accepted.as_ref().map(|stored| accepted(stored, replace)) }
 }
 
 /// Maps the value in a [`Request`] with `replace`.
@@ -120,10 +110,7 @@ pub fn request<'a, V, W>(original: &'a Request<V>, replace: &mut impl FnMut(&'a 
         Request::Read(fetch) => Request::Read(*fetch),
         Request::Write(new) => Request::Write(accepted(new, replace)),
         Request::WriteBack(new) => Request::WriteBack(accepted(new, replace)),
-        Request::Prepare { ballot, purpose } => Request::Prepare {
-            ballot: *ballot,
-            purpose: *purpose,
-        },
+        Request::Prepare { ballot, purpose } => Request::Prepare { ballot: *ballot, purpose: *purpose },
         Request::Accept(new) => Request::Accept(accepted(new, replace)),
     }
 }
@@ -131,17 +118,13 @@ pub fn request<'a, V, W>(original: &'a Request<V>, replace: &mut impl FnMut(&'a 
 /// Maps the value in a [`Reply`] with `replace`.
 pub fn reply<'a, V, W>(original: &'a Reply<V>, replace: &mut impl FnMut(&'a V) -> W) -> Reply<W> {
     match original {
-        Reply::Row { accepted: stored } => Reply::Row {
-            accepted: stored.as_ref().map(|stored| accepted(stored, replace)),
-        },
+        Reply::Row { accepted: stored } => {
+            Reply::Row { accepted: stored.as_ref().map(|stored| accepted(stored, replace)) }
+        }
         Reply::Accept => Reply::Accept,
-        Reply::Promise {
-            accepted: stored,
-            watermark,
-        } => Reply::Promise {
-            accepted: stored.as_ref().map(|stored| accepted(stored, replace)),
-            watermark: *watermark,
-        },
+        Reply::Promise { accepted: stored, watermark } => {
+            Reply::Promise { accepted: stored.as_ref().map(|stored| accepted(stored, replace)), watermark: *watermark }
+        }
         Reply::Nack { seen } => Reply::Nack { seen: *seen },
         Reply::Gated => Reply::Gated,
         Reply::TooFarAhead => Reply::TooFarAhead,

@@ -133,11 +133,7 @@ impl Upload {
             initiator: String::new(),
             headers: header.into_iter().collect(),
             state: UploadState::Aborted,
-            until: if R::has_flaw(Flaw::LostUploadUnfenced) {
-                0
-            } else {
-                until
-            },
+            until: if R::has_flaw(Flaw::LostUploadUnfenced) { 0 } else { until },
         }
     }
 
@@ -193,14 +189,7 @@ pub fn next_sequence(earlier: impl Iterator<Item = u32>) -> u32 {
 
 /// Orders the parts that have one part number; the greatest takes precedence. Of two concurrent parts, either may win.
 pub fn precedence<R: Rules>(sequence: u32, op: OpId) -> (u32, OpId) {
-    (
-        if R::has_flaw(Flaw::PartsOrderedById) {
-            0
-        } else {
-            sequence
-        },
-        op,
-    )
+    (if R::has_flaw(Flaw::PartsOrderedById) { 0 } else { sequence }, op)
 }
 
 #[cfg(test)]
@@ -212,32 +201,16 @@ mod tests {
     const PARTS: [u8; 32] = [1; 32];
 
     fn upload(state: UploadState) -> Upload {
-        Upload {
-            initiated_ms: 0,
-            initiator: Default::default(),
-            headers: Default::default(),
-            state,
-            until: 0,
-        }
+        Upload { initiated_ms: 0, initiator: Default::default(), headers: Default::default(), state, until: 0 }
     }
 
     fn completion() -> Completion {
-        Completion {
-            op: OpId::default(),
-            asked: PARTS,
-            object: Object::test(),
-            stamp: Stamp::ZERO,
-            until: 0,
-        }
+        Completion { op: OpId::default(), asked: PARTS, object: Object::test(), stamp: Stamp::ZERO, until: 0 }
     }
 
     #[test]
     fn only_an_open_upload_accepts_parts() {
-        let states = [
-            UploadState::Open,
-            UploadState::Completing(completion()),
-            UploadState::Aborted,
-        ];
+        let states = [UploadState::Open, UploadState::Completing(completion()), UploadState::Aborted];
         assert_eq!(states.map(|state| upload(state).accepts_parts()), [true, false, false]);
     }
 
@@ -246,13 +219,7 @@ mod tests {
         let steps = |state: fn(Completion) -> UploadState| {
             [PARTS, [2; 32]].map(|digest| upload(state(completion())).completion_step::<Sound>(digest))
         };
-        assert_eq!(
-            steps(UploadState::Completing),
-            [CompletionStep::TakeOver(completion()), CompletionStep::Busy]
-        );
-        assert_eq!(
-            steps(UploadState::Completed),
-            [CompletionStep::Repeat(completion()), CompletionStep::Finished]
-        );
+        assert_eq!(steps(UploadState::Completing), [CompletionStep::TakeOver(completion()), CompletionStep::Busy]);
+        assert_eq!(steps(UploadState::Completed), [CompletionStep::Repeat(completion()), CompletionStep::Finished]);
     }
 }

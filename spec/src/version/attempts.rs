@@ -145,11 +145,7 @@ pub struct Recording {
 impl Recording {
     /// Starts the preparation.
     pub fn new(ownership: Ownership) -> Self {
-        Recording {
-            ownership,
-            is_appended: false,
-            is_source_live: None,
-        }
+        Recording { ownership, is_appended: false, is_source_live: None }
     }
 
     /// The next step.

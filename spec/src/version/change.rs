@@ -61,10 +61,7 @@ pub(super) enum UpdateKind<P, C> {
 impl<P, C> UpdateKind<P, C> {
     /// Whether the update is a client's command, rather than a step of one or a repair.
     pub(super) fn is_from_client(&self) -> bool {
-        matches!(
-            self,
-            UpdateKind::Delete(..) | UpdateKind::Lock(_) | UpdateKind::Amend(_)
-        )
+        matches!(self, UpdateKind::Delete(..) | UpdateKind::Lock(_) | UpdateKind::Amend(_))
     }
 }
 
@@ -94,9 +91,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Change<Version<P>> for Update<P, C, R>
             UpdateKind::Delete(bypass, condition) => {
                 let is_deleted = row.is_some_and(|row| row.content == Content::Tombstone);
                 let is_permitted = live.is_none_or(|version| {
-                    let holds = condition
-                        .as_ref()
-                        .is_none_or(|condition| condition.holds(version.body.object()));
+                    let holds = condition.as_ref().is_none_or(|condition| condition.holds(version.body.object()));
                     holds && version.lock.permits_deletion(self.now_ms, *bypass)
                 });
                 (!is_deleted && is_permitted).then_some(Content::Tombstone)

@@ -75,10 +75,7 @@ impl DefaultRetention {
     /// The retention of a version with this creation stamp. A stamp is never earlier than its issuer's clock, so the
     /// period starts at the later of that clock and the stamps that the coordinator has observed.
     pub fn starting_at(self, stamp: Stamp) -> Retention {
-        Retention {
-            mode: self.mode,
-            until_ms: stamp.time.div_ceil(1000).saturating_add(self.period_ms),
-        }
+        Retention { mode: self.mode, until_ms: stamp.time.div_ceil(1000).saturating_add(self.period_ms) }
     }
 }
 

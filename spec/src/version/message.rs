@@ -65,9 +65,7 @@ pub struct Snapshot<P> {
 impl<P> Snapshot<P> {
     /// Whether the null version's row has promised a ballot above its value.
     pub fn has_null_promise(&self) -> bool {
-        self.versions
-            .get(&VersionId::Null)
-            .is_some_and(|row| row.op == PROMISED)
+        self.versions.get(&VersionId::Null).is_some_and(|row| row.op == PROMISED)
     }
 
     /// Records such a promise. A row without a value appears as a tombstone under the zero ballot, which compares equal

@@ -142,9 +142,5 @@ pub fn list_unreadable<P: Value, R: Rules>(snapshots: &[Snapshot<P>], window: Wi
     versions.retain(|version| window.covers(bound, version.stamp));
     versions.sort_by_key(|version| Reverse(version.stamp));
     let newest = versions.first().filter(|_| window.below.is_none());
-    Listed {
-        current: newest.map(|version| version.stamp),
-        versions,
-        bound,
-    }
+    Listed { current: newest.map(|version| version.stamp), versions, bound }
 }

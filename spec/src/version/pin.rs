@@ -120,10 +120,7 @@ impl VersionDeletion {
             true => Clause::None,
             false => Clause::if_unchanged(version),
         };
-        self.window = Window {
-            below: Some(version.stamp),
-            limit: SEARCH_ROWS[0],
-        };
+        self.window = Window { below: Some(version.stamp), limit: SEARCH_ROWS[0] };
         self.step = DeletionStep::List(self.window);
         true
     }

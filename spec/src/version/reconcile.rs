@@ -98,10 +98,8 @@ pub(super) fn plan_newest<P: Value, R: Rules>(snapshots: Vec<&Snapshot<P>>, wind
 impl<'a, P: Value> Comparison<'a, P> {
     fn new(snapshots: Vec<&'a Snapshot<P>>, window: Window) -> Self {
         let bound = snapshots.iter().filter_map(|snapshot| snapshot.bound).max();
-        let ids: BTreeSet<VersionId> = snapshots
-            .iter()
-            .flat_map(|snapshot| snapshot.versions.keys().copied())
-            .collect();
+        let ids: BTreeSet<VersionId> =
+            snapshots.iter().flat_map(|snapshot| snapshot.versions.keys().copied()).collect();
         let examined = (ids.into_iter()).filter(|id| id.stamp().is_none_or(|stamp| window.covers(bound, stamp)));
         let rows = examined.map(|id| (id, merge(&snapshots, |snapshot| snapshot.versions.get(&id))));
         Comparison {
@@ -135,10 +133,7 @@ impl<'a, P: Value> Comparison<'a, P> {
         } else if is_correct {
             Repair::Read(RowId::Current)
         } else {
-            Repair::SetCurrent {
-                expected: ballot_of(self.current.newest),
-                newest: newest.cloned(),
-            }
+            Repair::SetCurrent { expected: ballot_of(self.current.newest), newest: newest.cloned() }
         }])
     }
 
@@ -224,8 +219,6 @@ fn merge<'a, P>(
     row: impl Fn(&'a Snapshot<P>) -> Option<&'a Accepted<Version<P>>>,
 ) -> Merged<'a, P> {
     let newest = snapshots.iter().copied().filter_map(&row).max_by_key(|row| row.ballot);
-    let is_unanimous = snapshots
-        .iter()
-        .all(|&snapshot| ballot_of(row(snapshot)) == ballot_of(newest));
+    let is_unanimous = snapshots.iter().all(|&snapshot| ballot_of(row(snapshot)) == ballot_of(newest));
     Merged { newest, is_unanimous }
 }

@@ -99,31 +99,17 @@ impl<P> Body<P> {
 impl<P: Value> NewVersion<P> {
     /// A version without a lock.
     pub fn unlocked(body: Body<P>) -> Self {
-        NewVersion {
-            body,
-            lock: Lock::default(),
-            default_retention: None,
-        }
+        NewVersion { body, lock: Lock::default(), default_retention: None }
     }
 
     /// Builds the version that an attempt writes under `stamp`. Delete markers are never locked.
     pub(super) fn to_version(&self, id: VersionId, stamp: Stamp, state: State) -> Version<P> {
         let default = self.default_retention.map(|default| default.starting_at(stamp));
         let lock = match self.body {
-            Body::Object(_) => Lock {
-                retention: self.lock.retention.or(default),
-                ..self.lock
-            },
+            Body::Object(_) => Lock { retention: self.lock.retention.or(default), ..self.lock },
             Body::DeleteMarker => Lock::default(),
         };
-        Version {
-            id,
-            stamp,
-            state,
-            body: self.body.clone(),
-            lock,
-            revision: 0,
-        }
+        Version { id, stamp, state, body: self.body.clone(), lock, revision: 0 }
     }
 }
 
@@ -165,12 +151,7 @@ impl<P: Value> Version<P> {
 
     /// The next revision of the version.
     pub(super) fn revised(&self, body: Body<P>, lock: Lock) -> Self {
-        Version {
-            body,
-            lock,
-            revision: self.revision.wrapping_add(1),
-            ..*self
-        }
+        Version { body, lock, revision: self.revision.wrapping_add(1), ..*self }
     }
 
     pub(super) fn with_state(self, state: State) -> Self {

@@ -100,10 +100,7 @@ mod tests {
     #[test]
     fn listing_restarts_a_key_only_if_it_skipped_the_current_version() {
         let stamp = |time| Stamp::new(time, 0);
-        let position = |key: u8, below: Option<u64>| Position {
-            key: [key].into(),
-            below: below.map(stamp),
-        };
+        let position = |key: u8, below: Option<u64>| Position { key: [key].into(), below: below.map(stamp) };
         let restarts =
             |start, current: Option<u64>| position(1, Some(20)).requires_restart::<Sound>(&start, current.map(stamp));
         assert!(restarts(position(1, None), Some(20)) && restarts(position(0, Some(30)), Some(21)));

@@ -18,11 +18,7 @@ fn row(state: u8, id: VersionId) -> Option<Accepted<Version<Row>>> {
         ballot: Stamp::new(u64::from(state), 1),
         op: OpId::default(),
         base: None,
-        content: if state == 1 {
-            Content::Value(version)
-        } else {
-            Content::Tombstone
-        },
+        content: if state == 1 { Content::Value(version) } else { Content::Tombstone },
     })
 }
 
@@ -31,10 +27,7 @@ fn page(state: u8) -> VersionsPage<Row> {
     let versions = [(VersionId::Null, state % 4), (VersionId::Stamped(STAMP), state / 4 % 4)];
     let snapshot = Snapshot {
         current: row(state / 16 % 4, VersionId::Stamped(STAMP)),
-        versions: versions
-            .into_iter()
-            .filter_map(|(id, state)| Some((id, row(state, id)?)))
-            .collect(),
+        versions: versions.into_iter().filter_map(|(id, state)| Some((id, row(state, id)?))).collect(),
         agrees: state & 64 == 0,
         bound: (state >= 128).then_some(Stamp::new(1, 1)),
     };
@@ -60,11 +53,7 @@ fn pages_with_equal_digests_have_the_same_versions_and_repairs_as_complete_pages
     for (left, digest, left_page) in &pages {
         for (right, _, right_page) in pages.iter().filter(|(_, other, _)| other == digest) {
             let expected = merge([page(*left), page(*right)]);
-            assert_eq!(
-                merge([left_page.clone(), right_page.clone()]),
-                expected,
-                "{left} and {right}"
-            );
+            assert_eq!(merge([left_page.clone(), right_page.clone()]), expected, "{left} and {right}");
         }
     }
 }

@@ -18,9 +18,7 @@ fn unreachable_node_is_not_left_out_while_another_is_connected_to_it() {
         evidence.observations.insert(node, observation);
     }
     let decision = decide::<Sound>(&evidence);
-    let [pending] = decision.pending[..] else {
-        panic!("{decision:?}")
-    };
+    let [pending] = decision.pending[..] else { panic!("{decision:?}") };
     assert_eq!((pending.node, pending.change), (unreachable, RoleChange::LeaveOut));
     assert_eq!(pending.blocker, Some(Blocker::SeenBy(witness)));
 }

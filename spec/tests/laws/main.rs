@@ -34,26 +34,15 @@ fn in_two_orders<T: Clone + Debug>(element: impl Strategy<Value = T>) -> impl St
 }
 
 fn views() -> impl Strategy<Value = View> {
-    (0..5_u64, 0..5_u64).prop_map(|(lo, hi)| View {
-        lo: LayoutVersion(lo),
-        hi: LayoutVersion(hi),
-    })
+    (0..5_u64, 0..5_u64).prop_map(|(lo, hi)| View { lo: LayoutVersion(lo), hi: LayoutVersion(hi) })
 }
 
 /// The value with the ballot of this time. The ballot determines the value, because ballots are never reused.
 fn value_at(time: u64) -> Accepted<Row> {
     let bucket = BucketId([time as u8; 16]);
-    let content = if time.is_multiple_of(4) {
-        Content::Tombstone
-    } else {
-        Content::Value(Row::Name(BucketName { bucket }))
-    };
-    Accepted {
-        ballot: Stamp::new(time, 1),
-        op: OpId([time as u8; 16]),
-        base: None,
-        content,
-    }
+    let content =
+        if time.is_multiple_of(4) { Content::Tombstone } else { Content::Value(Row::Name(BucketName { bucket })) };
+    Accepted { ballot: Stamp::new(time, 1), op: OpId([time as u8; 16]), base: None, content }
 }
 
 /// The knowledge of a node that has learned four layouts.
@@ -65,14 +54,9 @@ fn knowledge() -> Knowledge {
     let mut newest = initial(members(0..3), 3, 2).expect("three nodes hold three replicas");
     let mut knowledge = Knowledge::of(newest.clone());
     for first in 1..4 {
-        let requirements = LayoutRequirements {
-            members: members(first..first + 3),
-            ..newest.requirements()
-        };
+        let requirements = LayoutRequirements { members: members(first..first + 3), ..newest.requirements() };
         newest = successor(&newest, requirements, Default::default()).expect("three nodes hold three replicas");
-        knowledge
-            .learn(newest.clone())
-            .expect("the layout succeeds the newest one");
+        knowledge.learn(newest.clone()).expect("the layout succeeds the newest one");
     }
     knowledge
 }
@@ -103,10 +87,8 @@ fn updates() -> impl Strategy<Value = LayoutUpdate> {
 /// predecessor is missing takes effect in a later pass.
 fn apply_all(updates: &[LayoutUpdate]) -> Result<(Knowledge, AnnouncementSet), TestCaseError> {
     let first = knowledge().layout(LayoutVersion(1)).cloned();
-    let (mut node_knowledge, mut announced) = (
-        Knowledge::of(first.expect("the first layout is known")),
-        AnnouncementSet::default(),
-    );
+    let (mut node_knowledge, mut announced) =
+        (Knowledge::of(first.expect("the first layout is known")), AnnouncementSet::default());
     let mut is_stable = false;
     while !is_stable {
         is_stable = true;
@@ -137,9 +119,7 @@ fn pulled() -> impl Strategy<Value = PulledReference> {
 fn scanned() -> impl Strategy<Value = Scanned<u8, Row>> {
     let bounds = proptest::option::of(0..8_u8);
     (btree_map(0..8_u8, 1..9_u64, 0..8), bounds).prop_map(|(rows, bound)| {
-        let below_bound = rows
-            .into_iter()
-            .filter(|(key, _)| bound.is_none_or(|bound| *key < bound));
+        let below_bound = rows.into_iter().filter(|(key, _)| bound.is_none_or(|bound| *key < bound));
         Scanned {
             rows: below_bound.map(|(key, time)| (key, value_at(time))).collect(),
             bound,

@@ -13,10 +13,7 @@ fn id_of_a_secret_never_changes() {
 
 #[test]
 fn overtaken_rotation_starts_again_only_if_its_secret_was_not_distributed() {
-    let membership = Membership {
-        members: BTreeSet::from([[1; 32]]),
-        revoked: BTreeSet::new(),
-    };
+    let membership = Membership { members: BTreeSet::from([[1; 32]]), revoked: BTreeSet::new() };
     let base = History::new(Secret([0; 32]));
     let rival = base.successor::<Sound>(Secret([2; 32]), &membership);
     let mut distributed = Rotation::new(base.clone(), membership, Secret([1; 32]));

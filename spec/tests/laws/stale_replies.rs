@@ -110,25 +110,15 @@ impl<I: Clone + Debug, S> Protocol<'_, I, S> {
                 };
                 let node = pick(rng, &self.nodes);
                 for reply in (round.saturating_sub(2)..round).flat_map(|earlier| (self.replies)(earlier, node)) {
-                    assert!(
-                        self.ignores(&machine, &reply),
-                        "{reply:?} affects round {round} of {machine:?}"
-                    );
+                    assert!(self.ignores(&machine, &reply), "{reply:?} affects round {round} of {machine:?}");
                 }
                 let replies = (self.replies)(round, node);
                 is_witnessed = is_witnessed || replies.iter().any(|reply| !self.ignores(&machine, reply));
-                let choices = if rng.next_u32().is_multiple_of(8) {
-                    &self.events
-                } else {
-                    &replies
-                };
+                let choices = if rng.next_u32().is_multiple_of(8) { &self.events } else { &replies };
                 input = next.unwrap_or_else(|| pick(rng, choices));
             }
         }
-        assert!(
-            is_witnessed,
-            "{initial:?} also ignores every reply to the current round"
-        );
+        assert!(is_witnessed, "{initial:?} also ignores every reply to the current round");
     }
 
     fn ignores<M: Machine<I, Step = S> + Clone + PartialEq>(&self, machine: &M, reply: &I) -> bool {
@@ -157,9 +147,7 @@ fn row_replies<V: Clone>(value: &Accepted<V>) -> Vec<Reply<V>> {
     let (watermark, seen) = (Stamp::ZERO, Stamp::new(50, 1));
     let mut replies = vec![Reply::Accept, Reply::Accept, Reply::Nack { seen }, Reply::Gated];
     for accepted in [None, Some(value.clone())] {
-        let row = Reply::Row {
-            accepted: accepted.clone(),
-        };
+        let row = Reply::Row { accepted: accepted.clone() };
         replies.extend([row, Reply::Promise { accepted, watermark }]);
     }
     replies
@@ -193,9 +181,7 @@ where
     use causal::{Input, Step};
     let replies = |round, from| {
         let responses = responses.iter().cloned();
-        responses
-            .map(|response| Input::Response(round, from, response))
-            .collect()
+        responses.map(|response| Input::Response(round, from, response)).collect()
     };
     let protocol = Protocol {
         start: Input::Start,
@@ -223,41 +209,19 @@ fn register_attempts_ignore_replies_to_earlier_rounds() {
         check_attempt(&Write::<_, Sound>::new(mode, sets(), op, content.clone(), u64::MAX));
     }
     for near in [None, Some(NODES[0])] {
-        let route = register::Route {
-            near,
-            silent: Vec::new(),
-        };
-        check_attempt(&register::Once::<_, Sound>::new(
-            sets(),
-            route,
-            op,
-            content.clone(),
-            u64::MAX,
-        ));
+        let route = register::Route { near, silent: Vec::new() };
+        check_attempt(&register::Once::<_, Sound>::new(sets(), route, op, content.clone(), u64::MAX));
     }
     check_attempt(&Read::<_, Sound>::new(sets(), Fetch::Full));
     check_attempt(&Settle::<_, Sound>::new(sets(), 0));
     let guard = Guard::Absent;
-    check_attempt(&Conditional::<_, _, Sound>::new(
-        sets(),
-        op,
-        Swap { guard, content },
-        u64::MAX,
-    ));
-    check_attempt(&Inquiry::<_, Sound>::new(
-        sets(),
-        Address::access_key("owner"),
-        VersionId([1; 16]),
-        20,
-    ));
+    check_attempt(&Conditional::<_, _, Sound>::new(sets(), op, Swap { guard, content }, u64::MAX));
+    check_attempt(&Inquiry::<_, Sound>::new(sets(), Address::access_key("owner"), VersionId([1; 16]), 20));
 }
 
 #[test]
 fn sync_ignores_replies_to_earlier_rounds() {
-    let first = knowledge()
-        .layout(LayoutVersion(1))
-        .cloned()
-        .expect("the first layout is known");
+    let first = knowledge().layout(LayoutVersion(1)).cloned().expect("the first layout is known");
     let me = Member::derive_id(&[0; 32], &[0; 16]);
     let sources = Sources::of::<Sound>(&Knowledge::of(first), me, Partition(0), Health::Whole);
     let replies = |round, from| {
@@ -265,17 +229,10 @@ fn sync_ignores_replies_to_earlier_rounds() {
             let watermark = Stamp::ZERO;
             SyncInput::Pulled(round, from, Pulled { rows, bound, watermark })
         };
-        let cell = Cell {
-            promised: Stamp::new(9, 1),
-            accepted: Some(value_at(5)),
-        };
+        let cell = Cell { promised: Stamp::new(9, 1), accepted: Some(value_at(5)) };
         let replies = row_replies(&value_at(5)).into_iter();
         let replies = replies.map(|reply| SyncInput::Reply(round, from, reply));
-        let pages = [
-            page(vec![(3_u8, cell)], Some(7)),
-            page(Vec::new(), Some(7)),
-            page(Vec::new(), None),
-        ];
+        let pages = [page(vec![(3_u8, cell)], Some(7)), page(Vec::new(), Some(7)), page(Vec::new(), None)];
         replies.chain(pages).collect()
     };
     let protocol = Protocol {
@@ -310,9 +267,7 @@ impl version::Condition<Row> for IsAbsent {
 #[test]
 fn operations_on_versions_ignore_replies_to_earlier_rounds() {
     use version::{Command, Input, Operation, Request, Response, Step};
-    let Content::Value(row) = value_at(1).content else {
-        panic!("the value should be live")
-    };
+    let Content::Value(row) = value_at(1).content else { panic!("the value should be live") };
     let (new, stamp) = (NewVersion::unlocked(Body::Object(row)), Stamp::new(5, 1));
     let create = |command| Operation::<Row, IsAbsent, Sound>::new(command, sets(), OpId([1; 16]), u64::MAX);
     let sole_replica = ReplicaSets::new(vec![vec![NODES[0]]]);
@@ -332,18 +287,12 @@ fn operations_on_versions_ignore_replies_to_earlier_rounds() {
     }
     for reply in row_replies(written.current.accepted.as_ref().expect("the PUT was accepted")) {
         let (agrees, null, clock_ms) = (true, None, 0);
-        let current = Response::Current {
-            reply: reply.clone(),
-            agrees,
-            null,
-        };
+        let current = Response::Current { reply: reply.clone(), agrees, null };
         responses.extend([current, Response::Version { reply, clock_ms }]);
     }
     let replies = |round, from| {
         let responses = responses.iter().cloned();
-        responses
-            .map(|response| Input::Response(round, from, response))
-            .collect()
+        responses.map(|response| Input::Response(round, from, response)).collect()
     };
     let protocol = Protocol {
         start: Input::Start(Stamp::new(10, 1)),
@@ -379,32 +328,22 @@ fn operations_on_items_ignore_replies_to_earlier_rounds() {
         Response::Values(vec![item_value(1)]),
         Response::Values(vec![item_value(2)]),
     ];
-    for command in [
-        Command::Write(item_value(3)),
-        Command::Read(Audience::All),
-        Command::Poll(Token::default()),
-    ] {
+    for command in [Command::Write(item_value(3)), Command::Read(Audience::All), Command::Poll(Token::default())] {
         check_item_machine(&Operation::<_, Sound>::new(command, sets()), &responses);
     }
 }
 
 #[test]
 fn reads_of_item_ranges_ignore_replies_to_earlier_rounds() {
-    let scanned = Scanned {
-        vector: Default::default(),
-        items: BTreeMap::from([(1_u8, vec![item_value(1)])]),
-        bound: None,
-    };
+    let scanned =
+        Scanned { vector: Default::default(), items: BTreeMap::from([(1_u8, vec![item_value(1)])]), bound: None };
     check_item_machine(&Scan::<_, _, Sound>::new(sets()), &[scanned]);
     let reports = [RangeReport::Watching, RangeReport::Changed(1_u8, vec![item_value(1)])];
     check_item_machine(&RangeWatch::<Sound>::new(Marker::default(), sets()), &reports);
     let (totals, bound) = (BTreeMap::new(), Some(1_u8));
     check_item_machine(&IndexScan::<_, Sound>::new(sets()), &[IndexReport { totals, bound }]);
     let (gate, ballot) = (Gate::Closed, Stamp::new(5, 1));
-    let occupancy = Occupancy {
-        gate: GateState { gate, ballot },
-        has_live_value: false,
-    };
+    let occupancy = Occupancy { gate: GateState { gate, ballot }, has_live_value: false };
     check_item_machine(&EmptinessCheck::<Sound>::new(ballot, sets()), &[occupancy]);
 }
 
@@ -433,10 +372,7 @@ impl Machine<causal::Input<IsPage>> for ItemSync {
         };
         match step {
             SyncStep::Wait => Step::Wait,
-            SyncStep::Send(id, _) => Step::Send {
-                round: u32::try_from(id).expect("a walk is short"),
-                request: (),
-            },
+            SyncStep::Send(id, _) => Step::Send { round: u32::try_from(id).expect("a walk is short"), request: () },
             SyncStep::Done => Step::Done(()),
         }
     }
@@ -473,9 +409,5 @@ fn every_machine_is_tested_here_or_has_no_rounds() {
     let (sources, mut machines) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), BTreeSet::new());
     find_machines(&sources, &sources, &mut machines);
     let listed = WITH_ROUNDS.iter().chain(WITHOUT_ROUNDS).map(ToString::to_string);
-    assert_eq!(
-        machines,
-        listed.collect(),
-        "test each new machine in this file, and list it"
-    );
+    assert_eq!(machines, listed.collect(), "test each new machine in this file, and list it");
 }

@@ -57,12 +57,7 @@ impl Model for Register {
 
 /// The name and the content of an enum's variant in JSON.
 fn variant(json: &Value) -> Option<(&str, &Value)> {
-    let named = || {
-        json.as_object()?
-            .iter()
-            .map(|(name, content)| (name.as_str(), content))
-            .next()
-    };
+    let named = || json.as_object()?.iter().map(|(name, content)| (name.as_str(), content)).next();
     json.as_str().map(|name| (name, &Value::Null)).or_else(named)
 }
 
@@ -107,11 +102,7 @@ impl Histories {
         let operation = Operation {
             client_id: None,
             call_time: json["call"].as_i64()?,
-            return_time: if outcome == "unknown" {
-                NEVER
-            } else {
-                json["answer"].as_i64()?
-            },
+            return_time: if outcome == "unknown" { NEVER } else { json["answer"].as_i64()? },
             op: step,
             metadata: None,
         };
@@ -179,11 +170,7 @@ mod tests {
         let line = |(call, answer, action, outcome): &(u8, u8, Value, Value)| {
             json!({ "call": call, "answer": answer, "action": action, "outcome": outcome }).to_string() + "\n"
         };
-        check(
-            &Histories::parse(&String::from_iter(operations.iter().map(line)))
-                .unwrap()
-                .by_key["k"],
-        )
+        check(&Histories::parse(&String::from_iter(operations.iter().map(line))).unwrap().by_key["k"])
     }
 
     fn put(call: u8, answer: u8, value: &str, condition: &str, outcome: Value) -> (u8, u8, Value, Value) {
@@ -192,12 +179,7 @@ mod tests {
     }
 
     fn get(time: u8, value: &str) -> (u8, u8, Value, Value) {
-        (
-            time,
-            time + 1,
-            json!({ "get": { "key": "k" } }),
-            json!({ "found": { "value": value } }),
-        )
+        (time, time + 1, json!({ "get": { "key": "k" } }), json!({ "found": { "value": value } }))
     }
 
     #[test]
@@ -210,12 +192,7 @@ mod tests {
 
     #[test]
     fn only_one_creation_succeeds() {
-        let creations = |second| {
-            [
-                put(0, 9, "a", "absent", json!("done")),
-                put(0, 9, "b", "absent", json!(second)),
-            ]
-        };
+        let creations = |second| [put(0, 9, "a", "absent", json!("done")), put(0, 9, "b", "absent", json!(second))];
         assert_eq!(verdict(&creations("refused")), CheckResult::Ok);
         assert_eq!(verdict(&creations("done")), CheckResult::Illegal);
     }

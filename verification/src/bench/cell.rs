@@ -123,11 +123,7 @@ impl Cell {
     /// Flushes the previous store's writes, and loads the objects that will be read into the page cache.
     async fn warm_up(self, system: &System) {
         rustix::fs::sync();
-        for (prefix, _, count) in self
-            .required_objects()
-            .into_iter()
-            .filter(|_| self.operation != Operation::List)
-        {
+        for (prefix, _, count) in self.required_objects().into_iter().filter(|_| self.operation != Operation::List) {
             for node in 0..system.target.endpoints.len() {
                 let mut client = Client::new(system, node as u32, 0);
                 for number in 0..count {
@@ -171,11 +167,7 @@ impl Cell {
                 (request, StatusCode::OK, PAGE_KEYS * ENTRY_MIN_BYTES)
             }
         };
-        Step {
-            request,
-            status,
-            body_min_bytes,
-        }
+        Step { request, status, body_min_bytes }
     }
 
     /// Runs the measured clients on a dedicated thread, so that they wait for the store and not for the background
@@ -229,11 +221,7 @@ struct Client {
 
 impl Client {
     fn new(system: &System, number: u32, size: usize) -> Self {
-        Client {
-            system: system.clone(),
-            connection: system.connection(number),
-            body: random_body(size).into(),
-        }
+        Client { system: system.clone(), connection: system.connection(number), body: random_body(size).into() }
     }
 
     async fn put(&mut self, key: &str) -> bool {
@@ -264,10 +252,7 @@ impl Client {
 
     async fn send(&mut self, request: &Request) -> bool {
         let credentials = self.system.credentials();
-        let response = self
-            .connection
-            .exchange_unread(request, credentials, RESPONSE_TIMEOUT)
-            .await;
+        let response = self.connection.exchange_unread(request, credentials, RESPONSE_TIMEOUT).await;
         response.is_ok_and(|reply| reply.status == StatusCode::OK)
     }
 }

@@ -67,20 +67,14 @@ impl Compare {
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let temporary = tempfile::tempdir()?;
         let directory = std::path::absolute(self.directory.as_deref().unwrap_or(temporary.path()))?;
-        let stores: Vec<(Store, PathBuf)> = Store::ALL
-            .into_iter()
-            .filter_map(|store| Some((store, self.binary(store)?)))
-            .collect();
+        let stores: Vec<(Store, PathBuf)> =
+            Store::ALL.into_iter().filter_map(|store| Some((store, self.binary(store)?))).collect();
         println!("Each cell shows operations per second (p99 latency in ms, CPU ms per operation).\n");
-        let names: String = stores
-            .iter()
-            .map(|(store, _)| format!(" {} | × |", store.name()))
-            .collect();
+        let names: String = stores.iter().map(|(store, _)| format!(" {} | × |", store.name())).collect();
         println!("| nodes | operation | clients | trellis |{names}");
         println!("|---|---|---|---|{}", "---|---|".repeat(stores.len()));
         for nodes in &self.nodes {
-            self.print_rows(&stores, &directory.join(format!("nodes-{nodes}")), *nodes)
-                .await?;
+            self.print_rows(&stores, &directory.join(format!("nodes-{nodes}")), *nodes).await?;
         }
         let disk = |file_mib| durable_mib_per_s(&directory, file_mib, self.rounds.duration);
         let (small, large) = (disk(1)?, disk(64)?);
@@ -102,15 +96,7 @@ impl Compare {
             .filter(|(name, .., clients)| self.selects(&format!("{name}, {clients} clients")))
             .map(|(name, operation, size, clients)| {
                 let duration = self.rounds.duration;
-                (
-                    name,
-                    Cell {
-                        operation,
-                        size,
-                        clients,
-                        duration,
-                    },
-                )
+                (name, Cell { operation, size, clients, duration })
             })
             .collect();
         let cluster = Cluster::start(&self.launch(directory.join("trellis"), nodes)?).await?;
@@ -131,28 +117,15 @@ impl Compare {
             Cell::prepare(&unnamed_cells, system).await?;
         }
         for (name, cell) in cells {
-            let workload = Workload {
-                operation: name,
-                nodes,
-                clients: cell.clients,
-                round_trip_ms: 0,
-            };
+            let workload = Workload { operation: name, nodes, clients: cell.clients, round_trip_ms: 0 };
             let measure = async |system: &System| cell.measure(system).await;
             let medians = self.rounds.medians(workload, &systems, measure).await?;
             let (trellis_median, mut others) = (&medians[0], medians[1..].iter());
-            let mut row = format!(
-                "| {nodes} | {name} | {} | {} |",
-                cell.clients,
-                format_cell(trellis_median)
-            );
+            let mut row = format!("| {nodes} | {name} | {} | {} |", cell.clients, format_cell(trellis_median));
             for peer in &peers {
                 row += &match peer.as_ref().and_then(|_| others.next()) {
                     None => " | |".to_owned(),
-                    Some(other) => format!(
-                        " {} | {:.2} |",
-                        format_cell(other),
-                        trellis_median.rate() / other.rate()
-                    ),
+                    Some(other) => format!(" {} | {:.2} |", format_cell(other), trellis_median.rate() / other.rate()),
                 };
             }
             println!("{row}");

@@ -18,10 +18,7 @@ const HUGE_PAGE_BYTES: usize = 2 * MIB;
 /// The durable write throughput in MiB/s for files of `file_mib` MiB. Each file is written with direct I/O, synced and
 /// renamed, and then its directory is synced.
 pub(super) fn durable_mib_per_s(directory: &Path, file_mib: u32, duration: Duration) -> io::Result<f64> {
-    let (scratch, mut random_bytes) = (
-        tempfile::tempdir_in(directory)?,
-        MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?,
-    );
+    let (scratch, mut random_bytes) = (tempfile::tempdir_in(directory)?, MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?);
     // Use huge pages if possible, as a node does, because a disk can be much slower with scattered pages.
     let _ = random_bytes.advise(Advice::HugePage);
     fastrand::fill(&mut random_bytes);
@@ -36,10 +33,7 @@ pub(super) fn durable_mib_per_s(directory: &Path, file_mib: u32, duration: Durat
             let _ = fcntl_setfl(&file, OFlags::DIRECT);
             (0..file_mib).try_for_each(|_| file.write_all(buffer))?;
             file.sync_data()?;
-            fs::rename(
-                writer_directory.join("new"),
-                writer_directory.join(written_mib.to_string()),
-            )?;
+            fs::rename(writer_directory.join("new"), writer_directory.join(written_mib.to_string()))?;
             File::open(&writer_directory)?.sync_all()?;
             written_mib += file_mib;
         }
@@ -47,10 +41,7 @@ pub(super) fn durable_mib_per_s(directory: &Path, file_mib: u32, duration: Durat
     };
     let written_mib: io::Result<u32> = thread::scope(|scope| {
         let writers = [(); WRITERS].map(|()| scope.spawn(write));
-        writers
-            .into_iter()
-            .map(|writer| writer.join().expect("writing does not panic"))
-            .sum()
+        writers.into_iter().map(|writer| writer.join().expect("writing does not panic")).sum()
     });
     Ok(f64::from(written_mib?) / clock.elapsed().as_secs_f64())
 }

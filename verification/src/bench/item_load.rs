@@ -46,22 +46,13 @@ pub(super) enum Operation {
 pub(super) async fn prepare(system: &System) -> Result<(), String> {
     let mut client = Client::new(system, 0);
     for partition in 0..PARTITIONS {
-        let writes: Vec<_> = (0..ITEMS_PER_PARTITION)
-            .map(|sort| insert(stored_key(partition, sort), None))
-            .collect();
+        let writes: Vec<_> = (0..ITEMS_PER_PARTITION).map(|sort| insert(stored_key(partition, sort), None)).collect();
         client.write(&writes).await?;
     }
     let page = client.send(&page_request(), StatusCode::OK).await?;
-    match http::parse_page(&page)
-        .map_err(|failure| failure.to_string())?
-        .entries
-        .len()
-    {
+    match http::parse_page(&page).map_err(|failure| failure.to_string())?.entries.len() {
         PAGE_ITEMS => Ok(()),
-        items => Err(format!(
-            "{}: a page has {items} items instead of {PAGE_ITEMS}",
-            system.name
-        )),
+        items => Err(format!("{}: a page has {items} items instead of {PAGE_ITEMS}", system.name)),
     }
 }
 
@@ -117,11 +108,7 @@ struct Client<'a> {
 
 impl<'a> Client<'a> {
     fn new(system: &'a System, number: u32) -> Self {
-        Client {
-            system,
-            number,
-            connection: system.connection(number),
-        }
+        Client { system, number, connection: system.connection(number) }
     }
 
     async fn insert(&mut self) -> Result<Duration, String> {
@@ -134,11 +121,7 @@ impl<'a> Client<'a> {
         let (key, mut writer) = (self.new_key("polled"), Client::new(self.system, self.number + 1));
         writer.write(&[insert(key.clone(), None)]).await?;
         let reply = self.send(&http::read(BUCKET, &key), StatusCode::OK).await?;
-        let token = http::parse_item(&reply)
-            .ok()
-            .flatten()
-            .ok_or_else(|| http::describe(&reply))?
-            .token;
+        let token = http::parse_item(&reply).ok().flatten().ok_or_else(|| http::describe(&reply))?.token;
         let (request, clock) = (http::poll_item(BUCKET, &key, &token, POLL_TIMEOUT_S), Clock::start());
         let poll = async { self.send(&request, StatusCode::OK).await.map(|_| clock.elapsed()) };
         let write = async {
@@ -153,22 +136,15 @@ impl<'a> Client<'a> {
     }
 
     fn new_key(&self, prefix: &str) -> ItemKey {
-        ItemKey {
-            partition: format!("{prefix}-{}", self.number),
-            sort: format!("{:016x}", fastrand::u64(..)),
-        }
+        ItemKey { partition: format!("{prefix}-{}", self.number), sort: format!("{:016x}", fastrand::u64(..)) }
     }
 
     async fn write(&mut self, writes: &[ItemWrite]) -> Result<(), String> {
-        self.send(&http::write(BUCKET, writes), StatusCode::NO_CONTENT)
-            .await
-            .map(drop)
+        self.send(&http::write(BUCKET, writes), StatusCode::NO_CONTENT).await.map(drop)
     }
 
     async fn send(&mut self, request: &Request, expected: StatusCode) -> Result<Reply, String> {
-        let reply = self
-            .connection
-            .exchange(request, self.system.credentials(), RESPONSE_TIMEOUT);
+        let reply = self.connection.exchange(request, self.system.credentials(), RESPONSE_TIMEOUT);
         let problem = match reply.await {
             Ok(reply) if reply.status == expected => return Ok(reply),
             Ok(reply) => http::describe(&reply),
@@ -179,10 +155,7 @@ impl<'a> Client<'a> {
 }
 
 fn stored_key(partition: u32, sort: usize) -> ItemKey {
-    ItemKey {
-        partition: format!("stored-{partition}"),
-        sort: format!("{sort:016}"),
-    }
+    ItemKey { partition: format!("stored-{partition}"), sort: format!("{sort:016}") }
 }
 
 fn insert(key: ItemKey, token: Option<String>) -> ItemWrite {
@@ -198,14 +171,8 @@ fn item_request() -> Request {
 }
 
 fn page_request() -> Request {
-    let first = stored_key(
-        fastrand::u32(..PARTITIONS),
-        fastrand::usize(..=ITEMS_PER_PARTITION - PAGE_ITEMS),
-    );
-    let range = KeyRange {
-        start: Some(first.sort),
-        ..KeyRange::default()
-    };
+    let first = stored_key(fastrand::u32(..PARTITIONS), fastrand::usize(..=ITEMS_PER_PARTITION - PAGE_ITEMS));
+    let range = KeyRange { start: Some(first.sort), ..KeyRange::default() };
     http::read_range(BUCKET, &first.partition, &range, PAGE_ITEMS)
 }
 

@@ -58,27 +58,16 @@ impl CompareItems {
         );
         println!("|---|---|---|---|---|---|---|---|---|");
         for (number, nodes) in self.nodes.iter().enumerate() {
-            let stores = self
-                .start(&directory.path().join(number.to_string()), *nodes, Wiring::Direct)
-                .await?;
+            let stores = self.start(&directory.path().join(number.to_string()), *nodes, Wiring::Direct).await?;
             for operation in [Operation::Read, Operation::Range, Operation::Poll, Operation::Insert] {
                 self.compare(&stores, *nodes, 0, operation, self.clients).await?;
             }
         }
         if self.round_trip_ms > 0 {
-            let stores = self
-                .start(&directory.path().join("distant"), DISTANT_NODES, Wiring::Proxied)
-                .await?;
+            let stores = self.start(&directory.path().join("distant"), DISTANT_NODES, Wiring::Proxied).await?;
             stores.delay_links(Duration::from_millis(self.round_trip_ms) / 2);
             for operation in [Operation::Read, Operation::Poll, Operation::Insert] {
-                self.compare(
-                    &stores,
-                    DISTANT_NODES,
-                    self.round_trip_ms,
-                    operation,
-                    DISTANT_NODES.into(),
-                )
-                .await?;
+                self.compare(&stores, DISTANT_NODES, self.round_trip_ms, operation, DISTANT_NODES.into()).await?;
             }
         }
         Ok(())
@@ -91,28 +80,19 @@ impl CompareItems {
             nodes,
             shape: if nodes == 1 { Shape::Dev } else { Shape::Servers },
             trace: None,
-            harness: Harness {
-                links,
-                ..Harness::default()
-            },
+            harness: Harness { links, ..Harness::default() },
         };
         std::fs::create_dir_all(&launch.directory)?;
         let cluster = Cluster::start_with_k2v(&launch).await?;
         let trellis = System::started("trellis", &cluster);
         trellis.create_bucket().await?;
         let (garage, endpoints) = start_garage_for_k2v(&self.garage, &directory.join("garage"), nodes, links).await?;
-        let systems = [
-            trellis.with_endpoints(cluster.k2v_endpoints().to_vec()),
-            garage.system.clone().with_endpoints(endpoints),
-        ];
+        let systems =
+            [trellis.with_endpoints(cluster.k2v_endpoints().to_vec()), garage.system.clone().with_endpoints(endpoints)];
         for system in &systems {
             item_load::prepare(system).await?;
         }
-        Ok(Stores {
-            cluster,
-            garage,
-            systems,
-        })
+        Ok(Stores { cluster, garage, systems })
     }
 
     /// Measures one operation on both stores, and prints a row for each.
@@ -126,18 +106,10 @@ impl CompareItems {
         clients: u32,
     ) -> Result<(), Box<dyn Error>> {
         let name = format!("K2V {operation}");
-        let workload = Workload {
-            operation: &name,
-            nodes,
-            clients,
-            round_trip_ms,
-        };
+        let workload = Workload { operation: &name, nodes, clients, round_trip_ms };
         let measure =
             async |system: &System| item_load::measure(system, operation, clients, self.rounds.duration).await;
-        let medians = self
-            .rounds
-            .medians(workload, &stores.systems.each_ref(), measure)
-            .await?;
+        let medians = self.rounds.medians(workload, &stores.systems.each_ref(), measure).await?;
         let nodes = match round_trip_ms {
             0 => nodes.to_string(),
             _ => format!("{nodes}, {round_trip_ms} ms apart"),

@@ -88,10 +88,7 @@ impl Join {
         std::fs::create_dir_all(&directory)?;
         let cluster = Cluster::start(&self.launch(&directory)).await?;
         let operator = Operator::manual(&self.binary, &directory, NODE_JOINING_IDLE);
-        operator
-            .remove_roles_from(NODE_JOINING_UNDER_LOAD)
-            .await
-            .ok_or(JoinError::Layout)?;
+        operator.remove_roles_from(NODE_JOINING_UNDER_LOAD).await.ok_or(JoinError::Layout)?;
         wait_until_settled(&operator).await?;
 
         let system = System::started("trellis", &cluster).through_first(usize::from(INITIAL_NODES));
@@ -103,27 +100,18 @@ impl Join {
         let before = tokio::time::sleep(Duration::from_secs(self.seconds));
         let (before, ()) = load.run_until(&system, &mut acknowledged, before).await;
         print!("{}", before.rows("before"));
-        let (during, elapsed) = load
-            .run_until(&system, &mut acknowledged, join(&operator, NODE_JOINING_UNDER_LOAD))
-            .await;
+        let (during, elapsed) =
+            load.run_until(&system, &mut acknowledged, join(&operator, NODE_JOINING_UNDER_LOAD)).await;
         print!("{}", during.rows("during"));
-        println!(
-            "\nall synced {:.1} s after the layout was applied",
-            elapsed?.as_secs_f64()
-        );
+        println!("\nall synced {:.1} s after the layout was applied", elapsed?.as_secs_f64());
         expect_none(load.verify(&system, &acknowledged).await, "differ from the stored data")?;
-        println!(
-            "all {} objects and all concurrent writes match the acknowledged data",
-            self.objects
-        );
+        println!("all {} objects and all concurrent writes match the acknowledged data", self.objects);
 
         let migration_s = join(&operator, NODE_JOINING_IDLE).await?.as_secs_f64();
         let blocks = directory.join(format!("node-{NODE_JOINING_IDLE}")).join("blocks");
         let (bytes, rewrite_time) = rewrite_files(&blocks, &directory.join("again"))?;
-        let (migration_rate, rewrite_rate) = (
-            bytes as f64 / MIB / migration_s,
-            bytes as f64 / MIB / rewrite_time.as_secs_f64(),
-        );
+        let (migration_rate, rewrite_rate) =
+            (bytes as f64 / MIB / migration_s, bytes as f64 / MIB / rewrite_time.as_secs_f64());
         println!(
             "without clients: {:.0} MiB in {migration_s:.1} s, {migration_rate:.0} MiB/s; rewriting the same \
              files, each with fdatasync: {rewrite_rate:.0} MiB/s; the migration reached {:.0} % of that",
@@ -134,21 +122,11 @@ impl Join {
     }
 
     fn launch(&self, directory: &Path) -> Launch {
-        Launch::new(
-            self.binary.clone(),
-            directory.to_owned(),
-            NODE_JOINING_IDLE,
-            Shape::Servers,
-        )
+        Launch::new(self.binary.clone(), directory.to_owned(), NODE_JOINING_IDLE, Shape::Servers)
     }
 
     fn load(&self) -> Load {
-        Load {
-            readers: self.readers,
-            writers: self.writers,
-            objects: self.objects,
-            size: self.kib << 10,
-        }
+        Load { readers: self.readers, writers: self.writers, objects: self.objects, size: self.kib << 10 }
     }
 }
 

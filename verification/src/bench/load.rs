@@ -48,18 +48,14 @@ struct Client {
 impl Load {
     /// Writes every object that will be read, and returns the number of failed writes.
     pub(super) async fn prepare(self, system: &System) -> u64 {
-        self.for_each_object(system, async |client, number| {
-            client.put(&object_key(number), number).await
-        })
-        .await
+        self.for_each_object(system, async |client, number| client.put(&object_key(number), number).await).await
     }
 
     /// Reads every object, including those in `acknowledged`, and returns how many differ from their last acknowledged
     /// body.
     pub(super) async fn verify(self, system: &System, acknowledged: &AcknowledgedSeeds) -> u64 {
-        let mismatches = self.for_each_object(system, async |client, number| {
-            client.get(&object_key(number), number).await
-        });
+        let mismatches =
+            self.for_each_object(system, async |client, number| client.get(&object_key(number), number).await);
         let (mut mismatches, mut client) = (mismatches.await, self.client(system, 0));
         for (key, seed) in acknowledged {
             if let Some(seed) = seed {
@@ -108,11 +104,7 @@ impl Load {
     }
 
     fn client(self, system: &System, number: u32) -> Client {
-        Client {
-            system: system.clone(),
-            connection: system.connection(number),
-            size: self.size,
-        }
+        Client { system: system.clone(), connection: system.connection(number), size: self.size }
     }
 }
 
@@ -152,9 +144,7 @@ impl Client {
 
     async fn send(&mut self, method: Method, key: &str, body: Bytes) -> Option<Reply> {
         let request = Request::new(method, &self.system.target.bucket, key).with_unsigned_body(body);
-        let response = self
-            .connection
-            .exchange(&request, self.system.credentials(), RESPONSE_TIMEOUT);
+        let response = self.connection.exchange(&request, self.system.credentials(), RESPONSE_TIMEOUT);
         response.await.ok().filter(|reply| reply.status == StatusCode::OK)
     }
 }

@@ -131,11 +131,7 @@ impl Store {
 impl Peer {
     fn new(store: Store, members: Vec<Member>, endpoints: Vec<Endpoint>, credentials: Credentials) -> Self {
         let processes = members.iter().filter_map(Member::process_id).collect();
-        Peer {
-            system: System::other_store(store.name(), endpoints, credentials, processes),
-            members,
-            links: None,
-        }
+        Peer { system: System::other_store(store.name(), endpoints, credentials, processes), members, links: None }
     }
 
     /// Sets the delivery of bytes from one node to another, if there are proxies between them.
@@ -190,11 +186,7 @@ fn start_process(
         ("MINIO_UPDATE", "off"),
         ("RUST_LOG", "garage=warn"),
     ];
-    member.set_environment(
-        variables
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .into(),
-    );
+    member.set_environment(variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
     member.start()?;
     Ok(member)
 }
@@ -204,12 +196,7 @@ fn start_minio(binary: &Path, directory: &Path) -> Result<Peer, PeerError> {
     let data = directory.join("data").display().to_string();
     let arguments = ["server".to_owned(), data, "--address".to_owned(), endpoint(port).0];
     let member = start_process(Store::Minio, binary, directory, &arguments, port)?;
-    Ok(Peer::new(
-        Store::Minio,
-        vec![member],
-        vec![endpoint(port)],
-        fixed_credentials(),
-    ))
+    Ok(Peer::new(Store::Minio, vec![member], vec![endpoint(port)], fixed_credentials()))
 }
 
 fn start_seaweedfs(binary: &Path, directory: &Path) -> Result<Peer, PeerError> {
@@ -242,12 +229,7 @@ fn start_seaweedfs(binary: &Path, directory: &Path) -> Result<Peer, PeerError> {
         "-master.volumeSizeLimitMB=1024".to_owned(),
     ];
     let member = start_process(Store::SeaweedFs, binary, directory, &arguments, port)?;
-    Ok(Peer::new(
-        Store::SeaweedFs,
-        vec![member],
-        vec![endpoint(port)],
-        fixed_credentials(),
-    ))
+    Ok(Peer::new(Store::SeaweedFs, vec![member], vec![endpoint(port)], fixed_credentials()))
 }
 
 /// The settings from which a Garage cluster is started.
@@ -288,9 +270,7 @@ impl<'a> Garage<'a> {
     async fn start(&self, wiring: Wiring) -> Result<Peer, PeerError> {
         let rpc = |port: &u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port + 1));
         let direct: Vec<SocketAddr> = self.ports.iter().map(rpc).collect();
-        let mut links = (wiring == Wiring::Proxied)
-            .then(|| Links::bind(direct.len()))
-            .transpose()?;
+        let mut links = (wiring == Wiring::Proxied).then(|| Links::bind(direct.len())).transpose()?;
         links.iter_mut().for_each(|links| links.forward_to(&direct));
         let advertised = links.as_ref().map_or(&direct[..], Links::addresses);
         let mut members = Vec::new();
@@ -301,32 +281,21 @@ impl<'a> Garage<'a> {
             let config = self.node_directory(node).join("server.toml");
             std::fs::write(&config, self.configuration(node, advertised[node]))?;
             let arguments = ["-c".to_owned(), config.display().to_string(), "server".to_owned()];
-            let member = start_process(
-                Store::Garage,
-                self.binary,
-                &self.node_directory(node),
-                &arguments,
-                *port,
-            )?;
-            links
-                .iter()
-                .for_each(|links| links.set_process(node, member.process_id()));
+            let member = start_process(Store::Garage, self.binary, &self.node_directory(node), &arguments, *port)?;
+            links.iter().for_each(|links| links.set_process(node, member.process_id()));
             members.push(member);
         }
         for (node, address) in advertised.iter().enumerate() {
             let id = self.run_with_retries(node, &["node", "id", "-q"]).await?;
             let (id, zone) = (id.split('@').next().unwrap_or_default(), format!("zone-{node}"));
             for other in 0..node {
-                self.run_with_retries(other, &["node", "connect", &format!("{id}@{address}")])
-                    .await?;
+                self.run_with_retries(other, &["node", "connect", &format!("{id}@{address}")]).await?;
             }
-            self.run_with_retries(0, &["layout", "assign", "-z", &zone, "-c", "100G", id])
-                .await?;
+            self.run_with_retries(0, &["layout", "assign", "-z", &zone, "-c", "100G", id]).await?;
         }
         self.run_with_retries(0, &["layout", "apply", "--version", "1"]).await?;
         let key = self.run_with_retries(0, &["key", "create", "bench"]).await?;
-        self.run_with_retries(0, &["key", "allow", "--create-bucket", "bench"])
-            .await?;
+        self.run_with_retries(0, &["key", "allow", "--create-bucket", "bench"]).await?;
         let field = |name: &str| {
             let value = key.lines().find_map(|line| line.trim().strip_prefix(name));
             value.unwrap_or_default().trim().to_owned()
@@ -337,10 +306,7 @@ impl<'a> Garage<'a> {
             region: "us-east-1".to_owned(),
         };
         let endpoints = self.ports.iter().copied().map(endpoint).collect();
-        Ok(Peer {
-            links,
-            ..Peer::new(Store::Garage, members, endpoints, credentials)
-        })
+        Ok(Peer { links, ..Peer::new(Store::Garage, members, endpoints, credentials) })
     }
 
     fn node_directory(&self, node: usize) -> PathBuf {
@@ -378,12 +344,7 @@ impl<'a> Garage<'a> {
         let clock = Clock::start();
         loop {
             let mut command = Command::new(self.binary);
-            let output = command
-                .arg("-c")
-                .arg(self.config_path(node))
-                .args(arguments)
-                .output()
-                .await?;
+            let output = command.arg("-c").arg(self.config_path(node)).args(arguments).output().await?;
             if output.status.success() {
                 return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
             }

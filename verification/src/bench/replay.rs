@@ -90,11 +90,7 @@ impl Client {
         let encode = |Step { request, .. }: &Step| {
             let signed = request.sign(&self.system.endpoint(self.number).0, self.system.credentials());
             let signed = signed.expect("these credentials have already signed a request");
-            let upload_bytes = if signed.method() == Method::PUT {
-                self.upload.len()
-            } else {
-                0
-            };
+            let upload_bytes = if signed.method() == Method::PUT { self.upload.len() } else { 0 };
             let mut message = format!("{} {} HTTP/1.1\r\n", signed.method(), signed.uri()).into_bytes();
             for (name, value) in signed.headers() {
                 message.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
@@ -122,9 +118,7 @@ impl Client {
                 }
             }
         };
-        let has_timed_out = tokio::time::timeout(duration + RESPONSE_TIMEOUT, requests)
-            .await
-            .is_err();
+        let has_timed_out = tokio::time::timeout(duration + RESPONSE_TIMEOUT, requests).await.is_err();
         latencies.failed += u64::from(has_timed_out);
         latencies
     }
@@ -234,23 +228,14 @@ mod tests {
     async fn response_is_read_exactly_to_its_end_and_fails_if_truncated() {
         let chunked = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\na\r\n0123456789\r\n1\r\nx\r\n0\r\n\r\n";
         for (text, status, body_bytes, closes_connection) in [
-            (
-                "HTTP/1.1 206 Partial Content\r\nContent-Length: 3\r\n\r\nabc",
-                206,
-                3,
-                false,
-            ),
+            ("HTTP/1.1 206 Partial Content\r\nContent-Length: 3\r\n\r\nabc", 206, 3, false),
             ("HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n", 204, 0, true),
             (chunked, 200, 11, false),
         ] {
             let twice = text.repeat(2);
             let mut stream = BufReader::with_capacity(7, twice.as_bytes());
             for _ in 0..2 {
-                let expected = Response {
-                    status,
-                    body_bytes,
-                    closes_connection,
-                };
+                let expected = Response { status, body_bytes, closes_connection };
                 assert_eq!(read_response(&mut stream).await.unwrap(), expected);
             }
             for length in 0..text.len() {

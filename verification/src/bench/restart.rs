@@ -52,11 +52,7 @@ impl Restart {
             let peak_mib = system.proc_counter("status", "VmHWM:")? >> 10;
             cluster.kill(0).await?;
             let files = fs::read_dir(launch.directory.join("node-1/rows/index"))?;
-            let index_bytes: u64 = files
-                .flatten()
-                .flat_map(|file| file.metadata())
-                .map(|file| file.len())
-                .sum();
+            let index_bytes: u64 = files.flatten().flat_map(|file| file.metadata()).map(|file| file.len()).sum();
             let clock = Clock::start();
             cluster.restart_process(0)?;
             cluster.wait_until_ready(0).await?;

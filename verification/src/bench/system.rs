@@ -74,12 +74,7 @@ impl System {
     ) -> Self {
         System {
             name: name.to_owned(),
-            target: Target {
-                endpoints,
-                credentials,
-                bucket: BUCKET.to_owned(),
-                attempts: 1,
-            },
+            target: Target { endpoints, credentials, bucket: BUCKET.to_owned(), attempts: 1 },
             processes,
         }
     }
@@ -105,20 +100,14 @@ impl System {
         let text = std::fs::read_to_string(file)?;
         let ids = text.lines().filter_map(|line| line.split_once("SERVER_PIDS="));
         let processes = ids.flat_map(|(_, ids)| ids.split(',').filter_map(|id| id.parse().ok()));
-        Ok(System {
-            name: name.to_owned(),
-            target,
-            processes: processes.collect(),
-        })
+        Ok(System { name: name.to_owned(), target, processes: processes.collect() })
     }
 
     /// Creates the bucket unless it exists.
     pub async fn create_bucket(&self) -> Result<(), SystemError> {
         let request = Request::new(Method::PUT, BUCKET, "");
         let mut connection = self.connection(0);
-        let response = connection
-            .exchange(&request, self.credentials(), RESPONSE_TIMEOUT)
-            .await;
+        let response = connection.exchange(&request, self.credentials(), RESPONSE_TIMEOUT).await;
         let reason = match response {
             Ok(reply) if matches!(reply.status, StatusCode::OK | StatusCode::CONFLICT) => return Ok(()),
             Ok(reply) => reply.describe(),
@@ -173,10 +162,5 @@ fn cpu_ticks(id: u32) -> io::Result<u64> {
     let text = std::fs::read_to_string(format!("/proc/{id}/stat"))?;
     // The second field is the command in parentheses, and may contain any character.
     let fields = text.rsplit(") ").next().unwrap_or_default();
-    Ok(fields
-        .split(' ')
-        .skip(11)
-        .take(2)
-        .filter_map(|field| field.parse::<u64>().ok())
-        .sum())
+    Ok(fields.split(' ').skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum())
 }

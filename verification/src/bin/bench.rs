@@ -116,16 +116,10 @@ async fn measure_requests(options: &Requests) -> Result<(), Box<dyn Error>> {
     let temporary = tempfile::tempdir()?;
     let directory = std::path::absolute(options.directory.as_deref().unwrap_or(temporary.path()))?;
     std::fs::create_dir_all(&directory)?;
-    println!(
-        "append of 1 KiB + fdatasync: {:.2} ms (median of 100)\n",
-        sync_ms(&directory)?
-    );
+    println!("append of 1 KiB + fdatasync: {:.2} ms (median of 100)\n", sync_ms(&directory)?);
     let cluster = start(options, directory.join("cluster"), None).await?;
     let mut systems = vec![System::started("trellis", &cluster)];
-    let trace = |percent| Traces {
-        directory: directory.join("trace"),
-        percent,
-    };
+    let trace = |percent| Traces { directory: directory.join("trace"), percent };
     let traced = match options.traced {
         Some(percent) => Some(start(options, directory.join("traced"), Some(trace(percent))).await?),
         None => None,
@@ -140,11 +134,7 @@ async fn measure_requests(options: &Requests) -> Result<(), Box<dyn Error>> {
         clients,
         duration: Duration::from_secs(options.seconds),
     };
-    let read_cells: Vec<Cell> = options
-        .sizes_kib
-        .iter()
-        .map(|kib| cell(Operation::Get, *kib, 1))
-        .collect();
+    let read_cells: Vec<Cell> = options.sizes_kib.iter().map(|kib| cell(Operation::Get, *kib, 1)).collect();
     for system in &systems {
         system.create_bucket().await?;
         Cell::prepare(&read_cells, system).await?;

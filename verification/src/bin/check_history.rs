@@ -59,11 +59,7 @@ fn check_file(path: &Path) -> (CheckResult, String) {
         Err(error) => return (CheckResult::Unreadable, error.to_string()),
     };
     let verdict = history::check(&history);
-    let text = Report {
-        verdict: &verdict,
-        history: &history,
-    }
-    .to_string();
+    let text = Report { verdict: &verdict, history: &history }.to_string();
     let result = match (verdict.findings.is_empty(), verdict.undecided.is_empty()) {
         (false, _) => CheckResult::Violated,
         (true, false) => CheckResult::Undecided,

@@ -149,9 +149,7 @@ fn main() -> ExitCode {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     report_outcome(
-        runtime
-            .map_err(Error::from)
-            .and_then(|runtime| runtime.block_on(until_interrupted(run(&arguments)))),
+        runtime.map_err(Error::from).and_then(|runtime| runtime.block_on(until_interrupted(run(&arguments)))),
     )
 }
 
@@ -233,14 +231,8 @@ async fn run_with_faults(
         directory,
         nodes: common.nodes,
         shape: common.shape,
-        trace: trace.map(|directory| Traces {
-            directory,
-            percent: 100,
-        }),
-        harness: Harness {
-            other_binary: common.other_binary.clone(),
-            ..harness(&faults)
-        },
+        trace: trace.map(|directory| Traces { directory, percent: 100 }),
+        harness: Harness { other_binary: common.other_binary.clone(), ..harness(&faults) },
     };
     let operator = common.layouts_every_ms.map(|every_ms| Operator {
         binary: launch.binary.clone(),
@@ -276,23 +268,15 @@ fn select_faults(common: &CommonOptions, binary: &Path) -> Result<(Vec<Fault>, V
     };
     let requested = &common.fault;
     if !requested.contains(&Fault::All) {
-        return match requested
-            .iter()
-            .find_map(|fault| Some((fault, capabilities.unsupported_reason(*fault)?)))
-        {
+        return match requested.iter().find_map(|fault| Some((fault, capabilities.unsupported_reason(*fault)?))) {
             Some((fault, reason)) => Err(format!("--fault {}: {reason}", fault.name()).into()),
             None => Ok((requested.clone(), Vec::new())),
         };
     }
-    let (supported, omitted): (Vec<Fault>, Vec<Fault>) = Fault::INDIVIDUAL
-        .into_iter()
-        .partition(|fault| capabilities.unsupported_reason(*fault).is_none());
+    let (supported, omitted): (Vec<Fault>, Vec<Fault>) =
+        Fault::INDIVIDUAL.into_iter().partition(|fault| capabilities.unsupported_reason(*fault).is_none());
     let describe = |fault: Fault| {
-        format!(
-            "\nLEFT OUT {}: {}",
-            fault.name(),
-            capabilities.unsupported_reason(fault).unwrap_or_default()
-        )
+        format!("\nLEFT OUT {}: {}", fault.name(), capabilities.unsupported_reason(fault).unwrap_or_default())
     };
     Ok((supported, omitted.into_iter().map(describe).collect()))
 }
@@ -301,29 +285,16 @@ fn select_faults(common: &CommonOptions, binary: &Path) -> Result<(Vec<Fault>, V
 /// needed.
 fn replication_factors(nodes: u16, faults: &[Fault]) -> Vec<u8> {
     let minimum = if faults.contains(&Fault::Replace) { 3 } else { 1 };
-    [1, 2, 3, 5]
-        .into_iter()
-        .filter(|factor| *factor >= minimum && u16::from(*factor) <= nodes)
-        .collect()
+    [1, 2, 3, 5].into_iter().filter(|factor| *factor >= minimum && u16::from(*factor) <= nodes).collect()
 }
 
 fn workload_spec(workload: &Workload, common: &CommonOptions, seed: u64) -> WorkloadSpec {
     let duration = Duration::from_secs(common.seconds);
     let (clients, keys) = (common.clients, common.keys);
     match workload {
-        Workload::Race => WorkloadSpec::Race(race::Race {
-            clients: clients.unwrap_or(64),
-            keys: keys.unwrap_or(100),
-        }),
-        Workload::Chain => WorkloadSpec::Chain(chain::Chain {
-            clients: clients.unwrap_or(16),
-            duration,
-        }),
-        Workload::Buckets => WorkloadSpec::Buckets(buckets::Buckets {
-            clients: clients.unwrap_or(8),
-            duration,
-            seed,
-        }),
+        Workload::Race => WorkloadSpec::Race(race::Race { clients: clients.unwrap_or(64), keys: keys.unwrap_or(100) }),
+        Workload::Chain => WorkloadSpec::Chain(chain::Chain { clients: clients.unwrap_or(16), duration }),
+        Workload::Buckets => WorkloadSpec::Buckets(buckets::Buckets { clients: clients.unwrap_or(8), duration, seed }),
         Workload::Mixed | Workload::Seeded(_) | Workload::Scenario { .. } => WorkloadSpec::Mixed(mixed::Mixed {
             clients: clients.unwrap_or(16),
             keys: keys.unwrap_or(8),
@@ -346,9 +317,7 @@ async fn search_for_bugs(seeded: &Seeded, binary: PathBuf, seed: u64) -> Result<
     if seeded.bug.is_empty() {
         let reported = search.run_without_bugs().await?;
         outcome.violations.extend(
-            reported
-                .into_iter()
-                .map(|(setting, violation)| format!("without a bug, {setting:?}: {violation}")),
+            reported.into_iter().map(|(setting, violation)| format!("without a bug, {setting:?}: {violation}")),
         );
     }
     writeln!(io::stdout(), "{TABLE_HEADER}")?;

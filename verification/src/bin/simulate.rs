@@ -154,9 +154,7 @@ fn simulate(arguments: &Arguments) -> io::Result<Totals> {
 
 /// Removes the first setup whose features have the most pairs that are not covered yet, if any has one.
 fn take_best(candidates: &mut Vec<Setup>, covered: &Pairs) -> Option<Setup> {
-    let gains = candidates
-        .iter()
-        .map(|setup| Pairs::of(&setup.features()).count_beyond(covered));
+    let gains = candidates.iter().map(|setup| Pairs::of(&setup.features()).count_beyond(covered));
     let (index, gain) = gains.enumerate().rev().max_by_key(|(_, gain)| *gain)?;
     (gain > 0).then(|| candidates.remove(index))
 }
@@ -191,13 +189,7 @@ impl Totals {
         if arguments.verbose {
             writeln!(out, "{}", run.params)?;
             run.faults.iter().try_for_each(|fault| writeln!(out, "{fault}"))?;
-            writeln!(
-                out,
-                "{}: digest {:016x}, {} operations",
-                run.setup,
-                run.digest,
-                operations(run)
-            )?;
+            writeln!(out, "{}: digest {:016x}, {} operations", run.setup, run.digest, operations(run))?;
         }
         if run.is_good() {
             return Ok(());

@@ -55,9 +55,7 @@ pub(super) fn in_zones(text: &str, zones: usize) -> String {
 pub(super) fn listening_at(text: &str, port: u16) -> String {
     let mut ports = [port, port + 1].into_iter();
     let line = |line: &str| match key(line) {
-        Some("listen") => ports
-            .next()
-            .map_or(String::new(), |port| format!("listen = \"127.0.0.1:{port}\"\n")),
+        Some("listen") => ports.next().map_or(String::new(), |port| format!("listen = \"127.0.0.1:{port}\"\n")),
         Some("advertise") => String::new(),
         Some(_) | None => format!("{line}\n"),
     };
@@ -90,9 +88,7 @@ pub(super) fn peer_address(text: &str) -> Option<&str> {
     let links = text.lines().skip_while(|line| *line != "[links]").skip(1);
     let links: Vec<&str> = links.take_while(|line| !line.starts_with('[')).collect();
     let find_line = |name| links.iter().find(|line| key(line) == Some(name));
-    find_line("advertise")
-        .or_else(|| find_line("listen"))
-        .and_then(|line| value(line))
+    find_line("advertise").or_else(|| find_line("listen")).and_then(|line| value(line))
 }
 
 fn key(line: &str) -> Option<&str> {
@@ -123,10 +119,7 @@ mod tests {
         assert!(
             proxied.ends_with("address = \"127.0.0.1:12\"\n[[initial_layout.nodes]]\naddress = \"127.0.0.1:13\"\n")
         );
-        assert_eq!(
-            behind_proxies(&proxied, own_proxy, &[own_proxy, other]),
-            Some((proxied, listen_address))
-        );
+        assert_eq!(behind_proxies(&proxied, own_proxy, &[own_proxy, other]), Some((proxied, listen_address)));
         assert_eq!(behind_proxies("", own_proxy, &[own_proxy]), None);
     }
 
@@ -146,9 +139,6 @@ mod tests {
     #[test]
     fn data_directory_is_read_and_changed() {
         assert_eq!(data_directory(GENERATED), Some("node-1"));
-        assert_eq!(
-            data_directory(&with_data_directory(GENERATED, "disk-1/node")),
-            Some("disk-1/node")
-        );
+        assert_eq!(data_directory(&with_data_directory(GENERATED, "disk-1/node")), Some("disk-1/node"));
     }
 }

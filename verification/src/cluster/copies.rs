@@ -52,14 +52,10 @@ pub struct ReplicaComparison {
 
 /// Compares the replicas in these data directories, which no process may be using.
 pub(super) async fn compare(directories: &[&Path]) -> io::Result<ReplicaComparison> {
-    let snapshots: Vec<Snapshot> = directories
-        .iter()
-        .map(|directory| Snapshot::read(directory))
-        .collect::<io::Result<_>>()?;
+    let snapshots: Vec<Snapshot> =
+        directories.iter().map(|directory| Snapshot::read(directory)).collect::<io::Result<_>>()?;
     let newest = snapshots.iter().filter_map(|snapshot| snapshot.knowledge.newest());
-    let newest = newest
-        .max_by_key(|layout| layout.version)
-        .ok_or(io::ErrorKind::NotFound)?;
+    let newest = newest.max_by_key(|layout| layout.version).ok_or(io::ErrorKind::NotFound)?;
     let mut comparison = ReplicaComparison::default();
     let keys: BTreeSet<&(Partition, Vec<u8>)> = snapshots.iter().flat_map(|snapshot| snapshot.rows.keys()).collect();
     let mut blocks = BTreeSet::new();
@@ -75,21 +71,13 @@ pub(super) async fn compare(directories: &[&Path]) -> io::Result<ReplicaComparis
         comparison.rows += 1;
         blocks.extend(blocks_of(required));
         if !cells.iter().all(|cell| is_up_to_date(*cell, required)) {
-            comparison.add_missing(format!(
-                "a row of partition {} ({})",
-                partition.0,
-                String::from_utf8_lossy(key)
-            ));
+            comparison.add_missing(format!("a row of partition {} ({})", partition.0, String::from_utf8_lossy(key)));
         }
     }
     let values: BTreeSet<&ItemValue> = snapshots.iter().flat_map(|snapshot| &snapshot.item_values).collect();
     for value in values.into_iter().filter(|value| value.is_live) {
         let replicas = replicas(newest, value.partition, &snapshots);
-        let holders = replicas
-            .iter()
-            .flatten()
-            .filter(|snapshot| snapshot.item_values.contains(value))
-            .count();
+        let holders = replicas.iter().flatten().filter(|snapshot| snapshot.item_values.contains(value)).count();
         if holders >= majority(replicas.len()) {
             comparison.rows += 1;
             if holders < replicas.len() {
@@ -141,12 +129,8 @@ impl Snapshot {
                 cells.insert((partition, key), decode(&value).map_err(io::Error::other)?);
             }
         }
-        let blocks = BlockSetup {
-            node: name.disk,
-            directories: Vec::new(),
-            min_free_bytes: 0,
-            config: BlocksConfig::default(),
-        };
+        let blocks =
+            BlockSetup { node: name.disk, directories: Vec::new(), min_free_bytes: 0, config: BlocksConfig::default() };
         Ok(Snapshot {
             node,
             item_values: item_values(&*rows, &knowledge, node).map_err(io::Error::other)?,
@@ -164,8 +148,7 @@ fn replicas<'a>(layout: &Layout, partition: Partition, snapshots: &'a [Snapshot]
 }
 
 fn accepted_ballot(cell: Option<&Cell<Row>>) -> Stamp {
-    cell.and_then(|cell| cell.accepted.as_ref())
-        .map_or(Stamp::ZERO, |accepted| accepted.ballot)
+    cell.and_then(|cell| cell.accepted.as_ref()).map_or(Stamp::ZERO, |accepted| accepted.ballot)
 }
 
 /// The newest value such that a majority of the replicas stores it or a newer one. No acknowledged value is newer.
@@ -179,10 +162,7 @@ fn majority_value<'a>(cells: &[Option<&'a Cell<Row>>]) -> Option<&'a Cell<Row>> 
 /// Whether a replica holds this value or a newer one. A required tombstone may also be absent, because it can have been
 /// purged.
 fn is_up_to_date(cell: Option<&Cell<Row>>, required: &Cell<Row>) -> bool {
-    let is_deleted = required
-        .accepted
-        .as_ref()
-        .is_some_and(|accepted| accepted.content.live().is_none());
+    let is_deleted = required.accepted.as_ref().is_some_and(|accepted| accepted.content.live().is_none());
     let holds_nothing = cell.is_none_or(|cell| cell.accepted.is_none());
     accepted_ballot(cell) >= accepted_ballot(Some(required)) || is_deleted && holds_nothing
 }
@@ -204,10 +184,7 @@ mod tests {
                 false => Content::Tombstone,
             },
         };
-        Cell {
-            promised: Stamp::ZERO,
-            accepted: Some(accepted),
-        }
+        Cell { promised: Stamp::ZERO, accepted: Some(accepted) }
     }
 
     #[test]
@@ -216,17 +193,11 @@ mod tests {
         let missing = |cells: &[Option<&Cell<Row>>]| {
             majority_value(cells).is_some_and(|required| !cells.iter().all(|cell| is_up_to_date(*cell, required)))
         };
-        assert!(
-            !missing(&[Some(&old), Some(&old), Some(&new)]),
-            "a minority's value may not have been acknowledged"
-        );
+        assert!(!missing(&[Some(&old), Some(&old), Some(&new)]), "a minority's value may not have been acknowledged");
         assert!(missing(&[Some(&new), Some(&old), Some(&new)]));
         assert!(missing(&[Some(&new), None, Some(&new)]));
         assert!(!missing(&[Some(&deleted), None, Some(&deleted)]));
-        assert!(
-            missing(&[Some(&deleted), Some(&new), Some(&deleted)]),
-            "the deleted value could reappear"
-        );
+        assert!(missing(&[Some(&deleted), Some(&new), Some(&deleted)]), "the deleted value could reappear");
         assert!(!missing(&[None, None, Some(&new)]));
     }
 }

@@ -42,9 +42,7 @@ impl SmallDisk {
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", DISK_SIZE, "tmpfs"]).arg(directory);
         match mount.status()?.success() {
-            true => Ok(SmallDisk {
-                directory: directory.to_owned(),
-            }),
+            true => Ok(SmallDisk { directory: directory.to_owned() }),
             false => Err(io::Error::other("a small disk cannot be mounted")),
         }
     }

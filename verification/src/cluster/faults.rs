@@ -19,17 +19,13 @@ const SET_ASIDE_SUFFIX: &str = ".set-aside";
 /// Whether a binary contains this string, such as the name of a variable that only test builds support.
 pub fn binary_contains(binary: &Path, variable: &str) -> io::Result<bool> {
     let content = std::fs::read(binary)?;
-    Ok(content
-        .windows(variable.len())
-        .any(|window| window == variable.as_bytes()))
+    Ok(content.windows(variable.len()).any(|window| window == variable.as_bytes()))
 }
 
 /// Whether all of these binaries contain the string.
 pub fn all_binaries_contain<'a>(binaries: impl IntoIterator<Item = &'a Path>, variable: &str) -> io::Result<bool> {
     let results = binaries.into_iter().map(|binary| binary_contains(binary, variable));
-    results
-        .collect::<io::Result<Vec<bool>>>()
-        .map(|results| !results.contains(&false))
+    results.collect::<io::Result<Vec<bool>>>().map(|results| !results.contains(&false))
 }
 
 impl Cluster {
@@ -61,17 +57,13 @@ impl Cluster {
     /// Fills a node's small disk until at most `free_bytes` remain.
     pub fn fill_disk(&self, member: usize, free_bytes: u64) -> Result<(), ClusterError> {
         let fill = |disk: &super::SmallDisk| disk.fill(free_bytes);
-        self.disks
-            .get(member)
-            .map_or(Ok(()), fill)
-            .map_err(io_error("filling a disk"))
+        self.disks.get(member).map_or(Ok(()), fill).map_err(io_error("filling a disk"))
     }
 
     /// Undoes [`Cluster::fill_disk`].
     pub fn empty_disk(&self, member: usize) -> Result<(), ClusterError> {
         let disk = self.disks.get(member);
-        disk.map_or(Ok(()), super::SmallDisk::empty)
-            .map_err(io_error("emptying a disk"))
+        disk.map_or(Ok(()), super::SmallDisk::empty).map_err(io_error("emptying a disk"))
     }
 
     /// Sets the clock skew of a test build from its next start. A negative value puts the clock behind.

@@ -85,14 +85,7 @@ pub struct Traces {
 impl Launch {
     /// A cluster without traces and without fault injection.
     pub fn new(binary: PathBuf, directory: PathBuf, nodes: u16, shape: Shape) -> Self {
-        Launch {
-            binary,
-            directory,
-            nodes,
-            shape,
-            trace: None,
-            harness: Harness::default(),
-        }
+        Launch { binary, directory, nodes, shape, trace: None, harness: Harness::default() }
     }
 
     pub(super) fn members(&self) -> Result<Vec<Member>, ClusterError> {
@@ -104,9 +97,7 @@ impl Launch {
                 .collect(),
         };
         let environment = &self.harness.environment;
-        members
-            .iter_mut()
-            .for_each(|member| member.set_environment(environment.clone()));
+        members.iter_mut().for_each(|member| member.set_environment(environment.clone()));
         Ok(members)
     }
 
@@ -126,9 +117,7 @@ impl Launch {
     }
 
     fn dev_process(&self, port: u16) -> Member {
-        let endpoints = (0..self.nodes)
-            .map(|node| Endpoint(format!("127.0.0.1:{}", port + node)))
-            .collect();
+        let endpoints = (0..self.nodes).map(|node| Endpoint(format!("127.0.0.1:{}", port + node))).collect();
         let mut arguments: Vec<OsString> = vec!["dev".into()];
         arguments.extend(["--nodes".into(), self.nodes.to_string().into()]);
         arguments.extend(["--data".into(), self.directory.clone().into()]);
@@ -137,13 +126,7 @@ impl Launch {
             arguments.extend(["--trace".into(), trace.directory.clone().into()]);
             arguments.extend(["--trace-percent".into(), trace.percent.to_string().into()]);
         }
-        Member::new(
-            "dev",
-            self.binary.clone(),
-            arguments,
-            self.directory.join("dev.log"),
-            endpoints,
-        )
+        Member::new("dev", self.binary.clone(), arguments, self.directory.join("dev.log"), endpoints)
     }
 
     /// The configuration file of a server.
@@ -155,10 +138,7 @@ impl Launch {
     /// this loopback port.
     pub(super) fn departed_node(&self, config: &Path, port: u16) -> Member {
         let arguments: Vec<OsString> = vec!["server".into(), "--config".into(), config.into()];
-        let (log, endpoint) = (
-            self.directory.join("departed.log"),
-            Endpoint(format!("127.0.0.1:{port}")),
-        );
+        let (log, endpoint) = (self.directory.join("departed.log"), Endpoint(format!("127.0.0.1:{port}")));
         Member::new("departed", self.binary.clone(), arguments, log, vec![endpoint])
     }
 
@@ -187,8 +167,7 @@ impl Launch {
     /// Generates the configurations of new servers, which are assigned to the zones in turn instead of one zone each.
     pub(crate) fn generate_in_zones(&self, zones: usize) -> Result<(), ClusterError> {
         self.generate()?;
-        self.configure(|_, config| Ok(configuration::in_zones(config, zones)))
-            .map_err(io_error("assigning zones"))
+        self.configure(|_, config| Ok(configuration::in_zones(config, zones))).map_err(io_error("assigning zones"))
     }
 
     /// Generates the configurations of new servers. A cluster does so at its first start, unless they already exist.
@@ -233,10 +212,7 @@ impl Launch {
     pub(super) fn start_proxies(&self) -> Result<Option<Links>, ClusterError> {
         match self.harness.links {
             Wiring::Direct => Ok(None),
-            Wiring::Proxied => self
-                .bind_proxies()
-                .map(Some)
-                .map_err(io_error("setting up the proxies")),
+            Wiring::Proxied => self.bind_proxies().map(Some).map_err(io_error("setting up the proxies")),
         }
     }
 
@@ -279,8 +255,5 @@ impl Launch {
 
 /// Reserves consecutive free ports, and returns the first.
 pub(crate) fn free_ports(count: u16) -> Result<u16, ClusterError> {
-    trellis_testkit::ports::reserve(count).map_err(|source| ClusterError::Io {
-        operation: "reserving ports",
-        source,
-    })
+    trellis_testkit::ports::reserve(count).map_err(|source| ClusterError::Io { operation: "reserving ports", source })
 }

@@ -78,10 +78,7 @@ impl Links {
             TcpListener::from_std(listener)
         };
         let listeners: Vec<TcpListener> = (0..nodes).map(bind).collect::<io::Result<_>>()?;
-        let addresses = listeners
-            .iter()
-            .map(TcpListener::local_addr)
-            .collect::<io::Result<_>>()?;
+        let addresses = listeners.iter().map(TcpListener::local_addr).collect::<io::Result<_>>()?;
         let process_count = nodes + 1;
         let row = || (0..process_count).map(|_| watch::Sender::default()).collect();
         let shared = Shared {
@@ -92,12 +89,7 @@ impl Links {
             delayed: AtomicU64::default(),
             reset: AtomicU64::default(),
         };
-        Ok(Links {
-            shared: Arc::new(shared),
-            listeners,
-            addresses,
-            tasks: JoinSet::new(),
-        })
+        Ok(Links { shared: Arc::new(shared), listeners, addresses, tasks: JoinSet::new() })
     }
 
     /// The proxy address of each node.
@@ -134,9 +126,7 @@ impl Links {
 
     /// The current counters.
     pub(super) fn proxy_stats(&self) -> ProxyStats {
-        let Shared {
-            chunks, delayed, reset, ..
-        } = &*self.shared;
+        let Shared { chunks, delayed, reset, .. } = &*self.shared;
         let [chunks, delayed, reset] = [chunks, delayed, reset].map(|counter| counter.load(Ordering::Relaxed));
         ProxyStats { chunks, delayed, reset }
     }
@@ -175,18 +165,8 @@ async fn connect(shared: Arc<Shared>, incoming: TcpStream, (from, to): (usize, u
     let ((incoming_read, incoming_write), (outgoing_read, outgoing_write)) =
         (incoming.into_split(), outgoing.into_split());
     let mut directions = JoinSet::new();
-    directions.spawn(forward(
-        shared.clone(),
-        incoming_read,
-        outgoing_write,
-        shared.flows[from][to].subscribe(),
-    ));
-    directions.spawn(forward(
-        shared.clone(),
-        outgoing_read,
-        incoming_write,
-        shared.flows[to][from].subscribe(),
-    ));
+    directions.spawn(forward(shared.clone(), incoming_read, outgoing_write, shared.flows[from][to].subscribe()));
+    directions.spawn(forward(shared.clone(), outgoing_read, incoming_write, shared.flows[to][from].subscribe()));
     let is_reset = tokio::select! {
         _ = directions.join_next() => false,
         _ = from_reset.changed() => true,

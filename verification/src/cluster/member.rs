@@ -40,15 +40,7 @@ impl Member {
         log: PathBuf,
         endpoints: Vec<Endpoint>,
     ) -> Self {
-        Member {
-            name: name.to_owned(),
-            binary,
-            arguments,
-            log,
-            endpoints,
-            environment: Vec::new(),
-            process: None,
-        }
+        Member { name: name.to_owned(), binary, arguments, log, endpoints, environment: Vec::new(), process: None }
     }
 
     /// Sets the environment variables for all later starts.
@@ -75,11 +67,7 @@ impl Member {
         self.signal(Signal::TERM)?;
         let Ok(exit_status) = tokio::time::timeout(timeout, self.wait_for_exit()).await else {
             self.kill().await?;
-            return Err(ClusterError::Stuck {
-                name: self.name.clone(),
-                timeout,
-                log: self.log_tail(),
-            });
+            return Err(ClusterError::Stuck { name: self.name.clone(), timeout, log: self.log_tail() });
         };
         match exit_status? {
             Some(status) if !status.success() => Err(self.exited(status)),
@@ -150,11 +138,7 @@ impl Member {
     }
 
     fn exited(&self, status: ExitStatus) -> ClusterError {
-        ClusterError::Exited {
-            name: self.name.clone(),
-            status: status.to_string(),
-            log: self.log_tail(),
-        }
+        ClusterError::Exited { name: self.name.clone(), status: status.to_string(), log: self.log_tail() }
     }
 
     /// The complete log.
@@ -178,22 +162,12 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let script = "trap '' TERM; echo ignoring; exec tail -f /dev/null";
         let arguments = vec!["-c".into(), script.into()];
-        let mut member = Member::new(
-            "node-1",
-            "/bin/sh".into(),
-            arguments,
-            temporary.path().join("log"),
-            Vec::new(),
-        );
+        let mut member = Member::new("node-1", "/bin/sh".into(), arguments, temporary.path().join("log"), Vec::new());
         member.start().unwrap();
         while !member.read_log().contains("ignoring") {
             tokio::task::yield_now().await;
         }
-        let error = member
-            .stop_within(Duration::from_millis(50))
-            .await
-            .unwrap_err()
-            .to_string();
+        let error = member.stop_within(Duration::from_millis(50)).await.unwrap_err().to_string();
         assert!(error.contains("node-1") && error.contains("ignoring"), "{error}");
         assert_eq!(member.process_id(), None);
     }

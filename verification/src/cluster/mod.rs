@@ -253,10 +253,7 @@ async fn wait_until_ready(member: &mut Member) -> Result<(), ClusterError> {
         while !is_healthy(&endpoint).await {
             member.check_alive()?;
             if clock.elapsed() > timeout {
-                return Err(ClusterError::NotReady {
-                    name: member.name().to_owned(),
-                    log: member.log_tail(),
-                });
+                return Err(ClusterError::NotReady { name: member.name().to_owned(), log: member.log_tail() });
             }
             tokio::time::sleep(Duration::from_millis(READY_POLL_MS)).await;
         }
@@ -266,9 +263,7 @@ async fn wait_until_ready(member: &mut Member) -> Result<(), ClusterError> {
 
 async fn is_healthy(endpoint: &Endpoint) -> bool {
     let timeout = Duration::from_millis(HEALTH_TIMEOUT_MS);
-    health(endpoint, timeout)
-        .await
-        .is_ok_and(|(status, _)| status.is_success())
+    health(endpoint, timeout).await.is_ok_and(|(status, _)| status.is_success())
 }
 
 async fn health_of(member: &Member) -> Option<(bool, String)> {
@@ -284,30 +279,18 @@ fn io_error(operation: &'static str) -> impl Fn(io::Error) -> ClusterError + Cop
 
 fn target(launch: &Launch, members: &[Member]) -> Result<Target, ClusterError> {
     let file = launch.directory.join("endpoints.txt");
-    let text = std::fs::read_to_string(&file).map_err(|source| ClusterError::Io {
-        operation: "reading endpoints",
-        source,
-    })?;
+    let text =
+        std::fs::read_to_string(&file).map_err(|source| ClusterError::Io { operation: "reading endpoints", source })?;
     let endpoints: Vec<Endpoint> = text.lines().filter_map(Endpoint::from_url).collect();
     if endpoints.len() != members.iter().map(|member| member.endpoints().len()).sum::<usize>() {
         return Err(ClusterError::Endpoints(file));
     }
     let credentials = Credentials::read(&launch.directory.join("credentials.env"))?;
-    Ok(Target {
-        endpoints,
-        credentials,
-        bucket: "nemesis".to_owned(),
-        attempts: 1,
-    })
+    Ok(Target { endpoints, credentials, bucket: "nemesis".to_owned(), attempts: 1 })
 }
 
 /// A store that is already running, described by an environment file.
 pub fn attach(environment: &Path) -> Result<Target, ClusterError> {
     let endpoints = Credentials::endpoints(environment)?;
-    Ok(Target {
-        endpoints,
-        credentials: Credentials::read(environment)?,
-        bucket: "nemesis".to_owned(),
-        attempts: 1,
-    })
+    Ok(Target { endpoints, credentials: Credentials::read(environment)?, bucket: "nemesis".to_owned(), attempts: 1 })
 }

@@ -19,15 +19,8 @@ const NOW_SECONDS: i64 = 1_369_353_600;
 const KEY: &str = "KEY";
 const SECRET: &str = "SECRET";
 /// Headers that are removed from the input, because they control framing or are generated when signing.
-const GENERATED_HEADERS: [&str; 7] = [
-    "authorization",
-    "connection",
-    "content-length",
-    "expect",
-    "host",
-    "transfer-encoding",
-    "upgrade",
-];
+const GENERATED_HEADERS: [&str; 7] =
+    ["authorization", "connection", "content-length", "expect", "host", "transfer-encoding", "upgrade"];
 
 /// What the client does after it has sent its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,10 +54,8 @@ fn runtime() -> Runtime {
 }
 
 fn server() -> S3Server {
-    let config = S3ServerConfig {
-        clock: Arc::new(|| WallTime::from_seconds(NOW_SECONDS)),
-        ..S3ServerConfig::default()
-    };
+    let config =
+        S3ServerConfig { clock: Arc::new(|| WallTime::from_seconds(NOW_SECONDS)), ..S3ServerConfig::default() };
     S3Server::new(Arc::new(MemoryStore::new().with_key(KEY, SECRET)), config)
 }
 
@@ -86,15 +77,8 @@ pub(super) fn requests(data: &[u8]) {
         };
         let response = exchange(&runtime, &server, &signed, AfterSending::Wait);
         let response = String::from_utf8_lossy(&response);
-        assert!(
-            !response.starts_with("HTTP/1.1 500"),
-            "no request may cause an internal error: {response}"
-        );
-        if let Some(id) = response
-            .split("<UploadId>")
-            .nth(1)
-            .and_then(|rest| rest.split('<').next())
-        {
+        assert!(!response.starts_with("HTTP/1.1 500"), "no request may cause an internal error: {response}");
+        if let Some(id) = response.split("<UploadId>").nth(1).and_then(|rest| rest.split('<').next()) {
             id.clone_into(&mut upload_id);
         }
     }
@@ -131,11 +115,8 @@ fn signed_request(request: &[u8], upload_id: &str) -> Option<Vec<u8>> {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         Some((decode(&name.replace('+', " "))?, decode(&value.replace('+', " "))?))
     };
-    let pairs: Option<Vec<(String, String)>> = query
-        .split('&')
-        .filter(|pair| !pair.is_empty())
-        .map(decode_pair)
-        .collect();
+    let pairs: Option<Vec<(String, String)>> =
+        query.split('&').filter(|pair| !pair.is_empty()).map(decode_pair).collect();
     let unsigned = Unsigned {
         method,
         path: &decode(path)?,
@@ -154,10 +135,7 @@ fn signed_request(request: &[u8], upload_id: &str) -> Option<Vec<u8>> {
     };
     let now = OffsetDateTime::from_unix_timestamp(NOW_SECONDS).ok()?;
     let signature_headers = sign(&unsigned, &credentials, now);
-    let mut text = format!(
-        "{method} {target} HTTP/1.1\r\nconnection: close\r\ncontent-length: {}\r\n",
-        body.len()
-    );
+    let mut text = format!("{method} {target} HTTP/1.1\r\nconnection: close\r\ncontent-length: {}\r\n", body.len());
     for (name, value) in headers.iter().chain(&signature_headers) {
         text.push_str(&format!("{name}: {value}\r\n"));
     }
@@ -177,26 +155,16 @@ mod tests {
         let (runtime, server) = (runtime(), server());
         for (request, status) in [
             ("PUT /bkt", "200"),
-            (
-                "PUT /bkt/a%20b?x-id=PutObject\ncontent-type: text/plain\n\nhello",
-                "200",
-            ),
+            ("PUT /bkt/a%20b?x-id=PutObject\ncontent-type: text/plain\n\nhello", "200"),
             ("GET /bkt/a%20b\nRange: bytes=1-2", "206"),
             (&CHUNKED.replace("SUM", "NhCmhg=="), "200"),
             (&CHUNKED.replace("SUM", "AAAAAA=="), "400"),
             ("GET /bkt/c", "404"),
         ] {
-            let response = exchange(
-                &runtime,
-                &server,
-                &signed_request(request.as_bytes(), "").unwrap(),
-                AfterSending::Wait,
-            );
+            let response =
+                exchange(&runtime, &server, &signed_request(request.as_bytes(), "").unwrap(), AfterSending::Wait);
             let response = String::from_utf8_lossy(&response);
-            assert!(
-                response.starts_with(&format!("HTTP/1.1 {status}")),
-                "{request}: {response}"
-            );
+            assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {response}");
         }
     }
 }

@@ -42,11 +42,7 @@ const fn target(name: &'static str, feed: fn(&[u8]), samples: fn() -> Vec<Vec<u8
 pub const TARGETS: [Target; 27] = [
     target("hellos", trellis_node::fuzzing::handshakes, Vec::new),
     target("frames", trellis_node::fuzzing::frames, samples::frames),
-    target(
-        "questions",
-        trellis_node::fuzzing::peer_requests,
-        samples::peer_requests,
-    ),
+    target("questions", trellis_node::fuzzing::peer_requests, samples::peer_requests),
     target("answers", trellis_node::fuzzing::peer_replies, samples::peer_replies),
     target("log", trellis_node::fuzzing::log, samples::log),
     target("notes", trellis_node::fuzzing::auxiliary_files, Vec::new),
@@ -56,11 +52,7 @@ pub const TARGETS: [Target; 27] = [
     target("documents", trellis_s3api::front::fuzzing::documents, Vec::new),
     target("targets", trellis_s3api::front::fuzzing::targets, Vec::new),
     target("heads", trellis_s3api::front::fuzzing::heads, Vec::new),
-    target(
-        "session-tokens",
-        trellis_node::fuzzing::session_tokens,
-        trellis_node::fuzzing::sample_tokens,
-    ),
+    target("session-tokens", trellis_node::fuzzing::session_tokens, trellis_node::fuzzing::sample_tokens),
     target("sts-requests", trellis_node::fuzzing::sts_requests, Vec::new),
     target("requests", http::requests, Vec::new),
     target("connections", http::connections, Vec::new),
@@ -95,9 +87,7 @@ impl Target {
     /// The files of its corpus, in order.
     pub fn files(&self) -> io::Result<Vec<PathBuf>> {
         let entries = fs::read_dir(corpus().join(self.name))?;
-        let mut files = entries
-            .map(|entry| Ok(entry?.path()))
-            .collect::<io::Result<Vec<PathBuf>>>()?;
+        let mut files = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<PathBuf>>>()?;
         files.sort();
         Ok(files)
     }

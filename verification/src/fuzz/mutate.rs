@@ -36,11 +36,7 @@ fn mutate_once(input: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut Rng) {
         1 => flip_bits(input, offset, rng.u8(..)),
         2 => input.truncate(offset),
         3 => drop(input.drain(range)),
-        4 => overwrite_or_insert(
-            input,
-            offset,
-            rng.choice(&SPECIAL_BYTES).map_or(&[], std::slice::from_ref),
-        ),
+        4 => overwrite_or_insert(input, offset, rng.choice(&SPECIAL_BYTES).map_or(&[], std::slice::from_ref)),
         5 => overwrite_or_insert(input, offset, rng.choice(SPECIAL_LENGTHS).unwrap_or_default()),
         6 => {
             // Repeat a range up to 64 times.

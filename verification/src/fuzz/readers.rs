@@ -79,17 +79,11 @@ pub(super) fn contacts(data: &[u8]) {
     let Ok(stored) = serde_json::from_slice::<StoredContacts>(data) else {
         return;
     };
-    let name = NodeName {
-        key: PeerId([1; 32]),
-        disk: [1; 16],
-    };
+    let name = NodeName { key: PeerId([1; 32]), disk: [1; 16] };
     let open = |stored| AddressBook::open(stored, name, Vec::new(), "host".to_owned(), Vec::new());
     let book = open(stored);
     let reopened = open(book.to_stored());
-    assert_eq!(
-        (reopened.to_stored(), reopened.digest()),
-        (book.to_stored(), book.digest())
-    );
+    assert_eq!((reopened.to_stored(), reopened.digest()), (book.to_stored(), book.digest()));
     assert_eq!(reopened.known_peers(), book.known_peers());
 }
 

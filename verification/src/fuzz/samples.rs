@@ -48,11 +48,7 @@ fn encode_arbitrary<T: Serialize + DeserializeOwned>(choices: &mut Choices) -> V
 }
 
 pub(super) fn rows() -> Vec<Vec<u8>> {
-    [
-        generate(encode_arbitrary::<Cell<Row>>),
-        generate(encode_arbitrary::<BlockReference>),
-    ]
-    .concat()
+    [generate(encode_arbitrary::<Cell<Row>>), generate(encode_arbitrary::<BlockReference>)].concat()
 }
 
 pub(super) fn peer_requests() -> Vec<Vec<u8>> {
@@ -70,11 +66,8 @@ fn member(node: u8) -> Member {
 /// A layout and its successor.
 pub(super) fn all_layouts() -> [Layout; 2] {
     let first = initial((1..=4).map(member).collect(), 3, 8).expect("four nodes hold three replicas");
-    let requirements = LayoutRequirements {
-        members: (2..=6).map(member).collect(),
-        replication_factor: 2,
-        ..first.requirements()
-    };
+    let requirements =
+        LayoutRequirements { members: (2..=6).map(member).collect(), replication_factor: 2, ..first.requirements() };
     let excluded = BTreeMap::from([(Partition(1), BTreeSet::from([member(2).id]))]);
     let second = successor(&first, requirements, excluded).expect("five nodes hold two replicas");
     [first, second]
@@ -90,9 +83,7 @@ pub(super) fn admin_requests() -> Vec<Vec<u8>> {
     let assign = Change::Assign {
         node: node.clone(),
         zone: Some("home".to_owned()),
-        role: Some(Role::Storage {
-            capacity_bytes: 1 << 40,
-        }),
+        role: Some(Role::Storage { capacity_bytes: 1 << 40 }),
         tags: Some(vec!["fast".to_owned()]),
     };
     let config = Change::Config {
@@ -103,25 +94,11 @@ pub(super) fn admin_requests() -> Vec<Vec<u8>> {
     let changes = [assign, Change::Remove { node: node.clone() }, config];
     let mut staged = Staged::default();
     for change in changes.clone() {
-        staged
-            .stage(newest, &node_names(newest), &BTreeSet::new(), change)
-            .expect("its nodes are known");
+        staged.stage(newest, &node_names(newest), &BTreeSet::new(), change).expect("its nodes are known");
     }
-    let force = Force {
-        lost: vec![node],
-        epoch: 1,
-        version: Some(3),
-        allow_recently_seen: true,
-    };
+    let force = Force { lost: vec![node], epoch: 1, version: Some(3), allow_recently_seen: true };
     let mut bodies: Vec<Vec<u8>> = changes.iter().map(json).collect();
-    bodies.extend([
-        json(&staged),
-        json(&Apply {
-            version: Some(3),
-            hash: Some("1a2b3c4d".to_owned()),
-        }),
-        json(&force),
-    ]);
+    bodies.extend([json(&staged), json(&Apply { version: Some(3), hash: Some("1a2b3c4d".to_owned()) }), json(&force)]);
     bodies
 }
 
@@ -131,10 +108,7 @@ fn json(value: &impl Serialize) -> Vec<u8> {
 
 /// The names of the nodes in a layout.
 pub(super) fn node_names(layout: &Layout) -> BTreeSet<NodeName> {
-    let name = |member: &Member| NodeName {
-        key: PeerId(member.key),
-        disk: member.disk,
-    };
+    let name = |member: &Member| NodeName { key: PeerId(member.key), disk: member.disk };
     layout.members.iter().map(name).collect()
 }
 
@@ -146,12 +120,7 @@ pub(super) fn frames() -> Vec<Vec<u8>> {
     };
     let input = |frames: &[Vec<u8>]| [&[0][..], &frames.concat()].concat();
     let request = frame(1, b"request1", b"block");
-    let small = [
-        frame(3, &[1; 8], b""),
-        frame(4, b"", b""),
-        frame(5, b"", b""),
-        frame(6, b"", b""),
-    ];
+    let small = [frame(3, &[1; 8], b""), frame(4, b"", b""), frame(5, b"", b""), frame(6, b"", b"")];
     vec![
         input(&[request.clone(), frame(2, b"reply1", b"")]),
         input(&[small.as_slice(), &[request]].concat()),
@@ -166,44 +135,25 @@ pub(super) fn log() -> Vec<Vec<u8>> {
 
 /// The entries of an address book, its file, and the text forms of a node ID and a block hash.
 pub(super) fn contacts() -> Vec<Vec<u8>> {
-    let name = |node: u8| NodeName {
-        key: PeerId([node; 32]),
-        disk: [node; 16],
-    };
+    let name = |node: u8| NodeName { key: PeerId([node; 32]), disk: [node; 16] };
     let open = |node| {
         let addresses = vec!["192.0.2.7:3901".to_owned(), "[2001:db8::1]:3901".to_owned()];
-        AddressBook::open(
-            StoredContacts::default(),
-            name(node),
-            addresses,
-            "host".to_owned(),
-            Vec::new(),
-        )
+        AddressBook::open(StoredContacts::default(), name(node), addresses, "host".to_owned(), Vec::new())
     };
     let mut book = open(1);
     book.merge(open(2).own_contact().clone());
-    let hint = Hint {
-        name: name(3),
-        address: "three.example.org:3901".to_owned(),
-    };
+    let hint = Hint { name: name(3), address: "three.example.org:3901".to_owned() };
     book.introduce(hint).expect("the address is valid");
     let stored = json(&book.to_stored());
     let mut contacts = encoded(book.contacts());
-    contacts.extend([
-        stored,
-        name(4).to_string().into_bytes(),
-        BlockName::of(b"hello").to_string().into_bytes(),
-    ]);
+    contacts.extend([stored, name(4).to_string().into_bytes(), BlockName::of(b"hello").to_string().into_bytes()]);
     contacts
 }
 
 /// The start of a short run's trace, and one record of each kind from a longer run.
 pub(super) fn traces() -> Vec<Vec<u8>> {
     let mut setup = Setup::new(1, 1);
-    setup.scale = Scale {
-        fault_time_max_s: 2,
-        ..Scale::default()
-    };
+    setup.scale = Scale { fault_time_max_s: 2, ..Scale::default() };
     let (_, parts) = run_recorded(setup);
     let trace_starts = parts.into_iter().take(2).map(|mut part| {
         part.bytes.truncate(TRACE_MAX_BYTES);
@@ -223,9 +173,7 @@ fn one_of_each_kind(parts: &[TraceFile]) -> Vec<Vec<u8>> {
             let first_frame = *first_frame.get_or_insert(frame);
             // The first byte of a record is its kind.
             if let Some(kind) = record.first().filter(|_| frame.len() <= TRACE_MAX_BYTES) {
-                kinds
-                    .entry(*kind)
-                    .or_insert_with(|| [&MAGIC[..], first_frame, frame].concat());
+                kinds.entry(*kind).or_insert_with(|| [&MAGIC[..], first_frame, frame].concat());
             }
             rest = next;
         }
@@ -241,7 +189,5 @@ pub(super) fn scenarios() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn configs() -> Vec<Vec<u8>> {
-    fs::read(repository().join("deploy/trellis.example.toml"))
-        .into_iter()
-        .collect()
+    fs::read(repository().join("deploy/trellis.example.toml")).into_iter().collect()
 }

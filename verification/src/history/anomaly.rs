@@ -103,13 +103,8 @@ pub fn pages(history: &[Operation]) -> Vec<Finding> {
         else {
             continue;
         };
-        let mut report = |key: &str, kind| {
-            findings.push(Finding {
-                key: key.to_owned(),
-                kind,
-                operations: vec![index],
-            })
-        };
+        let mut report =
+            |key: &str, kind| findings.push(Finding { key: key.to_owned(), kind, operations: vec![index] });
         if let Some(pair) = entries.windows(2).find(|pair| pair[0].key >= pair[1].key) {
             report(&pair[1].key, Kind::PageOutOfOrder);
         }
@@ -133,11 +128,7 @@ pub fn of_key(name: &str, key: &KeyHistory, history: &[Operation]) -> Vec<Findin
     violations.sort();
     violations.dedup_by_key(|(kind, _)| *kind);
     violations.truncate(FINDINGS_PER_KEY_MAX);
-    let finding = |(kind, operations)| Finding {
-        key: name.to_owned(),
-        kind,
-        operations,
-    };
+    let finding = |(kind, operations)| Finding { key: name.to_owned(), kind, operations };
     violations.into_iter().map(finding).collect()
 }
 
@@ -167,24 +158,13 @@ impl<'a> Rules<'a> {
                 writers.entry(to).or_default().push(*step);
             }
             let Some(end) = step.end else { continue };
-            let witness = |state| Witness {
-                call: step.call,
-                end,
-                state,
-                operation: step.operation,
-            };
+            let witness = |state| Witness { call: step.call, end, state, operation: step.operation };
             reads.extend(observed(step).map(witness));
             if let Effect::Write { to, .. } = step.effect {
                 writes.push(witness(to));
             }
         }
-        Rules {
-            key,
-            history,
-            writers,
-            writes: Witnesses::new(writes),
-            reads: Witnesses::new(reads),
-        }
+        Rules { key, history, writers, writes: Witnesses::new(writes), reads: Witnesses::new(reads) }
     }
 
     /// Checks the state that one step observed.
@@ -223,11 +203,7 @@ impl<'a> Rules<'a> {
             (None, Some(&failed)) => (Kind::FailedWriteSeen, Some(failed)),
             (None, None) => (Kind::UnwrittenValue, None),
         };
-        let kind = if matches!(step.effect, Effect::Write { .. }) {
-            Kind::ImpossibleSuccess
-        } else {
-            kind
-        };
+        let kind = if matches!(step.effect, Effect::Write { .. }) { Kind::ImpossibleSuccess } else { kind };
         Some((kind, write.into_iter().chain([step.operation]).collect()))
     }
 
@@ -235,15 +211,8 @@ impl<'a> Rules<'a> {
     /// true if the evidence is a write.
     fn newer_witness(&self, step: &Step, state: State, writers: &[Step]) -> Option<(Witness, bool)> {
         let last_end = writers.iter().map(|writer| writer.end.unwrap_or(u64::MAX)).max();
-        let write = self
-            .writes
-            .between(last_end, step.call, state)
-            .map(|witness| (witness, true));
-        write.or_else(|| {
-            self.reads
-                .between(last_end, step.call, state)
-                .map(|witness| (witness, false))
-        })
+        let write = self.writes.between(last_end, step.call, state).map(|witness| (witness, true));
+        write.or_else(|| self.reads.between(last_end, step.call, state).map(|witness| (witness, false)))
     }
 
     fn classify(&self, step: &Step, witness: Witness, is_write: bool) -> Kind {
@@ -285,20 +254,13 @@ impl<'a> Rules<'a> {
     fn two_winners(&self) -> Vec<(Kind, Vec<usize>)> {
         let mut winners: BTreeMap<Guard, Vec<&Step>> = BTreeMap::new();
         for step in self.key.steps.iter().filter(|step| step.end.is_some()) {
-            if let Effect::Write {
-                guard: guard @ (Guard::Absent | Guard::Is(_)),
-                ..
-            } = step.effect
-            {
+            if let Effect::Write { guard: guard @ (Guard::Absent | Guard::Is(_)), .. } = step.effect {
                 winners.entry(guard).or_default().push(step);
             }
         }
         let pairs = winners.values().flat_map(|steps| steps.windows(2));
         let is_wrong = |pair: &&[&Step]| observed(pair[0]).is_some_and(|state| !self.is_rewritten(state, pair));
-        pairs
-            .filter(is_wrong)
-            .map(|pair| (Kind::TwoWinners, vec![pair[0].operation, pair[1].operation]))
-            .collect()
+        pairs.filter(is_wrong).map(|pair| (Kind::TwoWinners, vec![pair[0].operation, pair[1].operation])).collect()
     }
 
     /// Whether a write can have restored `state` while this pair of steps was in progress.
@@ -306,9 +268,7 @@ impl<'a> Rules<'a> {
         let from = pair.iter().map(|step| step.call).min();
         let until = pair.iter().map(|step| step.end.unwrap_or(u64::MAX)).max();
         self.writers.get(&state).is_some_and(|writers| {
-            writers
-                .iter()
-                .any(|writer| Some(writer.call) <= until && Some(writer.end.unwrap_or(u64::MAX)) >= from)
+            writers.iter().any(|writer| Some(writer.call) <= until && Some(writer.end.unwrap_or(u64::MAX)) >= from)
         })
     }
 }
@@ -317,18 +277,9 @@ impl<'a> Rules<'a> {
 fn observed(step: &Step) -> Option<State> {
     match step.effect {
         Effect::Observed(state) => Some(state),
-        Effect::Write {
-            guard: Guard::Absent, ..
-        } => Some(State::Absent),
-        Effect::Write {
-            guard: Guard::Is(value),
-            ..
-        } => Some(State::Value(value)),
-        Effect::Write {
-            guard: Guard::Always | Guard::Present | Guard::IsNot(_),
-            ..
-        }
-        | Effect::Refuted(_) => None,
+        Effect::Write { guard: Guard::Absent, .. } => Some(State::Absent),
+        Effect::Write { guard: Guard::Is(value), .. } => Some(State::Value(value)),
+        Effect::Write { guard: Guard::Always | Guard::Present | Guard::IsNot(_), .. } | Effect::Refuted(_) => None,
     }
 }
 
@@ -356,11 +307,7 @@ impl Witnesses {
     fn between(&self, after: Option<u64>, before: u64, state: State) -> Option<Witness> {
         let start = self.sorted.partition_point(|witness| Some(witness.call) <= after);
         let best = self.earliest.get(start)?;
-        best.iter()
-            .flatten()
-            .find(|witness| witness.state != state)
-            .filter(|witness| witness.end < before)
-            .copied()
+        best.iter().flatten().find(|witness| witness.state != state).filter(|witness| witness.end < before).copied()
     }
 }
 
@@ -369,8 +316,5 @@ fn keep_earliest(best: [Option<Witness>; 2], new: Witness) -> [Option<Witness>; 
     let mut all: Vec<Witness> = best.into_iter().flatten().chain([new]).collect();
     all.sort_by_key(|witness| witness.end);
     let first = all[0];
-    [
-        Some(first),
-        all.into_iter().find(|witness| witness.state != first.state),
-    ]
+    [Some(first), all.into_iter().find(|witness| witness.state != first.state)]
 }

@@ -40,10 +40,7 @@ pub fn is_linearizable(steps: &[Step]) -> bool {
 /// Calls and ends in order of time. At equal times calls come first, so that the steps overlap.
 fn events(steps: &[Step]) -> Vec<(u64, bool, usize)> {
     let calls = steps.iter().enumerate().map(|(index, step)| (step.call, false, index));
-    let ends = steps
-        .iter()
-        .enumerate()
-        .filter_map(|(index, step)| Some((step.end?, true, index)));
+    let ends = steps.iter().enumerate().filter_map(|(index, step)| Some((step.end?, true, index)));
     let mut events: Vec<_> = calls.chain(ends).collect();
     events.sort_unstable();
     events

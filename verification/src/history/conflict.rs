@@ -31,23 +31,12 @@ pub struct Conflict {
 /// Turns the failing step into a finding that names the operations in conflict.
 pub fn explain(name: &str, key: &KeyHistory, failing: usize) -> Finding {
     let conflict = shrink(&key.steps, failing).steps;
-    let values: BTreeSet<u32> = conflict
-        .iter()
-        .filter_map(|&step| mentioned_value(key.steps[step].effect))
-        .collect();
+    let values: BTreeSet<u32> = conflict.iter().filter_map(|&step| mentioned_value(key.steps[step].effect)).collect();
     let writes_mentioned_value = |step: &Step| match step.effect {
-        Effect::Write {
-            to: State::Value(value),
-            ..
-        } => values.contains(&value),
+        Effect::Write { to: State::Value(value), .. } => values.contains(&value),
         Effect::Write { .. } | Effect::Observed(_) | Effect::Refuted(_) => false,
     };
-    let writers = key
-        .steps
-        .iter()
-        .enumerate()
-        .filter(|(_, step)| writes_mentioned_value(step))
-        .map(|(index, _)| index);
+    let writers = key.steps.iter().enumerate().filter(|(_, step)| writes_mentioned_value(step)).map(|(index, _)| index);
     let shown: BTreeSet<usize> = conflict.iter().copied().chain(writers).collect();
     Finding {
         key: name.to_owned(),
@@ -64,10 +53,7 @@ pub fn shrink(steps: &[Step], failing: usize) -> Conflict {
     loop {
         for candidates in chunks(&strict, failing, group_size) {
             if checked > STEPS_CHECKED_MAX {
-                return Conflict {
-                    steps: strict,
-                    since: window.since,
-                };
+                return Conflict { steps: strict, since: window.since };
             }
             let remaining: BTreeSet<usize> = strict.difference(&candidates).copied().collect();
             let relaxed = window.relaxed(steps, |index| remaining.contains(&index));
@@ -77,10 +63,7 @@ pub fn shrink(steps: &[Step], failing: usize) -> Conflict {
             }
         }
         if group_size == 1 {
-            return Conflict {
-                steps: strict,
-                since: window.since,
-            };
+            return Conflict { steps: strict, since: window.since };
         }
         group_size = group_size.div_ceil(2);
     }
@@ -88,10 +71,7 @@ pub fn shrink(steps: &[Step], failing: usize) -> Conflict {
 
 fn chunks(strict: &BTreeSet<usize>, failing: usize, size: usize) -> Vec<BTreeSet<usize>> {
     let others: Vec<usize> = strict.iter().copied().filter(|&step| step != failing).collect();
-    others
-        .chunks(size)
-        .map(|chunk| chunk.iter().copied().collect())
-        .collect()
+    others.chunks(size).map(|chunk| chunk.iter().copied().collect()).collect()
 }
 
 /// The part of a history that is examined.
@@ -107,21 +87,13 @@ impl Window {
         let until = steps[failing].end.unwrap_or(u64::MAX);
         let mut size = WINDOW_MIN;
         while let Some(first) = (failing + 1).checked_sub(size) {
-            let window = Window {
-                start: Start::Anything,
-                since: steps[first].call,
-                until,
-            };
+            let window = Window { start: Start::Anything, since: steps[first].call, until };
             if window.fails(&window.relaxed(steps, |_| true)) {
                 return window;
             }
             size *= 2;
         }
-        Window {
-            start: Start::Absent,
-            since: 0,
-            until,
-        }
+        Window { start: Start::Absent, since: 0, until }
     }
 
     /// Whether a step is entirely inside the window. A step that started earlier may already have taken effect.
@@ -133,9 +105,7 @@ impl Window {
     fn relaxed(&self, steps: &[Step], is_strict: impl Fn(usize) -> bool) -> Vec<Step> {
         let overlaps = |step: &Step| step.call <= self.until && step.end.is_none_or(|end| end >= self.since);
         let inside = steps.iter().enumerate().filter(|(_, step)| overlaps(step));
-        inside
-            .filter_map(|(index, step)| relax(step, is_strict(index) && self.covers(step)))
-            .collect()
+        inside.filter_map(|(index, step)| relax(step, is_strict(index) && self.covers(step))).collect()
     }
 
     fn fails(&self, steps: &[Step]) -> bool {
@@ -161,10 +131,7 @@ fn mentioned_value(effect: Effect) -> Option<u32> {
 
 fn kind(effect: Effect) -> Kind {
     match effect {
-        Effect::Write {
-            guard: Guard::Always, ..
-        }
-        | Effect::Observed(_) => Kind::NotLinearizable,
+        Effect::Write { guard: Guard::Always, .. } | Effect::Observed(_) => Kind::NotLinearizable,
         Effect::Write { .. } => Kind::ImpossibleSuccess,
         Effect::Refuted(_) => Kind::ImpossibleRefusal,
     }

@@ -52,11 +52,7 @@ pub fn parse(input: impl BufRead) -> Result<Vec<Operation>, ReadError> {
         }
         history.push(operation);
     }
-    if history.is_empty() {
-        Err(ReadError::Empty)
-    } else {
-        Ok(history)
-    }
+    if history.is_empty() { Err(ReadError::Empty) } else { Ok(history) }
 }
 
 /// Writes a history to a file.

@@ -128,21 +128,14 @@ impl KeyHistory {
             | Outcome::Refused
             | Outcome::Failed { .. } => operation.response_time,
         };
-        self.steps.push(Step {
-            operation: index,
-            call: operation.call,
-            end,
-            effect,
-        });
+        self.steps.push(Step { operation: index, call: operation.call, end, effect });
     }
 }
 
 /// Splits a history by key.
 pub fn split(history: &[Operation]) -> BTreeMap<String, KeyHistory> {
-    let mut keys: BTreeMap<String, KeyHistory> = key_names(history)
-        .into_iter()
-        .map(|name| (name, KeyHistory::default()))
-        .collect();
+    let mut keys: BTreeMap<String, KeyHistory> =
+        key_names(history).into_iter().map(|name| (name, KeyHistory::default())).collect();
     for (index, operation) in history.iter().enumerate() {
         match &operation.action {
             Action::Get { key, condition } => add_get(entry(&mut keys, key), index, operation, condition),

@@ -84,14 +84,8 @@ enum Event {
 }
 
 fn events(steps: &[Step]) -> Vec<(u64, Event, usize)> {
-    let calls = steps
-        .iter()
-        .enumerate()
-        .map(|(index, step)| (step.call, Event::Call, index));
-    let ends = steps
-        .iter()
-        .enumerate()
-        .filter_map(|(index, step)| Some((step.end?, Event::End, index)));
+    let calls = steps.iter().enumerate().map(|(index, step)| (step.call, Event::Call, index));
+    let ends = steps.iter().enumerate().filter_map(|(index, step)| Some((step.end?, Event::End, index)));
     let mut events: Vec<_> = calls.chain(ends).collect();
     events.sort_unstable();
     events
@@ -129,11 +123,7 @@ impl<'a> Search<'a> {
             if let Some(value) = mentioned_value(step.effect) {
                 raise_to(&mut mentioned_until, value, step.end.unwrap_or(u64::MAX));
             }
-            if let Effect::Write {
-                to: State::Value(value),
-                ..
-            } = step.effect
-            {
+            if let Effect::Write { to: State::Value(value), .. } = step.effect {
                 raise_to(&mut written_until, value, step.call);
             }
         }
@@ -163,22 +153,11 @@ impl<'a> Search<'a> {
         let Step { effect, end, .. } = self.steps[step];
         match (effect, end) {
             (Effect::Observed(_) | Effect::Refuted(_), _) => self.mark_unsatisfied(step),
-            (
-                Effect::Write {
-                    guard: Guard::Always, ..
-                },
-                Some(end),
-            ) => {
+            (Effect::Write { guard: Guard::Always, .. }, Some(end)) => {
                 self.unconditional.insert((end, step));
                 self.mark_unsatisfied(step);
             }
-            (
-                Effect::Write {
-                    guard: Guard::Always,
-                    to,
-                },
-                None,
-            ) => {
+            (Effect::Write { guard: Guard::Always, to }, None) => {
                 *self.unknown.entry(to).or_default() += 1;
             }
             (Effect::Write { guard, .. }, _) => {
@@ -240,11 +219,9 @@ impl<'a> Search<'a> {
     /// Whether the step may end without a further effect.
     fn is_satisfied(&self, step: usize, configuration: &Configuration) -> bool {
         match self.steps[step].effect {
-            Effect::Observed(_)
-            | Effect::Refuted(_)
-            | Effect::Write {
-                guard: Guard::Always, ..
-            } => !configuration.unsatisfied.contains(&step),
+            Effect::Observed(_) | Effect::Refuted(_) | Effect::Write { guard: Guard::Always, .. } => {
+                !configuration.unsatisfied.contains(&step)
+            }
             Effect::Write { .. } => configuration.done.contains(&step),
         }
     }
@@ -253,9 +230,7 @@ impl<'a> Search<'a> {
     /// only satisfied can still have a visible one.
     fn is_placed(&self, step: usize, configuration: &Configuration) -> bool {
         match self.steps[step].effect {
-            Effect::Write {
-                guard: Guard::Always, ..
-            } => configuration.used.contains(&step),
+            Effect::Write { guard: Guard::Always, .. } => configuration.used.contains(&step),
             Effect::Write { .. } | Effect::Observed(_) | Effect::Refuted(_) => self.is_satisfied(step, configuration),
         }
     }
@@ -331,9 +306,7 @@ impl<'a> Search<'a> {
 
     fn enter_state(&self, configuration: &mut Configuration, state: State) {
         configuration.state = state;
-        configuration
-            .unsatisfied
-            .retain(|&step| !self.steps[step].effect.is_satisfied_by(state));
+        configuration.unsatisfied.retain(|&step| !self.steps[step].effect.is_satisfied_by(state));
     }
 
     /// The state after a write.
@@ -418,11 +391,7 @@ fn guard_ranges(state: State) -> Vec<RangeInclusive<(Guard, usize)>> {
         State::Absent => vec![range(Guard::Absent, Guard::Absent), is_not],
         State::Unmentioned => vec![range(Guard::Present, Guard::Present), is_not],
         State::Value(value) => {
-            vec![
-                range(Guard::Present, Guard::Present),
-                range(Guard::Is(value), Guard::Is(value)),
-                is_not,
-            ]
+            vec![range(Guard::Present, Guard::Present), range(Guard::Is(value), Guard::Is(value)), is_not]
         }
     }
 }

@@ -190,11 +190,7 @@ impl Verdict {
 /// Checks a history.
 pub fn check(history: &[Operation]) -> Verdict {
     let keys = key::split(history);
-    let mut verdict = Verdict {
-        operations: history.len(),
-        keys: keys.len(),
-        ..Verdict::default()
-    };
+    let mut verdict = Verdict { operations: history.len(), keys: keys.len(), ..Verdict::default() };
     verdict.findings = anomaly::pages(history);
     for (name, key) in &keys {
         match check_key(name, key, history) {

@@ -22,21 +22,9 @@ pub struct Report<'a> {
 
 impl Display for Report<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Verdict {
-            operations,
-            keys,
-            findings,
-            undecided,
-        } = self.verdict;
+        let Verdict { operations, keys, findings, undecided } = self.verdict;
         for finding in findings.iter().take(FINDINGS_SHOWN_MAX) {
-            write!(
-                f,
-                "{}",
-                FindingReport {
-                    finding,
-                    history: self.history
-                }
-            )?;
+            write!(f, "{}", FindingReport { finding, history: self.history })?;
         }
         if findings.len() > FINDINGS_SHOWN_MAX {
             writeln!(f, "... and {} more", findings.len() - FINDINGS_SHOWN_MAX)?;
@@ -44,15 +32,9 @@ impl Display for Report<'_> {
         for key in undecided {
             writeln!(f, "key {key:?}: undecided, too many operations of unknown order")?;
         }
-        let unknown = self
-            .history
-            .iter()
-            .filter(|operation| matches!(operation.outcome, Outcome::Unknown { .. }))
-            .count();
-        write!(
-            f,
-            "{operations} operations on {keys} keys, {unknown} of unknown outcome: "
-        )?;
+        let unknown =
+            self.history.iter().filter(|operation| matches!(operation.outcome, Outcome::Unknown { .. })).count();
+        write!(f, "{operations} operations on {keys} keys, {unknown} of unknown outcome: ")?;
         match (findings.len(), undecided.len()) {
             (0, 0) => write!(f, "good"),
             (violations, undecided_keys) => write!(f, "{violations} violations, {undecided_keys} keys undecided"),
@@ -121,9 +103,7 @@ fn write_lines(f: &mut Formatter<'_>, key: &str, operations: &[&Operation]) -> f
 }
 
 fn format_line(operation: &Operation, key: &str) -> String {
-    let end = operation
-        .response_time
-        .map_or_else(|| "         ...".to_owned(), seconds);
+    let end = operation.response_time.map_or_else(|| "         ...".to_owned(), seconds);
     let (call, client) = (seconds(operation.call), operation.client);
     format!(
         "{call} to {end}  client {client:<4} {} -> {}",
@@ -133,11 +113,7 @@ fn format_line(operation: &Operation, key: &str) -> String {
 }
 
 fn seconds(nanoseconds: u64) -> String {
-    format!(
-        "{:>4}.{:06} s",
-        nanoseconds / 1_000_000_000,
-        nanoseconds / 1_000 % 1_000_000
-    )
+    format!("{:>4}.{:06} s", nanoseconds / 1_000_000_000, nanoseconds / 1_000 % 1_000_000)
 }
 
 fn format_action(action: &Action) -> String {
@@ -171,13 +147,9 @@ fn format_outcome(outcome: &Outcome, key: &str) -> String {
         Outcome::Unknown { reason } => format!("unknown: {reason}"),
         Outcome::Page { entries, until } => {
             let listed = entries.iter().find(|entry| entry.key == key);
-            let presence = listed.map_or_else(
-                || "without it".to_owned(),
-                |entry| format!("with {}", abbreviate_etag(&entry.value)),
-            );
-            let until = until
-                .as_ref()
-                .map_or_else(|| "the end".to_owned(), |until| format!("{until:?}"));
+            let presence = listed
+                .map_or_else(|| "without it".to_owned(), |entry| format!("with {}", abbreviate_etag(&entry.value)));
+            let until = until.as_ref().map_or_else(|| "the end".to_owned(), |until| format!("{until:?}"));
             format!("{} entries up to {until}, {presence}", entries.len())
         }
     }

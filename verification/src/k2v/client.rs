@@ -32,13 +32,7 @@ pub(crate) struct ClientPlan {
 
 pub(crate) async fn run_clients<B: Backend>(session: &Session<'_, B>, plan: ClientPlan) {
     let mut rng = Rng::with_seed(plan.seed);
-    let client = |_| Client {
-        session,
-        plan,
-        rng: rng.fork(),
-        tokens: BTreeMap::new(),
-        subscriptions: BTreeMap::new(),
-    };
+    let client = |_| Client { session, plan, rng: rng.fork(), tokens: BTreeMap::new(), subscriptions: BTreeMap::new() };
     join_all((0..plan.clients).map(client).map(Client::run)).await;
 }
 
@@ -56,16 +50,11 @@ impl<B: Backend> Client<'_, B> {
         let backend = &self.session.backend;
         let start = backend.now();
         while backend.now() - start < nanos(self.plan.duration) {
-            let pause_max = match self
-                .send_random_request((backend.now() - start) / nanos(self.plan.period))
-                .await
-            {
+            let pause_max = match self.send_random_request((backend.now() - start) / nanos(self.plan.period)).await {
                 Ok(()) => self.plan.pause_max,
                 Err(_) => BACKOFF_MAX,
             };
-            backend
-                .sleep(Duration::from_nanos(self.rng.u64(..=nanos(pause_max))))
-                .await;
+            backend.sleep(Duration::from_nanos(self.rng.u64(..=nanos(pause_max)))).await;
         }
     }
 
@@ -89,10 +78,7 @@ impl<B: Backend> Client<'_, B> {
             55..74 => self.read(&key).await,
             74..84 => self.read_range(&key.partition).await,
             84..86 => {
-                let range = KeyRange {
-                    reverse: self.rng.bool(),
-                    ..KeyRange::default()
-                };
+                let range = KeyRange { reverse: self.rng.bool(), ..KeyRange::default() };
                 session.read_index(&range, self.pick(&[2, 100])).await.map(drop)
             }
             roll @ 86..92 => {
@@ -135,11 +121,7 @@ impl<B: Backend> Client<'_, B> {
     }
 
     fn change(&mut self, key: ItemKey) -> Change {
-        Change {
-            token: self.tokens.get(&key).cloned(),
-            is_delete: self.rng.u32(..3) == 0,
-            key,
-        }
+        Change { token: self.tokens.get(&key).cloned(), is_delete: self.rng.u32(..3) == 0, key }
     }
 
     /// Chooses a random key. Low partition and sort keys are more likely, so that some items are contended and others
@@ -156,10 +138,7 @@ impl<B: Backend> Client<'_, B> {
     }
 
     fn range(&mut self, reverse: bool) -> KeyRange {
-        let mut range = KeyRange {
-            reverse,
-            ..KeyRange::default()
-        };
+        let mut range = KeyRange { reverse, ..KeyRange::default() };
         match self.rng.u32(..8) {
             0 => self.pick(&["a", "a/", "b"]).clone_into(&mut range.prefix),
             1 => range.start = Some(self.pick(&SORT_KEYS).to_owned()),

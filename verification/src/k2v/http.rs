@@ -77,11 +77,7 @@ impl Backend for HttpBackend {
     }
 
     async fn read_range(&self, partition: String, range: KeyRange, limit: usize) -> Result<RangePage<Item>, Failure> {
-        parse_page(
-            &self
-                .send(read_range(&self.target.bucket, &partition, &range, limit), 0)
-                .await?,
-        )
+        parse_page(&self.send(read_range(&self.target.bucket, &partition, &range, limit), 0).await?)
     }
 
     async fn read_index(&self, range: KeyRange, limit: usize) -> Result<RangePage<PartitionCounts>, Failure> {
@@ -101,10 +97,7 @@ impl Backend for HttpBackend {
             };
             (json.pk, counts)
         };
-        Ok(RangePage {
-            entries: index.partition_keys.into_iter().map(entry).collect(),
-            next: index.next_start,
-        })
+        Ok(RangePage { entries: index.partition_keys.into_iter().map(entry).collect(), next: index.next_start })
     }
 
     async fn poll_item(&self, key: ItemKey, token: String, timeout: Duration) -> Result<PolledItem, Failure> {
@@ -133,10 +126,7 @@ impl Backend for HttpBackend {
             return Ok(None);
         }
         let changes: ChangesJson = parse(&reply)?;
-        Ok(Some(RangeChanges {
-            items: decode_items(changes.items)?,
-            marker: changes.seen_marker,
-        }))
+        Ok(Some(RangeChanges { items: decode_items(changes.items)?, marker: changes.seen_marker }))
     }
 }
 
@@ -144,9 +134,7 @@ impl Backend for HttpBackend {
 pub(crate) fn write(bucket: &str, writes: &[ItemWrite]) -> Request {
     let [ItemWrite { key, token, value }] = writes else {
         let entry = |ItemWrite { key, token, value }: &ItemWrite| {
-            let value = value
-                .as_ref()
-                .map(|value| base64_simd::STANDARD.encode_to_string(value));
+            let value = value.as_ref().map(|value| base64_simd::STANDARD.encode_to_string(value));
             json!({"pk": key.partition, "sk": key.sort, "ct": token, "v": value})
         };
         let body: Value = writes.iter().map(entry).collect();
@@ -169,9 +157,7 @@ pub(crate) fn read(bucket: &str, key: &ItemKey) -> Request {
 
 /// PollItem, with a response in JSON.
 pub(crate) fn poll_item(bucket: &str, key: &ItemKey, token: &str, timeout_s: u64) -> Request {
-    read(bucket, key)
-        .with_query("causality_token", token)
-        .with_query("timeout", &timeout_s.to_string())
+    read(bucket, key).with_query("causality_token", token).with_query("timeout", &timeout_s.to_string())
 }
 
 /// ReadBatch with one range, including tombstones.
@@ -195,10 +181,7 @@ pub(crate) fn parse_item(reply: &Reply) -> Result<Option<Item>, Failure> {
 /// Parses the response to [`read_range`].
 pub(crate) fn parse_page(reply: &Reply) -> Result<RangePage<Item>, Failure> {
     let [page]: [PageJson; 1] = parse(reply)?;
-    Ok(RangePage {
-        entries: decode_items(page.items)?,
-        next: page.next_start,
-    })
+    Ok(RangePage { entries: decode_items(page.items)?, next: page.next_start })
 }
 
 pub(crate) fn describe(reply: &Reply) -> String {
@@ -211,11 +194,7 @@ fn item_request(method: Method, bucket: &str, key: &ItemKey) -> Request {
 
 fn bounds(range: &KeyRange) -> impl Iterator<Item = (&'static str, &String)> {
     let prefix = Some(&range.prefix).filter(|prefix| !prefix.is_empty());
-    let all = [
-        ("prefix", prefix),
-        ("start", range.start.as_ref()),
-        ("end", range.end.as_ref()),
-    ];
+    let all = [("prefix", prefix), ("start", range.start.as_ref()), ("end", range.end.as_ref())];
     all.into_iter().filter_map(|(name, bound)| Some((name, bound?)))
 }
 
@@ -228,9 +207,7 @@ fn with_bounds(mut object: Value, range: &KeyRange) -> Value {
 
 fn parse<T: DeserializeOwned>(reply: &Reply) -> Result<T, Failure> {
     let parsed = serde_json::from_slice(&reply.body).ok();
-    parsed
-        .filter(|_| reply.status == StatusCode::OK)
-        .ok_or_else(|| unexpected(reply))
+    parsed.filter(|_| reply.status == StatusCode::OK).ok_or_else(|| unexpected(reply))
 }
 
 fn unexpected(reply: &Reply) -> Failure {
@@ -248,10 +225,7 @@ fn decode_item(token: String, values: Vec<Option<String>>) -> Result<Item, Failu
         Err(_) => Err(Failure::Unexpected(format!("the value {text:?} is not base64"))),
     };
     let values = values.into_iter().map(|value| value.map(decode).transpose());
-    Ok(Item {
-        token,
-        values: values.collect::<Result<_, _>>()?,
-    })
+    Ok(Item { token, values: values.collect::<Result<_, _>>()? })
 }
 
 #[derive(Deserialize)]

@@ -42,11 +42,7 @@ impl Log {
     }
 
     pub(super) fn record(&self, key: ItemKey, request: &'static str, operation: Operation) {
-        self.items
-            .borrow_mut()
-            .entry(key)
-            .or_default()
-            .push((request, operation));
+        self.items.borrow_mut().entry(key).or_default().push((request, operation));
     }
 
     /// Records a problem that is evident without the history.
@@ -121,9 +117,7 @@ pub(super) fn decode(content: &Bytes) -> Option<u64> {
 /// violation's value.
 fn format_history(history: &[(&str, Operation)], violation: &Violation) -> String {
     let end = history[violation.operation].1.span().end;
-    let mut shown: Vec<usize> = (0..history.len())
-        .filter(|index| history[*index].1.span().start < end)
-        .collect();
+    let mut shown: Vec<usize> = (0..history.len()).filter(|index| history[*index].1.span().start < end).collect();
     shown.sort_by_key(|index| history[*index].1.span().start);
     let first_recent = shown.len().saturating_sub(SHOWN_MAX);
     let mut lines = String::new();
@@ -148,12 +142,7 @@ fn changes(operation: &Operation, target: u64) -> bool {
 fn format_operation(operation: &Operation) -> String {
     let format_earlier_view = |view: &View| format!("{} as of {:.6}", format_view(view), seconds(view.span.end));
     match operation {
-        Operation::Write {
-            value,
-            token,
-            is_acknowledged,
-            ..
-        } => {
+        Operation::Write { value, token, is_acknowledged, .. } => {
             let replaced = token.as_ref().map_or("nothing".to_owned(), format_earlier_view);
             let outcome = if *is_acknowledged { "" } else { ", outcome unknown" };
             format!("{} replaces {replaced}{outcome}", format_value(*value))
@@ -165,10 +154,7 @@ fn format_operation(operation: &Operation) -> String {
 
 fn format_view(view: &View) -> String {
     let values = view.values.iter().copied().map(Some);
-    let values: Vec<String> = values
-        .chain(view.has_tombstone.then_some(None))
-        .map(format_value)
-        .collect();
+    let values: Vec<String> = values.chain(view.has_tombstone.then_some(None)).map(format_value).collect();
     format!("[{}]", values.join(", "))
 }
 

@@ -67,10 +67,7 @@ pub(crate) trait Backend {
 const SORT_KEYS: [&str; 6] = ["a", "a/1", "a/é", "b", "b/1", "c"];
 
 fn item_key(partition: &str, sort: &str) -> ItemKey {
-    ItemKey {
-        partition: partition.to_owned(),
-        sort: sort.to_owned(),
-    }
+    ItemKey { partition: partition.to_owned(), sort: sort.to_owned() }
 }
 
 pub(crate) fn nanos(duration: Duration) -> u64 {

@@ -36,11 +36,7 @@ impl<B: Backend> Session<'_, B> {
     /// Checks that all items are readable, that the index matches them, and that a write wakes the polls.
     pub(crate) async fn verify(&self) {
         // A write with an unknown outcome can appear between the reads of the items and of the index.
-        if self
-            .retry("the index check", async || self.compare_index().await)
-            .await
-            .is_some()
-        {
+        if self.retry("the index check", async || self.compare_index().await).await.is_some() {
             self.log.count("k2v: the index matched the items");
             self.retry("the poll check", async || self.wake_polls().await).await;
         }
@@ -50,9 +46,7 @@ impl<B: Backend> Session<'_, B> {
     pub(crate) async fn read_all(&self) -> Option<BTreeMap<ItemKey, View>> {
         let mut items = BTreeMap::new();
         for key in self.log.written() {
-            let token = self
-                .retry(&format!("reading {key:?}"), async || self.read(&key).await)
-                .await?;
+            let token = self.retry(&format!("reading {key:?}"), async || self.read(&key).await).await?;
             items.extend(token.map(|token| (key, token.view)));
         }
         Some(items)

@@ -41,12 +41,7 @@ pub(super) struct Subscription {
 
 impl Subscription {
     pub(super) fn new(partition: &str, range: KeyRange) -> Self {
-        Subscription {
-            partition: partition.to_owned(),
-            range,
-            marker: None,
-            views: BTreeMap::new(),
-        }
+        Subscription { partition: partition.to_owned(), range, marker: None, views: BTreeMap::new() }
     }
 }
 
@@ -119,10 +114,7 @@ impl<'a, B: Backend> Session<'a, B> {
             Some((sort.to_owned(), token))
         };
         let entries = sort_keys(&covered).filter_map(token).collect();
-        Ok(RangePage {
-            entries,
-            next: page.next,
-        })
+        Ok(RangePage { entries, next: page.next })
     }
 
     /// Reads one page of the index. Its counts can be checked only when no client is writing.
@@ -148,8 +140,7 @@ impl<'a, B: Backend> Session<'a, B> {
             PolledItem::Unchanged => {
                 let (poll, view) = (Poll::Item, token.view.clone());
                 self.log.count("k2v: an item poll timed out");
-                self.log
-                    .record(key.clone(), "item poll", Operation::Unchanged { span, poll, view });
+                self.log.record(key.clone(), "item poll", Operation::Unchanged { span, poll, view });
                 return Ok(false);
             }
         };
@@ -163,15 +154,8 @@ impl<'a, B: Backend> Session<'a, B> {
 
     /// Polls a range, and returns whether the response contained any item.
     pub(super) async fn poll_range(&self, subscription: &mut Subscription, timeout: Duration) -> Result<bool, Failure> {
-        let Subscription {
-            partition,
-            range,
-            marker,
-            views,
-        } = subscription;
-        let request = self
-            .backend
-            .poll_range(partition.clone(), range.clone(), marker.clone(), timeout);
+        let Subscription { partition, range, marker, views } = subscription;
+        let request = self.backend.poll_range(partition.clone(), range.clone(), marker.clone(), timeout);
         let (span, changes) = self.send("range poll", request).await;
         let changes = changes?;
         self.log.count(match (&changes, &marker) {
@@ -186,11 +170,7 @@ impl<'a, B: Backend> Session<'a, B> {
         for sort in sort_keys(range) {
             let (key, item) = (item_key(partition, sort), find(items, sort));
             let operation = match (item, views.get(sort)) {
-                (None, Some(view)) => Operation::Unchanged {
-                    span,
-                    poll: Poll::Range,
-                    view: view.clone(),
-                },
+                (None, Some(view)) => Operation::Unchanged { span, poll: Poll::Range, view: view.clone() },
                 (Some(_), _) | (None, None) => {
                     let view = self.view(&key, span, item);
                     views.insert(sort, view.clone());
@@ -239,11 +219,7 @@ impl<'a, B: Backend> Session<'a, B> {
         if item.is_some() && (contents.is_empty() || contents.len() != values.len() + usize::from(has_tombstone)) {
             self.report(format!("{key:?} has no, repeated or corrupt values: {contents:?}"));
         }
-        View {
-            span,
-            values,
-            has_tombstone,
-        }
+        View { span, values, has_tombstone }
     }
 
     /// Checks the keys of a page, and returns the part of the range that it covers.
@@ -264,13 +240,8 @@ impl<'a, B: Backend> Session<'a, B> {
     }
 
     fn check_sort_keys(&self, items: &[(String, Item)], range: &KeyRange) {
-        if let Some((sort, _)) = items
-            .iter()
-            .find(|(sort, _)| !sort_keys(range).any(|expected| expected == sort))
-        {
-            self.report(format!(
-                "the sort key {sort:?} is outside {range:?}, or was never written"
-            ));
+        if let Some((sort, _)) = items.iter().find(|(sort, _)| !sort_keys(range).any(|expected| expected == sort)) {
+            self.report(format!("the sort key {sort:?} is outside {range:?}, or was never written"));
         }
     }
 }

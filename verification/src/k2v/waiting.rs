@@ -24,18 +24,14 @@ impl<B: Backend> Session<'_, B> {
         let key = |number| item_key(&format!("waiting/{number}"), SORT_KEYS[0]);
         let (keys, faults_ended): (Vec<ItemKey>, _) = ((0..ITEMS).map(key).collect(), Cell::new(false));
         let polls = keys.iter().map(async |key| {
-            tokio::join!(
-                self.keep_polling_item(key, &faults_ended),
-                self.keep_polling_range(key, &faults_ended)
-            );
+            tokio::join!(self.keep_polling_item(key, &faults_ended), self.keep_polling_range(key, &faults_ended));
         });
         let (written_sender, written_receiver) = tokio::sync::oneshot::channel();
         let write = async {
             let result = faults.await;
             faults_ended.set(true);
             for key in &keys {
-                self.retry("a write to a polled item", async || self.insert(key).await)
-                    .await;
+                self.retry("a write to a polled item", async || self.insert(key).await).await;
             }
             // The polls may all have returned already.
             let _ = written_sender.send(());

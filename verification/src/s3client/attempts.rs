@@ -49,12 +49,7 @@ impl Session {
         if let Some(error) = visible_error(&response) {
             self.recorder.record_error(format!("{request}: {error}"));
         }
-        Attempts {
-            response,
-            first_start,
-            last_start,
-            uncertain,
-        }
+        Attempts { response, first_start, last_start, uncertain }
     }
 }
 
@@ -85,9 +80,7 @@ impl Attempts {
 }
 
 fn unknown_attempt() -> Outcome {
-    Outcome::Unknown {
-        reason: "an earlier attempt had an unknown outcome".to_owned(),
-    }
+    Outcome::Unknown { reason: "an earlier attempt had an unknown outcome".to_owned() }
 }
 
 /// Whether an SDK would retry after this result.
@@ -107,11 +100,7 @@ fn is_retryable(response: &Result<Reply, Failure>) -> bool {
 /// The error that the application sees, if any. A missing object, a failed condition and a conflict are not errors,
 /// because they also occur in a healthy cluster.
 fn visible_error(response: &Result<Reply, Failure>) -> Option<String> {
-    const EXPECTED: [StatusCode; 3] = [
-        StatusCode::NOT_FOUND,
-        StatusCode::CONFLICT,
-        StatusCode::PRECONDITION_FAILED,
-    ];
+    const EXPECTED: [StatusCode; 3] = [StatusCode::NOT_FOUND, StatusCode::CONFLICT, StatusCode::PRECONDITION_FAILED];
     match response {
         Ok(reply) if reply.has_code("NoSuchUpload") => Some(reply.describe()),
         Ok(reply) if EXPECTED.contains(&reply.status) => None,
@@ -125,12 +114,7 @@ mod tests {
     use super::*;
 
     fn attempts(uncertain: usize) -> Attempts {
-        Attempts {
-            response: Err(Failure::NotSent(String::new())),
-            first_start: 1,
-            last_start: 2,
-            uncertain,
-        }
+        Attempts { response: Err(Failure::NotSent(String::new())), first_start: 1, last_start: 2, uncertain }
     }
 
     #[test]
@@ -151,9 +135,6 @@ mod tests {
         let retried = attempts(1);
         assert_eq!(single.concluded_outcome(Outcome::Refused), Outcome::Refused);
         assert_eq!(retried.concluded_outcome(Outcome::Refused), unknown_attempt());
-        assert_eq!(
-            retried.entries(&Outcome::Refused),
-            [(1, unknown_attempt()), (2, Outcome::Refused)]
-        );
+        assert_eq!(retried.entries(&Outcome::Refused), [(1, unknown_attempt()), (2, Outcome::Refused)]);
     }
 }

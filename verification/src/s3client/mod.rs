@@ -69,23 +69,12 @@ impl Session {
     pub fn new(client: u32, target: &Target, recorder: &Arc<Recorder>) -> Self {
         let connections = target.endpoints.iter().cloned().map(Connection::new).collect();
         let (target, recorder) = (target.clone(), Arc::clone(recorder));
-        Session {
-            client,
-            target,
-            connections,
-            endpoint_index: client as usize,
-            recorder,
-            operations: 0,
-        }
+        Session { client, target, connections, endpoint_index: client as usize, recorder, operations: 0 }
     }
 
     /// Creates the bucket unless it exists.
     pub async fn create_bucket(&mut self) -> Result<(), String> {
-        let reply = self
-            .send(&self.request(Method::PUT, ""))
-            .await
-            .response
-            .map_err(|failure| failure.to_string())?;
+        let reply = self.send(&self.request(Method::PUT, "")).await.response.map_err(|failure| failure.to_string())?;
         match reply.status {
             StatusCode::OK | StatusCode::CONFLICT => Ok(()),
             _ => Err(reply.describe()),
@@ -112,12 +101,8 @@ impl Session {
         if deletion == BucketDeletion::Deleted {
             for call in [call, self.recorder.now()] {
                 let (prefix, after) = (prefix.to_owned(), String::new());
-                let empty = Outcome::Page {
-                    entries: Vec::new(),
-                    until: None,
-                };
-                self.recorder
-                    .record(self.client, call, Action::List { prefix, after }, empty);
+                let empty = Outcome::Page { entries: Vec::new(), until: None };
+                self.recorder.record(self.client, call, Action::List { prefix, after }, empty);
             }
         }
         deletion
@@ -126,22 +111,14 @@ impl Session {
     /// Writes an object. Its ETag is known in advance, because it is the MD5 of the body.
     pub async fn put(&mut self, key: &str, body: Bytes, condition: Condition) -> Outcome {
         let value = etag_of(&body);
-        let request = self
-            .request(Method::PUT, key)
-            .with_condition(&condition)
-            .with_body(body);
-        let action = Action::Put {
-            key: key.to_owned(),
-            value: value.clone(),
-            condition,
-        };
+        let request = self.request(Method::PUT, key).with_condition(&condition).with_body(body);
+        let action = Action::Put { key: key.to_owned(), value: value.clone(), condition };
         let (outcome, reply) = self.write(action, &request).await;
         if let Some(etag) = reply.as_ref().filter(|_| outcome == Outcome::Done).map(Reply::etag)
             && etag.as_deref() != Some(&value)
         {
-            self.recorder.record_contradiction(format!(
-                "PUT {key}: the response has ETag {etag:?}, but the body is {value}"
-            ));
+            self.recorder
+                .record_contradiction(format!("PUT {key}: the response has ETag {etag:?}, but the body is {value}"));
         }
         outcome
     }
@@ -149,15 +126,7 @@ impl Session {
     /// Deletes an object.
     pub async fn delete(&mut self, key: &str, condition: Condition) -> Outcome {
         let request = self.request(Method::DELETE, key).with_condition(&condition);
-        self.write(
-            Action::Delete {
-                key: key.to_owned(),
-                condition,
-            },
-            &request,
-        )
-        .await
-        .0
+        self.write(Action::Delete { key: key.to_owned(), condition }, &request).await.0
     }
 
     /// Reads an object, and returns its body if it exists.
@@ -171,10 +140,7 @@ impl Session {
         self.recorder.record(
             self.client,
             result.last_start,
-            Action::Get {
-                key: key.to_owned(),
-                condition,
-            },
+            Action::Get { key: key.to_owned(), condition },
             outcome.clone(),
         );
         (outcome, body)
@@ -188,18 +154,12 @@ impl Session {
             Ok(reply) => match (reply.status, reply.etag()) {
                 (StatusCode::OK, Some(value)) => Outcome::Found { value },
                 (StatusCode::NOT_FOUND, _) => Outcome::NotFound,
-                _ => Outcome::Unknown {
-                    reason: reply.describe(),
-                },
+                _ => Outcome::Unknown { reason: reply.describe() },
             },
             Err(failure) => failure.outcome(),
         };
-        let action = Action::Get {
-            key: key.to_owned(),
-            condition: Condition::Always,
-        };
-        self.recorder
-            .record(self.client, result.last_start, action, outcome.clone());
+        let action = Action::Get { key: key.to_owned(), condition: Condition::Always };
+        self.recorder.record(self.client, result.last_start, action, outcome.clone());
         outcome
     }
 
@@ -217,10 +177,7 @@ impl Session {
     }
 
     async fn list_page(&mut self, prefix: &str, after: &str, token: Option<&str>) -> (Outcome, Option<String>) {
-        let mut request = self
-            .request(Method::GET, "")
-            .with_query("list-type", "2")
-            .with_query("prefix", prefix);
+        let mut request = self.request(Method::GET, "").with_query("list-type", "2").with_query("prefix", prefix);
         request = request.with_query("max-keys", &PAGE_KEYS_MAX.to_string());
         if let Some(token) = token {
             request = request.with_query("continuation-token", token);
@@ -228,27 +185,14 @@ impl Session {
         let result = self.send(&request).await;
         let (outcome, next) = match result.response {
             Ok(reply) if reply.status == StatusCode::OK => transport::parse_page(&reply, after),
-            Ok(reply) if reply.status == StatusCode::NOT_FOUND => (
-                Outcome::Page {
-                    entries: vec![],
-                    until: None,
-                },
-                None,
-            ),
-            Ok(reply) => (
-                Outcome::Unknown {
-                    reason: reply.describe(),
-                },
-                None,
-            ),
+            Ok(reply) if reply.status == StatusCode::NOT_FOUND => {
+                (Outcome::Page { entries: vec![], until: None }, None)
+            }
+            Ok(reply) => (Outcome::Unknown { reason: reply.describe() }, None),
             Err(failure) => (failure.outcome(), None),
         };
-        let action = Action::List {
-            prefix: prefix.to_owned(),
-            after: after.to_owned(),
-        };
-        self.recorder
-            .record(self.client, result.last_start, action, outcome.clone());
+        let action = Action::List { prefix: prefix.to_owned(), after: after.to_owned() };
+        self.recorder.record(self.client, result.last_start, action, outcome.clone());
         (outcome, next)
     }
 
@@ -276,8 +220,7 @@ impl Session {
                 let (body_md5, etag) = (etag_of(&reply.body), reply.etag().unwrap_or_default());
                 // The ETag of a multipart object is not the MD5 of its body.
                 if etag != body_md5 && !self.recorder.has_multipart_md5(&etag, &body_md5) {
-                    self.recorder
-                        .record_contradiction(format!("GET {key}: ETag {etag}, but the body is {body_md5}"));
+                    self.recorder.record_contradiction(format!("GET {key}: ETag {etag}, but the body is {body_md5}"));
                 }
                 (Outcome::Found { value: etag }, Some(reply.body))
             }
@@ -285,12 +228,7 @@ impl Session {
             (StatusCode::PRECONDITION_FAILED, _) if !condition.is_always() => (Outcome::Refused, None),
             // A missing bucket counts as a missing object, so that the checker detects a bucket that was lost.
             (StatusCode::NOT_FOUND, _) => (Outcome::NotFound, None),
-            _ => (
-                Outcome::Unknown {
-                    reason: reply.describe(),
-                },
-                None,
-            ),
+            _ => (Outcome::Unknown { reason: reply.describe() }, None),
         }
     }
 
@@ -299,9 +237,7 @@ impl Session {
         self.operations += 1;
         self.endpoint_index = (self.endpoint_index + 1) % self.connections.len();
         let timeout = Duration::from_millis(RESPONSE_TIMEOUT_MS);
-        self.connections[self.endpoint_index]
-            .exchange(request, &self.target.credentials, timeout)
-            .await
+        self.connections[self.endpoint_index].exchange(request, &self.target.credentials, timeout).await
     }
 }
 

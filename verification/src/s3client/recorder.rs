@@ -35,10 +35,7 @@ pub struct ClientImpact {
 impl Recorder {
     /// An empty history whose clock starts now.
     pub fn start() -> Self {
-        Recorder {
-            clock: Clock::start(),
-            records: Mutex::default(),
-        }
+        Recorder { clock: Clock::start(), records: Mutex::default() }
     }
 
     /// Continues a history that was taken from this recorder.
@@ -54,13 +51,7 @@ impl Recorder {
     /// Records an operation that started at `call` and has just finished.
     pub fn record(&self, client: u32, call: u64, action: Action, outcome: Outcome) {
         let response_time = Some(self.now());
-        self.records.lock().history.push(Operation {
-            client,
-            call,
-            response_time,
-            action,
-            outcome,
-        });
+        self.records.lock().history.push(Operation { client, call, response_time, action, outcome });
     }
 
     /// Records the MD5 of the complete body of the multipart object with this ETag.
@@ -70,11 +61,7 @@ impl Recorder {
 
     /// Whether this ETag belongs to a multipart object whose body has this MD5.
     pub fn has_multipart_md5(&self, etag: &str, body_md5: &str) -> bool {
-        self.records
-            .lock()
-            .multipart_md5s
-            .get(etag)
-            .is_some_and(|recorded| recorded == body_md5)
+        self.records.lock().multipart_md5s.get(etag).is_some_and(|recorded| recorded == body_md5)
     }
 
     /// Records a response that contradicts itself.
@@ -100,9 +87,6 @@ impl Recorder {
     /// Returns and clears the history and the self-contradictory responses.
     pub fn take(&self) -> (Vec<Operation>, Vec<String>) {
         let mut records = self.records.lock();
-        (
-            std::mem::take(&mut records.history),
-            std::mem::take(&mut records.contradictions),
-        )
+        (std::mem::take(&mut records.history), std::mem::take(&mut records.contradictions))
     }
 }

@@ -60,10 +60,7 @@ impl Credentials {
 pub(super) fn variable(text: &str, name: &'static str) -> Result<String, CredentialsError> {
     let lines = text.lines().map(|line| line.trim().trim_start_matches("export "));
     let mut values = lines.filter_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-    values
-        .next_back()
-        .map(|value| value.trim_matches(['"', '\'']).to_owned())
-        .ok_or(CredentialsError::Missing(name))
+    values.next_back().map(|value| value.trim_matches(['"', '\'']).to_owned()).ok_or(CredentialsError::Missing(name))
 }
 
 /// The parts of a request that a signature covers.
@@ -84,10 +81,8 @@ pub(super) fn escape_path(path: &str) -> String {
 /// Escapes and sorts a query.
 pub(super) fn escape_query(query: &[(String, String)]) -> String {
     let escape = |text: &String| utf8_percent_encode(text, RESERVED).to_string();
-    let mut pairs: Vec<String> = query
-        .iter()
-        .map(|(name, value)| format!("{}={}", escape(name), escape(value)))
-        .collect();
+    let mut pairs: Vec<String> =
+        query.iter().map(|(name, value)| format!("{}={}", escape(name), escape(value))).collect();
     pairs.sort();
     pairs.join("&")
 }
@@ -117,10 +112,8 @@ pub(super) fn sign_for(
         Payload::Unsigned => "UNSIGNED-PAYLOAD".to_owned(),
         Payload::UnsignedChunks => "STREAMING-UNSIGNED-PAYLOAD-TRAILER".to_owned(),
     };
-    let mut signature_headers = vec![
-        ("x-amz-content-sha256".to_owned(), hash.clone()),
-        ("x-amz-date".to_owned(), time.clone()),
-    ];
+    let mut signature_headers =
+        vec![("x-amz-content-sha256".to_owned(), hash.clone()), ("x-amz-date".to_owned(), time.clone())];
     let (service, path) = match service {
         Service::S3 => ("s3", escape_path(request.path)),
         // Every service except S3 encodes the path twice.
@@ -153,9 +146,6 @@ mod tests {
         let text = "# made by dev\nexport AWS_REGION=\"eu-1\"\nAWS_ACCESS_KEY_ID='a'\n";
         assert_eq!(variable(text, "AWS_REGION").unwrap(), "eu-1");
         assert_eq!(variable(text, "AWS_ACCESS_KEY_ID").unwrap(), "a");
-        assert!(matches!(
-            variable(text, "AWS_SECRET_ACCESS_KEY"),
-            Err(CredentialsError::Missing(_))
-        ));
+        assert!(matches!(variable(text, "AWS_SECRET_ACCESS_KEY"), Err(CredentialsError::Missing(_))));
     }
 }

@@ -54,11 +54,7 @@ pub enum Payload {
 impl Request {
     /// A request for an object, or for the bucket if the key is empty.
     pub fn new(method: Method, bucket: &str, key: &str) -> Self {
-        let path = if key.is_empty() {
-            format!("/{bucket}")
-        } else {
-            format!("/{bucket}/{key}")
-        };
+        let path = if key.is_empty() { format!("/{bucket}") } else { format!("/{bucket}/{key}") };
         Request {
             method,
             path,
@@ -72,10 +68,7 @@ impl Request {
 
     /// A K2V request for a partition key, or for the bucket if the key is empty.
     pub fn k2v(method: Method, bucket: &str, partition: &str) -> Self {
-        Request {
-            service: Service::K2v,
-            ..Request::new(method, bucket, partition)
-        }
+        Request { service: Service::K2v, ..Request::new(method, bucket, partition) }
     }
 
     /// Adds a query parameter.
@@ -127,14 +120,7 @@ impl Request {
         let (method, path, query, body) = (self.method.as_str(), &self.path, &self.query, &self.body);
         let signature_headers = sign::sign_for(
             self.service,
-            &Unsigned {
-                method,
-                path,
-                query,
-                headers: &headers,
-                body,
-                payload: self.payload,
-            },
+            &Unsigned { method, path, query, headers: &headers, body, payload: self.payload },
             credentials,
             clock::date(),
         );
@@ -144,9 +130,7 @@ impl Request {
         };
         let builder = hyper::Request::builder().method(self.method.clone()).uri(uri);
         let all_headers = headers.iter().chain(&signature_headers);
-        all_headers
-            .fold(builder, |request, (name, value)| request.header(name, value))
-            .body(Full::new(body.clone()))
+        all_headers.fold(builder, |request, (name, value)| request.header(name, value)).body(Full::new(body.clone()))
     }
 }
 
@@ -182,11 +166,7 @@ impl Reply {
     /// The status and the S3 error code, for messages.
     pub fn describe(&self) -> String {
         let body = String::from_utf8_lossy(&self.body);
-        let code = body
-            .split("<Code>")
-            .nth(1)
-            .and_then(|rest| rest.split("</Code>").next())
-            .unwrap_or("");
+        let code = body.split("<Code>").nth(1).and_then(|rest| rest.split("</Code>").next()).unwrap_or("");
         format!("{} {code}", self.status.as_u16()).trim_end().to_owned()
     }
 }
@@ -265,9 +245,7 @@ impl Connection {
         body_handling: BodyHandling,
     ) -> Result<Reply, Failure> {
         let not_sent = |error: &dyn Display| Failure::NotSent(error.to_string());
-        let signed = request
-            .sign(&self.endpoint.0, credentials)
-            .map_err(|error| not_sent(&error))?;
+        let signed = request.sign(&self.endpoint.0, credentials).map_err(|error| not_sent(&error))?;
         let mut open = match self.open.take() {
             Some(open) if open.sender.is_ready() => open,
             Some(_) | None => connect(&self.endpoint, timeout).await?,
@@ -282,23 +260,17 @@ impl Connection {
 
 async fn connect(endpoint: &Endpoint, timeout: Duration) -> Result<OpenConnection, Failure> {
     let not_sent = |error: &dyn Display| Failure::NotSent(error.to_string());
-    let stream = tokio::time::timeout(timeout, TcpStream::connect(&endpoint.0))
-        .await
-        .map_err(|error| not_sent(&error))?;
+    let stream =
+        tokio::time::timeout(timeout, TcpStream::connect(&endpoint.0)).await.map_err(|error| not_sent(&error))?;
     let stream = stream.map_err(|error| not_sent(&error))?;
     stream.set_nodelay(true).map_err(|error| not_sent(&error))?;
-    let (sender, connection) = http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| not_sent(&error))?;
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| not_sent(&error))?;
     let mut driver = JoinSet::new();
     driver.spawn(async {
         // An error here also fails the request.
         let _ = connection.await;
     });
-    Ok(OpenConnection {
-        sender,
-        _driver: driver,
-    })
+    Ok(OpenConnection { sender, _driver: driver })
 }
 
 async fn receive(
@@ -306,13 +278,10 @@ async fn receive(
     request: hyper::Request<Full<Bytes>>,
     body_handling: BodyHandling,
 ) -> Result<Reply, Failure> {
-    let response = sender
-        .try_send_request(request)
-        .await
-        .map_err(|mut error| match error.take_message() {
-            Some(_) => Failure::NotSent(error.into_error().to_string()),
-            None => Failure::NoResponse(error.into_error().to_string()),
-        })?;
+    let response = sender.try_send_request(request).await.map_err(|mut error| match error.take_message() {
+        Some(_) => Failure::NotSent(error.into_error().to_string()),
+        None => Failure::NoResponse(error.into_error().to_string()),
+    })?;
     let (head, mut body) = response.into_parts();
     let no_response = |error: hyper::Error| Failure::NoResponse(error.to_string());
     let body = match body_handling {
@@ -324,18 +293,12 @@ async fn receive(
             Bytes::new()
         }
     };
-    Ok(Reply {
-        status: head.status,
-        headers: head.headers,
-        body,
-    })
+    Ok(Reply { status: head.status, headers: head.headers, body })
 }
 
 /// Requests `/health`, and returns the status and the body.
 pub async fn health(endpoint: &Endpoint, timeout: Duration) -> Result<(StatusCode, String), Failure> {
-    let request = hyper::Request::get("/health")
-        .header("host", &endpoint.0)
-        .body(Full::new(Bytes::new()));
+    let request = hyper::Request::get("/health").header("host", &endpoint.0).body(Full::new(Bytes::new()));
     let request = request.map_err(|error| Failure::NotSent(error.to_string()))?;
     let mut open = connect(endpoint, timeout).await?;
     let response = tokio::time::timeout(timeout, receive(&mut open.sender, request, BodyHandling::Collect)).await;
@@ -367,22 +330,12 @@ pub(crate) fn parse_page(reply: &Reply, after: &str) -> (Outcome, Option<String>
     let result: ListBucketResult = match quick_xml::de::from_str(&text) {
         Ok(result) => result,
         Err(error) => {
-            return (
-                Outcome::Unknown {
-                    reason: format!("invalid listing page: {error}"),
-                },
-                None,
-            );
+            return (Outcome::Unknown { reason: format!("invalid listing page: {error}") }, None);
         }
     };
-    let entry = |contents: Contents| Entry {
-        key: contents.key,
-        value: contents.etag.trim_matches('"').to_owned(),
-    };
+    let entry = |contents: Contents| Entry { key: contents.key, value: contents.etag.trim_matches('"').to_owned() };
     let entries: Vec<Entry> = result.contents.into_iter().map(entry).collect();
-    let last = entries
-        .last()
-        .map_or_else(|| after.to_owned(), |entry| entry.key.clone());
+    let last = entries.last().map_or_else(|| after.to_owned(), |entry| entry.key.clone());
     let until = result.is_truncated.then_some(last);
     (Outcome::Page { entries, until }, result.next_continuation_token)
 }

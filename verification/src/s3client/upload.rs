@@ -17,20 +17,14 @@ impl Session {
     pub async fn copy(&mut self, from: &str, key: &str, value: String) -> Outcome {
         let from = format!("/{}/{from}", self.target.bucket);
         let request = self.request(Method::PUT, key).with_header("x-amz-copy-source", from);
-        let action = Action::Put {
-            key: key.to_owned(),
-            value,
-            condition: Condition::Always,
-        };
+        let action = Action::Put { key: key.to_owned(), value, condition: Condition::Always };
         self.write(action, &request).await.0
     }
 
     /// Performs a multipart upload. Only its completion is recorded in the history, because that creates the object.
     /// The value is the multipart ETag: the MD5 of the parts' MD5s, followed by the number of parts.
     pub async fn upload(&mut self, key: &str, parts: &[Bytes], condition: Condition) -> Outcome {
-        let not_completed = |cause: &str| Outcome::Failed {
-            reason: format!("the upload was not completed: {cause}"),
-        };
+        let not_completed = |cause: &str| Outcome::Failed { reason: format!("the upload was not completed: {cause}") };
         let initiate = self.request(Method::POST, key).with_query("uploads", "");
         let Some(id) = self.send(&initiate).await.response.ok().as_ref().and_then(upload_id) else {
             return not_completed("it could not be initiated");
@@ -56,17 +50,10 @@ impl Session {
 
     /// Uploads a part with retries, which is safe because that is idempotent.
     async fn send_part(&mut self, key: &str, id: &str, number: u32, part: &Bytes) -> bool {
-        let request = self
-            .request(Method::PUT, key)
-            .with_query("partNumber", &number.to_string());
+        let request = self.request(Method::PUT, key).with_query("partNumber", &number.to_string());
         let request = request.with_query("uploadId", id).with_unsigned_body(part.clone());
         for _ in 0..PART_ATTEMPTS_MAX {
-            if self
-                .send(&request)
-                .await
-                .response
-                .is_ok_and(|reply| reply.status == StatusCode::OK)
-            {
+            if self.send(&request).await.response.is_ok_and(|reply| reply.status == StatusCode::OK) {
                 return true;
             }
         }

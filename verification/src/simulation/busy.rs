@@ -119,9 +119,7 @@ where
         Response::Received(Err(error)) => format!("{error:?}"),
         Response::NotSent | Response::Crashed | Response::Abandoned => "no response".to_owned(),
     };
-    (world.journal).fail(format!(
-        "{name} through node {node} failed on a healthy cluster: {problem}"
-    ));
+    (world.journal).fail(format!("{name} through node {node} failed on a healthy cluster: {problem}"));
     None
 }
 
@@ -133,10 +131,7 @@ async fn put(
     condition: WriteCondition,
 ) -> Result<Option<VersionId>, StoreError> {
     let (origin, key, body) = (origin(), key(&name), Body::from_bytes(body.into_bytes()));
-    let put = PutObject {
-        condition,
-        ..PutObject::default()
-    };
+    let put = PutObject { condition, ..PutObject::default() };
     let info = store.put_object(&origin, &bucket, &key, put, body).await?.info;
     Ok(VersionId::from_metadata(&info.metadata))
 }
@@ -186,10 +181,8 @@ impl Workload<'_> {
     async fn overwrite(&self, node: usize, is_conditional: bool) -> u32 {
         let mut successes = 0;
         while !self.is_done.get() {
-            let condition = WriteCondition {
-                if_match: is_conditional.then_some(EtagSet::Any),
-                ..WriteCondition::none()
-            };
+            let condition =
+                WriteCondition { if_match: is_conditional.then_some(EtagSet::Any), ..WriteCondition::none() };
             let (bucket, body) = (self.bucket.clone(), self.world.journal.next_body_number().to_string());
             let request = |store| put(store, bucket, HOT.to_owned(), body, condition);
             let response = self.world.cluster.send(node, None, request).await;
@@ -208,10 +201,7 @@ impl Workload<'_> {
         let until = self.world.sim.now() + self.world.params.fault_time;
         let delete = |(name, version): (String, Option<VersionId>)| {
             let (bucket, node) = (self.bucket.clone(), self.world.sim.below(self.world.cluster.len()));
-            let delete = DeleteObject {
-                version,
-                ..DeleteObject::default()
-            };
+            let delete = DeleteObject { version, ..DeleteObject::default() };
             let request = |store: ClusterStore| async move {
                 let (origin, key) = (origin(), key(&name));
                 store.delete_object(&origin, &bucket, &key, delete).await
@@ -274,17 +264,12 @@ impl Workload<'_> {
     async fn list_versions(&self, node: usize, prefix: &str) -> Option<Vec<String>> {
         let (bucket, query) = (self.bucket.clone(), first_page(prefix));
         let request = |store: ClusterStore| async move { list_versions(&store, &bucket, query).await };
-        require(self.world, node, "ListObjectVersions", request)
-            .await
-            .map(names)
+        require(self.world, node, "ListObjectVersions", request).await.map(names)
     }
 
     async fn tag(&self, node: usize) {
         let tags = format!("number={}", self.world.journal.next_body_number());
-        let (bucket, change) = (
-            self.bucket.clone(),
-            InternalMetadataChange::from([(TAGS.to_owned(), Some(tags))]),
-        );
+        let (bucket, change) = (self.bucket.clone(), InternalMetadataChange::from([(TAGS.to_owned(), Some(tags))]));
         let request = |store: ClusterStore| async move {
             let (origin, key) = (origin(), key(HOT));
             store

@@ -111,9 +111,7 @@ fn any_node(world: &World) -> usize {
 
 async fn create_key(world: &World, name: String, creates_buckets: bool) -> Credentials {
     let create = async move |store: ClusterStore| store.create_key(&name, creates_buckets).await;
-    let key: NewKey = on_node(world, any_node(world), create)
-        .await
-        .expect("the cluster is healthy");
+    let key: NewKey = on_node(world, any_node(world), create).await.expect("the cluster is healthy");
     http::credentials(&key)
 }
 
@@ -169,9 +167,7 @@ impl Round<'_> {
 
     async fn create_bucket(&self, node: usize, owner: &Credentials) {
         self.require(node, self.request(Method::PUT, ""), owner).await;
-        let page = self
-            .request(Method::PUT, PAGE)
-            .with_body(Bytes::from_static(b"private"));
+        let page = self.request(Method::PUT, PAGE).with_body(Bytes::from_static(b"private"));
         self.require(node, page, owner).await;
     }
 
@@ -201,9 +197,7 @@ impl Round<'_> {
                     let join = |attachments: &mut Attachments| _ = attachments.groups.insert(name.clone());
                     store.change_attachments(&user, &join).await
                 };
-                on_node(self.world, node, join_group)
-                    .await
-                    .expect("the cluster is healthy");
+                on_node(self.world, node, join_group).await.expect("the cluster is healthy");
             }
         }
     }
@@ -275,10 +269,9 @@ impl Round<'_> {
         let (operation, request) = match world.sim.below(5) {
             _ if self.revocation == Revocation::RemoveWebsite => ("a website request", None),
             // Objects would prevent the deletion of the bucket.
-            0 if is_revoked || self.revocation != Revocation::RecreateBucket => (
-                "PutObject",
-                Some(self.request(Method::PUT, &new_key).with_body("new".into())),
-            ),
+            0 if is_revoked || self.revocation != Revocation::RecreateBucket => {
+                ("PutObject", Some(self.request(Method::PUT, &new_key).with_body("new".into())))
+            }
             1 => ("ListObjects", Some(self.request(Method::GET, ""))),
             2 => ("HeadObject", Some(self.request(Method::HEAD, PAGE))),
             _ => ("GetObject", Some(self.request(Method::GET, PAGE))),
@@ -287,10 +280,7 @@ impl Round<'_> {
             Some(request) => self.send(node, request, &self.user).await,
             None => (on_node(world, node, |store| http::visit(store, self.name.clone())).await).status,
         };
-        let description = format!(
-            "{operation} through node {node} returned {status} ({:?})",
-            self.revocation
-        );
+        let description = format!("{operation} through node {node} returned {status} ({:?})", self.revocation);
         (world.counters).allow_if(may_be_cached && status.is_success(), Allowance::CachedPermission);
         if !self.has_started_revoking.get() && !status.is_success() {
             world.journal.fail(format!("{description} before the revocation"));
@@ -302,16 +292,12 @@ impl Round<'_> {
                 StatusCode::FORBIDDEN
             };
             if status != denial {
-                world
-                    .journal
-                    .fail(format!("{description} a cache lifetime after the revocation"));
+                world.journal.fail(format!("{description} a cache lifetime after the revocation"));
             }
             if operation == "PutObject" && self.revocation != Revocation::RecreateBucket {
                 let status = self.send(node, self.request(Method::HEAD, &new_key), &self.owner).await;
                 if status != StatusCode::NOT_FOUND {
-                    world
-                        .journal
-                        .fail(format!("{description}, but the object exists: {status}"));
+                    world.journal.fail(format!("{description}, but the object exists: {status}"));
                 }
             }
         }

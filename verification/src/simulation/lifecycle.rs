@@ -37,14 +37,8 @@ pub(super) async fn set_rule(session: &Session, bucket: &BucketInfo, actions: &s
     let filter = format!("<Filter><Prefix>{EXPIRING}</Prefix></Filter>");
     let rule = format!("<Rule><ID>expire</ID><Status>Enabled</Status>{filter}{actions}</Rule>");
     let document = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
-    let (world, change) = (
-        &session.world,
-        SettingsChange::from([(Setting::Lifecycle, Some(document))]),
-    );
-    if !session
-        .change_settings(bucket, change, world.sim.now() + SETUP_TIMEOUT)
-        .await
-    {
+    let (world, change) = (&session.world, SettingsChange::from([(Setting::Lifecycle, Some(document))]));
+    if !session.change_settings(bucket, change, world.sim.now() + SETUP_TIMEOUT).await {
         let problem = format!("without faults, the lifecycle rule of {} cannot be set", bucket.name);
         world.journal.fail(problem);
     }
@@ -99,11 +93,7 @@ impl ExpiringObjects {
         let session = Session::new(CLIENT, world, WaitMode::Forever);
         set_rule(&session, &bucket, OBJECT_ACTIONS).await;
         let writes = RefCell::default();
-        ExpiringObjects {
-            session,
-            bucket,
-            writes,
-        }
+        ExpiringObjects { session, bucket, writes }
     }
 
     /// Writes objects and reads the latest ones, until `until`.
@@ -141,9 +131,7 @@ impl ExpiringObjects {
         let is_done = async || remaining().await.is_none();
         expire(&self.session, &self.bucket, OBJECT_ACTIONS, is_done).await;
         match remaining().await {
-            Some(key) => world
-                .journal
-                .fail_key(key, "without faults, it does not expire".to_owned()),
+            Some(key) => world.journal.fail_key(key, "without faults, it does not expire".to_owned()),
             None if writes.is_empty() => {}
             None => {
                 world.counters.add("an object expired", writes.len());

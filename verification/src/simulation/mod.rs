@@ -287,10 +287,7 @@ fn conclude(setup: Setup, simulation: &Simulation, world: &World, workloads: &Wo
     let (failures, faults) = (journal.failures(), journal.faults());
     let history = workloads.take_history();
     let verdict = history.check();
-    let reporter = Reporter {
-        history: &history.operations,
-        faults: &faults,
-    };
+    let reporter = Reporter { history: &history.operations, faults: &faults };
     let mut violations = reporter.anomalies(&history, &verdict);
     violations.extend(workloads.violations(&reporter));
     violations.extend(reporter.failures(&failures));
@@ -349,8 +346,7 @@ impl World {
             offset = self.journal.add_clock_offset(41 * 365 * DAY);
         }
         self.cluster.advance_clocks(self.journal.clock_offset_us());
-        self.journal
-            .log_fault(format!("all clocks advance to {offset:?} ahead"));
+        self.journal.log_fault(format!("all clocks advance to {offset:?} ahead"));
     }
 
     fn running_nodes(&self) -> Vec<usize> {
@@ -396,12 +392,7 @@ impl Run {
             counters: Counters::default(),
             pairs: Pairs::default(),
         };
-        if let Some(PartialRun {
-            params,
-            journal,
-            counters,
-        }) = partial
-        {
+        if let Some(PartialRun { params, journal, counters }) = partial {
             run.params.clone_from(params);
             run.virtual_time = journal.latest();
             run.faults = journal.faults();
@@ -441,13 +432,8 @@ mod tests {
             (1..=1_000).for_each(|number| put(call, number, Condition::Present));
             conclude(setup, &simulation, &world, &workloads)
         });
-        let [violation] = &run.violations[..] else {
-            panic!("{:?}", run.violations)
-        };
-        assert!(
-            violation.starts_with("key \"contended\": its history is undecided"),
-            "{violation}"
-        );
+        let [violation] = &run.violations[..] else { panic!("{:?}", run.violations) };
+        assert!(violation.starts_with("key \"contended\": its history is undecided"), "{violation}");
     }
 
     #[test]
@@ -459,9 +445,7 @@ mod tests {
         });
         assert_eq!((run.ending, run.faults.len()), (Ending::Aborted, 1));
         assert_eq!(run.counters.get("a node was cut off"), 1);
-        let [violation] = &run.violations[..] else {
-            panic!("{:?}", run.violations)
-        };
+        let [violation] = &run.violations[..] else { panic!("{:?}", run.violations) };
         assert!(
             violation.starts_with("PANIC: a node failed") && violation.contains("node 1 is cut off"),
             "{violation}"

@@ -67,10 +67,7 @@ impl Sabotage {
 
     fn report_as_durable<T>(self, result: Versioned<T>) -> Versioned<T> {
         match self {
-            Sabotage::DirtyReads => Versioned {
-                written_at: Position::default(),
-                ..result
-            },
+            Sabotage::DirtyReads => Versioned { written_at: Position::default(), ..result },
             Sabotage::None | Sabotage::EagerWrites | Sabotage::LostBatches => result,
             Sabotage::OldCopies | Sabotage::EmptyPulls | Sabotage::FalseReports | Sabotage::FalseRejections => result,
         }
@@ -87,10 +84,7 @@ pub(crate) struct MessageSabotage {
 
 impl MessageSabotage {
     pub(crate) fn new(sabotage: Sabotage) -> Self {
-        MessageSabotage {
-            sabotage,
-            tombstones: Arc::default(),
-        }
+        MessageSabotage { sabotage, tombstones: Arc::default() }
     }
 
     /// Whether the request is lost. A replica that is notified of the writes it missed repairs them at once, so these
@@ -103,11 +97,9 @@ impl MessageSabotage {
     pub(crate) fn falsify(&self, call: &Call, reply: &CallReply) -> Option<CallReply> {
         let mut tombstones = self.tombstones.lock();
         match (self.sabotage, call, reply) {
-            (Sabotage::EmptyPulls, _, CallReply::Pulled(_)) => Some(CallReply::Pulled(Pulled {
-                rows: Vec::new(),
-                bound: None,
-                watermark: Stamp::ZERO,
-            })),
+            (Sabotage::EmptyPulls, _, CallReply::Pulled(_)) => {
+                Some(CallReply::Pulled(Pulled { rows: Vec::new(), bound: None, watermark: Stamp::ZERO }))
+            }
             (Sabotage::FalseReports, Call::Row { key, request, .. }, _) => {
                 if let Request::Write(value) | Request::WriteBack(value) | Request::Accept(value) = request
                     && value.content == Content::Tombstone
@@ -134,14 +126,8 @@ fn false_rejection(call: &Call, reply: &CallReply) -> Option<CallReply> {
     match (call, &mut falsified) {
         (Call::Row { request, .. }, CallReply::Row { reply, .. }) => reject(request, reply)?,
         (
-            Call::Key {
-                request: version::Request::Row(_, request),
-                ..
-            },
-            CallReply::Key {
-                response: version::Response::Current { reply, .. },
-                ..
-            },
+            Call::Key { request: version::Request::Row(_, request), .. },
+            CallReply::Key { response: version::Response::Current { reply, .. }, .. },
         ) => reject(request, reply)?,
         _ => return None,
     }
@@ -153,10 +139,7 @@ fn reject<V>(request: &Request<V>, reply: &mut Reply<V>) -> Option<()> {
     let (Request::Write(value), Reply::Accept) = (request, &*reply) else {
         return None;
     };
-    let seen = Stamp {
-        time: value.ballot.time + 1,
-        ..value.ballot
-    };
+    let seen = Stamp { time: value.ballot.time + 1, ..value.ballot };
     seen.time.is_multiple_of(3).then(|| *reply = Reply::Nack { seen })
 }
 

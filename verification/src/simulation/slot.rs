@@ -52,13 +52,7 @@ pub(super) struct Process {
 
 impl Slot {
     pub(super) fn new(member: Member, node: SimulatedNode, limits: Limits) -> Self {
-        let process = Process {
-            node,
-            assembled: None,
-            service: None,
-            row_store: None,
-            blocks: None,
-        };
+        let process = Process { node, assembled: None, service: None, row_store: None, blocks: None };
         Slot {
             limits: Mutex::new(limits),
             disk_reports: Arc::default(),

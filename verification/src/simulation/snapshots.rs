@@ -191,9 +191,7 @@ impl<'a> Restore<'a> {
         self.restored.set(Some(snapshot.member.id));
         world.cluster.outages().begin(Impairment::Disk(VICTIM));
         world.counters.count("snapshots: a node was restored");
-        world
-            .journal
-            .log_fault(format!("node {VICTIM} is restored from the snapshot"));
+        world.journal.log_fault(format!("node {VICTIM} is restored from the snapshot"));
         world.cluster.restore(VICTIM, snapshot);
         true
     }
@@ -216,12 +214,8 @@ impl<'a> Restore<'a> {
         let keeps_running = world.params.restores_memory && sim.percent(50);
         let restarts_max = if keeps_running { 0 } else { RESTARTS_MAX };
         let restarts = sim.choose(Choice::Restarts, sim.below(restarts_max + 1));
-        world
-            .journal
-            .log_fault(format!("node {VICTIM} restarts {restarts} times"));
-        world
-            .counters
-            .add("snapshots: the node restarted without a witness", restarts);
+        world.journal.log_fault(format!("node {VICTIM} restarts {restarts} times"));
+        world.counters.add("snapshots: the node restarted without a witness", restarts);
         for _ in 0..restarts {
             sim.sleep_up_to(RESTART_PAUSE_MAX).await;
             world.cluster.start(VICTIM);
@@ -239,9 +233,7 @@ impl<'a> Restore<'a> {
             }
         }
         if is_ahead() {
-            self.world
-                .counters
-                .count("snapshots: the log grew past the lost commits");
+            self.world.counters.count("snapshots: the log grew past the lost commits");
             self.world.sim.sleep(STATUS_EXCHANGE_TIME).await;
         }
     }
@@ -271,9 +263,7 @@ impl<'a> Restore<'a> {
             let (mut down, mut up): (Vec<usize>, Vec<usize>) =
                 peers.partition(|_| self.has_crashes() && sim.percent(30));
             if self.has_crashes() && sim.decide(Choice::WitnessesDown, 40) {
-                world
-                    .counters
-                    .count("snapshots: a rejected node restarted without a witness");
+                world.counters.count("snapshots: a rejected node restarted without a witness");
                 (down, up) = (self.witnesses.clone(), self.unaware.clone());
             }
             self.stop(&down);

@@ -42,9 +42,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Draws the uplinks, and the limits that suit them.
 pub(super) fn adjust(sim: &SimHandle, params: &mut Params) {
     let defaults = Limits::default();
-    params.uplinks = (0..params.nodes)
-        .map(|_| sim.choose(Choice::Uplink, *sim.pick(&UPLINKS)))
-        .collect();
+    params.uplinks = (0..params.nodes).map(|_| sim.choose(Choice::Uplink, *sim.pick(&UPLINKS))).collect();
     params.limits = Limits {
         request_deadline_ms: defaults.request_deadline_ms,
         block_deadline_ms: BLOCK_TIMEOUT_MS,
@@ -63,9 +61,7 @@ pub(super) fn adjust(sim: &SimHandle, params: &mut Params) {
 
 fn clients(world: &World) -> Vec<Session> {
     let numbers = (FIRST_CLIENT..).take(world.params.clients as usize);
-    numbers
-        .map(|number| Session::new(number, world, WaitMode::Forever))
-        .collect()
+    numbers.map(|number| Session::new(number, world, WaitMode::Forever)).collect()
 }
 
 /// Limits the links, and runs the transfers that must all succeed.
@@ -175,11 +171,7 @@ async fn transfer(client: &Session, prefix: &str) -> Result<(), String> {
 }
 
 fn require(is_expected: bool, request: &str, node: usize, outcome: &Outcome) -> Result<(), String> {
-    if is_expected {
-        Ok(())
-    } else {
-        Err(format!("the {request} through node {node} returned {outcome:?}"))
-    }
+    if is_expected { Ok(()) } else { Err(format!("the {request} through node {node} returned {outcome:?}")) }
 }
 
 /// A body that shares no block with any other, and its ETag.

@@ -168,11 +168,7 @@ impl Workloads {
     /// versions.
     pub(super) fn take_history(&self) -> History {
         self.expiring.iter().for_each(ExpiringObjects::record_expiries);
-        let mut history = self
-            .reads
-            .as_ref()
-            .map(reads::Workload::take_history)
-            .unwrap_or_default();
+        let mut history = self.reads.as_ref().map(reads::Workload::take_history).unwrap_or_default();
         history.operations = self.world.journal.take().0;
         history
     }

@@ -59,10 +59,7 @@ pub(super) async fn run(
     if !audit.verify_full_redundancy(now_ms(), "after the run", outcome).await? {
         return Ok(());
     }
-    outcome.add(&format!(
-        "full redundancy restored after {:.1} s",
-        clock.elapsed().as_secs_f64()
-    ));
+    outcome.add(&format!("full redundancy restored after {:.1} s", clock.elapsed().as_secs_f64()));
     audit.check_with_one_node_down(outcome).await?;
     if let Some(departed) = replaced.last() {
         audit.check_departed_node(departed, outcome).await?;
@@ -86,22 +83,17 @@ impl Audit<'_> {
             }
             if clock.elapsed() > REDUNDANCY_TIMEOUT {
                 let copies = self.status(1).await["copies"]["lacks"].to_string();
-                outcome
-                    .violations
-                    .push(format!("{phase}, no node reports full redundancy: {copies}"));
+                outcome.violations.push(format!("{phase}, no node reports full redundancy: {copies}"));
                 return Ok(false);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
         let comparison = self.cluster.compare_copies().await?;
-        outcome.add(&format!(
-            "{phase}: {} rows and {} blocks compared",
-            comparison.rows, comparison.blocks
-        ));
+        outcome.add(&format!("{phase}: {} rows and {} blocks compared", comparison.rows, comparison.blocks));
         for missing in &comparison.missing {
-            outcome.violations.push(format!(
-                "{phase}, node {node} reports full redundancy, but this is missing: {missing}"
-            ));
+            outcome
+                .violations
+                .push(format!("{phase}, node {node} reports full redundancy, but this is missing: {missing}"));
         }
         Ok(comparison.missing.is_empty())
     }
@@ -134,13 +126,9 @@ impl Audit<'_> {
         let (mut written, mut attempts) = (0, 0);
         let clock = Clock::start();
         while written < OBJECTS && attempts < ATTEMPTS_MAX && clock.elapsed() < WRITE_TIME_MAX {
-            let body = Bytes::from(vec![
-                u8::try_from(attempts % 251).unwrap_or(0);
-                OBJECT_BYTES[attempts % 2] + attempts
-            ]);
-            let response = session
-                .put(&format!("audit-{attempts:04}"), body, Condition::Always)
-                .await;
+            let body =
+                Bytes::from(vec![u8::try_from(attempts % 251).unwrap_or(0); OBJECT_BYTES[attempts % 2] + attempts]);
+            let response = session.put(&format!("audit-{attempts:04}"), body, Condition::Always).await;
             written += usize::from(response == Response::Done);
             attempts += 1;
         }
@@ -154,8 +142,7 @@ impl Audit<'_> {
         }
         self.cluster.restart_process(member)?;
         self.cluster.wait_until_ready(member).await?;
-        self.verify_full_redundancy(since_ms, "after its restart", outcome)
-            .await?;
+        self.verify_full_redundancy(since_ms, "after its restart", outcome).await?;
         Ok(())
     }
 
@@ -204,10 +191,9 @@ impl Audit<'_> {
         };
         match violation {
             None => outcome.add("the old disk of a departed node was rejected, with advice"),
-            Some(violation) => outcome.violations.push(format!(
-                "{}: the old disk of a departed node was {violation}",
-                departed.old_id
-            )),
+            Some(violation) => {
+                outcome.violations.push(format!("{}: the old disk of a departed node was {violation}", departed.old_id))
+            }
         }
         Ok(departed_node.kill().await?)
     }
@@ -217,17 +203,10 @@ impl Audit<'_> {
         let newest = self.status(1).await["layout"]["version"].clone();
         let clock = Clock::start();
         let has_learned = loop {
-            let status = self
-                .operator
-                .run_with_config(departed_node.config(), &["status", "--json"])
-                .await;
-            let status: Value = status
-                .and_then(|text| serde_json::from_str(&text).ok())
-                .unwrap_or_default();
+            let status = self.operator.run_with_config(departed_node.config(), &["status", "--json"]).await;
+            let status: Value = status.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
             let nodes = status["nodes"].as_array().into_iter().flatten();
-            let has_role = nodes
-                .into_iter()
-                .any(|node| node["id"] == status["id"] && node["role"] != "none");
+            let has_role = nodes.into_iter().any(|node| node["id"] == status["id"] && node["role"] != "none");
             if !newest.is_null() && status["layout"]["version"] == newest {
                 break !has_role;
             }
@@ -238,13 +217,11 @@ impl Audit<'_> {
         };
         match has_learned {
             true => outcome.add("with its latest disk, it learned that it has no role"),
-            false => outcome.violations.push(format!(
-                "{}: a departed node does not learn of its departure",
-                departed.old_id
-            )),
+            false => {
+                outcome.violations.push(format!("{}: a departed node does not learn of its departure", departed.old_id))
+            }
         }
-        self.verify_full_redundancy(now_ms(), "with a departed node running", outcome)
-            .await?;
+        self.verify_full_redundancy(now_ms(), "with a departed node running", outcome).await?;
         Ok(departed_node.kill().await?)
     }
 }

@@ -28,12 +28,7 @@ pub(super) async fn read_with_each_node_down(
     let Some((target, recorder)) = outcome.continuation.clone().filter(|_| cluster.len() >= PROCESSES_MIN) else {
         return Ok(outcome);
     };
-    let Outcome {
-        history,
-        mut violations,
-        summary,
-        ..
-    } = outcome;
+    let Outcome { history, mut violations, summary, .. } = outcome;
     let keys = keys(&history);
     recorder.resume(history);
     for offline in 0..cluster.len() {
@@ -41,10 +36,7 @@ pub(super) async fn read_with_each_node_down(
         cluster.kill(offline).await?;
         for key in &keys {
             if let Err(response) = read(&mut session, key).await {
-                violations.push(format!(
-                    "{key} cannot be read without node {}: {response:?}",
-                    offline + 1
-                ));
+                violations.push(format!("{key} cannot be read without node {}: {response:?}", offline + 1));
                 break;
             }
         }
@@ -61,16 +53,9 @@ pub(super) async fn read_with_each_node_down(
 
 /// The target without one of its endpoints. Each process has one endpoint.
 fn without_endpoint(target: &Target, offline: usize) -> Target {
-    let others = target
-        .endpoints
-        .iter()
-        .enumerate()
-        .filter(|(index, _)| *index != offline);
+    let others = target.endpoints.iter().enumerate().filter(|(index, _)| *index != offline);
     let endpoints: Vec<Endpoint> = others.map(|(_, endpoint)| endpoint.clone()).collect();
-    Target {
-        endpoints,
-        ..target.clone()
-    }
+    Target { endpoints, ..target.clone() }
 }
 
 async fn read(session: &mut Session, key: &str) -> Result<(), Response> {

@@ -47,21 +47,14 @@ pub async fn run(target: &Target, chain: Chain) -> Result<Outcome, WorkloadError
     let (_, body) = read_with_retries(&mut inspector, KEY).await?;
     let violations = check(&body.unwrap_or_default(), &acknowledged);
     let lines: u64 = acknowledged.values().sum();
-    Ok(Outcome::check(
-        &recorder,
-        violations,
-        format!("chain: {} clients wrote {lines} lines", chain.clients),
-    ))
+    Ok(Outcome::check(&recorder, violations, format!("chain: {} clients wrote {lines} lines", chain.clients)))
 }
 
 /// Writes the first line, with retries.
 async fn write_first_line(inspector: &mut Session) -> Result<(), WorkloadError> {
     let clock = Clock::start();
     loop {
-        match inspector
-            .put(KEY, Bytes::from_static(b"start\n"), Condition::Always)
-            .await
-        {
+        match inspector.put(KEY, Bytes::from_static(b"start\n"), Condition::Always).await {
             Response::Done => return Ok(()),
             response if clock.elapsed() > Duration::from_millis(RETRY_TIMEOUT_MS) => {
                 return Err(WorkloadError::NotServing {
@@ -114,8 +107,7 @@ async fn add_line(session: &mut Session, line: &str) -> Result<(), WorkloadError
 }
 
 fn contains(body: &[u8], line: &str) -> bool {
-    body.split_inclusive(|byte| *byte == b'\n')
-        .any(|stored| stored == line.as_bytes())
+    body.split_inclusive(|byte| *byte == b'\n').any(|stored| stored == line.as_bytes())
 }
 
 /// Checks that each client's lines are numbered 0, 1, 2 and so on, up to its count of acknowledged lines.
@@ -148,11 +140,7 @@ fn missing(stored: &[u64], lines: u64) -> Vec<u64> {
 fn duplicates(stored: &[u64]) -> Vec<u64> {
     let mut sorted = stored.to_vec();
     sorted.sort_unstable();
-    sorted
-        .windows(2)
-        .filter(|pair| pair[0] == pair[1])
-        .map(|pair| pair[0])
-        .collect()
+    sorted.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect()
 }
 
 #[cfg(test)]

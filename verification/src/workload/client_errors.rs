@@ -21,9 +21,7 @@ pub(super) fn check(outcome: &mut Outcome) {
     ));
     let omitted = errors.len().saturating_sub(ERRORS_SHOWN_MAX);
     errors.truncate(ERRORS_SHOWN_MAX);
-    let errors = errors
-        .into_iter()
-        .map(|error| format!("a client saw an error: {error}"));
+    let errors = errors.into_iter().map(|error| format!("a client saw an error: {error}"));
     outcome.violations.extend(errors);
     if omitted > 0 {
         outcome.violations.push(format!("clients saw {omitted} more errors"));
@@ -46,9 +44,7 @@ fn conflicts_with_own_attempt(history: &[Operation]) -> Vec<String> {
     }
     let conflicts = history.iter().filter_map(|operation| match &operation.action {
         Action::Put { key, value, .. } if operation.outcome == Response::Refused && read_values.contains(value) => {
-            Some(format!(
-                "PUT {key}: its precondition failed, although its write took effect"
-            ))
+            Some(format!("PUT {key}: its precondition failed, although its write took effect"))
         }
         Action::Put { .. } | Action::Get { .. } | Action::Delete { .. } | Action::List { .. } => None,
     });
@@ -57,9 +53,7 @@ fn conflicts_with_own_attempt(history: &[Operation]) -> Vec<String> {
 
 /// The highest latency of any request.
 fn max_latency(history: &[Operation]) -> Duration {
-    let latencies = history
-        .iter()
-        .filter_map(|operation| Some(operation.response_time? - operation.call));
+    let latencies = history.iter().filter_map(|operation| Some(operation.response_time? - operation.call));
     Duration::from_nanos(latencies.max().unwrap_or_default())
 }
 
@@ -73,11 +67,7 @@ mod tests {
             client: 1,
             call: 1_000_000,
             response_time: Some(9_000_000),
-            action: Action::Put {
-                key: "key".to_owned(),
-                value: value.to_owned(),
-                condition: Condition::Absent,
-            },
+            action: Action::Put { key: "key".to_owned(), value: value.to_owned(), condition: Condition::Absent },
             outcome,
         }
     }
@@ -85,34 +75,20 @@ mod tests {
     #[test]
     fn errors_and_conflicts_with_an_own_attempt_are_violations() {
         let found = Response::Found { value: "b".to_owned() };
-        let history = vec![
-            put("a", Response::Refused),
-            put("b", Response::Refused),
-            put("c", found),
-        ];
+        let history = vec![put("a", Response::Refused), put("b", Response::Refused), put("c", found)];
         let mut outcome = Outcome {
             history,
-            client_impact: ClientImpact {
-                retries: 3,
-                errors: vec!["GET /bucket/key: 503".to_owned()],
-            },
+            client_impact: ClientImpact { retries: 3, errors: vec!["GET /bucket/key: 503".to_owned()] },
             ..Outcome::default()
         };
         check(&mut outcome);
         assert_eq!(outcome.violations.len(), 2, "{outcome}");
-        assert!(
-            outcome
-                .summary
-                .contains("retried 3 requests, saw 2 errors, and waited 8 ms")
-        );
+        assert!(outcome.summary.contains("retried 3 requests, saw 2 errors, and waited 8 ms"));
     }
 
     #[test]
     fn run_without_errors_passes() {
-        let mut outcome = Outcome {
-            history: vec![put("a", Response::Done)],
-            ..Outcome::default()
-        };
+        let mut outcome = Outcome { history: vec![put("a", Response::Done)], ..Outcome::default() };
         check(&mut outcome);
         assert!(outcome.is_good());
     }

@@ -116,16 +116,10 @@ impl Experiment {
             check_changes(changes, &mut outcome);
             // After a violation, comparing the disks would add no information.
             if outcome.is_good() {
-                outcome
-                    .violations
-                    .extend(operator.wait_until_settled(TRANSITION_TIMEOUT).await);
+                outcome.violations.extend(operator.wait_until_settled(TRANSITION_TIMEOUT).await);
             }
             if outcome.is_good() {
-                let audit = Audit {
-                    cluster: &mut cluster,
-                    operator,
-                    seed: self.schedule.seed,
-                };
+                let audit = Audit { cluster: &mut cluster, operator, seed: self.schedule.seed };
                 audit::run(audit, &injected.replaced, &mut outcome).await?;
             }
         }

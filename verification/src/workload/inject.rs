@@ -155,10 +155,7 @@ impl Injection<'_> {
         } else if self.reports_within(DETECTION_TIMEOUT, "clock").await {
             self.injected.count_effect("skewed clocks detected", 1);
         } else {
-            let violation = format!(
-                "node {}: a clock skew of {ahead_ms} ms was not detected",
-                self.member + 1
-            );
+            let violation = format!("node {}: a clock skew of {ahead_ms} ms was not detected", self.member + 1);
             self.injected.violations.push(violation);
         }
         self.cluster.set_clock(self.member, 0);
@@ -172,8 +169,7 @@ impl Injection<'_> {
         self.cluster.empty_disk(self.member)?;
         if !self.serves_within(RECOVERY_TIMEOUT).await {
             // A store that could not write its index stays closed until a restart, and reports that.
-            self.injected
-                .count_effect("nodes restarted after their disk was full", 1);
+            self.injected.count_effect("nodes restarted after their disk was full", 1);
             self.restart().await?;
         }
         Ok(())
@@ -252,19 +248,13 @@ impl Injection<'_> {
 
     /// Whether the node reports within `timeout` that it is not serving, for a reason that contains `word`.
     async fn reports_within(&self, timeout: Duration, word: &str) -> bool {
-        self.health_matches_within(timeout, |(is_serving, reason)| !is_serving && reason.contains(word))
-            .await
+        self.health_matches_within(timeout, |(is_serving, reason)| !is_serving && reason.contains(word)).await
     }
 
     async fn health_matches_within(&self, timeout: Duration, is_match: impl Fn(&(bool, String)) -> bool) -> bool {
         let clock = Clock::start();
         while clock.elapsed() < timeout {
-            if self
-                .cluster
-                .health(self.member)
-                .await
-                .is_some_and(|health| is_match(&health))
-            {
+            if self.cluster.health(self.member).await.is_some_and(|health| is_match(&health)) {
                 return true;
             }
             tokio::time::sleep(POLL_INTERVAL).await;

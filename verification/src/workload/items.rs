@@ -38,12 +38,7 @@ impl Items {
             pause_max: PAUSE_MAX,
             seed: mixed.seed,
         };
-        let items = Items {
-            target,
-            plan,
-            clock: Clock::start(),
-            log: Log::default(),
-        };
+        let items = Items { target, plan, clock: Clock::start(), log: Log::default() };
         items.session(None).initialize().await;
         Ok(items)
     }

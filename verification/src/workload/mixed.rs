@@ -48,18 +48,7 @@ pub async fn run(target: &Target, mixed: Mixed) -> Result<Outcome, WorkloadError
     for number in 1..=mixed.clients {
         let rng = Rng::with_seed(mixed.seed.wrapping_mul(1_000_003).wrapping_add(number.into()));
         let session = Session::new(number, &target, &recorder);
-        clients.spawn(
-            Client {
-                number,
-                session,
-                rng,
-                mixed,
-                clock,
-                last_read: None,
-                body_count: 0,
-            }
-            .run(),
-        );
+        clients.spawn(Client { number, session, rng, mixed, clock, last_read: None, body_count: 0 }.run());
     }
     clients.join_all().await;
     // List before reading the keys, because a read repairs the replicas.
@@ -73,12 +62,7 @@ pub async fn run(target: &Target, mixed: Mixed) -> Result<Outcome, WorkloadError
         }
     }
     violations.extend(inspect_listing(&mut inspector).await);
-    let summary = format!(
-        "mixed: {} clients for {} s, seed {}",
-        mixed.clients,
-        mixed.duration.as_secs(),
-        mixed.seed
-    );
+    let summary = format!("mixed: {} clients for {} s, seed {}", mixed.clients, mixed.duration.as_secs(), mixed.seed);
     Ok(Outcome::check(&recorder, violations, summary).with_continuation(&target, &recorder))
 }
 
@@ -86,12 +70,7 @@ pub async fn run(target: &Target, mixed: Mixed) -> Result<Outcome, WorkloadError
 async fn inspect_listing(inspector: &mut Session) -> Vec<String> {
     let clock = Clock::start();
     while clock.elapsed() < Duration::from_millis(RETRY_TIMEOUT_MS) {
-        if inspector
-            .list("")
-            .await
-            .iter()
-            .all(|outcome| matches!(outcome, Response::Page { .. }))
-        {
+        if inspector.list("").await.iter().all(|outcome| matches!(outcome, Response::Page { .. })) {
             return Vec::new();
         }
         back_off().await;

@@ -63,11 +63,7 @@ impl Outcome {
         let (history, contradictions) = recorder.take();
         violations.extend(contradictions);
         let verdict = history::check(&history);
-        let report = Report {
-            verdict: &verdict,
-            history: &history,
-        }
-        .to_string();
+        let report = Report { verdict: &verdict, history: &history }.to_string();
         if !verdict.is_good() {
             violations.push(report.clone());
         }
@@ -84,10 +80,7 @@ impl Outcome {
 
     /// Keeps the target and the recorder, so that later checks can extend the history.
     fn with_continuation(self, target: &Target, recorder: &Arc<Recorder>) -> Self {
-        Outcome {
-            continuation: Some((target.clone(), recorder.clone())),
-            ..self
-        }
+        Outcome { continuation: Some((target.clone(), recorder.clone())), ..self }
     }
 
     /// Appends a remark to the summary.
@@ -127,17 +120,11 @@ pub enum WorkloadError {
 /// Creates a bucket with a new random name, with retries.
 async fn prepare(target: &Target, recorder: &Arc<Recorder>) -> Result<(Session, Target), WorkloadError> {
     let bucket = format!("{}-{:08x}", target.bucket, fastrand::u32(..));
-    let target = Target {
-        bucket,
-        ..target.clone()
-    };
+    let target = Target { bucket, ..target.clone() };
     let (clock, mut session) = (Clock::start(), Session::new(INSPECTOR, &target, recorder));
     while let Err(last_response) = session.create_bucket().await {
         if clock.elapsed() > Duration::from_millis(RETRY_TIMEOUT_MS) {
-            return Err(WorkloadError::NotServing {
-                action: "create a bucket",
-                last_response,
-            });
+            return Err(WorkloadError::NotServing { action: "create a bucket", last_response });
         }
         back_off().await;
     }

@@ -93,10 +93,7 @@ impl Capabilities {
             Fault::Kill | Fault::Pause | Fault::All => return None,
             Fault::Cut | Fault::CutOneWay | Fault::Delay | Fault::Reset => (true, ""),
             Fault::Skew => (self.can_skew, "only trellis-seeded supports clock skew"),
-            Fault::FullDisk => (
-                self.can_mount,
-                "neither root nor a user namespace can mount a tmpfs here",
-            ),
+            Fault::FullDisk => (self.can_mount, "neither root nor a user namespace can mount a tmpfs here"),
             Fault::OldCopy => (true, ""),
             Fault::Exchange => (self.has_other_binary, "there is no other version (--other-binary)"),
             Fault::Replace | Fault::Oversleep => (self.has_operator, "there is no operator (--layouts-every-ms)"),
@@ -123,12 +120,7 @@ pub fn harness(faults: &[Fault]) -> Harness {
         true => Disks::Small,
         false => Disks::Shared,
     };
-    Harness {
-        links,
-        disks,
-        settings: REPAIR_SETTINGS.to_owned(),
-        ..Harness::default()
-    }
+    Harness { links, disks, settings: REPAIR_SETTINGS.to_owned(), ..Harness::default() }
 }
 
 /// Which faults are injected, and when.
@@ -232,14 +224,7 @@ async fn inject_faults(
         let outage = schedule.outage_max.mul_f64(rng.f64());
         *injected.counts.entry(fault).or_default() += 1;
         let operator = schedule.operator.as_ref();
-        let mut injection = Injection {
-            cluster,
-            member,
-            outage,
-            operator,
-            rng: &mut rng,
-            injected: &mut injected,
-        };
+        let mut injection = Injection { cluster, member, outage, operator, rng: &mut rng, injected: &mut injected };
         if let Err(source) = injection.run(fault).await {
             return Err(ClusterError::DuringFaults {
                 last_fault: fault.name(),

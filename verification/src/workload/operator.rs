@@ -68,10 +68,7 @@ impl Operator {
     /// Changes the layout repeatedly until `done_receiver` is signalled.
     pub async fn change_repeatedly(&self, mut done_receiver: Receiver<()>) -> Changes {
         let (mut rng, mut changes) = (Rng::with_seed(self.seed), Changes::default());
-        while tokio::time::timeout(self.every.mul_f64(0.5 + rng.f64()), &mut done_receiver)
-            .await
-            .is_err()
-        {
+        while tokio::time::timeout(self.every.mul_f64(0.5 + rng.f64()), &mut done_receiver).await.is_err() {
             let via = rng.u16(1..=self.nodes);
             match self.change(&mut rng, via).await {
                 Some(()) => {
@@ -143,11 +140,7 @@ impl Operator {
         }
         let output: Value = serde_json::from_str(&self.run(via, &as_strs(&force)).await?).ok()?;
         let version = output["preview"]["version"].as_u64()?;
-        force.extend([
-            "--yes-lose-data".to_owned(),
-            "--version".to_owned(),
-            version.to_string(),
-        ]);
+        force.extend(["--yes-lose-data".to_owned(), "--version".to_owned(), version.to_string()]);
         self.run(via, &as_strs(&force)).await.map(|_| ())
     }
 
@@ -184,14 +177,7 @@ impl Operator {
     /// Stages a replication factor and a zone redundancy.
     async fn stage_replication(&self, via: u16, factor: usize, zones: &str) -> Option<()> {
         let factor = factor.to_string();
-        let config = [
-            "layout",
-            "config",
-            "--zone-redundancy",
-            zones,
-            "--replication-factor",
-            &factor,
-        ];
+        let config = ["layout", "config", "--zone-redundancy", zones, "--replication-factor", &factor];
         self.run(via, &config).await.map(|_| ())
     }
 
@@ -315,18 +301,14 @@ impl Operator {
     }
 
     pub(super) async fn run(&self, via: u16, arguments: &[&str]) -> Option<String> {
-        self.run_with_config(&self.directory.join(format!("node-{via}.toml")), arguments)
-            .await
+        self.run_with_config(&self.directory.join(format!("node-{via}.toml")), arguments).await
     }
 
     /// Runs a command with a node's configuration, and returns its output if it succeeds.
     pub(super) async fn run_with_config(&self, config: &Path, arguments: &[&str]) -> Option<String> {
         let output = command::run_with_config(&self.binary, arguments, config, COMMAND_TIMEOUT);
         let output = output.await.ok()?;
-        output
-            .status
-            .success()
-            .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }
 
@@ -338,17 +320,12 @@ fn as_strs(arguments: &[String]) -> Vec<&str> {
 fn connected(status: &Value) -> Vec<String> {
     let nodes = status["nodes"].as_array().into_iter().flatten();
     let connected = nodes.filter(|node| node["state"] == "connected" || node["state"] == "this-node");
-    connected
-        .filter_map(|node| node["id"].as_str().map(str::to_owned))
-        .collect()
+    connected.filter_map(|node| node["id"].as_str().map(str::to_owned)).collect()
 }
 
 fn summary(layout: &Value) -> String {
     match layout["version"].as_u64() {
-        Some(version) => format!(
-            "layout {version}, {} of {} synced",
-            layout["shares_synced"], layout["shares"]
-        ),
+        Some(version) => format!("layout {version}, {} of {} synced", layout["shares_synced"], layout["shares"]),
         None => "no response".to_owned(),
     }
 }

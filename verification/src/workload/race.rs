@@ -71,11 +71,7 @@ fn body(client: u32, key: u32) -> Bytes {
 /// client won or failed its precondition.
 fn check(responses: &[(u32, Response)], final_read: &Response) -> Option<String> {
     let clients_where = |predicate: fn(&Response) -> bool| -> Vec<u32> {
-        responses
-            .iter()
-            .filter(|(_, response)| predicate(response))
-            .map(|(client, _)| *client)
-            .collect()
+        responses.iter().filter(|(_, response)| predicate(response)).map(|(client, _)| *client).collect()
     };
     let winners = clients_where(|response| *response == Response::Done);
     let unknown = clients_where(|response| matches!(response, Response::Unknown { .. }));
@@ -96,16 +92,11 @@ mod tests {
 
     #[test]
     fn race_needs_one_winner_or_an_unknown_outcome() {
-        let (done, refused, unknown) = (
-            Response::Done,
-            Response::Refused,
-            Response::Unknown { reason: String::new() },
-        );
+        let (done, refused, unknown) = (Response::Done, Response::Refused, Response::Unknown { reason: String::new() });
         let stored = Response::Found { value: "x".to_owned() };
         let check = |responses: &[&Response], final_read: &Response| {
-            let responses: Vec<(u32, Response)> = (1..)
-                .zip(responses.iter().map(|response| (*response).clone()))
-                .collect();
+            let responses: Vec<(u32, Response)> =
+                (1..).zip(responses.iter().map(|response| (*response).clone())).collect();
             check(&responses, final_read).is_none()
         };
         assert!(check(&[&done, &refused, &unknown], &stored));

@@ -84,147 +84,56 @@ use RunKind::{Buckets, Chain, Clocks, Copies, Crashes, Cuts, Layouts, Mixed, Rac
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../model/scenarios");
 
 const fn bug(name: &'static str, run_kinds: &'static [RunKind], guard: &'static str) -> Bug {
-    Bug {
-        name,
-        guard,
-        run_kinds,
-        detector: Detector::Processes,
-    }
+    Bug { name, guard, run_kinds, detector: Detector::Processes }
 }
 
 const fn scenario_bug(name: &'static str, guard: &'static str) -> Bug {
-    Bug {
-        detector: Detector::Scenario,
-        ..bug(name, &[], guard)
-    }
+    Bug { detector: Detector::Scenario, ..bug(name, &[], guard) }
 }
 
 const fn rare_bug(name: &'static str, run_kinds: &'static [RunKind], guard: &'static str) -> Bug {
-    Bug {
-        detector: Detector::Others,
-        ..bug(name, run_kinds, guard)
-    }
+    Bug { detector: Detector::Others, ..bug(name, run_kinds, guard) }
 }
 
 /// All seeded bugs that runs on real processes search for.
 pub const BUGS: [Bug; 33] = [
     bug("write-below-quorum", &[Mixed], "a write is acknowledged by a majority"),
     bug("read-below-quorum", &[Mixed], "a read queries a majority"),
-    bug(
-        "no-write-back",
-        &[Mixed],
-        "a read writes back a value that is not on a majority",
-    ),
+    bug("no-write-back", &[Mixed], "a read writes back a value that is not on a majority"),
     bug("write-back-below-quorum", &[Mixed], "a write-back needs a majority"),
-    bug(
-        "write-ignores-promise",
-        &[Mixed, Chain],
-        "a write below a promise is rejected",
-    ),
-    bug(
-        "accept-ignores-promise",
-        &[Race, Chain],
-        "a proposal below a promise is rejected",
-    ),
-    bug(
-        "prepare-below-quorum",
-        &[Race, Chain],
-        "a proposal follows promises of a majority",
-    ),
-    bug(
-        "refuses-unsettled",
-        &[Mixed, Race, Chain],
-        "a precondition fails only on a value that is on a majority",
-    ),
+    bug("write-ignores-promise", &[Mixed, Chain], "a write below a promise is rejected"),
+    bug("accept-ignores-promise", &[Race, Chain], "a proposal below a promise is rejected"),
+    bug("prepare-below-quorum", &[Race, Chain], "a proposal follows promises of a majority"),
+    bug("refuses-unsettled", &[Mixed, Race, Chain], "a precondition fails only on a value that is on a majority"),
     bug(
         "forgets-own-proposal",
         &[Chain, Mixed],
         "a conditional write checks for its own value before it re-evaluates its condition",
     ),
-    bug(
-        "repeats-replaced-proposal",
-        &[Chain, Mixed],
-        "a value that was read and replaced is not proposed again",
-    ),
+    bug("repeats-replaced-proposal", &[Chain, Mixed], "a value that was read and replaced is not proposed again"),
     bug("goes-back", &[Mixed], "a replica never goes back to an older value"),
     scenario_bug("filter-before-merge", "pages are merged before tombstones are left out"),
     bug("listing-from-one", &[Cuts], "a page comes from a majority"),
     bug("gate-unchecked", &[Buckets], "a closed gate rejects writes"),
-    rare_bug(
-        "no-view-on-requests",
-        &[Sleepers, Layouts],
-        "a request carries its view",
-    ),
-    rare_bug(
-        "serves-older-hi",
-        &[Sleepers, Layouts],
-        "a replica rejects requests under an older layout",
-    ),
-    rare_bug(
-        "quorum-of-newest",
-        &[Sleepers, Layouts],
-        "a phase needs a majority of every active layout",
-    ),
-    rare_bug(
-        "answers-kept-across-views",
-        &[Sleepers, Layouts],
-        "replies under an older view are discarded",
-    ),
+    rare_bug("no-view-on-requests", &[Sleepers, Layouts], "a request carries its view"),
+    rare_bug("serves-older-hi", &[Sleepers, Layouts], "a replica rejects requests under an older layout"),
+    rare_bug("quorum-of-newest", &[Sleepers, Layouts], "a phase needs a majority of every active layout"),
+    rare_bug("answers-kept-across-views", &[Sleepers, Layouts], "replies under an older view are discarded"),
     rare_bug("sync-from-one", &[Layouts], "a new owner pulls from a majority"),
-    rare_bug(
-        "retires-early",
-        &[Layouts],
-        "a layout is retired when a majority is synced",
-    ),
-    rare_bug(
-        "drops-early",
-        &[Layouts],
-        "rows are dropped when every node of the newest layout is synced",
-    ),
-    rare_bug(
-        "reference-without-data",
-        &[Cuts, Layouts],
-        "a replica without data does not count for a block",
-    ),
-    rare_bug(
-        "block-synced-without-data",
-        &[Layouts],
-        "a new owner of blocks is synced only with their data",
-    ),
-    bug(
-        "answers-before-durable",
-        &[Crashes],
-        "a reply waits until the state that it reports is durable",
-    ),
+    rare_bug("retires-early", &[Layouts], "a layout is retired when a majority is synced"),
+    rare_bug("drops-early", &[Layouts], "rows are dropped when every node of the newest layout is synced"),
+    rare_bug("reference-without-data", &[Cuts, Layouts], "a replica without data does not count for a block"),
+    rare_bug("block-synced-without-data", &[Layouts], "a new owner of blocks is synced only with their data"),
+    bug("answers-before-durable", &[Crashes], "a reply waits until the state that it reports is durable"),
     bug("promises-forgotten", &[Race, Chain], "a promise is stored"),
     bug("changes-lost", &[Mixed], "every change is stored (one in fifty is not)"),
     bug("stamps-shared", &[Clocks], "every process issues its own stamps"),
     bug("empty-pulls", &[Layouts], "a pull returns all rows"),
-    bug(
-        "blocks-at-one-node",
-        &[Cuts, Layouts],
-        "a block is on a majority before a row refers to it",
-    ),
-    bug(
-        "unreached-is-absent",
-        &[Cuts],
-        "a row is not reported absent without a quorum",
-    ),
-    bug(
-        "unknown-is-done",
-        &[Cuts],
-        "a write of unknown outcome is not acknowledged",
-    ),
-    bug(
-        "old-copy-unnoticed",
-        &[Copies],
-        "a node that has lost state is rejected",
-    ),
-    bug(
-        "full-unseen",
-        &[Layouts],
-        "full redundancy is reported only with evidence",
-    ),
+    bug("blocks-at-one-node", &[Cuts, Layouts], "a block is on a majority before a row refers to it"),
+    bug("unreached-is-absent", &[Cuts], "a row is not reported absent without a quorum"),
+    bug("unknown-is-done", &[Cuts], "a write of unknown outcome is not acknowledged"),
+    bug("old-copy-unnoticed", &[Copies], "a node that has lost state is rejected"),
+    bug("full-unseen", &[Layouts], "full redundancy is reported only with evidence"),
 ];
 
 /// The result of the search for one bug.
@@ -268,20 +177,13 @@ impl BugSearch {
             detection = violation.map(|description| (kind, description));
             runs += 1;
         }
-        Ok(BugResult {
-            bug,
-            detection,
-            elapsed: clock.elapsed(),
-            runs,
-        })
+        Ok(BugResult { bug, detection, elapsed: clock.elapsed(), runs })
     }
 
     /// Runs every kind of run once without a seeded bug, and returns the violations, which no seeded bug can explain.
     pub async fn run_without_bugs(&self) -> std::io::Result<Vec<(RunKind, String)>> {
         let mut violations = Vec::new();
-        for run_kind in [
-            Race, Chain, Mixed, Cuts, Clocks, Buckets, Crashes, Layouts, Sleepers, Copies,
-        ] {
+        for run_kind in [Race, Chain, Mixed, Cuts, Clocks, Buckets, Crashes, Layouts, Sleepers, Copies] {
             let violation = self.run(run_kind, Vec::new(), 0).await?;
             violations.extend(violation.map(|description| (run_kind, description)));
         }
@@ -312,11 +214,8 @@ impl BugSearch {
         let file = Path::new(SCENARIOS).join(name).with_extension("json");
         let (_, plan) = for_nodes(&std::fs::read(file)?)?;
         let directory = tempfile::tempdir()?;
-        let replay = ScenarioRunner {
-            binary: self.binary.clone(),
-            directory: directory.path().to_owned(),
-            environment,
-        };
+        let replay =
+            ScenarioRunner { binary: self.binary.clone(), directory: directory.path().to_owned(), environment };
         Ok(first_violation(replay.run(&plan).await))
     }
 
@@ -328,30 +227,19 @@ impl BugSearch {
             binary: self.binary.clone(),
             directory: directory.clone(),
             nodes,
-            every: if run_kind == Sleepers {
-                RAPID_LAYOUT_INTERVAL
-            } else {
-                LAYOUT_INTERVAL
-            },
+            every: if run_kind == Sleepers { RAPID_LAYOUT_INTERVAL } else { LAYOUT_INTERVAL },
             factors: vec![3],
             seed,
             applied_count: Arc::default(),
         };
-        let trace = (run_kind == Clocks).then(|| Traces {
-            directory: directory.join("traces"),
-            percent: 100,
-        });
+        let trace = (run_kind == Clocks).then(|| Traces { directory: directory.join("traces"), percent: 100 });
         Experiment {
             work: run_kind.work(seed),
             launch: Launch {
                 binary: self.binary.clone(),
                 directory,
                 nodes,
-                shape: if run_kind == Crashes {
-                    Shape::Dev
-                } else {
-                    Shape::Servers
-                },
+                shape: if run_kind == Crashes { Shape::Dev } else { Shape::Servers },
                 trace,
                 harness: harness(&faults),
             },
@@ -375,13 +263,7 @@ impl RunKind {
             Cuts => vec![Fault::Cut, Fault::CutOneWay],
             Clocks => vec![Fault::Skew],
             Crashes => vec![Fault::Kill],
-            Layouts => vec![
-                Fault::Kill,
-                Fault::Oversleep,
-                Fault::Cut,
-                Fault::CutOneWay,
-                Fault::Delay,
-            ],
+            Layouts => vec![Fault::Kill, Fault::Oversleep, Fault::Cut, Fault::CutOneWay, Fault::Delay],
             Sleepers => vec![Fault::Oversleep],
             Copies => vec![Fault::OldCopy],
         }
@@ -397,24 +279,11 @@ impl RunKind {
     }
 
     fn work(self, seed: u64) -> WorkloadSpec {
-        let mixed = |keys, duration| mixed::Mixed {
-            clients: 16,
-            keys,
-            duration,
-            upload_percent: 0,
-            seed,
-        };
+        let mixed = |keys, duration| mixed::Mixed { clients: 16, keys, duration, upload_percent: 0, seed };
         match self {
             Race => WorkloadSpec::Race(race::Race { clients: 32, keys: 100 }),
-            Chain => WorkloadSpec::Chain(chain::Chain {
-                clients: 16,
-                duration: RUN_TIME,
-            }),
-            Buckets => WorkloadSpec::Buckets(buckets::Buckets {
-                clients: 8,
-                duration: RUN_TIME,
-                seed,
-            }),
+            Chain => WorkloadSpec::Chain(chain::Chain { clients: 16, duration: RUN_TIME }),
+            Buckets => WorkloadSpec::Buckets(buckets::Buckets { clients: 8, duration: RUN_TIME, seed }),
             Mixed | Crashes | Copies => WorkloadSpec::Mixed(mixed(6, RUN_TIME)),
             Clocks => WorkloadSpec::Mixed(mixed(1, LONG_RUN_TIME)),
             Cuts | Layouts | Sleepers => WorkloadSpec::Mixed(mixed(6, LONG_RUN_TIME)),
@@ -471,12 +340,7 @@ impl Display for BugResult {
             Some((kind, description)) => format!("{kind}: {description}"),
             None => "**not detected**".to_owned(),
         };
-        write!(
-            f,
-            "| {guard} | `{name}` | {reported_by} | {} | {} |",
-            self.elapsed.as_secs(),
-            self.runs
-        )
+        write!(f, "| {guard} | `{name}` | {reported_by} | {} | {} |", self.elapsed.as_secs(), self.runs)
     }
 }
 
@@ -490,10 +354,7 @@ mod tests {
             violations: vec![NO_LAYOUT_CHANGED.to_owned(), format!("{}|\nmore", "x".repeat(99))],
             ..Outcome::default()
         };
-        assert_eq!(
-            first_violation(Ok(violation)),
-            Some(format!("{}…", "x".repeat(DESCRIPTION_CHARS_MAX)))
-        );
+        assert_eq!(first_violation(Ok(violation)), Some(format!("{}…", "x".repeat(DESCRIPTION_CHARS_MAX))));
         assert_eq!(first_violation(Ok(Outcome::default())), None);
     }
 }

@@ -37,23 +37,13 @@ struct Rule {
 }
 
 /// The values of the fields that a rule omits.
-const DEFAULT: Rule = Rule {
-    package: "",
-    internal: &[],
-    test_only: &[],
-    external_only: None,
-    forbidden: &["stateright"],
-};
+const DEFAULT: Rule =
+    Rule { package: "", internal: &[], test_only: &[], external_only: None, forbidden: &["stateright"] };
 
 impl Rule {
     /// The rule of a support crate, which may depend only on these external crates.
     const fn leaf(package: &'static str, external: &'static [&'static str]) -> Rule {
-        Rule {
-            package,
-            external_only: Some(external),
-            forbidden: &[],
-            ..DEFAULT
-        }
+        Rule { package, external_only: Some(external), forbidden: &[], ..DEFAULT }
     }
 }
 
@@ -106,13 +96,7 @@ const RULES: [Rule; 25] = [
     },
     Rule {
         package: "trellis-cluster",
-        internal: &[
-            "trellis-spec",
-            "trellis-s3api",
-            "trellis-env",
-            "trellis-storage",
-            "trellis-link",
-        ],
+        internal: &["trellis-spec", "trellis-s3api", "trellis-env", "trellis-storage", "trellis-link"],
         test_only: &["trellis-strategies"],
         ..DEFAULT
     },
@@ -126,12 +110,7 @@ const RULES: [Rule; 25] = [
             "trellis-link",
             "trellis-cluster",
         ],
-        test_only: &[
-            "trellis-strategies",
-            "trellis-admin",
-            "trellis-identity",
-            "trellis-s3api-testing",
-        ],
+        test_only: &["trellis-strategies", "trellis-admin", "trellis-identity", "trellis-s3api-testing"],
         ..DEFAULT
     },
     Rule {
@@ -149,11 +128,7 @@ const RULES: [Rule; 25] = [
         test_only: &["trellis-strategies"],
         ..DEFAULT
     },
-    Rule {
-        package: "trellis-identity",
-        internal: &["trellis-s3api", "trellis-env", "trellis-store"],
-        ..DEFAULT
-    },
+    Rule { package: "trellis-identity", internal: &["trellis-s3api", "trellis-env", "trellis-store"], ..DEFAULT },
     Rule {
         package: "trellis-admin",
         internal: &[
@@ -176,11 +151,7 @@ const RULES: [Rule; 25] = [
         test_only: &["trellis-s3api-testing"],
         ..DEFAULT
     },
-    Rule {
-        package: "trellis-strategies",
-        internal: &["trellis-env"],
-        ..DEFAULT
-    },
+    Rule { package: "trellis-strategies", internal: &["trellis-env"], ..DEFAULT },
     Rule {
         package: "trellis-testkit",
         // Its signer tests the server's verification, so it must not share code with the server.
@@ -263,27 +234,20 @@ fn forbidden_dependencies(package: &Package) -> Vec<String> {
     let is_forbidden = |dependency: &&Dependency| {
         let name = dependency.name.as_str();
         let is_internal = name.starts_with("trellis-");
-        let is_unlisted = rule
-            .external_only
-            .is_some_and(|external_only| !external_only.contains(&name));
+        let is_unlisted = rule.external_only.is_some_and(|external_only| !external_only.contains(&name));
         let is_test_only = dependency.kind.as_deref() == Some("dev") && rule.test_only.contains(&name);
         rule.forbidden.contains(&name)
             || (is_internal && name != LOCKS && !rule.internal.contains(&name) && !is_test_only)
             || (!is_internal && is_unlisted && dependency.kind.as_deref() != Some("dev"))
     };
     let violations = package.dependencies.iter().filter(is_forbidden);
-    violations
-        .map(|dependency| format!("{} must not depend on {}", package.name, dependency.name))
-        .collect()
+    violations.map(|dependency| format!("{} must not depend on {}", package.name, dependency.name)).collect()
 }
 
 /// The required attributes that are missing from the root file of `spec`.
 fn missing_attributes(root_file: &str) -> Vec<&'static str> {
     let attributes = ["#![no_std]", "#![forbid(unsafe_code)]", "#![deny(missing_docs)]"];
-    attributes
-        .into_iter()
-        .filter(|attribute| !root_file.lines().any(|line| line.trim() == *attribute))
-        .collect()
+    attributes.into_iter().filter(|attribute| !root_file.lines().any(|line| line.trim() == *attribute)).collect()
 }
 
 fn workspace() -> PathBuf {
@@ -292,11 +256,7 @@ fn workspace() -> PathBuf {
 
 fn packages() -> Vec<Package> {
     let arguments = ["metadata", "--offline", "--no-deps", "--format-version", "1"];
-    let output = Command::new(env!("CARGO"))
-        .args(arguments)
-        .current_dir(workspace())
-        .output()
-        .unwrap();
+    let output = Command::new(env!("CARGO")).args(arguments).current_dir(workspace()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice::<Metadata>(&output.stdout).unwrap().packages
 }
@@ -304,11 +264,7 @@ fn packages() -> Vec<Package> {
 #[test]
 fn crates_have_only_allowed_dependencies() {
     let packages = packages();
-    assert_eq!(
-        packages.len(),
-        RULES.len(),
-        "the rules and the workspace list different crates"
-    );
+    assert_eq!(packages.len(), RULES.len(), "the rules and the workspace list different crates");
     let violations: Vec<String> = packages.iter().flat_map(forbidden_dependencies).collect();
     assert!(violations.is_empty(), "{}", violations.join("\n"));
 }
@@ -322,15 +278,8 @@ fn spec_needs_no_operating_system() {
 #[test]
 fn forbidden_dependencies_are_detected() {
     let is_forbidden = |package: &str, dependency_name: &str, kind: Option<&str>| {
-        let dependency = Dependency {
-            name: dependency_name.to_owned(),
-            kind: kind.map(str::to_owned),
-        };
-        !forbidden_dependencies(&Package {
-            name: package.to_owned(),
-            dependencies: vec![dependency],
-        })
-        .is_empty()
+        let dependency = Dependency { name: dependency_name.to_owned(), kind: kind.map(str::to_owned) };
+        !forbidden_dependencies(&Package { name: package.to_owned(), dependencies: vec![dependency] }).is_empty()
     };
     assert!(is_forbidden("trellis-spec", "thiserror", None));
     assert!(!is_forbidden("trellis-spec", "proptest", Some("dev")));
@@ -344,8 +293,5 @@ fn forbidden_dependencies_are_detected() {
     assert!(is_forbidden("trellis-store", "trellis-admin", None));
     assert!(!is_forbidden("trellis-store", "trellis-admin", Some("dev")));
     assert!(is_forbidden("trellis-extra", "serde", None));
-    assert_eq!(
-        missing_attributes("#![no_std]\n// #![forbid(unsafe_code)]\n#![deny(missing_docs)]").len(),
-        1
-    );
+    assert_eq!(missing_attributes("#![no_std]\n// #![forbid(unsafe_code)]\n#![deny(missing_docs)]").len(), 1);
 }

@@ -32,10 +32,7 @@ fn parsers_survive_mutated_inputs() {
     }
     let limit = address_space_bytes() + MEMORY_MAX_BYTES;
     let maximum = getrlimit(Resource::As).maximum;
-    let limit = Rlimit {
-        current: Some(limit),
-        maximum,
-    };
+    let limit = Rlimit { current: Some(limit), maximum };
     // Generate the samples, which include simulated runs, before the memory limit applies.
     let targets = TARGETS.map(|target| (target, target.seeds().unwrap()));
     setrlimit(Resource::As, limit).unwrap();
@@ -76,10 +73,7 @@ fn corpus_is_small_and_every_directory_has_a_target() {
     assert!(bytes <= CORPUS_MAX_BYTES, "{bytes} bytes");
     for directory in fs::read_dir(corpus()).unwrap() {
         let name = directory.unwrap().file_name();
-        assert!(
-            Target::find(name.to_str().unwrap()).is_some(),
-            "no target is called {name:?}"
-        );
+        assert!(Target::find(name.to_str().unwrap()).is_some(), "no target is called {name:?}");
     }
 }
 

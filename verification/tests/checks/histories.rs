@@ -9,13 +9,7 @@ use trellis_verification::history::{
 };
 
 fn recorded(call: u64, response_time: u64, action: Action, outcome: Outcome) -> Operation {
-    Operation {
-        client: 1,
-        call,
-        response_time: Some(response_time),
-        action,
-        outcome,
-    }
+    Operation { client: 1, call, response_time: Some(response_time), action, outcome }
 }
 
 fn put(call: u64, response_time: u64, value: &str) -> Operation {
@@ -23,16 +17,7 @@ fn put(call: u64, response_time: u64, value: &str) -> Operation {
 }
 
 fn put_if(call: u64, response_time: u64, value: &str, condition: Condition, outcome: Outcome) -> Operation {
-    recorded(
-        call,
-        response_time,
-        Action::Put {
-            key: "k".to_owned(),
-            value: value.to_owned(),
-            condition,
-        },
-        outcome,
-    )
+    recorded(call, response_time, Action::Put { key: "k".to_owned(), value: value.to_owned(), condition }, outcome)
 }
 
 fn delete(call: u64, response_time: u64) -> Operation {
@@ -40,52 +25,23 @@ fn delete(call: u64, response_time: u64) -> Operation {
 }
 
 fn delete_if(call: u64, response_time: u64, condition: Condition, outcome: Outcome) -> Operation {
-    recorded(
-        call,
-        response_time,
-        Action::Delete {
-            key: "k".to_owned(),
-            condition,
-        },
-        outcome,
-    )
+    recorded(call, response_time, Action::Delete { key: "k".to_owned(), condition }, outcome)
 }
 
 fn get(call: u64, response_time: u64, value: Option<&str>) -> Operation {
-    let outcome = value.map_or(Outcome::NotFound, |value| Outcome::Found {
-        value: value.to_owned(),
-    });
-    recorded(
-        call,
-        response_time,
-        Action::Get {
-            key: "k".to_owned(),
-            condition: Condition::Always,
-        },
-        outcome,
-    )
+    let outcome = value.map_or(Outcome::NotFound, |value| Outcome::Found { value: value.to_owned() });
+    recorded(call, response_time, Action::Get { key: "k".to_owned(), condition: Condition::Always }, outcome)
 }
 
 fn page(call: u64, response_time: u64, entries: &[(&str, &str)], until: Option<&str>) -> Operation {
-    let entry = |(key, value): &(&str, &str)| Entry {
-        key: (*key).to_owned(),
-        value: (*value).to_owned(),
-    };
-    let action = Action::List {
-        prefix: String::new(),
-        after: String::new(),
-    };
-    let outcome = Outcome::Page {
-        entries: entries.iter().map(entry).collect(),
-        until: until.map(str::to_owned),
-    };
+    let entry = |(key, value): &(&str, &str)| Entry { key: (*key).to_owned(), value: (*value).to_owned() };
+    let action = Action::List { prefix: String::new(), after: String::new() };
+    let outcome = Outcome::Page { entries: entries.iter().map(entry).collect(), until: until.map(str::to_owned) };
     recorded(call, response_time, action, outcome)
 }
 
 fn unknown() -> Outcome {
-    Outcome::Unknown {
-        reason: "503".to_owned(),
-    }
+    Outcome::Unknown { reason: "503".to_owned() }
 }
 
 fn if_match(value: &str) -> Condition {
@@ -96,44 +52,23 @@ fn if_match(value: &str) -> Condition {
 fn assert_violation(kind: Kind, history: &[Operation]) {
     let verdict = check(history);
     let kinds: Vec<Kind> = verdict.findings.iter().map(|finding| finding.kind).collect();
-    let report = Report {
-        verdict: &verdict,
-        history,
-    }
-    .to_string();
+    let report = Report { verdict: &verdict, history }.to_string();
     assert!(kinds.contains(&kind), "expected {kind:?} of\n{report}");
     assert!(report.contains(kind.description()), "{report}");
     let steps = &key::split(history)["k"].steps;
-    let is_page_rule = matches!(
-        kind,
-        Kind::PageOutOfOrder | Kind::PageOutsideRange | Kind::AnsweredAgainstCondition
-    );
-    assert_eq!(
-        brute::is_linearizable(steps),
-        is_page_rule,
-        "the brute-force checker disagrees about\n{report}"
-    );
+    let is_page_rule = matches!(kind, Kind::PageOutOfOrder | Kind::PageOutsideRange | Kind::AnsweredAgainstCondition);
+    assert_eq!(brute::is_linearizable(steps), is_page_rule, "the brute-force checker disagrees about\n{report}");
 }
 
 #[track_caller]
 fn assert_valid(history: &[Operation]) {
     let verdict = check(history);
-    assert!(
-        verdict.is_good(),
-        "{}",
-        Report {
-            verdict: &verdict,
-            history
-        }
-    );
+    assert!(verdict.is_good(), "{}", Report { verdict: &verdict, history });
 }
 
 #[test]
 fn lost_writes_are_detected() {
-    assert_violation(
-        Kind::LostWrite,
-        &[put(0, 10, "a"), put(20, 30, "b"), get(40, 50, Some("a"))],
-    );
+    assert_violation(Kind::LostWrite, &[put(0, 10, "a"), put(20, 30, "b"), get(40, 50, Some("a"))]);
     assert_violation(Kind::LostWrite, &[put(0, 10, "a"), get(20, 30, None)]);
     assert_violation(
         Kind::WentBack,
@@ -148,32 +83,16 @@ fn lost_writes_are_detected() {
 
 #[test]
 fn reappearing_deleted_values_are_detected() {
-    assert_violation(
-        Kind::DeletedReturned,
-        &[put(0, 10, "a"), delete(20, 30), get(40, 50, Some("a"))],
-    );
-    assert_violation(
-        Kind::WentBack,
-        &[
-            put(0, 10, "a"),
-            delete(20, 90),
-            get(30, 40, None),
-            get(50, 60, Some("a")),
-        ],
-    );
+    assert_violation(Kind::DeletedReturned, &[put(0, 10, "a"), delete(20, 30), get(40, 50, Some("a"))]);
+    assert_violation(Kind::WentBack, &[put(0, 10, "a"), delete(20, 90), get(30, 40, None), get(50, 60, Some("a"))]);
 }
 
 #[test]
 fn reads_of_unwritten_values_are_detected() {
     assert_violation(Kind::UnwrittenValue, &[put(0, 10, "a"), get(20, 30, Some("x"))]);
     assert_violation(Kind::FutureValue, &[get(0, 10, Some("a")), put(20, 30, "a")]);
-    let failed = Outcome::Failed {
-        reason: "400 InvalidDigest".to_owned(),
-    };
-    assert_violation(
-        Kind::FailedWriteSeen,
-        &[put_if(0, 10, "a", Condition::Always, failed), get(20, 30, Some("a"))],
-    );
+    let failed = Outcome::Failed { reason: "400 InvalidDigest".to_owned() };
+    assert_violation(Kind::FailedWriteSeen, &[put_if(0, 10, "a", Condition::Always, failed), get(20, 30, Some("a"))]);
 }
 
 #[test]
@@ -182,27 +101,15 @@ fn violated_conditions_are_detected() {
     assert_violation(Kind::TwoWinners, &[create(0, "a"), create(5, "b")]);
     let from_a = |call, value| put_if(call, call + 10, value, if_match("a"), Outcome::Done);
     assert_violation(Kind::TwoWinners, &[put(0, 3, "a"), from_a(5, "b"), from_a(6, "c")]);
-    assert_violation(
-        Kind::WroteOnOldState,
-        &[put(0, 3, "a"), put(5, 8, "b"), from_a(20, "c")],
-    );
+    assert_violation(Kind::WroteOnOldState, &[put(0, 3, "a"), put(5, 8, "b"), from_a(20, "c")]);
     assert_violation(Kind::ImpossibleSuccess, &[from_a(20, "c")]);
     let refused = |call, condition| put_if(call, call + 10, "z", condition, Outcome::Refused);
     assert_violation(Kind::ImpossibleRefusal, &[refused(0, Condition::Absent)]);
     assert_violation(Kind::ImpossibleRefusal, &[put(0, 3, "a"), refused(5, if_match("a"))]);
-    assert_violation(
-        Kind::ImpossibleRefusal,
-        &[put(0, 3, "a"), delete_if(5, 9, if_match("a"), Outcome::Refused)],
-    );
-    let read = Action::Get {
-        key: "k".to_owned(),
-        condition: if_match("b"),
-    };
+    assert_violation(Kind::ImpossibleRefusal, &[put(0, 3, "a"), delete_if(5, 9, if_match("a"), Outcome::Refused)]);
+    let read = Action::Get { key: "k".to_owned(), condition: if_match("b") };
     let found = Outcome::Found { value: "a".to_owned() };
-    assert_violation(
-        Kind::AnsweredAgainstCondition,
-        &[put(0, 3, "a"), recorded(5, 9, read, found)],
-    );
+    assert_violation(Kind::AnsweredAgainstCondition, &[put(0, 3, "a"), recorded(5, 9, read, found)]);
 }
 
 /// A conditional write with an unknown outcome takes effect at most once. Detecting a second effect needs all five
@@ -210,13 +117,7 @@ fn violated_conditions_are_detected() {
 #[test]
 fn violation_across_several_operations_is_shrunk_to_its_conflict() {
     let create = put_if(10, 20, "a", Condition::Absent, unknown());
-    let mut history = vec![
-        create,
-        get(30, 40, Some("a")),
-        delete(50, 60),
-        get(70, 80, None),
-        get(90, 95, Some("a")),
-    ];
+    let mut history = vec![create, get(30, 40, Some("a")), delete(50, 60), get(70, 80, None), get(90, 95, Some("a"))];
     assert_valid(&history[..4]);
     assert_violation(Kind::NotLinearizable, &history);
     for time in (1000..9000).step_by(100) {
@@ -228,10 +129,7 @@ fn violation_across_several_operations_is_shrunk_to_its_conflict() {
     let verdict = check(&history);
     assert_eq!(verdict.findings.len(), 1);
     let conflicting = &verdict.findings[0].operations;
-    assert!(
-        conflicting.iter().all(|index| (2..7).contains(index)) && conflicting.len() >= 4,
-        "{conflicting:?}"
-    );
+    assert!(conflicting.iter().all(|index| (2..7).contains(index)) && conflicting.len() >= 4, "{conflicting:?}");
 }
 
 #[test]
@@ -247,31 +145,18 @@ fn pages_are_reads_of_every_key_in_their_range() {
     history[3] = page(45, 70, &[("k", "a")], None);
     assert_valid(&history);
     history.push(page(80, 90, &[("k", "a")], Some("j")));
-    assert_violation(
-        Kind::PageOutsideRange,
-        &[put(0, 10, "a"), page(20, 30, &[("k", "a")], Some("j"))],
-    );
-    assert_violation(
-        Kind::PageOutOfOrder,
-        &[put(0, 10, "a"), page(20, 30, &[("k", "a"), ("k", "a")], None)],
-    );
+    assert_violation(Kind::PageOutsideRange, &[put(0, 10, "a"), page(20, 30, &[("k", "a")], Some("j"))]);
+    assert_violation(Kind::PageOutOfOrder, &[put(0, 10, "a"), page(20, 30, &[("k", "a"), ("k", "a")], None)]);
 }
 
 #[test]
 fn write_that_takes_effect_twice_is_detected() {
     for outcome in [Outcome::Done, unknown()] {
         let overwritten = [put(30, 40, "b"), get(50, 60, Some("b"))];
-        let repeated_put = [
-            put_if(0, 100, "a", Condition::Always, outcome.clone()),
-            get(10, 20, Some("a")),
-            get(70, 80, Some("a")),
-        ];
-        let repeated_delete = [
-            delete_if(0, 100, Condition::Always, outcome),
-            put(1, 2, "a"),
-            get(10, 20, None),
-            get(70, 80, None),
-        ];
+        let repeated_put =
+            [put_if(0, 100, "a", Condition::Always, outcome.clone()), get(10, 20, Some("a")), get(70, 80, Some("a"))];
+        let repeated_delete =
+            [delete_if(0, 100, Condition::Always, outcome), put(1, 2, "a"), get(10, 20, None), get(70, 80, None)];
         for repeated in [&repeated_put[..], &repeated_delete[..]] {
             let history = [&overwritten[..], repeated].concat();
             assert_valid(&history[..history.len() - 1]);
@@ -296,11 +181,7 @@ fn histories_that_the_specification_allows_are_accepted() {
     assert_valid(&[uncertain, get(20, 30, None)]);
     // The one winner of a race to create an object gets 200, or its outcome is unknown.
     let create = |value, outcome| put_if(0, 10, value, Condition::Absent, outcome);
-    assert_valid(&[
-        create("a", Outcome::Refused),
-        create("b", unknown()),
-        get(20, 30, Some("b")),
-    ]);
+    assert_valid(&[create("a", Outcome::Refused), create("b", unknown()), get(20, 30, Some("b"))]);
 }
 
 #[test]
@@ -319,15 +200,9 @@ fn history_files_round_trip_and_invalid_ones_are_rejected() {
         put_if(1, 2, "a", Condition::Always, Outcome::NotFound),
     ] {
         file::write(&path, &[invalid]).unwrap();
-        assert!(matches!(
-            file::read(&path),
-            Err(file::ReadError::Invalid { line: 1, .. })
-        ));
+        assert!(matches!(file::read(&path), Err(file::ReadError::Invalid { line: 1, .. })));
     }
-    assert!(matches!(
-        file::parse("\n{}".as_bytes()),
-        Err(file::ReadError::Syntax { line: 2, .. })
-    ));
+    assert!(matches!(file::parse("\n{}".as_bytes()), Err(file::ReadError::Syntax { line: 2, .. })));
     assert!(matches!(file::parse("\n".as_bytes()), Err(file::ReadError::Empty)));
 }
 
@@ -346,32 +221,16 @@ fn conflict_in_a_long_history_is_shrunk() {
     let mut history = vec![put(0, 1, "step 0")];
     for step in 1..4000 {
         let condition = if_match(&format!("step {}", step - 1));
-        history.push(put_if(
-            step * 10,
-            step * 10 + 5,
-            &format!("step {step}"),
-            condition,
-            Outcome::Done,
-        ));
+        history.push(put_if(step * 10, step * 10 + 5, &format!("step {step}"), condition, Outcome::Done));
         history.push(get(step * 10 + 6, step * 10 + 8, Some(&format!("step {step}"))));
     }
     let (length, end) = (history.len(), 100_000);
-    history.extend([
-        delete(end, end + 1),
-        put_if(end + 2, end + 3, "a", Condition::Absent, unknown()),
-    ]);
-    history.extend([
-        get(end + 4, end + 5, Some("a")),
-        delete(end + 6, end + 7),
-        get(end + 8, end + 9, None),
-    ]);
+    history.extend([delete(end, end + 1), put_if(end + 2, end + 3, "a", Condition::Absent, unknown())]);
+    history.extend([get(end + 4, end + 5, Some("a")), delete(end + 6, end + 7), get(end + 8, end + 9, None)]);
     history.push(get(end + 10, end + 11, Some("a")));
     let verdict = check(&history);
     let conflicting = &verdict.findings[0].operations;
-    assert!(
-        conflicting.iter().all(|index| *index >= length) && conflicting.len() >= 4,
-        "{conflicting:?}"
-    );
+    assert!(conflicting.iter().all(|index| *index >= length) && conflicting.len() >= 4, "{conflicting:?}");
 }
 
 /// An operation from a small set of values, so that many histories are invalid.
@@ -428,13 +287,6 @@ proptest! {
 }
 
 fn relax(operation: &Operation, keep: bool) -> Operation {
-    let outcome = if keep || operation.outcome == Outcome::Refused {
-        operation.outcome.clone()
-    } else {
-        unknown()
-    };
-    Operation {
-        outcome,
-        ..operation.clone()
-    }
+    let outcome = if keep || operation.outcome == Outcome::Refused { operation.outcome.clone() } else { unknown() };
+    Operation { outcome, ..operation.clone() }
 }

@@ -29,10 +29,7 @@ fn jobs_remove_data_only_with_a_permit() {
     assert!(!files.is_empty());
     for (path, text) in &files {
         for code in FORBIDDEN {
-            assert!(
-                !text.contains(code),
-                "{path} contains `{code}`; call a function that takes a `Permit`"
-            );
+            assert!(!text.contains(code), "{path} contains `{code}`; call a function that takes a `Permit`");
         }
     }
 }

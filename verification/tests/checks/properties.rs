@@ -19,21 +19,12 @@ use trellis_model::worlds::blocks;
 use trellis_verification::history::Operation;
 
 fn name(node: u8) -> NodeName {
-    NodeName {
-        key: PeerId([node; 32]),
-        disk: [node; 16],
-    }
+    NodeName { key: PeerId([node; 32]), disk: [node; 16] }
 }
 
 fn book(node: u8) -> AddressBook {
     let addresses = vec![format!("node-{node}.example.org:3901")];
-    AddressBook::open(
-        StoredContacts::default(),
-        name(node),
-        addresses,
-        "host".to_owned(),
-        Vec::new(),
-    )
+    AddressBook::open(StoredContacts::default(), name(node), addresses, "host".to_owned(), Vec::new())
 }
 
 /// Updates of address book entries. The node and the update's number determine an entry, because a node never reuses a

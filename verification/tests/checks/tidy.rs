@@ -21,34 +21,21 @@ const SKIPPED_FIELD_FILES: [(&str, &str); 8] = [
         "the field is omitted only if it is null, so that released messages keep their encoding",
     ),
     ("node/cluster/src/common/limits.rs", "the part size is not configurable"),
-    (
-        "node/cli/src/apply/file.rs",
-        "the fields are derived after parsing, and nothing is serialised",
-    ),
+    ("node/cli/src/apply/file.rs", "the fields are derived after parsing, and nothing is serialised"),
     (
         "node/mirror/src/backup/repository/check.rs",
         "the report is only printed, and the fields are the working state of its run",
     ),
-    (
-        "s3api/src/store/multipart.rs",
-        "a part's encryption is reported only in the response to its upload",
-    ),
-    (
-        "s3api/src/store/scan.rs",
-        "an upload's owner is derived from its headers, which are serialised",
-    ),
+    ("s3api/src/store/multipart.rs", "a part's encryption is reported only in the response to its upload"),
+    ("s3api/src/store/scan.rs", "an upload's owner is derived from its headers, which are serialised"),
 ];
 
 /// Directories that are not checked.
 const SKIPPED: [&str; 3] = ["target", ".git", "node_modules"];
 
 /// Words split in two, so that this file does not contain them.
-const FORBIDDEN_IN_CODE: [(&str, &str); 4] = [
-    ("todo", "!("),
-    ("unimplemented", "!("),
-    ("// TO", "DO"),
-    ("// FIX", "ME"),
-];
+const FORBIDDEN_IN_CODE: [(&str, &str); 4] =
+    [("todo", "!("), ("unimplemented", "!("), ("// TO", "DO"), ("// FIX", "ME")];
 const SKIPPED_FIELD: (&str, &str) = ("#[serde(sk", "ip");
 const MACHINE_PATHS: [(&str, &str); 3] = [("/ro", "ot/"), ("/ho", "me/"), ("/wo", "rk/")];
 
@@ -69,26 +56,18 @@ fn problems_of(path: &str, text: &str, root: &Path) -> Vec<String> {
     if path.ends_with(".md") {
         problems.extend(dead_links(path, text, root));
     }
-    problems
-        .into_iter()
-        .map(|problem| format!("{path}: {problem}"))
-        .collect()
+    problems.into_iter().map(|problem| format!("{path}: {problem}")).collect()
 }
 
 fn forbidden_words(text: &str, words: &[(&str, &str)]) -> Vec<String> {
     let words = words.iter().map(|(start, end)| format!("{start}{end}"));
-    words
-        .filter(|word| text.contains(word))
-        .map(|word| format!("contains {word}"))
-        .collect()
+    words.filter(|word| text.contains(word)).map(|word| format!("contains {word}")).collect()
 }
 
 fn too_long(path: &str, text: &str) -> Option<String> {
     let (lines, exemption) = (text.lines().count(), LONG_FILES.iter().find(|(name, _)| *name == path));
     match (lines > LINES_MAX, exemption) {
-        (true, None) => Some(format!(
-            "has {lines} lines, more than {LINES_MAX}, and no reason is given"
-        )),
+        (true, None) => Some(format!("has {lines} lines, more than {LINES_MAX}, and no reason is given")),
         (false, Some(_)) => Some("is now short enough; remove its exemption".to_owned()),
         (true, Some(_)) | (false, None) => None,
     }
@@ -96,12 +75,8 @@ fn too_long(path: &str, text: &str) -> Option<String> {
 
 /// Reports tests in the libraries that are not compiled for tests, where they would silently never run.
 fn uncompiled_tests(path: &str, text: &str) -> Option<String> {
-    let is_in_library = ["node/cluster/src/", "node/store/src/"]
-        .iter()
-        .any(|library| path.starts_with(library));
-    let has_tests = ["#[test]", "#[tokio::test", "#[cfg(test)]"]
-        .iter()
-        .any(|marker| text.contains(marker));
+    let is_in_library = ["node/cluster/src/", "node/store/src/"].iter().any(|library| path.starts_with(library));
+    let has_tests = ["#[test]", "#[tokio::test", "#[cfg(test)]"].iter().any(|marker| text.contains(marker));
     (is_in_library && has_tests)
         .then(|| "has tests that never run; move them to the crate's `tests` directory".to_owned())
 }
@@ -191,22 +166,11 @@ pub(crate) fn collect_text_files(directory: &Path, root: &Path, text_files: &mut
 fn the_repository_is_tidy() {
     let (root, mut text_files) = (root(), Vec::new());
     collect_text_files(&root, &root, &mut text_files);
-    assert!(
-        text_files
-            .iter()
-            .any(|(path, _)| path == "verification/tests/checks/tidy.rs"),
-        "the walk misses files"
-    );
-    let problems: Vec<String> = text_files
-        .iter()
-        .flat_map(|(path, text)| problems_of(path, text, &root))
-        .collect();
+    assert!(text_files.iter().any(|(path, _)| path == "verification/tests/checks/tidy.rs"), "the walk misses files");
+    let problems: Vec<String> = text_files.iter().flat_map(|(path, text)| problems_of(path, text, &root)).collect();
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     for (path, reason) in LONG_FILES.into_iter().chain(SKIPPED_FIELD_FILES) {
-        assert!(
-            root.join(path).exists() && !reason.is_empty(),
-            "{path} is exempt but does not exist"
-        );
+        assert!(root.join(path).exists() && !reason.is_empty(), "{path} is exempt but does not exist");
     }
 }
 
@@ -222,26 +186,11 @@ fn each_kind_of_problem_is_detected() {
     }
     assert_eq!(problems_of("x/src/a.rs", &"\n".repeat(LINES_MAX + 1), &root).len(), 1);
     assert_eq!(problems_of("x/src/a.rs", "use crate::b::*;\n", &root).len(), 1);
-    assert_eq!(
-        problems_of("node/mirror/src/job.rs", "use crate::backup::Key;", &root).len(),
-        1
-    );
-    assert_eq!(
-        problems_of("x/src/a.rs", "#[cfg(test)]\nmod tests {\n    use super::*;\n}", &root).len(),
-        0
-    );
-    assert_eq!(
-        problems_of("README.md", "[a](deny.toml) [b](https://example.org/x)", &root).len(),
-        0
-    );
-    assert_eq!(
-        problems_of("verification/x.md", "[a](deny.toml#licences)", &root).len(),
-        1
-    );
-    assert_eq!(
-        problems_of("verification/x.md", "[a](../deny.toml#licences)", &root).len(),
-        0
-    );
+    assert_eq!(problems_of("node/mirror/src/job.rs", "use crate::backup::Key;", &root).len(), 1);
+    assert_eq!(problems_of("x/src/a.rs", "#[cfg(test)]\nmod tests {\n    use super::*;\n}", &root).len(), 0);
+    assert_eq!(problems_of("README.md", "[a](deny.toml) [b](https://example.org/x)", &root).len(), 0);
+    assert_eq!(problems_of("verification/x.md", "[a](deny.toml#licences)", &root).len(), 1);
+    assert_eq!(problems_of("verification/x.md", "[a](../deny.toml#licences)", &root).len(), 0);
 }
 
 #[test]

@@ -23,9 +23,7 @@ fn misplaced_tests(text: &str, file_tier: Option<&str>) -> Vec<usize> {
     for (line, number) in text.lines().zip(1..) {
         let code = line.trim_start();
         let tier = module.as_ref().map(|(tier, _)| *tier).or(file_tier);
-        let expected = tier
-            .filter(|_| follows_test)
-            .map(|tier| format!("#[ignore = {tier:?}]"));
+        let expected = tier.filter(|_| follows_test).map(|tier| format!("#[ignore = {tier:?}]"));
         let found = code.starts_with("#[ignore").then_some(code);
         if found != expected.as_deref() {
             misplaced.push(number);
@@ -63,9 +61,7 @@ fn misplaced_tests_are_detected() {
 fn continuous_integration_runs_the_omitted_test_binaries() {
     let steps = std::fs::read_to_string(root().join(".ci/step")).unwrap();
     let manifests = repository_files("Cargo.toml");
-    let targets = manifests
-        .iter()
-        .flat_map(|(_, text)| text.split("[[test]]\nname = \"").skip(1));
+    let targets = manifests.iter().flat_map(|(_, text)| text.split("[[test]]\nname = \"").skip(1));
     let names: Vec<&str> = targets.filter_map(|target| target.split('"').next()).collect();
     assert!(names.contains(&"simulation"), "{names:?}");
     for name in names {

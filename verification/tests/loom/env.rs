@@ -39,9 +39,5 @@ impl Spawn for Frozen {
 }
 
 pub(crate) fn env() -> Env {
-    Env {
-        clock: Arc::new(Frozen),
-        random: Arc::new(Frozen),
-        spawner: Arc::new(Frozen),
-    }
+    Env { clock: Arc::new(Frozen), random: Arc::new(Frozen), spawner: Arc::new(Frozen) }
 }

@@ -17,11 +17,7 @@
 //!   which one task waits with a timeout);
 //! - a full disk, where tasks poll for free space on a timer.
 
-#![expect(
-    dead_code,
-    unreachable_pub,
-    reason = "the node uses more of these files than the tests do"
-)]
+#![expect(dead_code, unreachable_pub, reason = "the node uses more of these files than the tests do")]
 #![expect(clippy::unwrap_used, reason = "test helpers fail like tests")]
 
 use std::sync::Arc;

@@ -113,10 +113,7 @@ impl Notify {
 
     pub(crate) fn notified(&self) -> Notified<'_> {
         let created_at = self.0.lock().count;
-        Notified {
-            notify: self,
-            created_at,
-        }
+        Notified { notify: self, created_at }
     }
 
     fn update_and_wake(&self, update: impl FnOnce(&mut NotifyState)) {

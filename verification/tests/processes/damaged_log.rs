@@ -40,16 +40,9 @@ impl Fixture {
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
         for number in 0..objects {
-            assert_eq!(
-                session.put(&key(number), body(number), Condition::Always).await,
-                Outcome::Done
-            );
+            assert_eq!(session.put(&key(number), body(number), Condition::Always).await, Outcome::Done);
         }
-        Fixture {
-            directory,
-            cluster,
-            session,
-        }
+        Fixture { directory, cluster, session }
     }
 
     fn data(&self) -> PathBuf {
@@ -66,10 +59,7 @@ impl Fixture {
     /// Whether the command succeeded, and its output.
     fn run(&self, arguments: &[&str]) -> (bool, String) {
         let output = run(arguments, "--data", &self.data());
-        (
-            output.status.success(),
-            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
-        )
+        (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
     }
 
     fn salvage(&self, extra_arguments: &[&str]) -> Value {
@@ -81,10 +71,7 @@ impl Fixture {
     async fn restart(&mut self) -> Result<(), String> {
         self.cluster.kill(0).await.unwrap();
         self.cluster.restart_process(0).unwrap();
-        self.cluster
-            .wait_until_ready(0)
-            .await
-            .map_err(|error| error.to_string())
+        self.cluster.wait_until_ready(0).await.map_err(|error| error.to_string())
     }
 
     /// The keys whose objects cannot be read. All others must have their content.
@@ -121,19 +108,14 @@ async fn salvage_names_the_objects_of_a_lost_segment_and_recovers_the_others() {
     node.restart().await.unwrap();
 
     let lost = report["lost"].as_array().unwrap().iter().filter_map(Value::as_str);
-    let lost: Vec<&str> = lost
-        .filter_map(|name| Some(name.strip_prefix("s3://")?.split_once('/')?.1))
-        .collect();
+    let lost: Vec<&str> = lost.filter_map(|name| Some(name.strip_prefix("s3://")?.split_once('/')?.1)).collect();
     assert!((1..OBJECTS).contains(&lost.len()));
     assert_eq!(lost, (0..lost.len()).map(key).collect::<Vec<_>>());
     assert_eq!(report["intact_objects"], OBJECTS - lost.len());
     for number in lost.len()..OBJECTS {
         assert!(node.session.get(&key(number), Condition::Always).await.1 == Some(body(number)));
     }
-    assert_eq!(
-        node.session.put(&key(0), body(0), Condition::Always).await,
-        Outcome::Done
-    );
+    assert_eq!(node.session.put(&key(0), body(0), Condition::Always).await, Outcome::Done);
     assert!(node.unreadable(1).await.is_empty());
 }
 
@@ -146,10 +128,7 @@ async fn salvage_of_a_truncated_log_reports_that_unknown_changes_are_lost() {
     let start_error = node.restart().await.unwrap_err();
     assert!(start_error.contains("00000001.log was truncated"), "{start_error}");
     let report = node.salvage(&["--yes"]);
-    assert_eq!(
-        (&report["has_unknown_changes"], &report["intact_objects"]),
-        (&true.into(), &6.into())
-    );
+    assert_eq!((&report["has_unknown_changes"], &report["intact_objects"]), (&true.into(), &6.into()));
     node.restart().await.unwrap();
     assert_eq!(node.unreadable(10).await, (6..10).map(key).collect::<Vec<_>>());
 }
@@ -188,13 +167,7 @@ async fn status_names_a_corrupt_object_of_a_single_node_until_it_is_deleted() {
 async fn the_process_exits_with_a_failure_when_its_row_store_fails() {
     let mut node = Fixture::start(1, 1).await;
     fs::remove_file(&node.segments()[0]).unwrap();
-    assert_ne!(
-        node.session.put(&key(1), body(1), Condition::Always).await,
-        Outcome::Done
-    );
+    assert_ne!(node.session.put(&key(1), body(1), Condition::Always).await, Outcome::Done);
     let error = node.cluster.wait_until_ready(0).await.unwrap_err().to_string();
-    assert!(
-        error.contains("exit status: 1") && error.contains("the row store is closed"),
-        "{error}"
-    );
+    assert!(error.contains("exit status: 1") && error.contains("the row store is closed"), "{error}");
 }

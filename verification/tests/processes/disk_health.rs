@@ -72,10 +72,7 @@ fn assert_names_the_disk(status: &Value, kind: &str) {
     let problem = problems.iter().find(|problem| problem["kind"] == kind);
     let summary = problem.and_then(|problem| problem["summary"].as_str());
     let directory = status["data_folder"].as_str().unwrap();
-    assert!(
-        summary.is_some_and(|summary| summary.contains(directory)),
-        "{problems:?}"
-    );
+    assert!(summary.is_some_and(|summary| summary.contains(directory)), "{problems:?}");
 }
 
 #[test]
@@ -103,22 +100,16 @@ fn full_disk_is_reported_before_a_write() {
 
 #[test]
 fn first_start_on_a_full_disk_names_the_space_it_needs() {
-    in_a_namespace(
-        "disk_health::first_start_on_a_full_disk_names_the_space_it_needs",
-        |disk| {
-            run_checked("mount", &["-t", "tmpfs", "-o", "size=96m", "tmpfs"], disk);
-            let (config, filler) = (configure(disk), disk.join("filler"));
-            std::fs::write(&filler, vec![1; 94 << 20]).unwrap();
-            let output = run(&["server"], "--config", &config);
-            let message = String::from_utf8_lossy(&output.stderr);
-            assert!(
-                !output.status.success() && message.contains("a new node needs"),
-                "{message}"
-            );
-            std::fs::remove_file(filler).unwrap();
-            Node::start(config);
-        },
-    );
+    in_a_namespace("disk_health::first_start_on_a_full_disk_names_the_space_it_needs", |disk| {
+        run_checked("mount", &["-t", "tmpfs", "-o", "size=96m", "tmpfs"], disk);
+        let (config, filler) = (configure(disk), disk.join("filler"));
+        std::fs::write(&filler, vec![1; 94 << 20]).unwrap();
+        let output = run(&["server"], "--config", &config);
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && message.contains("a new node needs"), "{message}");
+        std::fs::remove_file(filler).unwrap();
+        Node::start(config);
+    });
 }
 
 #[test]

@@ -63,10 +63,7 @@ impl FaultyStore {
         }));
         let mut server = JoinSet::new();
         server.spawn(serve(listener, store));
-        FaultyStore {
-            address,
-            _server: server,
-        }
+        FaultyStore { address, _server: server }
     }
 }
 
@@ -77,9 +74,7 @@ async fn serve(listener: TcpListener, store: Arc<Mutex<Store>>) {
         let service = service_fn(move |request| respond(request, Arc::clone(&store)));
         connections.spawn(async move {
             // A client may disconnect at any time.
-            let _ = hyper::server::conn::http1::Builder::new()
-                .serve_connection(TokioIo::new(stream), service)
-                .await;
+            let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
         });
     }
 }
@@ -118,10 +113,7 @@ impl Store {
     fn get(&self, key: &str) -> Response<Full<Bytes>> {
         let values = self.objects.get(key).map_or(&[][..], Vec::as_slice);
         let age = usize::from(self.triggers(Bug::ServesOldReads) && values.len() > 2) * 2;
-        let mut value = values
-            .len()
-            .checked_sub(1 + age)
-            .and_then(|index| values[index].clone());
+        let mut value = values.len().checked_sub(1 + age).and_then(|index| values[index].clone());
         if self.triggers(Bug::ResurrectsDeleted) && value.is_none() {
             value = values.iter().rev().flatten().next().cloned();
         }
@@ -150,9 +142,7 @@ impl Store {
 
     fn delete_bucket(&mut self, bucket: &str) -> Response<Full<Bytes>> {
         let exists_in_bucket = |(key, values): (&String, &Vec<Option<Bytes>>)| {
-            self.bucket_of_key
-                .get(key)
-                .is_some_and(|key_bucket| key_bucket == bucket)
+            self.bucket_of_key.get(key).is_some_and(|key_bucket| key_bucket == bucket)
                 && values.last().is_some_and(Option::is_some)
         };
         if self.objects.iter().any(exists_in_bucket) {
@@ -163,36 +153,21 @@ impl Store {
     }
 
     fn preconditions_hold(&self, key: &str, headers: &HeaderMap) -> bool {
-        let current = self
-            .objects
-            .get(key)
-            .and_then(|values| values.last()?.as_deref().map(etag_of));
-        let if_match = headers
-            .get("if-match")
-            .map(|etag| etag.to_str().unwrap().trim_matches('"').to_owned());
+        let current = self.objects.get(key).and_then(|values| values.last()?.as_deref().map(etag_of));
+        let if_match = headers.get("if-match").map(|etag| etag.to_str().unwrap().trim_matches('"').to_owned());
         let must_match = if_match.is_some() && self.bug != Bug::IgnoresIfMatch;
         let must_be_new = headers.contains_key("if-none-match") && self.bug != Bug::IgnoresIfNoneMatch;
-        let matches = if if_match.as_deref() == Some("*") {
-            current.is_some()
-        } else {
-            if_match == current
-        };
+        let matches = if if_match.as_deref() == Some("*") { current.is_some() } else { if_match == current };
         !(must_match && !matches || must_be_new && current.is_some())
     }
 
     fn list(&self, query: &str) -> Response<Full<Bytes>> {
-        let prefix = query
-            .split('&')
-            .find_map(|pair| pair.strip_prefix("prefix="))
-            .unwrap_or_default();
+        let prefix = query.split('&').find_map(|pair| pair.strip_prefix("prefix=")).unwrap_or_default();
         let mut lines = String::new();
         for (key, values) in self.objects.iter().filter(|(key, _)| key.starts_with(prefix)) {
             let is_hidden = self.bug == Bug::HidesFromListings && key.ends_with('1');
             if let Some(Some(body)) = values.last().filter(|_| !is_hidden) {
-                lines += &format!(
-                    "<Contents><Key>{key}</Key><ETag>&quot;{}&quot;</ETag></Contents>",
-                    etag_of(body)
-                );
+                lines += &format!("<Contents><Key>{key}</Key><ETag>&quot;{}&quot;</ETag></Contents>", etag_of(body));
             }
         }
         let text = format!("<ListBucketResult><IsTruncated>false</IsTruncated>{lines}</ListBucketResult>");

@@ -33,12 +33,7 @@ const FORMATS: [&str; 12] = [
 /// format 5 on `small` is encrypted, and in formats 6 to 9 it has an annotation. In format 7 `empty` is encrypted too.
 /// In formats 12 and 13, `empty` was encrypted before a rotation of the cluster secret, and `small` after it.
 /// Format 14 has no encrypted object.
-const OBJECTS: [(&str, usize); 4] = [
-    ("small", 5),
-    ("empty", 0),
-    ("blocks", 1_500_000),
-    ("parts", (5 << 20) + 17),
-];
+const OBJECTS: [(&str, usize); 4] = [("small", 5), ("empty", 0), ("blocks", 1_500_000), ("parts", (5 << 20) + 17)];
 /// Only in format 7: an encrypted multipart object with two chunks.
 const ENCRYPTED_MULTIPART: (&str, usize) = ("encrypted-part", 66_000);
 
@@ -53,11 +48,7 @@ async fn assert_versions_and_locks(target: &Target) {
         (null(get("gone")), StatusCode::OK, "hidden"),
         (get("blocks").with_query("retention", ""), StatusCode::OK, "2100-01-01"),
         (get("").with_query("versions", ""), StatusCode::OK, "<DeleteMarker>"),
-        (
-            null(Request::new(Method::DELETE, "kept", "gone")),
-            StatusCode::FORBIDDEN,
-            "AccessDenied",
-        ),
+        (null(Request::new(Method::DELETE, "kept", "gone")), StatusCode::FORBIDDEN, "AccessDenied"),
     ] {
         let response = connection.exchange(&request, &target.credentials, Duration::from_secs(60));
         let response = response.await.unwrap();
@@ -120,10 +111,7 @@ fn assert_policies(directory: &Path) {
         ("ci", "kept/blocks", "allowed"),
     ] {
         let output = run(&["key", "check", key, "s3:GetObject", object], "--data", directory);
-        assert!(
-            output.stdout.starts_with(expected.as_bytes()),
-            "{key}, {object}: {output:?}"
-        );
+        assert!(output.stdout.starts_with(expected.as_bytes()), "{key}, {object}: {output:?}");
     }
 }
 
@@ -132,11 +120,7 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
     for format in FORMATS {
         let temporary = tempfile::tempdir().unwrap();
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/{format}.tar.gz"));
-        let tar_status = Command::new("tar")
-            .arg("xzf")
-            .arg(archive)
-            .current_dir(temporary.path())
-            .status();
+        let tar_status = Command::new("tar").arg("xzf").arg(archive).current_dir(temporary.path()).status();
         assert!(tar_status.unwrap().success());
         let nodes = match format {
             // A bucket is split only if there are more nodes than replicas.
@@ -150,10 +134,7 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.use_bucket("kept");
         for start in ["the first start", "a start after a kill"] {
-            for (key, length) in OBJECTS
-                .into_iter()
-                .chain((format == "format-7").then_some(ENCRYPTED_MULTIPART))
-            {
+            for (key, length) in OBJECTS.into_iter().chain((format == "format-7").then_some(ENCRYPTED_MULTIPART)) {
                 let (outcome, body) = session.get(key, Condition::Always).await;
                 let body = body.unwrap_or_else(|| panic!("{format}, {start}, {key}: {outcome:?}"));
                 let pattern = b"trellis ".iter().copied().cycle();
@@ -164,11 +145,7 @@ async fn data_directories_of_all_formats_open_intact_and_survive_a_crash() {
                 };
                 assert!(body == expected && body.len() == length, "{format}, {start}, {key}");
             }
-            assert_eq!(
-                session.get("gone", Condition::Always).await.1,
-                None,
-                "{format}, {start}"
-            );
+            assert_eq!(session.get("gone", Condition::Always).await.1, None, "{format}, {start}");
             if format == "format-8" {
                 assert_versions_and_locks(cluster.target()).await;
             }

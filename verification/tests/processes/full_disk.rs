@@ -61,14 +61,7 @@ impl Fixture {
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
-        Fixture {
-            launch,
-            cluster,
-            session,
-            stored: Vec::new(),
-            deleted: Vec::new(),
-            object_count: 0,
-        }
+        Fixture { launch, cluster, session, stored: Vec::new(), deleted: Vec::new(), object_count: 0 }
     }
 
     /// Writes a new object with random content.
@@ -98,11 +91,7 @@ impl Fixture {
 
     async fn delete_some(&mut self, count: usize) {
         for (key, _) in self.stored.drain(..count) {
-            assert_eq!(
-                self.session.delete(&key, Condition::Always).await,
-                Outcome::Done,
-                "{key}"
-            );
+            assert_eq!(self.session.delete(&key, Condition::Always).await, Outcome::Done, "{key}");
             self.deleted.push(key);
         }
     }
@@ -113,21 +102,13 @@ impl Fixture {
             assert_eq!(content.as_ref(), Some(body), "{key}");
         }
         for key in &self.deleted {
-            assert_eq!(
-                self.session.get(key, Condition::Always).await.0,
-                Outcome::NotFound,
-                "{key}"
-            );
+            assert_eq!(self.session.get(key, Condition::Always).await.0, Outcome::NotFound, "{key}");
         }
     }
 
     /// The kinds of writes that the node accepts, according to its status.
     fn accepted_writes(&self) -> String {
-        let output = run(
-            &["status", "--json"],
-            "--config",
-            &self.launch.directory.join("node-1.toml"),
-        );
+        let output = run(&["status", "--json"], "--config", &self.launch.directory.join("node-1.toml"));
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(status["health"]["state"], "well", "{status}");
         status["storage"]["taking"].as_str().unwrap().to_owned()

@@ -14,13 +14,7 @@ use super::namespace::{in_a_namespace, run_checked};
 
 const POLLS_MAX: u32 = 240;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const LOAD: Mixed = Mixed {
-    clients: 2,
-    keys: 8,
-    duration: Duration::from_millis(300),
-    upload_percent: 0,
-    seed: 1,
-};
+const LOAD: Mixed = Mixed { clients: 2, keys: 8, duration: Duration::from_millis(300), upload_percent: 0, seed: 1 };
 
 /// Runs commands on the first node.
 struct Operator<'a>(&'a Path);
@@ -45,11 +39,7 @@ impl Operator<'_> {
 
     fn wait_for_status(&self, expected: &str) {
         let is_shown = poll(|| self.run("status").1.contains(expected));
-        assert!(
-            is_shown,
-            "the status does not show {expected:?}:\n{}",
-            self.run("status").1
-        );
+        assert!(is_shown, "the status does not show {expected:?}:\n{}", self.run("status").1);
     }
 }
 

@@ -46,10 +46,7 @@ impl Fixture {
     async fn start(directory: &Path) -> Self {
         let launch = launch(&directory.join("cluster"), 3, Shape::Servers);
         launch.generate().unwrap();
-        let mut config = OpenOptions::new()
-            .append(true)
-            .open(launch.directory.join("node-1.toml"))
-            .unwrap();
+        let mut config = OpenOptions::new().append(true).open(launch.directory.join("node-1.toml")).unwrap();
         writeln!(config, "\n[blocks]\ncompression = \"zstd\"").unwrap();
         for disk in ["a", "b"] {
             fs::create_dir_all(directory.join("disks").join(disk)).unwrap();
@@ -61,12 +58,7 @@ impl Fixture {
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
-        Fixture {
-            directory: directory.to_owned(),
-            launch,
-            cluster,
-            session,
-        }
+        Fixture { directory: directory.to_owned(), launch, cluster, session }
     }
 
     async fn put_all(&mut self, prefix: &str) {
@@ -83,10 +75,7 @@ impl Fixture {
     /// A client that uses only one node, given by its zero-based index.
     fn client_of(&self, node: usize) -> Session {
         let all_nodes = self.cluster.target();
-        let one_node = Target {
-            endpoints: vec![all_nodes.endpoints[node].clone()],
-            ..all_nodes.clone()
-        };
+        let one_node = Target { endpoints: vec![all_nodes.endpoints[node].clone()], ..all_nodes.clone() };
         Session::new(1, &one_node, &Arc::new(Recorder::start()))
     }
 
@@ -106,11 +95,7 @@ impl Fixture {
     }
 
     fn wait_until(&self, description: &str, is_reached: impl Fn(&Value) -> bool) {
-        assert!(
-            poll(|| is_reached(&self.status())),
-            "{description}: {:#}",
-            self.status()
-        );
+        assert!(poll(|| is_reached(&self.status())), "{description}: {:#}", self.status());
     }
 
     /// The number of blocks on a disk, whether or not it is mounted. All must be compressed.
@@ -195,10 +180,7 @@ async fn exercise_disk_loss(directory: &Path) {
     unmount(directory, "a");
     let failed_start = fixture.run(&["server"]);
     let error = String::from_utf8(failed_start.stderr).unwrap();
-    assert!(
-        !failed_start.status.success() && error.contains("not mounted"),
-        "{error}"
-    );
+    assert!(!failed_start.status.success() && error.contains("not mounted"), "{error}");
     assert_eq!(file_names(&directory.join("a")), [""; 0]);
     mount(directory, "a");
     fixture.cluster.restart_process(0).unwrap();
@@ -214,11 +196,7 @@ async fn exercise_disk_loss(directory: &Path) {
     fixture.put_all("second").await;
     fixture.wait_for_full_redundancy(on_a + 2 * OBJECTS);
     assert_eq!((fixture.blocks_on("a"), fixture.blocks_on("b")), (on_a, 2 * OBJECTS));
-    assert_eq!(
-        file_names(&directory.join("a")),
-        [""; 0],
-        "nothing was written below the mount point"
-    );
+    assert_eq!(file_names(&directory.join("a")), [""; 0], "nothing was written below the mount point");
 
     // The disk returns, and the duplicate blocks are removed.
     mount(directory, "a");
@@ -234,11 +212,7 @@ async fn exercise_disk_loss(directory: &Path) {
     unmount(directory, "a");
     let lost = directory.join("a");
     let replaced = fixture.run(&["repair", "replace-folder", lost.to_str().unwrap()]);
-    assert!(
-        replaced.status.success(),
-        "{}",
-        String::from_utf8_lossy(&replaced.stderr)
-    );
+    assert!(replaced.status.success(), "{}", String::from_utf8_lossy(&replaced.stderr));
     fs::rename(directory.join("disks/a"), directory.join("disks/lost")).unwrap();
     fs::create_dir(directory.join("disks/a")).unwrap();
     mount(directory, "a");

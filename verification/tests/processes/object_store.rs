@@ -25,10 +25,7 @@ impl Fixture {
         let cluster = Cluster::start(&launch).await.unwrap();
         let mut session = Session::new(0, cluster.target(), &Arc::new(Recorder::start()));
         session.create_bucket().await.unwrap();
-        Fixture {
-            cluster,
-            _directory: directory,
-        }
+        Fixture { cluster, _directory: directory }
     }
 
     fn client(&self) -> AmazonS3Builder {

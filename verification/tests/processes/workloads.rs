@@ -17,54 +17,32 @@ fn target(store: &FaultyStore) -> Target {
         region: "us-east-1".to_owned(),
     };
     let endpoint = Endpoint(store.address.to_string());
-    Target {
-        endpoints: vec![endpoint.clone(), endpoint],
-        credentials,
-        bucket: "faulty".to_owned(),
-        attempts: 1,
-    }
+    Target { endpoints: vec![endpoint.clone(), endpoint], credentials, bucket: "faulty".to_owned(), attempts: 1 }
 }
 
 async fn race(bug: Bug) -> Outcome {
     let store = FaultyStore::start(bug).await;
-    race::run(&target(&store), race::Race { clients: 8, keys: 10 })
-        .await
-        .unwrap()
+    race::run(&target(&store), race::Race { clients: 8, keys: 10 }).await.unwrap()
 }
 
 async fn chain(bug: Bug) -> Outcome {
     let store = FaultyStore::start(bug).await;
     let duration = Duration::from_millis(400);
-    chain::run(&target(&store), chain::Chain { clients: 4, duration })
-        .await
-        .unwrap()
+    chain::run(&target(&store), chain::Chain { clients: 4, duration }).await.unwrap()
 }
 
 const MIXED_DURATION: Duration = Duration::from_millis(600);
 
 async fn mixed(bug: Bug, duration: Duration) -> Outcome {
     let store = FaultyStore::start(bug).await;
-    mixed::run(
-        &target(&store),
-        mixed::Mixed {
-            clients: 4,
-            keys: 4,
-            duration,
-            upload_percent: 0,
-            seed: 7,
-        },
-    )
-    .await
-    .unwrap()
+    mixed::run(&target(&store), mixed::Mixed { clients: 4, keys: 4, duration, upload_percent: 0, seed: 7 })
+        .await
+        .unwrap()
 }
 
 async fn buckets(bug: Bug) -> Outcome {
     let store = FaultyStore::start(bug).await;
-    let buckets = buckets::Buckets {
-        clients: 4,
-        duration: Duration::from_millis(2_500),
-        seed: 7,
-    };
+    let buckets = buckets::Buckets { clients: 4, duration: Duration::from_millis(2_500), seed: 7 };
     buckets::run(&target(&store), buckets).await.unwrap()
 }
 
@@ -83,10 +61,8 @@ async fn correct_store_passes_every_workload() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retrying_clients_see_no_error_from_a_node_that_disconnects() {
-    let (store, closing_listener) = (
-        FaultyStore::start(Bug::None).await,
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-    );
+    let (store, closing_listener) =
+        (FaultyStore::start(Bug::None).await, TcpListener::bind("127.0.0.1:0").await.unwrap());
     let mut target = target(&store);
     target.endpoints[0] = Endpoint(closing_listener.local_addr().unwrap().to_string());
     target.attempts = SDK_DEFAULT_ATTEMPTS;
@@ -102,26 +78,14 @@ async fn retrying_clients_see_no_error_from_a_node_that_disconnects() {
 #[tokio::test(flavor = "multi_thread")]
 async fn race_workload_detects_ignored_conditions() {
     let outcome = race(Bug::IgnoresIfNoneMatch).await;
-    assert!(
-        outcome
-            .violations
-            .iter()
-            .any(|violation| violation.contains("all succeeded in creating it")),
-        "{outcome}"
-    );
+    assert!(outcome.violations.iter().any(|violation| violation.contains("all succeeded in creating it")), "{outcome}");
     assert!(outcome.to_string().contains("TwoWinners"), "{outcome}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn chain_workload_detects_ignored_conditions() {
     let outcome = chain(Bug::IgnoresIfMatch).await;
-    assert!(
-        outcome
-            .violations
-            .iter()
-            .any(|violation| violation.contains("are missing")),
-        "{outcome}"
-    );
+    assert!(outcome.violations.iter().any(|violation| violation.contains("are missing")), "{outcome}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -52,14 +52,7 @@ mod extended {
     const ORDINARY: &str = "--profile varied --nodes 3 --safety-max-s 10 --spare processes --spare disks \
         --spare layouts --force flush-ms=3 think-time-ms=20 link-fault-ms=100 cuts=true";
     /// Clients send these requests too rarely for a random cut.
-    const RARE: [&str; 6] = [
-        "abort-upload",
-        "copy-part",
-        "create-bucket",
-        "delete-bucket",
-        "create-key",
-        "delete-key",
-    ];
+    const RARE: [&str; 6] = ["abort-upload", "copy-part", "create-bucket", "delete-bucket", "create-key", "delete-key"];
 
     #[test]
     #[ignore = "extended"]

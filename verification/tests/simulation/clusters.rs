@@ -56,10 +56,8 @@ const LAYOUT_EVENTS: &[&str] = &[
     "a replica did not know its purge watermark yet",
 ];
 /// The events that runs with layout changes and crashes must cover.
-const LAYOUT_CRASH_EVENTS: &[&str] = &[
-    "a transition had finished while a node was down",
-    "a node crashed during a layout transition",
-];
+const LAYOUT_CRASH_EVENTS: &[&str] =
+    &["a transition had finished while a node was down", "a node crashed during a layout transition"];
 /// The events that runs with damaged files must cover.
 const DECAY_EVENTS: &[&str] = &[
     "a bit was flipped in a log",
@@ -112,10 +110,7 @@ fn assert_many_keys_are_listed(runs: Runs) {
     let counters = Counters::default();
     runs.until(|setup| {
         let run = passing_run(setup);
-        let acknowledged = run
-            .history
-            .iter()
-            .filter(|operation| operation.outcome == Outcome::Done);
+        let acknowledged = run.history.iter().filter(|operation| operation.outcome == Outcome::Done);
         let written = acknowledged.filter_map(|operation| match &operation.action {
             Action::Put { key, .. } => Some(key),
             Action::Get { .. } | Action::Delete { .. } | Action::List { .. } => None,
@@ -325,16 +320,7 @@ mod extended {
     #[ignore = "extended"]
     fn unforced_runs_satisfy_their_claims_and_recover() {
         let runs = Runs::search(&["--profile varied"], 2 * SEEDS_MAX).at_least(16);
-        runs.assert_pass_with(
-            &[
-                CRASH_EVENTS,
-                LINK_EVENTS,
-                PURGE_EVENTS,
-                LAYOUT_EVENTS,
-                LAYOUT_CRASH_EVENTS,
-            ]
-            .concat(),
-        );
+        runs.assert_pass_with(&[CRASH_EVENTS, LINK_EVENTS, PURGE_EVENTS, LAYOUT_EVENTS, LAYOUT_CRASH_EVENTS].concat());
     }
 
     #[test]
@@ -354,9 +340,7 @@ mod extended {
     #[ignore = "extended"]
     fn unforced_shard_moves_lose_nothing() {
         let options = "--profile shards --nodes 4 --safety-max-s 8 --clients-max 4";
-        Runs::search(&[options], SEEDS_MAX)
-            .at_least(2)
-            .assert_pass_with(SHARD_EVENTS);
+        Runs::search(&[options], SEEDS_MAX).at_least(2).assert_pass_with(SHARD_EVENTS);
     }
 
     #[test]

@@ -14,10 +14,8 @@ const DISASTER: &str = "--profile disasters --nodes 3 --without coding,witness,s
 #[test]
 fn returning_owner_keeps_the_blocks_of_renamed_objects() {
     let options = format!("--nodes 3 {SHORT} renames=true");
-    Runs::forced([&options]).assert_pass_with(&[
-        "collection: an owner missed renames",
-        "collection: no unused file remained",
-    ]);
+    Runs::forced([&options])
+        .assert_pass_with(&["collection: an owner missed renames", "collection: no unused file remained"]);
     Runs::forced([&options]).assert_bug_detected("owner-trusts-mark", &["an owner without a copy or its share"]);
 }
 

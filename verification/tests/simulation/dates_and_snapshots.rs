@@ -124,9 +124,8 @@ fn objects_dated_by_a_wrong_clock_are_detected() {
 
 #[test]
 fn single_node_that_accepts_a_clock_jump_is_detected() {
-    let runs = Runs::forced([&format!(
-        "{DATES} --nodes 1 --safety-max-s 6 --spare processes --force date-error-years=5"
-    )]);
+    let runs =
+        Runs::forced([&format!("{DATES} --nodes 1 --safety-max-s 6 --spare processes --force date-error-years=5")]);
     runs.assert_bug_detected("forward-jump-accepted", &["deleted early"]);
 }
 
@@ -163,18 +162,8 @@ mod extended {
     #[ignore = "extended"]
     fn unforced_runs_detect_the_seeded_bugs() {
         for (bug, profile, nodes, violation) in [
-            (
-                "restart-counts-as-progress",
-                "snapshots",
-                3,
-                "a restored node serves, although",
-            ),
-            (
-                "rejection-not-persisted",
-                "snapshots",
-                3,
-                "a restored node serves again",
-            ),
+            ("restart-counts-as-progress", "snapshots", 3, "a restored node serves, although"),
+            ("rejection-not-persisted", "snapshots", 3, "a restored node serves again"),
             ("due-by-own-clock", "dates", 3, "deleted early: Object"),
             ("stamps-from-own-clock", "dates", 3, "not writable"),
             ("disputed-clock-writes", "dates", 3, "deleted early"),

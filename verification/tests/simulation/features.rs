@@ -36,10 +36,8 @@ fn reads_that_miss_the_cache_lose_nothing() {
     let options = format!(
         "{SHORT} --nodes 4 --with cold-disks,versions,k2v --force progress-phase=true replicas=3 layout-replicas=3"
     );
-    Runs::forced([&options]).assert_pass_with(&[
-        "a read was repeated after a cache miss",
-        "progress: a transition finished",
-    ]);
+    Runs::forced([&options])
+        .assert_pass_with(&["a read was repeated after a cache miss", "progress: a transition finished"]);
 }
 
 mod deep {
@@ -52,18 +50,8 @@ mod deep {
     /// The seeded bugs, each with the feature that it needs, its violation, and a seed that has detected it. The search
     /// starts at that seed, because any change of the nodes changes the schedule of a seed.
     const BUGS: [(&str, Feature, &str, u64); 6] = [
-        (
-            "restart-counts-as-progress",
-            Feature::Snapshots,
-            "a restored node serves, although",
-            1054,
-        ),
-        (
-            "rejection-not-persisted",
-            Feature::Snapshots,
-            "a restored node serves again",
-            64,
-        ),
+        ("restart-counts-as-progress", Feature::Snapshots, "a restored node serves, although", 1054),
+        ("rejection-not-persisted", Feature::Snapshots, "a restored node serves again", 64),
         ("due-by-own-clock", Feature::WrongClocks, "deleted early", 240),
         ("stamps-from-own-clock", Feature::WrongClocks, "not writable", 50),
         ("disputed-clock-writes", Feature::WrongClocks, "deleted early", 104),

@@ -20,9 +20,7 @@ const FEW_FEATURES: &str = "--profile healing --nodes 4 --safety-max-s 2 --clien
     versions,locks,lifecycle,k2v,shards,read-modes,search,encryption,corruption,layouts,forced-layouts";
 
 fn scenario(number: u64) -> Runs {
-    Runs::forced([&format!(
-        "--profile healing-guards --nodes 4 --force healing-scenario={number}"
-    )])
+    Runs::forced([&format!("--profile healing-guards --nodes 4 --force healing-scenario={number}")])
 }
 
 #[test]
@@ -56,10 +54,8 @@ mod extended {
     fn dead_owner_that_stalls_a_migration_of_shares_is_left_out() {
         for (with, without) in [("coding", "witness"), ("witness", "coding")] {
             let options = format!("{FEW_FEATURES},{without} --with {with} {CHEAP} partitions=4 rival-layout=true");
-            Runs::forced([&options]).assert_pass_with(&[
-                "healing: a dead node stalled a migration",
-                "healing: a node was readmitted",
-            ]);
+            Runs::forced([&options])
+                .assert_pass_with(&["healing: a dead node stalled a migration", "healing: a node was readmitted"]);
         }
     }
 

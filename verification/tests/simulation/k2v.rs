@@ -46,10 +46,7 @@ fn assert_claims_hold_and_traces_replay(runs: Runs) {
         let counts = of_replicas.into_iter().chain(of_coordinators);
         replayed.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
         require_events(&counters, EVENTS)?;
-        require(
-            !replayed.contains(&0),
-            &format!("a kind of record is missing: {replayed:?}"),
-        )
+        require(!replayed.contains(&0), &format!("a kind of record is missing: {replayed:?}"))
     });
 }
 
@@ -59,9 +56,7 @@ fn assert_lost_writes_detected(runs: Runs) {
         let (run, trace) = run_recorded(setup);
         let report = replay(trace);
         is_in_history |= (run.violations.iter()).any(|violation| violation.starts_with("LostWrite"));
-        is_in_trace |= report
-            .divergence
-            .is_some_and(|divergence| divergence.wrong.machine.contains("K2V"));
+        is_in_trace |= report.divergence.is_some_and(|divergence| divergence.wrong.machine.contains("K2V"));
         require(
             is_in_history && is_in_trace,
             &format!("detected by the history: {is_in_history}; by the trace: {is_in_trace}"),

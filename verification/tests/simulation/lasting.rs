@@ -37,11 +37,8 @@ fn codes_free_space_and_hopeless_repairs_cause_little_traffic() {
              lasting-course={name}"
         )
     };
-    let runs = Runs::forced([
-        &course("code-full-cluster", 3),
-        &course("replace-beside-full", 5),
-        &course("force-coded", 4),
-    ]);
+    let runs =
+        Runs::forced([&course("code-full-cluster", 3), &course("replace-beside-full", 5), &course("force-coded", 4)]);
     runs.assert_pass_with(&[
         "lasting: a full cluster was coded",
         "lasting: coded data was rebuilt beside a full node",

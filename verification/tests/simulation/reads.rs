@@ -27,10 +27,7 @@ fn assert_pass_with_events(runs: Runs) {
     let counters = Counters::default();
     runs.until(|setup| {
         counters.add_all(&passing_run(setup).counters);
-        let missing: Vec<_> = EVENTS
-            .iter()
-            .filter(|(event, times)| counters.get(event) < *times)
-            .collect();
+        let missing: Vec<_> = EVENTS.iter().filter(|(event, times)| counters.get(event) < *times).collect();
         require(missing.is_empty(), &format!("too rare: {missing:?}\n{counters}"))
     });
 }

@@ -15,10 +15,7 @@ fn relayed_links_fail_no_transfer_and_have_the_stated_tolerance() {
         "--profile relays --safety-max-s 10 --clients-max 2 --spare clocks --spare disks --spare layouts {CHEAP} \
          uplink=2500000 replicas=3 think-time-ms=1000 uplink-repair=true fault-gap-ms=1000 downtime-ms=500"
     );
-    let runs = Runs::forced([
-        &format!("{options} relays=1 --nodes 3"),
-        &format!("{options} relays=2 --nodes 4"),
-    ]);
+    let runs = Runs::forced([&format!("{options} relays=1 --nodes 3"), &format!("{options} relays=2 --nodes 4")]);
     runs.assert_pass_with(EVENTS);
 }
 

@@ -123,10 +123,7 @@ struct Client {
 
 fn start_node(process: &SimulatedNode, me: &Member, members: &[Member], network: &SimulatedNetwork) -> ClusterStore {
     let (env, latency) = (process.env(), Duration::from_micros(100));
-    let flush = Flush::After {
-        least: latency,
-        most: latency,
-    };
+    let flush = Flush::After { least: latency, most: latency };
     let (rows, opened) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
     let parts = NodeParts {
         id: me.id,
@@ -136,11 +133,7 @@ fn start_node(process: &SimulatedNode, me: &Member, members: &[Member], network:
         opened,
         blocks: Arc::new(MemoryBlocks::open(&MemoryBlockDisk::new(), env.clone(), latency)),
         peer_logs: Arc::default(),
-        limits: Limits {
-            inline_max_bytes: 4096,
-            scan_max_rows: 128,
-            ..Limits::default()
-        },
+        limits: Limits { inline_max_bytes: 4096, scan_max_rows: 128, ..Limits::default() },
     };
     let attach = |service| (network.attach(process, PeerId(me.key), Arc::new(service)), ());
     let builder = NodeBuilder::open(&env, parts).unwrap();
@@ -198,31 +191,20 @@ impl Client {
         for (bucket, setting, document) in [
             ("plain", "website", website.to_owned()),
             ("versioned", "versioning", versioning.to_owned()),
-            (
-                "sse-s3",
-                "encryption",
-                encryption("<SSEAlgorithm>AES256</SSEAlgorithm>"),
-            ),
+            ("sse-s3", "encryption", encryption("<SSEAlgorithm>AES256</SSEAlgorithm>")),
             ("sse-kms", "encryption", encryption(named_key)),
         ] {
             let request = Request::new(Method::PUT, bucket, "");
             self.send(request.clone()).await;
-            self.send(request.with_query(setting, "").with_body(document.into()))
-                .await;
+            self.send(request.with_query(setting, "").with_body(document.into())).await;
         }
         let site = BucketName::parse("plain").unwrap();
         let everyone = AccessKey(EVERYONE.to_owned());
-        let grant = self
-            .store
-            .buckets
-            .change_permission(&site, &everyone, RightChange::AllowRead);
+        let grant = self.store.buckets.change_permission(&site, &everyone, RightChange::AllowRead);
         grant.await.unwrap();
         self.send(Request::new(Method::PUT, "quota", "")).await;
         let bucket = self.store.bucket(&BucketName::parse("quota").unwrap()).await.unwrap();
-        let quota = Quota {
-            objects: Some(1000),
-            bytes: Some(1 << 40),
-        };
+        let quota = Quota { objects: Some(1000), bytes: Some(1 << 40) };
         self.store.buckets.set_quota(&bucket, &quota).await.unwrap();
     }
 
@@ -238,13 +220,7 @@ impl Client {
         let keys: Vec<ObjectKey> = keys.map(|key| ObjectKey::parse(key).unwrap()).collect();
         for chunk in keys.chunks(256) {
             let put = |key| {
-                (self.store).put_object(
-                    &origin,
-                    &bucket,
-                    key,
-                    PutObject::default(),
-                    Body::from_bytes(Bytes::new()),
-                )
+                (self.store).put_object(&origin, &bucket, key, PutObject::default(), Body::from_bytes(Bytes::new()))
             };
             assert!(join_all(chunk.iter().map(put)).await.iter().all(Result::is_ok));
         }
@@ -254,9 +230,7 @@ impl Client {
     async fn upload(&self, bucket: &str, key: &str) -> (Request, Request) {
         let request = Request::new(Method::POST, bucket, key);
         let id = element(&self.send(request.clone().with_query("uploads", "")).await, "UploadId");
-        let part = put(bucket, key, PHOTO)
-            .with_query("uploadId", &id)
-            .with_query("partNumber", "1");
+        let part = put(bucket, key, PHOTO).with_query("uploadId", &id).with_query("partNumber", "1");
         let etag = self.send(part.clone()).await.etag().unwrap();
         let parts = format!("<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>");
         let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
@@ -327,16 +301,9 @@ impl Client {
             http::send(self.store.clone(), request, credentials.clone()).await
         };
         let elapsed = self.simulation.now() - started;
-        assert_eq!(
-            reply.status.is_success(),
-            !matches!(operation, HeadMissing),
-            "{operation:?}: {reply:?}"
-        );
+        assert_eq!(reply.status.is_success(), !matches!(operation, HeadMissing), "{operation:?}: {reply:?}");
         if let ListFolders(folders, _) = operation {
-            assert_eq!(
-                String::from_utf8_lossy(&reply.body).matches("<CommonPrefixes>").count(),
-                folders
-            );
+            assert_eq!(String::from_utf8_lossy(&reply.body).matches("<CommonPrefixes>").count(), folders);
         }
         let round_time = ROUND_TRIP + FLUSHES_PER_ROUND;
         (elapsed + round_time / 2).as_millis() / round_time.as_millis()
@@ -346,11 +313,7 @@ impl Client {
 #[test]
 fn each_operation_takes_the_round_trips_in_the_table() {
     let differences = Simulation::run(1, |simulation| async move {
-        let faults = Faults {
-            delay_min: ROUND_TRIP / 2,
-            jitter_max: Duration::ZERO,
-            ..Faults::none()
-        };
+        let faults = Faults { delay_min: ROUND_TRIP / 2, jitter_max: Duration::ZERO, ..Faults::none() };
         let network = SimulatedNetwork::new(&simulation, faults);
         let member = |number| Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40);
         let members: Vec<Member> = (1..=3).map(member).collect();
@@ -371,10 +334,7 @@ fn each_operation_takes_the_round_trips_in_the_table() {
                 counts.push(Box::pin(client.round_trips(bucket, &key, operation, pause)).await);
             }
             if counts[1..] != expected {
-                differences.push(format!(
-                    "{bucket} {operation:?}: {:?} instead of {expected:?}",
-                    &counts[1..]
-                ));
+                differences.push(format!("{bucket} {operation:?}: {:?} instead of {expected:?}", &counts[1..]));
             }
         }
         differences

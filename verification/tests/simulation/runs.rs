@@ -63,10 +63,7 @@ impl Runs {
             parsed.unwrap_or_else(|error| panic!("{error}")).setup(0).unwrap()
         };
         let setups = (first_seed..).zip(options.iter().cycle()).take(seeds).map(setup);
-        Runs {
-            setups: setups.collect(),
-            required: options.len(),
-        }
+        Runs { setups: setups.collect(), required: options.len() }
     }
 
     /// Sets the number of runs that take place even if fewer give the test what it needs.
@@ -88,10 +85,7 @@ impl Runs {
 
     /// Calls `attempt` with each setup until it succeeds. An error describes what is still missing, and the last one
     /// fails the test.
-    #[expect(
-        clippy::print_stdout,
-        reason = "a failed test shows the options that reproduce its runs"
-    )]
+    #[expect(clippy::print_stdout, reason = "a failed test shows the options that reproduce its runs")]
     pub(crate) fn until<T>(self, mut attempt: impl FnMut(Setup) -> Result<T, String>) -> T {
         let mut result = Err("nothing ran".to_owned());
         for (index, setup) in self.setups.into_iter().enumerate() {
@@ -120,10 +114,7 @@ impl Runs {
             let run = run(setup);
             assert_eq!(run.ending, Ending::Regular, "{}", run.violations.join("\n"));
             let is_detected = run.violations.iter().any(|found| found.contains(violation));
-            require(
-                is_detected,
-                &format!("the sabotage was not detected\n{}", run.violations.join("\n")),
-            )
+            require(is_detected, &format!("the sabotage was not detected\n{}", run.violations.join("\n")))
         });
     }
 
@@ -133,15 +124,10 @@ impl Runs {
         self.until(|setup| {
             let output = simulate(bug, format!("--no-shrink {setup}").split(' '));
             let report = String::from_utf8_lossy(&output.stdout);
-            let mut faults = report
-                .lines()
-                .filter(|line| line.starts_with("FAULT") && !line.contains("PANIC"));
+            let mut faults = report.lines().filter(|line| line.starts_with("FAULT") && !line.contains("PANIC"));
             let is_detected = faults.any(|line| violations.iter().any(|violation| line.contains(violation)));
             let is_detected = is_detected && !output.status.success();
-            require(
-                is_detected,
-                &format!("{BUG_VARIABLE}={bug} was not detected:\n{report}"),
-            )
+            require(is_detected, &format!("{BUG_VARIABLE}={bug} was not detected:\n{report}"))
         });
     }
 }
@@ -182,10 +168,7 @@ pub(crate) fn require(is_met: bool, problem: &str) -> Result<(), String> {
 
 pub(crate) fn require_events(counters: &Counters, events: &[&str]) -> Result<(), String> {
     let missing: Vec<_> = events.iter().filter(|event| counters.get(event) == 0).collect();
-    require(
-        missing.is_empty(),
-        &format!("these events never occurred: {missing:?}\n{counters}"),
-    )
+    require(missing.is_empty(), &format!("these events never occurred: {missing:?}\n{counters}"))
 }
 
 #[test]

@@ -20,10 +20,7 @@ const SAVED_MIN: usize = 53;
 
 fn saved_scenarios() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../model/scenarios");
-    let mut files: Vec<PathBuf> = fs::read_dir(directory)
-        .unwrap()
-        .map(|file| file.unwrap().path())
-        .collect();
+    let mut files: Vec<PathBuf> = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()).collect();
     files.sort();
     files
 }
@@ -69,22 +66,14 @@ fn documented() -> BTreeMap<String, usize> {
 const GUARDS: [(&str, usize, &str); 27] = [
     ("answers-kept-across-views", 7, "received Found"),
     ("block-lock-not-held", 10, "hold the block's lock"),
-    (
-        "block-newest-set-only",
-        5,
-        "has no response; pending requests: keep to A",
-    ),
+    ("block-newest-set-only", 5, "has no response; pending requests: keep to A"),
     ("block-pull-unwedged", 3, "replies Kept, the node Refused"),
     ("block-retired-at-one", 7, "D still needs layout 1"),
     ("block-sync-from-one", 5, "B is not synced for layout 2"),
     ("block-synced-without-data", 5, "D is not synced for layout 2"),
     ("block-views-unchecked", 2, "replies Kept, the node Refused"),
     ("data-before-reference", 1, "the node no data and references of [#0]"),
-    (
-        "dropped-without-fence",
-        5,
-        "has no response; pending requests: read of row 0 to B, settle",
-    ),
+    ("dropped-without-fence", 5, "has no response; pending requests: read of row 0 to B, settle"),
     ("drops-early", 21, "B keeps its rows"),
     ("election-overwrites", 5, "#1 unexpectedly received Refused"),
     ("forced-asks-one", 5, "B is not synced for layout 2"),
@@ -95,11 +84,7 @@ const GUARDS: [(&str, usize, &str); 27] = [
     ("no-view-on-requests", 7, "replies Accept, the node Refused"),
     ("proposed-beyond-until", 5, "#0 unexpectedly received Unknown"),
     ("pull-does-not-wedge", 3, "replies Accept, the node Refused"),
-    (
-        "quorum-of-newest",
-        5,
-        "has no response; pending requests: write of row 0 to A",
-    ),
+    ("quorum-of-newest", 5, "has no response; pending requests: write of row 0 to A"),
     ("reference-without-data", 4, "replies Kept, the node NeedData"),
     ("retires-early", 13, "D still needs layout 1"),
     ("serves-older-hi", 6, "replies Accept, the node Refused"),
@@ -183,10 +168,7 @@ fn nodes_with_the_flaw_reproduce_the_violation() {
         if flaw == "forgotten-taken-for-never" {
             // The violation, a wrongly acknowledged write, occurs in step 21. In the next step, the model's replica
             // purges a tombstone based on earlier replies of its peers, which the replay cannot delay.
-            assert!(
-                divergence.is_some_and(|line| line.contains("step 22: B purges")),
-                "{stdout}"
-            );
+            assert!(divergence.is_some_and(|line| line.contains("step 22: B purges")), "{stdout}");
         } else {
             assert_eq!(divergence, None, "{flaw}: {stdout}");
         }

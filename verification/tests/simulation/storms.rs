@@ -52,10 +52,7 @@ fn disk_inspection_detects_a_row_missing_from_a_new_owner() {
         require(report.contains("reports itself synced"), "the bug was not detected").map(|()| report)
     });
     // The report includes the operations on the key and the preceding faults.
-    assert!(
-        report.contains(" PUT ") && report.contains("preceding faults:"),
-        "{report}"
-    );
+    assert!(report.contains(" PUT ") && report.contains("preceding faults:"), "{report}");
 }
 
 #[test]
@@ -92,9 +89,7 @@ mod extended {
     #[test]
     #[ignore = "extended"]
     fn correct_clusters_pass_unforced_storms() {
-        Runs::search(&["--profile storm"], 180)
-            .at_least(18)
-            .assert_pass_with(EVENTS);
+        Runs::search(&["--profile storm"], 180).at_least(18).assert_pass_with(EVENTS);
     }
 
     #[test]

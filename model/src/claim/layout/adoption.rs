@@ -27,15 +27,10 @@ pub(crate) fn claim() -> Claim {
             }),
             Size::walk("W;R|W", "ABC restored, the transition finishes", 100, |world| {
                 abc(world);
-                world
-                    .claims
-                    .push(Property::always("the transition finishes", transition_finishes));
+                world.claims.push(Property::always("the transition finishes", transition_finishes));
             }),
         ],
-        mutants: vec![Mutant::rule(
-            Flaw::AdoptionTrustsMajority,
-            Size::deep_walk("W;R", "ABC restored", abc),
-        )],
+        mutants: vec![Mutant::rule(Flaw::AdoptionTrustsMajority, Size::deep_walk("W;R", "ABC restored", abc))],
     }
 }
 
@@ -43,30 +38,20 @@ fn restored(world: &mut World, replicas: &[u8]) {
     configure_layouts(world, &[replicas, replicas]);
     world.force(&[replicas, replicas], 2, &[]);
     world.mode = WriteMode::Available;
-    world.claims.push(Property::sometimes(
-        "only one replica has kept an acknowledged value",
-        is_on_one_replica,
-    ));
+    world.claims.push(Property::sometimes("only one replica has kept an acknowledged value", is_on_one_replica));
 }
 
 fn is_on_one_replica(_: &World, state: &State) -> bool {
-    let holders = |stamp| {
-        state
-            .columns
-            .iter()
-            .filter(|column| column.rows[0].ballot() >= stamp)
-            .count()
-    };
+    let holders = |stamp| state.columns.iter().filter(|column| column.rows[0].ballot() >= stamp).count();
     state.forgiven == 0 && state.ghost.answered.values().any(|stamp| holders(*stamp) == 1)
 }
 
 fn ab(world: &mut World) {
     restored(world, &[0, 1]);
     (world.settlers, world.faults) = (Settlers::OneAtATime, Faults::Delays);
-    world.claims.push(Property::sometimes(
-        "no replica has kept an acknowledged value",
-        |_, state: &State| state.forgiven != 0,
-    ));
+    world
+        .claims
+        .push(Property::sometimes("no replica has kept an acknowledged value", |_, state: &State| state.forgiven != 0));
 }
 
 fn abc(world: &mut World) {

@@ -45,50 +45,29 @@ fn claim_about_rows() -> Claim {
             Size::walk("W;R|INM;R", "ABCD, then ABE, C and D lost", 3_000, half_replaced).took(5),
             Size::walk("W|INM|R", "ABC, then ABD, C lost", 3_000, minority_replaced).took(5),
             Size::walk("W|INM|R", "ABCDE, then ABC, D and E lost", 3_000, two_of_five_lost).took(4),
-            Size::walk(
-                "W|INM|R",
-                "ABC, then ADE, then DEF, B and C lost",
-                3_000,
-                further_transition,
-            )
-            .took(3),
+            Size::walk("W|INM|R", "ABC, then ADE, then DEF, B and C lost", 3_000, further_transition).took(3),
             Size::walk("W|INM|R", "A, then BCD, then E, C and D lost", 3_000, mid_transition).took(2),
             Size::walk("W|INM", "ABC, then ADE, B and C lost, it moves on", 400, with_liveness).took(3),
-            Size::walk("W;R|W;R", "once AB-, ABC, then ABD, C lost", 1_500, |world| {
-                once(world, minority_replaced)
-            }),
+            Size::walk("W;R|W;R", "once AB-, ABC, then ABD, C lost", 1_500, |world| once(world, minority_replaced)),
             Size::walk("W;R|W;R", "once AB-, ABC, then ADE, B and C lost", 1_500, |world| {
                 once(world, majority_replaced)
             }),
-            Size::walk("W;R|W;R|W", "once AB-, ABC, then A, B and C lost", 1_500, |world| {
-                once(world, sole_survivor)
-            }),
+            Size::walk("W;R|W;R|W", "once AB-, ABC, then A, B and C lost", 1_500, |world| once(world, sole_survivor)),
             Size::breadth_first("W;R", "A, then B, then C, B lost", survivor_in_retired_layout)
                 .expects(Exception::ForceDuringTransition),
             Size::breadth_first("W;R", "ABC, then A, B and C lost", sole_survivor).expects(Exception::RunningLostNodes),
             Size::long_breadth_first("W|R", "ABCD, then AB, C and D lost", half_lost),
             Size::long_walk("W|INM|RR", "ABC, then ADE, B and C lost, many walks", majority_replaced).took(11),
             Size::long_walk("W|INM|RR", "ABCD, then ABE, C and D lost, many walks", half_replaced).took(15),
-            Size::long_walk(
-                "W|INM|RR",
-                "ABCDE, then ABC, D and E lost, many walks",
-                two_of_five_lost,
-            )
-            .took(21),
+            Size::long_walk("W|INM|RR", "ABCDE, then ABC, D and E lost, many walks", two_of_five_lost).took(21),
         ],
         mutants: vec![
             Mutant::rule(
                 Flaw::ForcedMajorityOfLeft,
                 Size::deep_walk("W", "ABCDE, then ABF, D and E lost", two_of_five_lost_one_joins),
             ),
-            Mutant::rule(
-                Flaw::ForcedAsksOne,
-                Size::deep_walk("W", "ABCD, then ABE, C and D lost", half_replaced),
-            ),
-            Mutant::rule(
-                Flaw::ForcedSkipsLeft,
-                Size::deep_walk("W", "ABC, then ADE, B and C lost", majority_replaced),
-            ),
+            Mutant::rule(Flaw::ForcedAsksOne, Size::deep_walk("W", "ABCD, then ABE, C and D lost", half_replaced)),
+            Mutant::rule(Flaw::ForcedSkipsLeft, Size::deep_walk("W", "ABC, then ADE, B and C lost", majority_replaced)),
             Mutant::rule(
                 Flaw::ForcedWaitsForLost,
                 Size::deep_walk("W", "ABC, then ADE, B and C lost, it moves on", with_liveness),
@@ -179,7 +158,5 @@ fn survivor_in_retired_layout(world: &mut World) {
 fn with_liveness(world: &mut World) {
     majority_replaced(world);
     world.mode = WriteMode::Available;
-    world
-        .claims
-        .push(Property::always("the transition finishes", transition_finishes));
+    world.claims.push(Property::always("the transition finishes", transition_finishes));
 }

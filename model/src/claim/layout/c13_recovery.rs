@@ -9,33 +9,14 @@ use crate::search::check::Search;
 use crate::worlds::recovery::Setup;
 
 /// A bucket that is never split.
-const SINGLE: Setup = Setup {
-    keys: 1,
-    splits: 0,
-    moves: 0,
-    nodes: 1,
-    forces: 1,
-    faults: false,
-};
+const SINGLE: Setup = Setup { keys: 1, splits: 0, moves: 0, nodes: 1, forces: 1, faults: false };
 /// A bucket that was split once.
-const SPLIT: Setup = Setup {
-    keys: 2,
-    splits: 1,
-    ..SINGLE
-};
+const SPLIT: Setup = Setup { keys: 2, splits: 1, ..SINGLE };
 /// The first move of a bucket.
-const FIRST_MOVE: Setup = Setup {
-    keys: 2,
-    moves: 1,
-    ..SINGLE
-};
+const FIRST_MOVE: Setup = Setup { keys: 2, moves: 1, ..SINGLE };
 /// Any move of a bucket that was split once, including a merge.
 const SECOND_MOVE: Setup = Setup { moves: 1, ..SPLIT };
-const MANY_MOVES: Setup = Setup {
-    keys: 3,
-    moves: 4,
-    ..SINGLE
-};
+const MANY_MOVES: Setup = Setup { keys: 3, moves: 4, ..SINGLE };
 const TWO_NODES: Setup = Setup { nodes: 2, ..SINGLE };
 
 /// A null version that is locked after versioning was suspended once.
@@ -48,11 +29,7 @@ const ITEMS: &str = "I;I|DROP";
 const LATE_WRITE: &str = "W;DEL:DROP|W";
 
 pub(super) fn sizes() -> Vec<Size> {
-    let faulty = |setup| Setup {
-        nodes: 2,
-        faults: true,
-        ..setup
-    };
+    let faulty = |setup| Setup { nodes: 2, faults: true, ..setup };
     let two_forces = |setup| Setup { forces: 2, ..setup };
     let mut sizes = vec![
         exhaustive(OBJECTS, SPLIT, 19_402),
@@ -106,24 +83,15 @@ pub(super) fn mutants() -> Vec<Mutant> {
 }
 
 fn size(script: &'static str, description: &'static str, setup: Setup, search: Search) -> Size {
-    Size {
-        search,
-        ..Size::new(WorldConfig::Recovery(setup), script, description, None)
-    }
+    Size { search, ..Size::new(WorldConfig::Recovery(setup), script, description, None) }
 }
 
 fn exhaustive(script: &'static str, setup: Setup, states: usize) -> Size {
-    Size {
-        unique: Some(states),
-        ..size(script, "bucket, exhaustive", setup, Search::Exhaustive)
-    }
+    Size { unique: Some(states), ..size(script, "bucket, exhaustive", setup, Search::Exhaustive) }
 }
 
 /// A small and a large size.
 fn walks(script: &'static str, setup: Setup) -> [Size; 2] {
     let walks = |description, seed, walks| size(script, description, setup, Search::Biased { seed, walks });
-    [
-        walks("bucket, walks", 0, 2_000),
-        large(walks("bucket, long walks", 10_000, 200_000)),
-    ]
+    [walks("bucket, walks", 0, 2_000), large(walks("bucket, long walks", 10_000, 200_000))]
 }

@@ -45,39 +45,18 @@ pub(crate) fn claim() -> Claim {
                 comparing_first(world, abc_then_bcd)
             })
             .took(3),
-            Size::large("W;R|W", "available, A, then B", 462_206, |world| {
-                available(world, a_then_b)
-            })
-            .took(5),
-            Size::walk("W;R|W;R", "available, ABC, then BCD", 3_000, |world| {
-                available(world, abc_then_bcd)
-            })
-            .took(1),
-            Size::walk("W|INM|RR", "available, ABC, then ADE", 3_000, |world| {
-                available(world, abc_then_ade)
-            })
-            .took(2),
-            Size::walk("W|IM|RR", "available, ABC, BCD, CDE", 3_000, |world| {
-                available(world, abc_bcd_cde)
-            })
-            .took(2),
-            Size::walk("W;R|IM;R", "available, ABC, ABD, ABC", 3_000, |world| {
-                available(world, abc_abd_abc)
-            })
-            .took(1),
+            Size::large("W;R|W", "available, A, then B", 462_206, |world| available(world, a_then_b)).took(5),
+            Size::walk("W;R|W;R", "available, ABC, then BCD", 3_000, |world| available(world, abc_then_bcd)).took(1),
+            Size::walk("W|INM|RR", "available, ABC, then ADE", 3_000, |world| available(world, abc_then_ade)).took(2),
+            Size::walk("W|IM|RR", "available, ABC, BCD, CDE", 3_000, |world| available(world, abc_bcd_cde)).took(2),
+            Size::walk("W;R|IM;R", "available, ABC, ABD, ABC", 3_000, |world| available(world, abc_abd_abc)).took(1),
             Size::small("W|W", "once AA, A, then B", 25_674, |world| {
                 a_then_b(world);
                 c3::once(world, "AA");
             }),
-            Size::walk("W;R|W;R|INM", "once AB-, ABC, then BCD", 1_500, |world| {
-                once(world, abc_then_bcd)
-            }),
-            Size::walk("W;R|W;R|W", "once AB-, ABC, then ADE", 1_500, |world| {
-                once(world, abc_then_ade)
-            }),
-            Size::walk("W;R|DEL;R", "once AB-, ABC, BCD, CDE", 1_500, |world| {
-                once(world, abc_bcd_cde)
-            }),
+            Size::walk("W;R|W;R|INM", "once AB-, ABC, then BCD", 1_500, |world| once(world, abc_then_bcd)),
+            Size::walk("W;R|W;R|W", "once AB-, ABC, then ADE", 1_500, |world| once(world, abc_then_ade)),
+            Size::walk("W;R|DEL;R", "once AB-, ABC, BCD, CDE", 1_500, |world| once(world, abc_bcd_cde)),
             Size::long_strides("W;R", "AB, then BC", 173_532, ab_then_bc).took(11),
             Size::long_strides("W|R", "AB, then BC, in strides", 888_829, ab_then_bc).took(90),
             Size::large("W|INM", "A, then AB, syncs compare first", 7_773_635, own_only_source).took(69),
@@ -86,39 +65,22 @@ pub(crate) fn claim() -> Claim {
             Size::long_strides("W;R", "ABC, then BCD, in strides", None, abc_then_bcd_one_settler),
             Size::long_strides("W;R", "ABC, then ADE, in strides", None, abc_then_ade_one_settler),
             Size::long_breadth_first("W|INM", "ABC, then BCD", abc_then_bcd).took(161),
-            Size::long_walk("W|INM|R", "available, ABC, then BCD, many walks", |world| {
-                available(world, abc_then_bcd)
-            })
-            .took(20),
+            Size::long_walk("W|INM|R", "available, ABC, then BCD, many walks", |world| available(world, abc_then_bcd))
+                .took(20),
             Size::long_walk("W|INM|RR", "ABC, then ADE, many walks", abc_then_ade).took(92),
             Size::long_walk("INM|IM|R", "ABC, BCD, CDE, many walks", abc_bcd_cde).took(135),
             Size::long_walk("W|INM|R", "ABC, ABD, ABC, many walks", abc_abd_abc).took(62),
         ],
         mutants: vec![
-            Mutant::rule(
-                Flaw::ServesOlderLo,
-                Size::breadth_first("W|R", "A, then B", results_only),
-            ),
-            Mutant::rule(
-                Flaw::AnswersKeptAcrossViews,
-                Size::breadth_first("W|R", "A, then B", results_only),
-            ),
-            Mutant::rule(
-                Flaw::ReadOfOldest,
-                Size::breadth_first("W;R", "A, then B", results_only),
-            ),
+            Mutant::rule(Flaw::ServesOlderLo, Size::breadth_first("W|R", "A, then B", results_only)),
+            Mutant::rule(Flaw::AnswersKeptAcrossViews, Size::breadth_first("W|R", "A, then B", results_only)),
+            Mutant::rule(Flaw::ReadOfOldest, Size::breadth_first("W;R", "A, then B", results_only)),
             Mutant::rule(
                 Flaw::ProposalKeptAcrossViews,
                 Size::breadth_first("W|INM;R", "A, then B, syncs copy below promises", syncs_ignore_promises),
             ),
-            Mutant::rule(
-                Flaw::SyncJoins,
-                Size::deep_walk("W|INM|R", "ABC, then BCD", abc_then_bcd),
-            ),
-            Mutant::rule(
-                Flaw::SyncIgnoresPromises,
-                Size::deep_walk("W|INM|RR", "ABC, then BCD", abc_then_bcd),
-            ),
+            Mutant::rule(Flaw::SyncJoins, Size::deep_walk("W|INM|R", "ABC, then BCD", abc_then_bcd)),
+            Mutant::rule(Flaw::SyncIgnoresPromises, Size::deep_walk("W|INM|RR", "ABC, then BCD", abc_then_bcd)),
             Mutant::rule(
                 Flaw::ComparedWithoutPromises,
                 Size::deep_walk("W|INM|RR", "ABC, then BCD, syncs compare first", |world| {
@@ -248,17 +210,12 @@ pub(crate) fn once(world: &mut World, configure: fn(&mut World)) {
 pub(crate) fn available(world: &mut World, configure: fn(&mut World)) {
     configure(world);
     world.mode = WriteMode::Available;
-    world.claims.push(Property::sometimes(
-        "a write retried, and was acknowledged",
-        has_retried,
-    ));
+    world.claims.push(Property::sometimes("a write retried, and was acknowledged", has_retried));
 }
 
 fn has_retried(world: &World, state: &State) -> bool {
     let entries = world.entries(state);
-    let mut writes = entries
-        .iter()
-        .filter(|entry| matches!(entry.kind, Kind::Write | Kind::Delete));
+    let mut writes = entries.iter().filter(|entry| matches!(entry.kind, Kind::Write | Kind::Delete));
     writes.any(|write| write.attempts > 1 && write.outcome == Some(Outcome::Wrote))
 }
 

@@ -29,36 +29,18 @@ pub(crate) fn claim() -> Claim {
             Size::walk("W;W@1", "ABC, then ADE, one row a page", 3_000, paged).took(1),
             Size::walk("W|INM", "AB, then BC, nodes crash", 6_000, ab_then_bc_with_crash).took(1),
             Size::small("W", "A, B, A, nodes crash", 50_774, a_b_a_with_crash).took(1),
-            Size::small("W|W", "available, A, then AB", 19_903, |world| {
-                available(world, a_then_ab)
-            })
-            .took(0),
-            Size::walk("W|W", "available, AB, A, AB, nodes crash", 6_000, |world| {
-                available(world, ab_a_ab_with_crash)
-            })
-            .took(1),
-            Size::walk(
-                "W;W@1|W@1",
-                "available, ABC, then ADE, one row a page",
-                3_000,
-                |world| available(world, paged),
-            )
-            .took(2),
-            Size::walk("W;W|IM", "available, ABC, BCD, CDE", 3_000, |world| {
-                available(world, abc_bcd_cde)
-            })
-            .took(2),
+            Size::small("W|W", "available, A, then AB", 19_903, |world| available(world, a_then_ab)).took(0),
+            Size::walk("W|W", "available, AB, A, AB, nodes crash", 6_000, |world| available(world, ab_a_ab_with_crash))
+                .took(1),
+            Size::walk("W;W@1|W@1", "available, ABC, then ADE, one row a page", 3_000, |world| available(world, paged))
+                .took(2),
+            Size::walk("W;W|IM", "available, ABC, BCD, CDE", 3_000, |world| available(world, abc_bcd_cde)).took(2),
             Size::long_breadth_first("W", "ABC, then BCD", abc_then_bcd).took(97),
             Size::large("INM", "AB, then BC", 5_599_438, ab_then_bc).took(527),
             Size::long_strides("INM", "AB, then BC, in strides", None, ab_then_bc),
             Size::long_strides("W", "ABC, then BCD, in strides", None, abc_then_bcd_one_settler),
             Size::long_strides("W", "ABC, then ADE, in strides", None, abc_then_ade_one_settler),
-            Size::long_walk(
-                "W|INM",
-                "ABC, then BCD, nodes crash, many walks",
-                abc_then_bcd_with_crash,
-            )
-            .took(46),
+            Size::long_walk("W|INM", "ABC, then BCD, nodes crash, many walks", abc_then_bcd_with_crash).took(46),
         ],
         mutants: vec![
             mutant_in_abc_then_bcd(Flaw::NoViewOnRequests),
@@ -81,25 +63,13 @@ pub(crate) fn claim() -> Claim {
             mutant_in_abc_then_bcd(Flaw::SyncFromOne),
             Mutant::rule(Flaw::SyncSkipsOlder, Size::deep_walk("W", "ABC, BCD, CDE", abc_bcd_cde)),
             mutant_in_abc_then_bcd(Flaw::SyncOfNothing),
-            Mutant::rule(
-                Flaw::PullsKeptAcrossViews,
-                Size::deep_walk("W", "ABC, BCD, CDE", abc_bcd_cde),
-            ),
-            Mutant::rule(
-                Flaw::SyncCutShort,
-                Size::deep_walk("W;W@1", "ABC, then ADE, one row a page", paged),
-            ),
+            Mutant::rule(Flaw::PullsKeptAcrossViews, Size::deep_walk("W", "ABC, BCD, CDE", abc_bcd_cde)),
+            Mutant::rule(Flaw::SyncCutShort, Size::deep_walk("W;W@1", "ABC, then ADE, one row a page", paged)),
             mutant_in_abc_then_bcd(Flaw::RetiresEarly),
             mutant_in_abc_then_bcd(Flaw::RetiresAlone),
             Mutant::rule(Flaw::DropsEarly, Size::deep_walk("W", "ABC, then ADE", abc_then_ade)),
-            Mutant::rule(
-                Flaw::DropsUnretired,
-                Size::deep_walk("W", "ABC, then ADE", abc_then_ade),
-            ),
-            Mutant::rule(
-                Flaw::ReadmitsAfterGap,
-                Size::deep_walk("W", "ABC, ABD, ABC", abc_abd_abc),
-            ),
+            Mutant::rule(Flaw::DropsUnretired, Size::deep_walk("W", "ABC, then ADE", abc_then_ade)),
+            Mutant::rule(Flaw::ReadmitsAfterGap, Size::deep_walk("W", "ABC, ABD, ABC", abc_abd_abc)),
             Mutant::configured(
                 "fence-not-durable",
                 "a source replies to a pull only after the view of that pull is durable",
@@ -191,7 +161,5 @@ fn lost_disk(world: &mut World) {
 fn corrupt_disk(world: &mut World) {
     abc_then_bcd(world);
     world.disk_loss = DiskLoss::Noticed;
-    world
-        .claims
-        .retain(|property| !["I2", "I3", "I4", "I6"].contains(&property.name));
+    world.claims.retain(|property| !["I2", "I3", "I4", "I6"].contains(&property.name));
 }

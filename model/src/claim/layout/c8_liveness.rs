@@ -29,39 +29,20 @@ pub(crate) fn claim() -> Claim {
             .took(2),
             Size::walk("W|INM", "ABC, then ADE, C and E dead", 400, abc_then_ade).took(2),
             Size::walk("W|DROP", "ABC, then BCD", 150, deleting).took(6),
-            Size::walk(
-                "W;DEL|INM",
-                "ABC, then ADE, C and E dead, tombstones are forgotten",
-                400,
-                purging,
-            )
-            .took(4),
+            Size::walk("W;DEL|INM", "ABC, then ADE, C and E dead, tombstones are forgotten", 400, purging).took(4),
             Size::long_strides("W", "ABC, then BCD, B dead", 28_389, abc_then_bcd_one_settler).took(12),
             Size::long_walk("INM;R@1", "ABC, then BCD, B dead, many walks", abc_then_bcd).took(164),
         ],
         mutants: vec![
-            Mutant::rule(
-                Flaw::SyncNeverSettles,
-                Size::deep_walk("INM;R@1", "ABC, then BCD, B dead", abc_then_bcd),
-            ),
-            Mutant::rule(
-                Flaw::GatedRowNotPulledAgain,
-                Size::deep_walk("W|DROP", "ABC, then BCD", deleting).seeded(9),
-            ),
+            Mutant::rule(Flaw::SyncNeverSettles, Size::deep_walk("INM;R@1", "ABC, then BCD, B dead", abc_then_bcd)),
+            Mutant::rule(Flaw::GatedRowNotPulledAgain, Size::deep_walk("W|DROP", "ABC, then BCD", deleting).seeded(9)),
             Mutant::configured(
                 "row-of-gone-bucket-waits",
                 "a row that cannot be settled because of a closed gate is skipped once its bucket is deleted",
-                Size::deep_walk(
-                    "W|DROP",
-                    "ABC, then BCD, syncs cannot learn of the deletion",
-                    deletion_not_visible,
-                )
-                .seeded(0),
+                Size::deep_walk("W|DROP", "ABC, then BCD, syncs cannot learn of the deletion", deletion_not_visible)
+                    .seeded(0),
             ),
-            Mutant::rule(
-                Flaw::RetiresWithAll,
-                Size::deep_walk("W", "ABC, then BCD, B dead", abc_then_bcd),
-            ),
+            Mutant::rule(Flaw::RetiresWithAll, Size::deep_walk("W", "ABC, then BCD, B dead", abc_then_bcd)),
         ],
     }
 }
@@ -69,9 +50,7 @@ pub(crate) fn claim() -> Claim {
 fn with_liveness(world: &mut World, layouts: &[&[u8]]) {
     configure_layouts(world, layouts);
     world.mode = WriteMode::Available;
-    world
-        .claims
-        .push(Property::always("the transition finishes", transition_finishes));
+    world.claims.push(Property::always("the transition finishes", transition_finishes));
 }
 
 fn a_then_b(world: &mut World) {

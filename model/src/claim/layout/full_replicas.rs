@@ -28,9 +28,7 @@ pub(crate) fn claim() -> Claim {
         sizes: vec![
             Size::small("W;R", EITHER_FILLS, 17_508, a_then_b),
             Size::walk("W|INM|RR", "ABC, then BCD, any fills", 300, abc_then_bcd),
-            Size::walk("W;R|DEL;R|W", "once AB-, ABC, then BCD, any fills", 300, |world| {
-                once(world, abc_then_bcd)
-            }),
+            Size::walk("W;R|DEL;R|W", "once AB-, ABC, then BCD, any fills", 300, |world| once(world, abc_then_bcd)),
             Size::walk("W;LIST|DROP", "ABC, then BCD, any fills", 200, abc_then_bcd),
             Size::walk("INM;R|IM|W", "ABC, BCD, CDE, any fills", 200, |world| {
                 filling(world, &[&[0, 1, 2], &[1, 2, 3], &[2, 3, 4]], &[0, 1, 2, 3, 4]);
@@ -38,21 +36,11 @@ pub(crate) fn claim() -> Claim {
             Size::walk("W|DEL;R;INM", "AB, then BC, A fills, purges", 400, |world| {
                 purging(world, &[&[0, 1], &[1, 2]]);
             }),
-            Size::walk("W;DEL;R|IM", "ABC, then ADE, A fills, purges", 250, |world| {
-                purging(world, &ABC_THEN_ADE)
-            }),
-            Size::walk("W|INM;R", "ABC, then BCD, A dead, B fills", 60, |world| {
-                with_dead(world, &ABC_THEN_BCD, 0)
-            }),
-            Size::walk("W|INM", "ABC, then ADE, C dead, B fills", 25, |world| {
-                with_dead(world, &ABC_THEN_ADE, 2)
-            }),
+            Size::walk("W;DEL;R|IM", "ABC, then ADE, A fills, purges", 250, |world| purging(world, &ABC_THEN_ADE)),
+            Size::walk("W|INM;R", "ABC, then BCD, A dead, B fills", 60, |world| with_dead(world, &ABC_THEN_BCD, 0)),
+            Size::walk("W|INM", "ABC, then ADE, C dead, B fills", 25, |world| with_dead(world, &ABC_THEN_ADE, 2)),
         ],
-        mutants: vec![
-            mutant(Flaw::UnstoredVoteCounts),
-            mutant(Flaw::SetAsideRowSkipped),
-            joint_mutant,
-        ],
+        mutants: vec![mutant(Flaw::UnstoredVoteCounts), mutant(Flaw::SetAsideRowSkipped), joint_mutant],
     };
     claim.sizes.extend(joint_sizes);
     claim
@@ -62,13 +50,10 @@ fn filling(world: &mut World, layouts: &[&[u8]], small_disks: &[u8]) {
     configure_layouts(world, layouts);
     (world.disk_loss, world.small_disks) = (DiskLoss::Full, small_disks.to_vec());
     (world.mode, world.clocks, world.retries) = (WriteMode::Available, Clocks::AnyOrder, 2);
-    world.claims.push(Property::sometimes(
-        "a sync counts an unstored vote",
-        |_, state: &State| {
-            let mut slots = state.columns.iter().flat_map(|column| &column.slots);
-            slots.any(|slot| matches!(slot, Slot::Replied(CallReply::Unstored(_))))
-        },
-    ));
+    world.claims.push(Property::sometimes("a sync counts an unstored vote", |_, state: &State| {
+        let mut slots = state.columns.iter().flat_map(|column| &column.slots);
+        slots.any(|slot| matches!(slot, Slot::Replied(CallReply::Unstored(_))))
+    }));
 }
 
 fn a_then_b(world: &mut World) {
@@ -85,15 +70,11 @@ fn purging(world: &mut World, layouts: &[&[u8]]) {
     world.collection = Collection::On;
     world
         .claims
-        .push(Property::sometimes("a tombstone is purged", |_, state: &State| {
-            !state.ghost.forgotten.is_empty()
-        }));
+        .push(Property::sometimes("a tombstone is purged", |_, state: &State| !state.ghost.forgotten.is_empty()));
 }
 
 fn with_dead(world: &mut World, layouts: &[&[u8]], dead: u8) {
     filling(world, layouts, &[1]);
     world.dead = vec![dead];
-    world
-        .claims
-        .push(Property::always("the transition finishes", transition_finishes));
+    world.claims.push(Property::always("the transition finishes", transition_finishes));
 }

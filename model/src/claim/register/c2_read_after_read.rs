@@ -27,10 +27,7 @@ pub(crate) fn claim() -> Claim {
         ],
         mutants: vec![
             Mutant::rule(Flaw::NoWriteBack, Size::breadth_first("W|RR", "strict", strict)),
-            Mutant::rule(
-                Flaw::WriteBackBelowQuorum,
-                Size::breadth_first("W|RR", "strict", strict),
-            ),
+            Mutant::rule(Flaw::WriteBackBelowQuorum, Size::breadth_first("W|RR", "strict", strict)),
         ],
     }
 }
@@ -39,11 +36,7 @@ fn strict(world: &mut World) {
     world.mode = WriteMode::Strict;
     world.witness = Witness::AfterReads;
     world.claims = vec![Property::sometimes("both reads found a write", |_, state: &State| {
-        state
-            .outcomes()
-            .filter(|outcome| matches!(outcome, Outcome::Found(Some(_))))
-            .count()
-            == 2
+        state.outcomes().filter(|outcome| matches!(outcome, Outcome::Found(Some(_)))).count() == 2
     })];
 }
 

@@ -35,10 +35,7 @@ pub(crate) fn claim() -> Claim {
                 contended(world);
                 world.disks = Disks::Grouped { crashes: 1 };
             }),
-            Size {
-                replicas: 5,
-                ..Size::walk("W;R|W;R|R", "once AB-", 2_000, contended)
-            },
+            Size { replicas: 5, ..Size::walk("W;R|W;R|R", "once AB-", 2_000, contended) },
             Size::large("W|R;W;R", "once AB, clocks in order", 227_348, |world| {
                 once(world, "AB");
                 world.clocks = Clocks::InOrder;
@@ -66,10 +63,7 @@ pub(crate) fn claim() -> Claim {
                 Flaw::ResentRejectionCounts,
                 Size::breadth_first("W|R;W;R", "once AB, two replicas, resends", two_replicas),
             ),
-            Mutant::rule(
-                Flaw::StrictWriteRetries,
-                Size::breadth_first("W|R;W;R", "strict, clocks in order", ordered),
-            ),
+            Mutant::rule(Flaw::StrictWriteRetries, Size::breadth_first("W|R;W;R", "strict, clocks in order", ordered)),
             Mutant::rule(Flaw::GoesBack, Size::breadth_first("W|W|R", "strict", strict)),
             Mutant::configured(
                 "stamp-reused",
@@ -83,16 +77,11 @@ pub(crate) fn claim() -> Claim {
 /// Makes the writes those of clients with these near replicas. Some write must succeed under its second stamp.
 pub(crate) fn once(world: &mut World, near: &str) {
     world.write_once(near);
-    world.claims.push(Property::sometimes(
-        "a retried write succeeds",
-        |world: &World, state| {
-            let mut writes = world
-                .entries(state)
-                .into_iter()
-                .filter(|entry| matches!(entry.kind, Kind::Write | Kind::Delete));
-            writes.any(|write| write.attempts > 1 && write.outcome == Some(Outcome::Wrote))
-        },
-    ));
+    world.claims.push(Property::sometimes("a retried write succeeds", |world: &World, state| {
+        let mut writes =
+            world.entries(state).into_iter().filter(|entry| matches!(entry.kind, Kind::Write | Kind::Delete));
+        writes.any(|write| write.attempts > 1 && write.outcome == Some(Outcome::Wrote))
+    }));
 }
 
 /// As [`once`] for two clients on replicas and one on a gateway, with skewed clocks, resends and three stamps each.

@@ -22,13 +22,7 @@ pub(crate) fn claim() -> Claim {
              docs/design/register.md",
         sizes: vec![
             Size::small("W|INM", "available", 11_693, available).took(0),
-            Size::small(
-                "W|INM",
-                "available, stamps of retries close or far",
-                43_364,
-                close_or_far_stamps,
-            )
-            .took(1),
+            Size::small("W|INM", "available, stamps of retries close or far", 43_364, close_or_far_stamps).took(1),
             Size::small("W|INM", "once A-", 30_784, |world| once(world, "A-")),
             Size::walk("W;R|DEL;INM|IM;R", "once AB-, resends", 2_000, contended),
             Size::small("INM|R", "answers repeated", 734, resent).took(0),
@@ -42,19 +36,12 @@ pub(crate) fn claim() -> Claim {
             Size::long_breadth_first("W|IM|R", "available, clocks in order", ordered_available),
             Size::long_breadth_first("W|INM|R", "available, clocks in order", ordered_available),
             Size::long_breadth_first("W|INM|RR", "strict, clocks in order", ordered),
-            Size::long_breadth_first(
-                "W|INM|R",
-                "strict, clocks in order, replicas repair each other",
-                guarded_repair,
-            ),
+            Size::long_breadth_first("W|INM|R", "strict, clocks in order, replicas repair each other", guarded_repair),
             Size::long_breadth_first("DEL|INM|R", "strict", strict),
             Size::five_replicas("W|INM|RR", "available", available),
         ],
         mutants: vec![
-            Mutant::rule(
-                Flaw::WriteIgnoresPromise,
-                Size::breadth_first("W|INM|R", "strict, clocks in order", ordered),
-            ),
+            Mutant::rule(Flaw::WriteIgnoresPromise, Size::breadth_first("W|INM|R", "strict, clocks in order", ordered)),
             Mutant::rule(
                 Flaw::WriteBackIgnoresPromise,
                 Size::deep_walk("W|INM|RR", "strict, clocks in order", ordered),

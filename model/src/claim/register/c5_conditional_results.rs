@@ -23,13 +23,7 @@ pub(crate) fn claim() -> Claim {
         sizes: vec![
             Size::small("INM|INM", "one retry", 91_592, retrying).took(2),
             Size::small("INM|IM", "one retry", 25_999, retrying).took(1),
-            Size::small(
-                "INM|AGAIN0",
-                "one retry, one operation at two coordinators",
-                54_916,
-                two_coordinators,
-            )
-            .took(1),
+            Size::small("INM|AGAIN0", "one retry, one operation at two coordinators", 54_916, two_coordinators).took(1),
             Size::walk("W;IM|R", "no rival, two retries, walks", 3_000, uncontended).took(0),
             Size::large("W;IM|R", "no rival, two retries", 682_205, uncontended).took(14),
             Size::large("INM|INM", "two retries", 1_666_616, two_retries),
@@ -43,34 +37,13 @@ pub(crate) fn claim() -> Claim {
             Size::five_replicas("INM|INM|INM", "one retry", retrying),
         ],
         mutants: vec![
-            Mutant::rule(
-                Flaw::AcceptIgnoresPromise,
-                Size::breadth_first("INM|INM", "one retry", retrying),
-            ),
-            Mutant::rule(
-                Flaw::PrepareBelowQuorum,
-                Size::breadth_first("INM|INM", "one retry", retrying),
-            ),
-            Mutant::rule(
-                Flaw::RefusesUnsettled,
-                Size::breadth_first("W|INM|R", "strict, clocks in order", strict),
-            ),
-            Mutant::rule(
-                Flaw::ForgetsOwnProposal,
-                Size::breadth_first("INM|INM", "one retry", retrying),
-            ),
-            Mutant::rule(
-                Flaw::RepeatsReplacedProposal,
-                Size::breadth_first("INM|IM", "one retry", retrying),
-            ),
-            Mutant::rule(
-                Flaw::SettleRenames,
-                Size::breadth_first("INM|INM", "one retry", retrying),
-            ),
-            Mutant::rule(
-                Flaw::SettledLooksNew,
-                Size::breadth_first("W;IM|R", "no rival, two retries", uncontended),
-            ),
+            Mutant::rule(Flaw::AcceptIgnoresPromise, Size::breadth_first("INM|INM", "one retry", retrying)),
+            Mutant::rule(Flaw::PrepareBelowQuorum, Size::breadth_first("INM|INM", "one retry", retrying)),
+            Mutant::rule(Flaw::RefusesUnsettled, Size::breadth_first("W|INM|R", "strict, clocks in order", strict)),
+            Mutant::rule(Flaw::ForgetsOwnProposal, Size::breadth_first("INM|INM", "one retry", retrying)),
+            Mutant::rule(Flaw::RepeatsReplacedProposal, Size::breadth_first("INM|IM", "one retry", retrying)),
+            Mutant::rule(Flaw::SettleRenames, Size::breadth_first("INM|INM", "one retry", retrying)),
+            Mutant::rule(Flaw::SettledLooksNew, Size::breadth_first("W;IM|R", "no rival, two retries", uncontended)),
         ],
     }
 }
@@ -86,9 +59,8 @@ fn uncontended(world: &mut World) {
     world.retries = 2;
     world.clocks = Clocks::InOrder;
     world.deadlines = Deadlines::Never;
-    world.claims = vec![Property::always(
-        "only a competing write causes a conflict",
-        |world: &World, state: &State| {
+    world.claims =
+        vec![Property::always("only a competing write causes a conflict", |world: &World, state: &State| {
             let has_conflict = |op: &Op| match &op.progress {
                 Progress::Responded { outcome, attempts, .. } => {
                     *outcome == Outcome::Unknown && *attempts <= world.retries
@@ -96,8 +68,7 @@ fn uncontended(world: &mut World) {
                 Progress::Waiting | Progress::Running(_) => false,
             };
             !state.ops.iter().any(has_conflict)
-        },
-    )];
+        })];
 }
 
 fn two_coordinators(world: &mut World) {

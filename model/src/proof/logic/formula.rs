@@ -147,11 +147,7 @@ impl Formula {
 
     /// The variables of the outermost operator, if it is a quantifier.
     pub fn bound(&self) -> &[Variable] {
-        if let Formula::Forall(variables, _) | Formula::Exists(variables, _) = self {
-            variables
-        } else {
-            &[]
-        }
+        if let Formula::Forall(variables, _) | Formula::Exists(variables, _) = self { variables } else { &[] }
     }
 
     /// Whether the formula or any part of it satisfies `test`.
@@ -170,9 +166,7 @@ impl Formula {
             return BTreeSet::from([*variable]);
         }
         let operand_variables = self.operands().iter().flat_map(Formula::free);
-        operand_variables
-            .filter(|variable| !self.bound().contains(variable))
-            .collect()
+        operand_variables.filter(|variable| !self.bound().contains(variable)).collect()
     }
 
     /// The premises of the implications that a closed formula asserts, as closed formulas. If a premise is never true,
@@ -199,11 +193,7 @@ impl Formula {
     /// Quantifies the free upper-case variables universally.
     pub(super) fn closed(self) -> Formula {
         let capitals: Vec<Variable> = self.free().into_iter().filter(|free| !free.is_parameter()).collect();
-        if capitals.is_empty() {
-            self
-        } else {
-            Formula::Forall(capitals, Box::new(self))
-        }
+        if capitals.is_empty() { self } else { Formula::Forall(capitals, Box::new(self)) }
     }
 
     /// Replaces variables with terms. Fails with the variable that a quantifier would capture or shadow.

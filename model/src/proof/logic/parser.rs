@@ -14,12 +14,8 @@ pub(super) type Definitions = BTreeMap<String, (Vec<Variable>, Formula)>;
 type Connective = fn(Box<[Formula; 2]>) -> Formula;
 
 /// The binary connectives, from the weakest to the strongest. All associate to the right.
-const CONNECTIVES: [(&str, Connective); 4] = [
-    ("<->", Formula::Equal),
-    ("->", Formula::Implies),
-    ("|", Formula::Or),
-    ("&", Formula::And),
-];
+const CONNECTIVES: [(&str, Connective); 4] =
+    [("<->", Formula::Equal), ("->", Formula::Implies), ("|", Formula::Or), ("&", Formula::And)];
 
 /// A recursive-descent parser for the rest of one declaration.
 pub(super) struct Parser<'a> {
@@ -30,11 +26,7 @@ pub(super) struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     pub(super) fn new(text: &'a str, symbols: &'a [Symbol], definitions: &'a Definitions) -> Self {
-        Parser {
-            rest: text.trim_start(),
-            symbols,
-            definitions,
-        }
+        Parser { rest: text.trim_start(), symbols, definitions }
     }
 
     /// The next token, which is empty at the end.
@@ -67,11 +59,7 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn expect(&mut self, token: &str) -> Parsed<()> {
-        if self.accept(token) {
-            Ok(())
-        } else {
-            Err(self.unexpected(&format!("`{token}`")))
-        }
+        if self.accept(token) { Ok(()) } else { Err(self.unexpected(&format!("`{token}`"))) }
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -95,11 +83,7 @@ impl<'a> Parser<'a> {
 
     /// An optional list of distinct variables in parentheses.
     pub(super) fn parameters(&mut self) -> Parsed<Vec<Variable>> {
-        if self.accept("(") {
-            self.variables(")")
-        } else {
-            Ok(Vec::new())
-        }
+        if self.accept("(") { self.variables(")") } else { Ok(Vec::new()) }
     }
 
     fn variables(&mut self, end: &str) -> Parsed<Vec<Variable>> {
@@ -155,10 +139,7 @@ impl<'a> Parser<'a> {
             let (operator, right, sort) = (self.advance(), self.atom()?, self.sort(&left));
             self.check(&right, sort)?;
             if operator.starts_with('<') && !Sort::ORDERED.iter().any(|(ordered, _)| *ordered == sort) {
-                return Err(format!(
-                    "`{operator}` compares stamps or layouts, not a {}",
-                    sort.name()
-                ));
+                return Err(format!("`{operator}` compares stamps or layouts, not a {}", sort.name()));
             }
             let not = |formula| Formula::Not(Box::new(formula));
             parts.push(match operator {

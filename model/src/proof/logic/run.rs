@@ -82,11 +82,7 @@ impl<'a> Run<'a> {
         arguments: &[(Variable, u64)],
     ) -> Result<(), Rejection> {
         let action = self.system.actions.iter().find(|action| action.name == name);
-        let accepts = |action: &&Action| {
-            arguments
-                .iter()
-                .all(|(variable, _)| action.parameters.contains(variable))
-        };
+        let accepts = |action: &&Action| arguments.iter().all(|(variable, _)| action.parameters.contains(variable));
         let action = action.filter(accepts).ok_or(Rejection::Unknown)?;
         let mut unbound = action.parameters.clone();
         unbound.retain(|parameter| arguments.iter().all(|(variable, _)| variable != parameter));
@@ -136,12 +132,7 @@ impl<'a> Run<'a> {
     where
         'a: 's,
     {
-        Evaluator {
-            system: self.system,
-            structure,
-            bindings,
-            arguments: Vec::new(),
-        }
+        Evaluator { system: self.system, structure, bindings, arguments: Vec::new() }
     }
 }
 

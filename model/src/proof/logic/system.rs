@@ -121,9 +121,7 @@ impl System {
             kind: Kind::Fixed,
         }));
         for (line, declaration) in declarations(text) {
-            system
-                .declare(&declaration)
-                .map_err(|error| format!("line {line}: {error}"))?;
+            system.declare(&declaration).map_err(|error| format!("line {line}: {error}"))?;
         }
         if system.theorems.is_empty() {
             return Err("there is no theorem to prove".to_owned());
@@ -161,11 +159,7 @@ impl System {
             }
             other => return Err(format!("`{other}` is not a keyword")),
         }
-        if parser.is_finished() {
-            Ok(())
-        } else {
-            Err(parser.unexpected("the end of the declaration"))
-        }
+        if parser.is_finished() { Ok(()) } else { Err(parser.unexpected("the end of the declaration")) }
     }
 
     fn new_name(&self, parser: &mut Parser<'_>) -> Parsed<String> {
@@ -191,12 +185,7 @@ impl System {
             check_value(&value, &pattern)?;
             self.initial.push(Update { symbol, pattern, value });
         }
-        self.symbols.push(Symbol {
-            name,
-            arguments,
-            result,
-            kind,
-        });
+        self.symbols.push(Symbol { name, arguments, result, kind });
         Ok(())
     }
 
@@ -263,13 +252,7 @@ impl System {
         if let Some(capital) = parameters.iter().find(|variable| !variable.is_parameter()) {
             return Err(format!("the parameter `{capital}` must be in lower case"));
         }
-        self.actions.push(Action {
-            name,
-            parameters,
-            lets: Vec::new(),
-            guards: Vec::new(),
-            updates: Vec::new(),
-        });
+        self.actions.push(Action { name, parameters, lets: Vec::new(), guards: Vec::new(), updates: Vec::new() });
         Ok(())
     }
 }

@@ -23,11 +23,8 @@ impl System {
     /// Returns a system without actions that is satisfiable if and only if some execution of at most `steps` steps ends
     /// in a state in which the closed formula `goal` holds.
     pub(crate) fn unrolled(&self, steps: usize, goal: &Formula) -> System {
-        let mut unrolling = Unrolling {
-            system: self,
-            result: System::default(),
-            state: (0..self.symbols.len()).collect(),
-        };
+        let mut unrolling =
+            Unrolling { system: self, result: System::default(), state: (0..self.symbols.len()).collect() };
         (unrolling.result.symbols, unrolling.result.axioms) = (self.symbols.clone(), self.axioms.clone());
         for initial in &self.initial {
             let equation = equal(application(initial.symbol, &initial.pattern), initial.value.clone());
@@ -120,12 +117,7 @@ impl Unrolling<'_> {
     }
 
     fn constant(&mut self, name: String, result: Sort) -> Formula {
-        let symbol = Symbol {
-            name,
-            arguments: Vec::new(),
-            result,
-            kind: Kind::Fixed,
-        };
+        let symbol = Symbol { name, arguments: Vec::new(), result, kind: Kind::Fixed };
         application(self.declare(symbol), &[])
     }
 

@@ -170,10 +170,7 @@ fn check_guards(out: &mut impl Write, system: &System, mut session: Session) -> 
                 }
             }
             let name = format!("{}.{}", action.name, guard.name);
-            writeln!(
-                out,
-                "    FAILED without {name}: z3 found no counterexample; the guard may be redundant"
-            )?;
+            writeln!(out, "    FAILED without {name}: z3 found no counterexample; the guard may be redundant")?;
         }
     }
     writeln!(out, "    the proof needs {needed} of {total} guards")?;
@@ -181,9 +178,5 @@ fn check_guards(out: &mut impl Write, system: &System, mut session: Session) -> 
 }
 
 fn to_outcome(succeeded: bool) -> Outcome {
-    if succeeded {
-        Outcome::AsClaimed
-    } else {
-        Outcome::Otherwise
-    }
+    if succeeded { Outcome::AsClaimed } else { Outcome::Otherwise }
 }

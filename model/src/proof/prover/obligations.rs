@@ -15,26 +15,15 @@ pub(super) fn all(system: &System) -> Vec<Obligation<'_>> {
     let mut obligations = Vec::new();
     let mut add = |name, query| obligations.push(Obligation { name, query });
     for invariant in &system.invariants {
-        let query = Query {
-            updates: &system.initial,
-            ..implication(system, Vec::new(), vec![&invariant.formula])
-        };
+        let query = Query { updates: &system.initial, ..implication(system, Vec::new(), vec![&invariant.formula]) };
         add(format!("{} holds initially", invariant.name), query);
     }
     for action in &system.actions {
-        for invariant in system
-            .invariants
-            .iter()
-            .filter(|invariant| action.affects(&invariant.formula))
-        {
+        for invariant in system.invariants.iter().filter(|invariant| action.affects(&invariant.formula)) {
             let key = format!("{} {}", action.name, invariant.name);
             let usable = system.invariants.iter().chain(&system.lemmas);
             let mut assumptions = vec![&invariant.formula];
-            assumptions.extend(premises(
-                system,
-                &key,
-                usable.filter(|fact| fact.name != invariant.name),
-            ));
+            assumptions.extend(premises(system, &key, usable.filter(|fact| fact.name != invariant.name)));
             let query = step(system, action, None, assumptions, vec![&invariant.formula]);
             add(format!("{} preserves {}", action.name, invariant.name), query);
         }
@@ -51,19 +40,13 @@ pub(super) fn all(system: &System) -> Vec<Obligation<'_>> {
 pub(super) fn without_guard<'a>(system: &'a System, action: &'a Action, guard: &str, bounds: Bounds) -> Query<'a> {
     let invariants = || system.invariants.iter().map(|invariant| &invariant.formula);
     let goals = invariants().filter(|invariant| action.affects(invariant)).collect();
-    Query {
-        bounds: Some(bounds),
-        ..step(system, action, Some(guard), invariants().collect(), goals)
-    }
+    Query { bounds: Some(bounds), ..step(system, action, Some(guard), invariants().collect(), goals) }
 }
 
 /// A query that is satisfiable if the axioms of a system have a model within the bounds.
 pub(super) fn satisfiable(system: &System, bounds: Bounds) -> Query<'_> {
     static FALSE: Formula = Formula::Literal(false);
-    Query {
-        bounds: Some(bounds),
-        ..implication(system, Vec::new(), vec![&FALSE])
-    }
+    Query { bounds: Some(bounds), ..implication(system, Vec::new(), vec![&FALSE]) }
 }
 
 /// The usable facts, or those of them that a `using` line names.
@@ -82,20 +65,9 @@ fn step<'a>(
 ) -> Query<'a> {
     let guards = action.guards.iter().filter(|guard| Some(&*guard.name) != removed);
     assumptions.extend(action.lets.iter().chain(guards.map(|guard| &guard.formula)));
-    Query {
-        parameters: &action.parameters,
-        updates: &action.updates,
-        ..implication(system, assumptions, goals)
-    }
+    Query { parameters: &action.parameters, updates: &action.updates, ..implication(system, assumptions, goals) }
 }
 
 fn implication<'a>(system: &'a System, assumptions: Vec<&'a Formula>, goals: Vec<&'a Formula>) -> Query<'a> {
-    Query {
-        system,
-        parameters: &[],
-        assumptions,
-        updates: &[],
-        goals,
-        bounds: None,
-    }
+    Query { system, parameters: &[], assumptions, updates: &[], goals, bounds: None }
 }

@@ -31,12 +31,7 @@ struct Printer<'a, 'f> {
 impl Display for Query<'_> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         self.declarations(out)?;
-        let mut printer = Printer {
-            out,
-            query: self,
-            updates: &[],
-            elements: Vec::new(),
-        };
+        let mut printer = Printer { out, query: self, updates: &[], elements: Vec::new() };
         for update in self.updates {
             printer.definition(update)?;
         }
@@ -80,11 +75,7 @@ impl Query<'_> {
         for parameter in self.parameters {
             writeln!(out, "(declare-const {parameter} {})", smt_sort(parameter.sort()))?;
         }
-        for (sort, size) in Sort::DOMAINS
-            .map(smt_sort)
-            .iter()
-            .zip(self.bounds.into_iter().flatten())
-        {
+        for (sort, size) in Sort::DOMAINS.map(smt_sort).iter().zip(self.bounds.into_iter().flatten()) {
             let mut cases = String::new();
             for index in 0..size {
                 writeln!(out, "(declare-const {sort}{index} {sort})")?;
@@ -190,9 +181,5 @@ impl Printer<'_, '_> {
 
 /// The name of a sort in SMT-LIB. The suffix avoids the solvers' built-in names.
 fn smt_sort(sort: Sort) -> String {
-    if sort == Sort::Bool {
-        "Bool".to_owned()
-    } else {
-        format!("{}_", sort.name())
-    }
+    if sort == Sort::Bool { "Bool".to_owned() } else { format!("{}_", sort.name()) }
 }

@@ -44,19 +44,13 @@ impl fmt::Display for Violation {
 
 impl<'a> Execution<'a> {
     pub(super) fn new(system: &'a System, world: &World) -> Self {
-        Execution {
-            run: Run::new(system),
-            instance: Instance::new(world),
-        }
+        Execution { run: Run::new(system), instance: Instance::new(world) }
     }
 
     /// Takes the step `action`, with the parameters that the code determines.
     pub(super) fn step(&mut self, action: &str, parameters: &[(&str, u64)]) -> Checked {
         let variable = |name| Variable::parse(name).expect("parameters have valid names");
-        let bindings: Vec<_> = parameters
-            .iter()
-            .map(|(name, value)| (variable(name), *value))
-            .collect();
+        let bindings: Vec<_> = parameters.iter().map(|(name, value)| (variable(name), *value)).collect();
         for (_, stamp) in bindings.iter().filter(|(variable, _)| variable.sort() == Sort::Stamp) {
             self.instance.add_stamp(*stamp);
         }
@@ -69,10 +63,7 @@ impl<'a> Execution<'a> {
                     Rejection::Let => format!("a `let` of {action}"),
                     Rejection::Unknown => "the list of actions and their parameters".to_owned(),
                 },
-                detail: format!(
-                    "{action}({})",
-                    bindings.iter().map(describe).collect::<Vec<_>>().join(", ")
-                ),
+                detail: format!("{action}({})", bindings.iter().map(describe).collect::<Vec<_>>().join(", ")),
             }
         })
     }
@@ -225,12 +216,7 @@ impl<'a> Execution<'a> {
             Some(round) => round,
             None => self.start(purpose, view, Stamp::ZERO)?,
         };
-        if self
-            .round(round)
-            .replies
-            .iter()
-            .any(|earlier| earlier.node == reply.node)
-        {
+        if self.round(round).replies.iter().any(|earlier| earlier.node == reply.node) {
             return Ok(());
         }
         self.answer(round, reply)

@@ -56,18 +56,12 @@ impl<'a> Mapping<'a> {
         for layout in 1..u64::from(initial.decided) {
             execution.step("elect", &[("k", layout), ("e", layout + 1), ("c", 1)])?;
         }
-        Ok(Mapping {
-            key,
-            execution,
-            operations: vec![Operation::default(); initial.ops.len()],
-        })
+        Ok(Mapping { key, execution, operations: vec![Operation::default(); initial.ops.len()] })
     }
 
     /// Takes the abstract steps of a transition, and compares the resulting states.
     pub(super) fn follow(&mut self, transition: &Transition<'_>) -> Checked {
-        let Transition {
-            world, before, after, ..
-        } = *transition;
+        let Transition { world, before, after, .. } = *transition;
         self.action(transition)?;
         for op in 0..before.ops.len() {
             self.coordinator(transition, op)?;
@@ -94,11 +88,7 @@ impl<'a> Mapping<'a> {
         let Transition { before, after, .. } = *transition;
         let node_and_states = |column: u8| {
             let column = usize::from(column);
-            (
-                transition.nodes[column],
-                &*before.columns[column],
-                &*after.columns[column],
-            )
+            (transition.nodes[column], &*before.columns[column], &*after.columns[column])
         };
         match transition.action {
             Action::Deliver { op, column } | Action::Serve { op, column } => self.serve(transition, op, column),
@@ -133,13 +123,11 @@ impl<'a> Mapping<'a> {
             }
             Action::Forget { column, row } if Key(row) == self.key => {
                 let (node, old, _) = node_and_states(column);
-                self.execution
-                    .purge(node, old.layout_state.view, self.cell(old).ballot())
+                self.execution.purge(node, old.layout_state.view, self.cell(old).ballot())
             }
             Action::Forget { column, .. } | Action::ForgetOther { column } => {
                 let (node, _, new) = node_and_states(column);
-                self.execution
-                    .step("raise", &[("n", node), ("s", encode(new.watermark))])
+                self.execution.step("raise", &[("n", node), ("s", encode(new.watermark))])
             }
             Action::Report { .. } | Action::Inform { .. } | Action::Snapshot { .. } => Ok(()),
             Action::StragglerTimeout { .. } | Action::Restamp { .. } | Action::GiveUp { .. } => Ok(()),
@@ -204,10 +192,7 @@ impl<'a> Mapping<'a> {
         match call_reply {
             CallReply::Row(register::Reply::Row { accepted }) => cell.accepted = accepted,
             CallReply::Row(register::Reply::Accept) => cell.accepted = value_to_store(call).cloned(),
-            CallReply::Row(register::Reply::Promise {
-                accepted,
-                watermark: sent_watermark,
-            }) => {
+            CallReply::Row(register::Reply::Promise { accepted, watermark: sent_watermark }) => {
                 // A promise that reports a value omits the purge watermark, which the coordinator then ignores.
                 if accepted.is_none() {
                     watermark = sent_watermark;
@@ -295,11 +280,7 @@ impl<'a> Mapping<'a> {
         let Some(column) = transition.world.sync_column(op) else {
             return Ok(());
         };
-        let (node, old, new) = (
-            transition.nodes[column],
-            &from.columns[column],
-            &transition.after.columns[column],
-        );
+        let (node, old, new) = (transition.nodes[column], &from.columns[column], &transition.after.columns[column]);
         self.view(node, old.layout_state.view, new.layout_state.view)?;
         let copied = self.cell(new).ballot();
         if let Some(pull) = self.operations[op].pull
@@ -356,10 +337,7 @@ impl<'a> Mapping<'a> {
         };
         let round = self.latest(op, view)?;
         let stamp = match returned {
-            Some(object) => self
-                .execution
-                .round(round)
-                .newest(|reply| writer(reply.value.as_ref()) == object),
+            Some(object) => self.execution.round(round).newest(|reply| writer(reply.value.as_ref()) == object),
             None => call.and_then(value_to_store).map_or(Stamp::ZERO, |value| value.ballot),
         };
         self.execution.confirm(round, stamp)
@@ -376,11 +354,7 @@ impl<'a> Mapping<'a> {
     /// Maps the steps in which a sync raises its node's purge watermark, finishes or stops.
     fn sync(&mut self, transition: &Transition<'_>, op: usize, column: usize) -> Checked {
         let Transition { before, after, .. } = *transition;
-        let (node, old, new) = (
-            transition.nodes[column],
-            &before.columns[column],
-            &after.columns[column],
-        );
+        let (node, old, new) = (transition.nodes[column], &before.columns[column], &after.columns[column]);
         let raised_under = |state: &State| match &state.ops[op].progress {
             Progress::Running(running) if running.raised => Some(running.view),
             Progress::Running(_) | Progress::Waiting | Progress::Responded { .. } => None,
@@ -388,17 +362,11 @@ impl<'a> Mapping<'a> {
         if let Some(view) = raised_under(after).filter(|view| raised_under(before) != Some(*view)) {
             let round = self.latest(op, view)?;
             let sources = self.execution.round(round).senders(|_| true);
-            let parameters = [
-                ("r", round as u64),
-                ("n", node),
-                ("q", sources),
-                ("b", encode(new.watermark)),
-            ];
+            let parameters = [("r", round as u64), ("n", node), ("q", sources), ("b", encode(new.watermark))];
             self.execution.step("take_floors", &parameters)?;
         }
         if new.layout_state.synced > old.layout_state.synced {
-            self.execution
-                .sync(op, node, new.layout_state.view, self.cell(new).ballot())?;
+            self.execution.sync(op, node, new.layout_state.view, self.cell(new).ballot())?;
         }
         if after.ops[op].progress == Progress::Waiting && self.operations[op].pull.take().is_some() {
             self.execution.step("end_pull", &[("n", node)])?;
@@ -417,18 +385,13 @@ impl<'a> Mapping<'a> {
             ("synced", layout_state.synced.0),
         ];
         for (name, last) in layouts {
-            self.execution
-                .compare(name, node, Sort::Layout, |layout| layout <= last)?;
+            self.execution.compare(name, node, Sort::Layout, |layout| layout <= last)?;
         }
         // The abstract system keeps the rows that a node drops, and proves that they are never read.
         if layout_state.dropped != LayoutVersion::default() {
             return Ok(());
         }
-        for (name, last) in [
-            ("has", cell.ballot()),
-            ("promised", promise(cell)),
-            ("floor", replica.watermark),
-        ] {
+        for (name, last) in [("has", cell.ballot()), ("promised", promise(cell)), ("floor", replica.watermark)] {
             let last = encode(last);
             self.execution.instance.add_stamp(last);
             self.execution.compare(name, node, Sort::Stamp, |stamp| stamp <= last)?;

@@ -125,16 +125,8 @@ pub fn worlds(system: &System) -> Vec<(String, World)> {
 /// Searches the world of a mutant for a violation. Returns `None` if that world is outside the scope of the proof.
 pub fn check_mutant(system: &System, mutant: &Mutant) -> Option<Report> {
     // A breadth-first search gives the shortest counterexample, but only walks reach the deep ones.
-    let states = if matches!(mutant.size.search, Search::Nearest(_)) {
-        20_000
-    } else {
-        200
-    };
-    let limits = Limits {
-        states,
-        walks: 20_000,
-        audits: 0,
-    };
+    let states = if matches!(mutant.size.search, Search::Nearest(_)) { 20_000 } else { 200 };
+    let limits = Limits { states, walks: 20_000, audits: 0 };
     let world = mutant.world().filter(|world| is_in_scope(system, world))?;
     Some(check(system, mutant.name, &world, limits, &mut Premises::default()))
 }
@@ -145,11 +137,7 @@ fn check_sizes(
     worlds: &[(String, World)],
     arguments: &Arguments,
 ) -> io::Result<Outcome> {
-    let limits = Limits {
-        states: arguments.states,
-        walks: arguments.walks,
-        audits: 0,
-    };
+    let limits = Limits { states: arguments.states, walks: arguments.walks, audits: 0 };
     if limits.states + limits.walks == 0 {
         return Err(io::Error::other("nothing would be checked; raise --states or --walks"));
     }
@@ -170,11 +158,7 @@ fn check_sizes(
     let names = system.actions.iter().map(|action| &*action.name);
     let missing: Vec<&str> = names.filter(|name| !used.contains(*name)).collect();
     let (sizes, actions) = (worlds.len(), system.actions.len());
-    writeln!(
-        out,
-        "{transitions} transitions in {sizes} sizes used {} of {actions} actions",
-        used.len()
-    )?;
+    writeln!(out, "{transitions} transitions in {sizes} sizes used {} of {actions} actions", used.len())?;
     if !missing.is_empty() {
         writeln!(out, "not used: {}", missing.join(", "))?;
     }
@@ -224,15 +208,8 @@ fn check_all_mutants(out: &mut impl Write, systems: &[System]) -> io::Result<Out
         writeln!(out, "{name:<28} outside the proof: {property}")?;
     }
     let covered = mutants::COVERED.len();
-    writeln!(
-        out,
-        "{caught} of {covered} mutants within the scope of the proof violate their guard"
-    )?;
-    Ok(if caught == covered {
-        Outcome::AsClaimed
-    } else {
-        Outcome::Otherwise
-    })
+    writeln!(out, "{caught} of {covered} mutants within the scope of the proof violate their guard")?;
+    Ok(if caught == covered { Outcome::AsClaimed } else { Outcome::Otherwise })
 }
 
 fn check_one_mutant(
@@ -254,11 +231,7 @@ fn check_one_mutant(
 
 fn find_mutant(name: &str) -> io::Result<Mutant> {
     let mut all = claim::all().into_iter().flat_map(|claim| claim.mutants);
-    let unknown = || {
-        io::Error::other(format!(
-            "unknown mutant {name}; run `refine --mutants` to see the names"
-        ))
-    };
+    let unknown = || io::Error::other(format!("unknown mutant {name}; run `refine --mutants` to see the names"));
     all.find(|mutant| mutant.name == name).ok_or_else(unknown)
 }
 

@@ -66,10 +66,7 @@ pub const COVERED: &[(&str, &str)] = &[
 
 /// The other mutants, and the property outside the proof that each one breaks. The model checker detects them.
 pub const NOT_COVERED: &[(&str, &str)] = &[
-    (
-        "strict-write-retries",
-        "the strict write of an internal row takes no second stamp",
-    ),
+    ("strict-write-retries", "the strict write of an internal row takes no second stamp"),
     ("forgets-own-proposal", RETRIES),
     ("repeats-replaced-proposal", RETRIES),
     ("settle-renames", RETRIES),
@@ -77,10 +74,7 @@ pub const NOT_COVERED: &[(&str, &str)] = &[
     ("forgotten-taken-for-never", RETRIES),
     ("base-ignores-floor", RETRIES),
     ("stamp-reused", "a stamp carries one value"),
-    (
-        "proposal-kept-across-views",
-        "a second safeguard, which matters only with sync-ignores-promises",
-    ),
+    ("proposal-kept-across-views", "a second safeguard, which matters only with sync-ignores-promises"),
     ("drops-early", "a layout has its full number of replicas"),
     ("fence-not-durable", DISKS),
     ("lost-disk-same-identity", DISKS),

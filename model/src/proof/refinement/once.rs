@@ -59,11 +59,7 @@ impl<'a> OnceMapping<'a> {
         };
         let mut execution = Execution::new(system, world);
         execution.instance.rounds.extend((0..count).map(round).map(Rc::new));
-        OnceMapping {
-            key,
-            execution,
-            writes: vec![Write::default(); count],
-        }
+        OnceMapping { key, execution, writes: vec![Write::default(); count] }
     }
 
     /// Takes the abstract steps of a transition.
@@ -127,10 +123,7 @@ impl<'a> OnceMapping<'a> {
         };
         let ballot_in = |state: &State| state.columns[column].rows[usize::from(key.0)].ballot();
         let is_stored = ballot_in(transition.before) != ballot_in(transition.after);
-        let writer = self
-            .writes
-            .iter()
-            .position(|write| write.stamps.contains(&value.ballot));
+        let writer = self.writes.iter().position(|write| write.stamps.contains(&value.ballot));
         match writer.filter(|_| *key == self.key && is_stored) {
             Some(op) => self.accept(transition, op, transition.nodes[column], value.ballot),
             None => Ok(()),

@@ -132,14 +132,8 @@ pub fn check(system: &System, title: &str, world: &World, limits: Limits, premis
     if world.has_transitions() && world.collection == Collection::Off {
         world.collection = Collection::On;
     }
-    let mut search = Search {
-        system,
-        title,
-        unsorted: world.clone().unsorted(),
-        world,
-        report: Report::default(),
-        premises,
-    };
+    let mut search =
+        Search { system, title, unsorted: world.clone().unsorted(), world, report: Report::default(), premises };
     if let Err(counterexample) = search.run(prelude, limits) {
         search.report.counterexample = Some(*counterexample);
     }
@@ -219,13 +213,8 @@ impl<'a> Search<'a> {
         let mut after = after.expect("an enabled action has a next state");
         path.actions.push(action);
         self.report.transitions += 1;
-        let transition = Transition {
-            world: &self.unsorted,
-            before: &path.state,
-            action,
-            after: &after,
-            nodes: &path.nodes,
-        };
+        let transition =
+            Transition { world: &self.unsorted, before: &path.state, action, after: &after, nodes: &path.nodes };
         for mapping in &mut path.mappings {
             let length = mapping.execution().run.length();
             let followed = mapping.follow(&transition);
@@ -250,10 +239,7 @@ impl<'a> Search<'a> {
         for execution in path.mappings.iter().map(AnyMapping::execution) {
             let mut facts = self.system.axioms.iter().chain(self.system.facts());
             if let Some(fact) = facts.find(|fact| !execution.run.holds(&execution.instance, &fact.formula)) {
-                let violation = Violation {
-                    rule: fact.name.clone(),
-                    detail: "the last state".to_owned(),
-                };
+                let violation = Violation { rule: fact.name.clone(), detail: "the last state".to_owned() };
                 return Err(self.counterexample(path.start, &path.actions, violation));
             }
         }

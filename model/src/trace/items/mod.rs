@@ -53,26 +53,22 @@ pub(super) fn replay(
     let exchanges = Exchanges { node, layouts };
     let (is_truncated, counter) = match record {
         ItemRecord::Replica(step) => return items.step(node, step, counts),
-        ItemRecord::Operation(run) => (
-            exchanges.replay("a K2V operation", run, Operation::<_, Sound>::new)?,
-            &mut counts.operations,
-        ),
-        ItemRecord::Scan(run) => (
-            exchanges.replay("a K2V scan", run, |(), sets| Scan::<_, _, Sound>::new(sets))?,
-            &mut counts.scans,
-        ),
-        ItemRecord::Watch(run) => (
-            exchanges.replay("a K2V range watch", run, RangeWatch::<Sound>::new)?,
-            &mut counts.watches,
-        ),
+        ItemRecord::Operation(run) => {
+            (exchanges.replay("a K2V operation", run, Operation::<_, Sound>::new)?, &mut counts.operations)
+        }
+        ItemRecord::Scan(run) => {
+            (exchanges.replay("a K2V scan", run, |(), sets| Scan::<_, _, Sound>::new(sets))?, &mut counts.scans)
+        }
+        ItemRecord::Watch(run) => {
+            (exchanges.replay("a K2V range watch", run, RangeWatch::<Sound>::new)?, &mut counts.watches)
+        }
         ItemRecord::Index(run) => (
             exchanges.replay("a K2V index scan", run, |(), sets| IndexScan::<_, Sound>::new(sets))?,
             &mut counts.index_reads,
         ),
-        ItemRecord::Emptiness(run) => (
-            exchanges.replay("a K2V emptiness check", run, EmptinessCheck::<Sound>::new)?,
-            &mut counts.index_reads,
-        ),
+        ItemRecord::Emptiness(run) => {
+            (exchanges.replay("a K2V emptiness check", run, EmptinessCheck::<Sound>::new)?, &mut counts.index_reads)
+        }
     };
     *counter += 1;
     counts.truncated += u64::from(is_truncated);
@@ -89,17 +85,8 @@ fn describe(value: &impl Debug) -> String {
 
 impl Display for ItemCounts {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let ItemCounts {
-            steps,
-            linked,
-            sync_pages,
-            commits,
-            operations,
-            scans,
-            watches,
-            index_reads,
-            truncated,
-        } = self;
+        let ItemCounts { steps, linked, sync_pages, commits, operations, scans, watches, index_reads, truncated } =
+            self;
         write!(
             f,
             "K2V: {steps} replica steps ({linked} on previously seen items), {sync_pages} sync pages and {commits} \

@@ -56,12 +56,7 @@ impl Items {
         self.durable = self.durable.max(step.durable);
         let result = match step.event {
             ReplicaEvent::Read(key, item) => self.partitions.entry(epoch).or_default().read(key, item, counts),
-            ReplicaEvent::Applied {
-                replica,
-                written_at,
-                rule,
-                batch,
-            } => {
+            ReplicaEvent::Applied { replica, written_at, rule, batch } => {
                 let tracked = self.partitions.entry(epoch).or_default();
                 let linked = tracked.check_shared(&replica, written_at, self.durable);
                 linked.and_then(|()| tracked.apply(replica, rule, batch, counts))
@@ -138,26 +133,13 @@ impl Tracked {
     ) -> Result<(), Difference> {
         let input = || describe(&rule);
         let expected = match &rule {
-            Rule::Serve {
-                key,
-                rows,
-                gate,
-                request,
-                digests,
-                response,
-            } => {
+            Rule::Serve { key, rows, gate, request, digests, response } => {
                 self.read(key.clone(), rows.item.clone(), counts)?;
                 let (expected, changes) = replica.serve::<_, Sound>(key, rows, *gate, request, digests);
                 compare(input, &expected, response)?;
                 changes
             }
-            Rule::Join {
-                id,
-                from,
-                page,
-                rows,
-                step,
-            } => {
+            Rule::Join { id, from, page, rows, step } => {
                 // A corrupt item row is passed to the rule as an empty one.
                 for (key, rows) in rows.iter().filter(|(_, rows)| !rows.item.is_empty()) {
                     self.check_item(key.clone(), rows.item.clone())?;
@@ -192,11 +174,7 @@ impl Tracked {
         }
         counts.commits += 1;
         let Some(position) = position else { return Ok(()) };
-        if let Some(history) = self
-            .shared
-            .as_mut()
-            .filter(|history| history.certainty() == Certainty::Exact)
-        {
+        if let Some(history) = self.shared.as_mut().filter(|history| history.certainty() == Certainty::Exact) {
             let mut next = history.last().clone();
             next.commit::<_, Sound>(&batch);
             history.push(position, next);
@@ -221,12 +199,7 @@ impl Tracked {
             self.items.insert(key, item);
             return Ok(false);
         };
-        compare(
-            || format!("the item {} as it was left", names::key(&key)),
-            previous,
-            &item,
-        )
-        .map(|()| true)
+        compare(|| format!("the item {} as it was left", names::key(&key)), previous, &item).map(|()| true)
     }
 
     /// Checks that the vector and the generation are as the previous step left them. After a crash, they must be no

@@ -83,26 +83,13 @@ impl Blocks {
             Release::Left => "the node left the partition".to_owned(),
         };
         let others = if step.others { "others" } else { "no others" };
-        let input = format!(
-            "drop the reference of {}? {reason}; {others}",
-            short_version(reference.version)
-        );
+        let input = format!("drop the reference of {}? {reason}; {others}", short_version(reference.version));
         let fail = |expected: &str, recorded: &str| {
-            Err(mismatch(
-                node,
-                step.partition,
-                reference.block,
-                &input,
-                expected,
-                recorded,
-            ))
+            Err(mismatch(node, step.partition, reference.block, &input, expected, recorded))
         };
         let mut other_versions = state.references.iter().filter(|version| **version != reference.version);
         if let Some(other) = other_versions.next().filter(|_| !step.others) {
-            return fail(
-                &format!("another reference: that of {}", short_version(*other)),
-                "there was none",
-            );
+            return fail(&format!("another reference: that of {}", short_version(*other)), "there was none");
         }
         let expected = match &step.why {
             Release::Dead(subject) => drop_if_covered(reference, subject, step.others, step.now_us),
@@ -138,16 +125,10 @@ impl Blocks {
             let has_other_mark = state.mark.is_some_and(|mark| step.held != ReferenceState::Marked(mark));
             match (is_referenced, state.mark.filter(|_| has_other_mark)) {
                 (true, _) => {
-                    return fail(
-                        &describe_references(ReferenceState::Referenced),
-                        &describe_references(step.held),
-                    );
+                    return fail(&describe_references(ReferenceState::Referenced), &describe_references(step.held));
                 }
                 (false, Some(mark)) => {
-                    return fail(
-                        &describe_references(ReferenceState::Marked(mark)),
-                        &describe_references(step.held),
-                    );
+                    return fail(&describe_references(ReferenceState::Marked(mark)), &describe_references(step.held));
                 }
                 (false, None) => {}
             }
@@ -155,11 +136,7 @@ impl Blocks {
         let is_removable = removable(step.held, now_us, grace_us);
         if is_removable != step.may_go {
             let label = |is_removable| {
-                if is_removable {
-                    "it can be deleted"
-                } else {
-                    "it is kept"
-                }
+                if is_removable { "it can be deleted" } else { "it is kept" }
             };
             return fail(label(is_removable), label(step.may_go));
         }
@@ -173,11 +150,7 @@ impl Blocks {
 
 /// Replays the placement of a block.
 pub(crate) fn check_placement(node: NodeId, run: &PlaceRun) -> Result<MachineCounts, Mismatch> {
-    let machine = format!(
-        "the placement of block {} at {}",
-        short_name(run.block.name),
-        describe::node(node)
-    );
+    let machine = format!("the placement of block {} at {}", short_name(run.block.name), describe::node(node));
     let placing: Placing<Sound> = Placing::new(run.block, run.sets.clone());
     let (mut replayer, mut replied) = (Replayer::new(machine, placing), BTreeSet::new());
     let members = run.sets.members();
@@ -216,9 +189,7 @@ pub(crate) fn check_pull(node: NodeId, run: &PullRun) -> Result<MachineCounts, M
             }
             PullEvent::Judged(missing, recorded) => {
                 let input = || format!("all was fetched except {} blocks", missing.len());
-                let is_synced = replayer
-                    .machine
-                    .on(&missing.iter().copied().collect::<BTreeSet<BlockName>>());
+                let is_synced = replayer.machine.on(&missing.iter().copied().collect::<BTreeSet<BlockName>>());
                 let label = describe_flag("everything is here", "something is missing");
                 replayer.check_output(input, &is_synced, recorded, label)?;
             }
@@ -239,12 +210,7 @@ pub(crate) fn check_upload(node: NodeId, step: &UploadVerdictStep) -> Result<(),
     }
     Err(Mismatch {
         machine: format!("the collector at {}", describe::node(node)),
-        input: format!(
-            "{} is {:?}, proposed until {}",
-            describe::key(&step.key),
-            step.upload.state,
-            step.upload.until
-        ),
+        input: format!("{} is {:?}, proposed until {}", describe::key(&step.key), step.upload.state, step.upload.until),
         expected: format!("{verdict:?}"),
         recorded: format!("{:?}", step.fate),
     })
@@ -252,27 +218,13 @@ pub(crate) fn check_upload(node: NodeId, step: &UploadVerdictStep) -> Result<(),
 
 /// Rebuilds a pulled reference. The rule uses only its block, so the owner and the deadline are placeholders.
 fn pulled_reference((block, version, data): &(BlockName, VersionId, Data)) -> PulledReference {
-    let owner = Address {
-        placement: Placement::System,
-        key: Vec::new(),
-    };
-    PulledReference {
-        reference: BlockReference {
-            block: *block,
-            owner,
-            version: *version,
-            until: 0,
-        },
-        data: *data,
-    }
+    let owner = Address { placement: Placement::System, key: Vec::new() };
+    PulledReference { reference: BlockReference { block: *block, owner, version: *version, until: 0 }, data: *data }
 }
 
 fn store_name(node: NodeId, partition: Partition, block: BlockName) -> String {
     let (partition, node) = (partition.0, describe::node(node));
-    format!(
-        "the store of block {} in partition {partition} at {node}",
-        short_name(block)
-    )
+    format!("the store of block {} in partition {partition} at {node}", short_name(block))
 }
 
 fn mismatch(
@@ -348,10 +300,6 @@ fn describe_status(status: &PlacingStatus) -> String {
         Verdict::Pending => "more replies are needed",
         Verdict::Impossible => "it cannot be stored",
     };
-    let data = if status.needs_data {
-        ", and the data is needed"
-    } else {
-        ""
-    };
+    let data = if status.needs_data { ", and the data is needed" } else { "" };
     format!("{verdict}{data}")
 }

@@ -13,27 +13,16 @@ use crate::trace::{MachineCounts, Mismatch};
 
 /// Replays all events of a bucket deletion.
 pub(crate) fn deletion(node: NodeId, run: &DeletionRun) -> Result<MachineCounts, Mismatch> {
-    let name = format!(
-        "the deletion of bucket {} at {}",
-        hex(&run.bucket.0),
-        describe::node(node)
-    );
+    let name = format!("the deletion of bucket {} at {}", hex(&run.bucket.0), describe::node(node));
     let mut replayer = Replayer::new(name, Deletion::default());
     for (input, recorded) in &run.events {
         let pending_step = replayer.machine.step();
         if !can_follow(&pending_step, input) {
-            return Err(replayer.invalid_input(
-                &describe_input(input),
-                &format!("a reply to: {}", describe_output(&pending_step)),
-            ));
+            return Err(replayer
+                .invalid_input(&describe_input(input), &format!("a reply to: {}", describe_output(&pending_step))));
         }
         let step = replayer.machine.on(*input);
-        replayer.check_output(
-            || describe_input(input),
-            &step,
-            recorded,
-            describe::describe_both(describe_output),
-        )?;
+        replayer.check_output(|| describe_input(input), &step, recorded, describe::describe_both(describe_output))?;
     }
     Ok(replayer.checked)
 }

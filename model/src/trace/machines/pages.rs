@@ -74,10 +74,8 @@ impl Driver<'_> {
             self.replayer.checked.sent += 1;
             return Ok(());
         }
-        let (expected, recorded) = (
-            "one request to each replica, before any reply",
-            format!("{} was queried", describe::node(node)),
-        );
+        let (expected, recorded) =
+            ("one request to each replica, before any reply", format!("{} was queried", describe::node(node)));
         Err(self.replayer.mismatch("the range", expected, &recorded))
     }
 
@@ -139,9 +137,7 @@ fn first_differing_row(expected: &Output, recorded: &Output) -> Option<(String, 
         return None;
     };
     let keys: BTreeSet<&RowKey> = expected.rows.keys().chain(recorded.rows.keys()).collect();
-    let mut rows = keys
-        .iter()
-        .map(|key| (describe_row(expected, key), describe_row(recorded, key)));
+    let mut rows = keys.iter().map(|key| (describe_row(expected, key), describe_row(recorded, key)));
     rows.find(|(expected, recorded)| expected != recorded)
 }
 
@@ -150,10 +146,7 @@ fn describe_output(step: &Output) -> String {
         ListingStep::Wait => "wait".to_owned(),
         ListingStep::Overtaken => "another deletion took over".to_owned(),
         ListingStep::Done(page) => {
-            let end = page
-                .bound
-                .as_ref()
-                .map_or("the end".to_owned(), |bound| describe::key(bound));
+            let end = page.bound.as_ref().map_or("the end".to_owned(), |bound| describe::key(bound));
             let (rows, suspects) = (page.rows.len(), page.suspects.len());
             format!("a page of {rows} rows up to {end}, {suspects} of them to be read again")
         }
@@ -163,10 +156,6 @@ fn describe_output(step: &Output) -> String {
 fn describe_row(page: &Page<RowKey, Omitted>, key: &RowKey) -> String {
     let describe = |value| Describer(&OmittedValues).accepted_value(value);
     let content = page.rows.get(key).map_or("nothing".to_owned(), describe);
-    let suffix = if page.suspects.contains(key) {
-        ", to be read again"
-    } else {
-        ""
-    };
+    let suffix = if page.suspects.contains(key) { ", to be read again" } else { "" };
     format!("{} is {content}{suffix}", describe::key(key))
 }

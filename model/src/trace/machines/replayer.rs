@@ -15,11 +15,7 @@ pub(crate) struct Replayer<M> {
 impl<M> Replayer<M> {
     /// Starts a replay with the machine in its initial state.
     pub(crate) fn new(name: String, machine: M) -> Self {
-        Replayer {
-            name,
-            machine,
-            checked: MachineCounts::default(),
-        }
+        Replayer { name, machine, checked: MachineCounts::default() }
     }
 
     /// Checks that the machine's output, `expected`, equals the recorded one. For a mismatch, `input` describes the

@@ -80,10 +80,7 @@ impl Context<'_> {
                 let new_state = changed.as_ref().map_or("as it was".to_owned(), show);
                 format!("{}; it is then: {new_state}", Describer(&Layouts).reply(reply))
             };
-            return Err(self.mismatch(
-                &outcome(&served.reply, &served.changed),
-                &outcome(&step.reply, &step.changed),
-            ));
+            return Err(self.mismatch(&outcome(&served.reply, &served.changed), &outcome(&step.reply, &step.changed)));
         }
         match (&step.changed, step.kept) {
             (None, Replacement::AsItWas) | (Some(_), Replacement::Replaced(_)) => Ok(()),

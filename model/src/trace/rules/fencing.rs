@@ -26,12 +26,7 @@ pub(crate) type Decision = Result<(View, LayoutVersion), FencingRejection>;
 impl<'a> Request<'a> {
     /// Describes a request that `node` received.
     pub(crate) fn new(node: NodeId, partition: Partition, key: &'a [u8], input: FencingInput) -> Self {
-        Request {
-            node,
-            partition,
-            key,
-            input,
-        }
+        Request { node, partition, key, input }
     }
 
     /// Returns whether the node's layout state at the time of the request is known.
@@ -64,12 +59,7 @@ impl<'a> Request<'a> {
         }
         let is_contradicted = match snapshot {
             Some(snapshot) => {
-                let FencingInput {
-                    footing: fencing_state,
-                    asked: request_view,
-                    newest,
-                    ..
-                } = self.input;
+                let FencingInput { footing: fencing_state, asked: request_view, newest, .. } = self.input;
                 fencing_state.is_contradicted(snapshot.mark(), request_view, newest)
             }
             None => recorded == Err(FencingRejection::OtherLayouts),
@@ -87,12 +77,7 @@ impl<'a> Request<'a> {
     }
 
     fn evaluate(&self) -> Result<Admitted, Refusal> {
-        let FencingInput {
-            footing: fencing_state,
-            asked: request_view,
-            opened,
-            ..
-        } = self.input;
+        let FencingInput { footing: fencing_state, asked: request_view, opened, .. } = self.input;
         let admitted = fencing_state.admit::<Sound>(self.partition, request_view)?;
         let is_open = opened.is_none_or(|opened| is_open::<Sound>(admitted.entered(), opened.synced, opened.raised));
         if is_open { Ok(admitted) } else { Err(Refusal::Entering) }
@@ -118,13 +103,7 @@ impl<'a> Request<'a> {
 
     fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
         let (key, partition, node) = (describe::key(self.key), self.partition.0, describe::node(self.node));
-        let FencingInput {
-            footing: fencing_state,
-            asked: request_view,
-            newest,
-            opened,
-            ..
-        } = self.input;
+        let FencingInput { footing: fencing_state, asked: request_view, newest, opened, .. } = self.input;
         let opened = opened.map_or(String::new(), |opened| {
             let (synced, raised) = (opened.synced.0, opened.raised.0);
             format!(", synced for layout {synced}, purge watermark raised for layout {raised}")
@@ -145,11 +124,7 @@ impl<'a> Request<'a> {
 
 fn describe_decision(decision: &Decision) -> String {
     match decision {
-        Ok((view, entered)) => format!(
-            "admitted under {}, entered at layout {}",
-            describe::view(*view),
-            entered.0
-        ),
+        Ok((view, entered)) => format!("admitted under {}, entered at layout {}", describe::view(*view), entered.0),
         Err(FencingRejection::Refused(Refusal::Stale(view))) => {
             format!("rejected: the node has seen {}", describe::view(*view))
         }

@@ -69,11 +69,7 @@ impl Snapshot {
 
     /// Applies an update, and returns what it changed.
     fn apply(&mut self, node: NodeId, update: &LayoutUpdate) -> Result<LayoutDelta, Contradiction> {
-        let LayoutsKnown {
-            knowledge,
-            heard: announcements,
-            ..
-        } = &mut self.state;
+        let LayoutsKnown { knowledge, heard: announcements, .. } = &mut self.state;
         let delta = apply_update::<Sound>(node, knowledge, announcements, update)?;
         if let Some(newest) = knowledge.newest().filter(|_| !delta.learned.is_empty()) {
             self.mark = LayoutMark::of(&newest.hash());
@@ -85,10 +81,7 @@ impl Snapshot {
 impl Layouts {
     /// Returns the snapshot for the change at this log position, if it is known.
     pub(crate) fn snapshot_at(&self, position: u64) -> Option<&Snapshot> {
-        let history = self
-            .history
-            .as_ref()
-            .filter(|history| history.certainty() == Certainty::Exact)?;
+        let history = self.history.as_ref().filter(|history| history.certainty() == Certainty::Exact)?;
         let mut newest_first = history.states().iter().rev();
         newest_first.find_map(|(written_at, snapshot)| (*written_at == position).then_some(snapshot))
     }
@@ -101,10 +94,7 @@ impl Layouts {
         (partition, view): (Partition, View),
         sets: &ReplicaSets,
     ) -> Result<(), Mismatch> {
-        let history = self
-            .history
-            .as_ref()
-            .filter(|history| history.certainty() == Certainty::Exact);
+        let history = self.history.as_ref().filter(|history| history.certainty() == Certainty::Exact);
         let Some(knowledge) = history.map(|history| &history.last().state.knowledge) else {
             return Ok(());
         };
@@ -232,11 +222,7 @@ impl Layouts {
         let Some(snapshot) = self.snapshot_at(context.known_at) else {
             return Ok(());
         };
-        let LayoutsKnown {
-            knowledge,
-            heard: announcements,
-            ..
-        } = &snapshot.state;
+        let LayoutsKnown { knowledge, heard: announcements, .. } = &snapshot.state;
         let newest = knowledge.newest().map(|newest| newest.version).unwrap_or_default();
         let sync_activity = SyncActivity::of(context.syncs, announcements.synced(partition, node), newest);
         if may_purge::<Sound>(knowledge, node, partition, context.view, sync_activity) {
@@ -259,17 +245,11 @@ impl Layouts {
         let Some(snapshot) = self.snapshot_at(step.known_at) else {
             return Ok(());
         };
-        let LayoutsKnown {
-            knowledge,
-            heard: announcements,
-            ..
-        } = &snapshot.state;
+        let LayoutsKnown { knowledge, heard: announcements, .. } = &snapshot.state;
         let partition = step.partition;
         let is_removable = match step.entered {
             Some(entered) => announcements.is_obsolete::<Sound>(knowledge, node, partition, entered),
-            None => announcements
-                .droppable::<Sound>(knowledge, node, partition, step.cleared)
-                .is_some(),
+            None => announcements.droppable::<Sound>(knowledge, node, partition, step.cleared).is_some(),
         };
         if is_removable {
             return Ok(());
@@ -312,9 +292,7 @@ fn is_behind(state: &LayoutsKnown, minimum: &LayoutsKnown) -> bool {
 
 fn summary(state: &LayoutsKnown) -> String {
     let newest = state.knowledge.newest();
-    let newest = newest.map_or("no layout".to_owned(), |newest| {
-        format!("layouts up to {}", newest.version.0)
-    });
+    let newest = newest.map_or("no layout".to_owned(), |newest| format!("layouts up to {}", newest.version.0));
     let partitions = state.knowledge.newest().into_iter().flat_map(Layout::partitions);
     let views = partitions.map(|partition| state.knowledge.view(partition));
     let retired = views.filter(|view| view.lo == view.hi).count();
@@ -329,11 +307,7 @@ fn describe_update(update: &LayoutUpdate) -> String {
             format!("layouts {}", versions.join(", "))
         }
         LayoutUpdate::Viewed(partition, view) => {
-            format!(
-                "another node has {} of partition {}",
-                describe::view(*view),
-                partition.0
-            )
+            format!("another node has {} of partition {}", describe::view(*view), partition.0)
         }
         LayoutUpdate::Synced(announcements) => match &announcements[..] {
             [announcement] => describe_announcement(announcement),
@@ -343,22 +317,12 @@ fn describe_update(update: &LayoutUpdate) -> String {
 }
 
 fn describe_delta(delta: &LayoutDelta) -> String {
-    let learned = delta
-        .learned
-        .iter()
-        .map(|version| format!("layout {} is new", version.0));
-    let announcements = delta
-        .heard
-        .iter()
-        .map(|announcement| format!("new: {}", describe_announcement(announcement)));
+    let learned = delta.learned.iter().map(|version| format!("layout {} is new", version.0));
+    let announcements = delta.heard.iter().map(|announcement| format!("new: {}", describe_announcement(announcement)));
     let raised = delta.raised.iter();
     let raised = raised.map(|(partition, lo)| format!("partition {} needs layout {} and newer", partition.0, lo.0));
     let changes: Vec<String> = learned.chain(announcements).chain(raised).collect();
-    if changes.is_empty() {
-        "nothing new".to_owned()
-    } else {
-        changes.join("; ")
-    }
+    if changes.is_empty() { "nothing new".to_owned() } else { changes.join("; ") }
 }
 
 fn describe_announcement(announcement: &Announcement) -> String {

@@ -27,8 +27,7 @@ pub(super) struct Watermarks(BTreeMap<PartitionEpoch, History<Option<Stamp>>>);
 impl Watermarks {
     /// Records that the node entered these partitions, in which it has no watermark yet.
     pub(crate) fn entered(&mut self, epochs: Vec<PartitionEpoch>, position: u64) {
-        self.0
-            .extend(epochs.into_iter().map(|epoch| (epoch, History::new(position, None))));
+        self.0.extend(epochs.into_iter().map(|epoch| (epoch, History::new(position, None))));
     }
 
     /// Records that a watermark is at least `watermark` from this log position on.
@@ -48,11 +47,7 @@ impl Watermarks {
         let minimum = self.lower_bound(epoch);
         if step.watermark < minimum {
             return Err(Mismatch {
-                machine: format!(
-                    "the purge watermark of partition {} at {}",
-                    step.partition.0,
-                    describe::node(node)
-                ),
+                machine: format!("the purge watermark of partition {} at {}", step.partition.0, describe::node(node)),
                 input: "a sync raises it".to_owned(),
                 expected: format!("at least {}", describe::stamp(minimum)),
                 recorded: describe::stamp(step.watermark),
@@ -72,10 +67,7 @@ impl Watermarks {
     pub(super) fn lower_bound_at(&self, epoch: PartitionEpoch, durable: u64) -> Stamp {
         let states = self.0.get(&epoch).into_iter().flat_map(History::states);
         let durable_states = states.filter(|(position, _)| *position <= durable);
-        durable_states
-            .filter_map(|(_, watermark)| *watermark)
-            .max()
-            .unwrap_or_default()
+        durable_states.filter_map(|(_, watermark)| *watermark).max().unwrap_or_default()
     }
 
     /// Checks the watermark that a step saw. If it is impossible, returns descriptions of the expected and recorded
@@ -103,8 +95,7 @@ impl Watermarks {
     /// Discards the watermark of a partition whose rows the node is deleting. `entered` is the layout at which it
     /// entered.
     pub(crate) fn on_cleared(&mut self, partition: Partition, entered: Option<LayoutVersion>) {
-        self.0
-            .retain(|(tracked, entry), _| *tracked != partition || Some(*entry) != entered);
+        self.0.retain(|(tracked, entry), _| *tracked != partition || Some(*entry) != entered);
     }
 
     /// Handles a restart after a clean shutdown.
@@ -139,15 +130,8 @@ fn decision_mismatch(node: NodeId, step: &PurgeDecisionStep, row: &PurgeDecision
     let reports: Vec<String> = reports.collect();
     let (key, partition) = (describe::key(&row.key), step.partition.0);
     Mismatch {
-        machine: format!(
-            "GC of the tombstone of {key} in partition {partition} at {}",
-            describe::node(node)
-        ),
-        input: format!(
-            "can the tombstone under {} be purged? {}",
-            describe::stamp(row.tombstone),
-            reports.join(", ")
-        ),
+        machine: format!("GC of the tombstone of {key} in partition {partition} at {}", describe::node(node)),
+        input: format!("can the tombstone under {} be purged? {}", describe::stamp(row.tombstone), reports.join(", ")),
         expected: label(is_purgeable).to_owned(),
         recorded: label(row.goes).to_owned(),
     }

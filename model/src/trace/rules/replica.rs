@@ -126,19 +126,13 @@ impl Step<'_> {
         });
         match is_missing {
             true => Err(Mismatch::missing_value()),
-            false => Ok(trace::key_request(&request, &mut |object| {
-                object.clone().expect("no object is missing")
-            })),
+            false => Ok(trace::key_request(&request, &mut |object| object.clone().expect("no object is missing"))),
         }
     }
 
     fn replay_operation(self, operation: Operation<'_, Row, Object>) -> Result<(), Mismatch> {
         let record = self.record;
-        let mut store = RecordedStore {
-            step: self,
-            loads: record.loads.iter(),
-            mismatch: None,
-        };
+        let mut store = RecordedStore { step: self, loads: record.loads.iter(), mismatch: None };
         let request = Request {
             fencing: record.fencing,
             header: record.header.as_ref(),
@@ -213,23 +207,16 @@ impl Step<'_> {
                 rows.untrack_row(id);
                 Ok(false)
             }
-            (watermark, _) => rows.observe(
-                id,
-                cell,
-                watermark.unwrap_or_default(),
-                self.record.commit.durable,
-                mismatch,
-            ),
+            (watermark, _) => {
+                rows.observe(id, cell, watermark.unwrap_or_default(), self.record.commit.durable, mismatch)
+            }
         }
     }
 
     /// Checks that the driver passed a transaction to the store if and only if the step made one, and tracks its rows.
     fn check_commit(self, rows: &mut Rows) -> Result<(), Mismatch> {
         let served = self.record.outcome.as_ref().ok();
-        match (
-            served.and_then(|served| served.transaction.as_ref()),
-            self.record.commit.kept,
-        ) {
+        match (served.and_then(|served| served.transaction.as_ref()), self.record.commit.kept) {
             (None, Replacement::AsItWas) | (Some(_), Replacement::NotTaken) => Ok(()),
             (None, Replacement::Replaced(_) | Replacement::NotTaken) => Err(self.mismatch("no change of a row", "one")),
             (Some(_), Replacement::AsItWas) => {
@@ -238,11 +225,7 @@ impl Step<'_> {
             }
             (Some(transaction), Replacement::Replaced(position)) => {
                 for change in transaction.changes.as_slice() {
-                    rows.record_change(
-                        self.row_id(self.row_key(change.row)),
-                        self.cell(&change.after)?,
-                        position,
-                    );
+                    rows.record_change(self.row_id(self.row_key(change.row)), self.cell(&change.after)?, position);
                 }
                 Ok(())
             }
@@ -306,11 +289,8 @@ impl Store for RecordedStore<'_> {
     fn value_of(&self, version: Version<Object>) -> Row {
         Row::from_version(version, |object| {
             let plain = Row::Object(object.clone());
-            let extended = Row::Extended(Extended {
-                base: Base::Object(object),
-                document: None,
-                fields: Default::default(),
-            });
+            let extended =
+                Row::Extended(Extended { base: Base::Object(object), document: None, fields: Default::default() });
             let mut recorded = (0..).map_while(|value| self.step.record.values.get(ValueRef { value, whole: false }));
             match recorded.any(|row| row.has_same_head(&extended)) {
                 true => extended,

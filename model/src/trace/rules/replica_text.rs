@@ -39,11 +39,7 @@ pub(super) fn describe_input(record: &ReplicaRecord) -> String {
         RecordedOperation::Row(request) => rows.request(request),
         RecordedOperation::Key(_, version::Request::Scan(_)) => "scan the versions".to_owned(),
         RecordedOperation::Key(_, version::Request::Row(id, request)) => {
-            format!(
-                "for {}: {}",
-                row(RowRef::OfKey(*id)),
-                Describer(&versions).request(request)
-            )
+            format!("for {}: {}", row(RowRef::OfKey(*id)), Describer(&versions).request(request))
         }
         RecordedOperation::Report(fetch) => format!("local read ({fetch:?})"),
         RecordedOperation::Copy(value, _) => format!("copy {}", rows.accepted_value(value)),
@@ -95,25 +91,12 @@ fn describe_reply(values: &Values, reply: &Reply<ValueRef, ValueRef>) -> String 
         }
         Reply::Key(Response::Version { reply, .. }, _) => Describer(&versions).reply(reply),
         Reply::Key(Response::Scan(snapshot), _) => {
-            format!(
-                "{} version rows, {}",
-                snapshot.versions.len(),
-                agreement(snapshot.agrees)
-            )
+            format!("{} version rows, {}", snapshot.versions.len(), agreement(snapshot.agrees))
         }
         Reply::Report { report, .. } => {
-            let cell = Cell {
-                accepted: report.accepted.clone(),
-                ..Cell::default()
-            };
-            let confirmed = if report.is_confirmed {
-                "confirmed"
-            } else {
-                "unconfirmed"
-            };
-            let staleness = report
-                .staleness_ms
-                .map_or("unbounded".to_owned(), |ms| format!("{ms} ms"));
+            let cell = Cell { accepted: report.accepted.clone(), ..Cell::default() };
+            let confirmed = if report.is_confirmed { "confirmed" } else { "unconfirmed" };
+            let staleness = report.staleness_ms.map_or("unbounded".to_owned(), |ms| format!("{ms} ms"));
             format!("reports {}, {confirmed}, staleness {staleness}", rows.cell(&cell))
         }
         Reply::Copied(outcome) => format!("copy result {outcome:?}"),

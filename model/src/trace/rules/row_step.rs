@@ -75,9 +75,7 @@ impl Context<'_> {
         }
         let describer = Describer(&values);
         let outcome = |reply, changed: &Option<Cell<ValueRef>>| {
-            let row = changed
-                .as_ref()
-                .map_or("as it was".to_owned(), |cell| describer.cell(cell));
+            let row = changed.as_ref().map_or("as it was".to_owned(), |cell| describer.cell(cell));
             format!("{}; the row then: {row}", describer.reply(reply))
         };
         Err(self.mismatch(&outcome(&reply, &changed), &outcome(&step.reply, &step.changed)))

@@ -69,8 +69,7 @@ impl Rows {
 
     /// Stops tracking a partition whose rows the node is deleting. `entered` is the layout at which it entered.
     pub(crate) fn on_cleared(&mut self, partition: Partition, entered: Option<LayoutVersion>) {
-        self.tracked
-            .retain(|(tracked, entry, _), _| *tracked != partition || Some(*entry) != entered);
+        self.tracked.retain(|(tracked, entry, _), _| *tracked != partition || Some(*entry) != entered);
         self.watermarks.on_cleared(partition, entered);
     }
 
@@ -172,11 +171,8 @@ impl Rows {
 
     /// Checks and records the purge of a row's tombstone.
     pub(crate) fn check_purge(&mut self, node: NodeId, purged: PurgedRow) -> Result<(), Mismatch> {
-        let PurgedRow {
-            tombstone, watermark, ..
-        } = purged;
-        self.watermarks
-            .raise_to((purged.partition, purged.entered), watermark, purged.position);
+        let PurgedRow { tombstone, watermark, .. } = purged;
+        self.watermarks.raise_to((purged.partition, purged.entered), watermark, purged.position);
         let id = (purged.partition, purged.entered, purged.key);
         let Some(history) = self.tracked.get_mut(&id) else {
             return Ok(());
@@ -196,10 +192,7 @@ impl Rows {
                 machine: replica_name(key, *partition, node),
                 input: format!("purge the tombstone under {}", describe::stamp(tombstone)),
                 expected: format!("that tombstone, where there is {}", describe::cell(&previous.cell)),
-                recorded: format!(
-                    "it was purged, with the purge watermark at {}",
-                    describe::stamp(watermark)
-                ),
+                recorded: format!("it was purged, with the purge watermark at {}", describe::stamp(watermark)),
             });
         }
         history.push(purged.position, State::new(Cell::default(), watermark, purged.position));
@@ -210,9 +203,7 @@ impl Rows {
     pub(crate) fn check_page(&self, page: &scans::Context<'_>) -> Result<(), Mismatch> {
         let step = page.step;
         if let PageOf::Pull { watermark, .. } = step.of {
-            let min_watermark = self
-                .watermarks
-                .lower_bound_at((step.partition, step.entered), step.durable);
+            let min_watermark = self.watermarks.lower_bound_at((step.partition, step.entered), step.durable);
             if watermark < min_watermark {
                 let expected = format!("a purge watermark of at least {}", describe::stamp(min_watermark));
                 return Err(page.mismatch(&expected, &describe::stamp(watermark)));
@@ -236,33 +227,20 @@ impl Rows {
                 page.mismatch(&format!("{expected}, where {key} was: {previous}"), &found)
             })?;
         }
-        let PageOf::Scan {
-            gate_key: Some(key),
-            gate,
-            ..
-        } = &step.of
-        else {
+        let PageOf::Scan { gate_key: Some(key), gate, .. } = &step.of else {
             return Ok(());
         };
         let history = self.tracked.get(&id(key));
         let Some(candidates) = history.and_then(|history| visible_states(history, step.durable)) else {
             return Ok(());
         };
-        let newest = candidates
-            .iter()
-            .map(|(_, state)| state.cell.ballot())
-            .max()
-            .unwrap_or_default();
+        let newest = candidates.iter().map(|(_, state)| state.cell.ballot()).max().unwrap_or_default();
         let is_unchanged = candidates.iter().any(|(_, state)| gate_of(&state.cell) == *gate);
         if is_unchanged || gate.ballot > newest {
             return Ok(());
         }
         let previous = gate_of(&candidates[0].1.cell);
-        let expected = format!(
-            "the gate {:?} under {}, or newer",
-            previous.gate,
-            describe::stamp(previous.ballot)
-        );
+        let expected = format!("the gate {:?} under {}, or newer", previous.gate, describe::stamp(previous.ballot));
         Err(page.mismatch(&expected, "another gate"))
     }
 
@@ -276,10 +254,9 @@ impl Rows {
     pub(super) fn check_gate(&self, id: &RowId, gate: GateState, mismatch: Reporter<'_>) -> Result<(), Mismatch> {
         let describe = |gate: GateState| format!("{:?} under {}", gate.gate, describe::stamp(gate.ballot));
         match self.exact(id).map(gate_of).filter(|previous| *previous != gate) {
-            Some(previous) => Err(mismatch(
-                &format!("the gate as it was left: {}", describe(previous)),
-                &describe(gate),
-            )),
+            Some(previous) => {
+                Err(mismatch(&format!("the gate as it was left: {}", describe(previous)), &describe(gate)))
+            }
             None => Ok(()),
         }
     }
@@ -296,21 +273,14 @@ impl Rows {
         let describe = |fence: Option<&Fence>| format!("fence {}", fence.map_or(0, |fence| fence.version));
         match previous == fence {
             true => Ok(true),
-            false => Err(mismatch(
-                &format!("as it was left: {}", describe(previous)),
-                &describe(fence),
-            )),
+            false => Err(mismatch(&format!("as it was left: {}", describe(previous)), &describe(fence))),
         }
     }
 }
 
 impl State {
     fn new(cell: Cell<Row>, watermark: Stamp, visible_from: u64) -> Self {
-        State {
-            cell: without_body(cell),
-            watermark,
-            visible_from,
-        }
+        State { cell: without_body(cell), watermark, visible_from }
     }
 
     /// Returns the promised ballot and the ballot of the accepted value.
@@ -333,10 +303,7 @@ impl State {
 fn gate_of(cell: &Cell<Row>) -> GateState {
     let gate = cell.accepted.as_ref().and_then(|value| value.content.live()?.gate());
     let gate = gate.copied().unwrap_or(Gate::Open);
-    GateState {
-        gate,
-        ballot: cell.ballot(),
-    }
+    GateState { gate, ballot: cell.ballot() }
 }
 
 /// Returns the states of a row that a reader may have seen, if it started when all changes up to `durable` were
@@ -362,10 +329,8 @@ fn check_page_row(
         };
         return match kind {
             PageOf::Pull { watermark, .. } if *watermark < min_watermark => {
-                let expected = format!(
-                    "the tombstone, or a purge watermark of at least {}",
-                    describe::stamp(min_watermark)
-                );
+                let expected =
+                    format!("the tombstone, or a purge watermark of at least {}", describe::stamp(min_watermark));
                 Err((expected, format!("the purge watermark {}", describe::stamp(*watermark))))
             }
             PageOf::Pull { .. } | PageOf::Scan { .. } => Ok(()),
@@ -378,10 +343,7 @@ fn check_page_row(
         return Ok(());
     }
     let (promised, ballot) = (describe::stamp(promised), describe::stamp(ballot));
-    Err((
-        "that row, or newer".to_owned(),
-        format!("a value under {ballot}, promised {promised}"),
-    ))
+    Err(("that row, or newer".to_owned(), format!("a value under {ballot}, promised {promised}")))
 }
 
 /// Checks that `found` is the row that the previous step left or, after a crash, no older than its durable state.
@@ -394,10 +356,7 @@ fn check_continuity(
     let found = without_body(found);
     let differs = |qualifier: &str, expected: &Cell<Row>, found: &Cell<Row>| {
         let (first, second) = describe::differing(expected, found, describe::cell, |_, _| None);
-        mismatch(
-            &format!("on the row {qualifier}: {first}"),
-            &format!("on this row: {second}"),
-        )
+        mismatch(&format!("on the row {qualifier}: {first}"), &format!("on this row: {second}"))
     };
     match history.certainty() {
         Certainty::Exact => {
@@ -407,11 +366,7 @@ fn check_continuity(
             }
         }
         Certainty::AtLeast => {
-            let State {
-                cell: durable,
-                watermark: min_watermark,
-                ..
-            } = history.first();
+            let State { cell: durable, watermark: min_watermark, .. } = history.first();
             let ballot = found.ballot_or_watermark(watermark);
             let is_older =
                 found.promised.max(ballot) < durable.promised || ballot < durable.ballot_or_watermark(*min_watermark);
@@ -444,8 +399,5 @@ pub(super) fn replica_name(key: &[u8], partition: Partition, node: NodeId) -> St
 
 /// Removes the inline body, because whether a row includes it depends on the request.
 fn without_body(cell: Cell<Row>) -> Cell<Row> {
-    Cell {
-        accepted: cell.accepted.map(|value| value.head()),
-        ..cell
-    }
+    Cell { accepted: cell.accepted.map(|value| value.head()), ..cell }
 }

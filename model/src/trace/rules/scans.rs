@@ -38,15 +38,10 @@ impl Context<'_> {
         };
         let is_short = step.cells.len() <= usize::try_from(step.limit).unwrap_or(usize::MAX);
         if !is_short || !is_in_order(keys(), Some(&step.from), end, step.bound.as_ref()) {
-            return Err(self.mismatch(
-                "rows in order, of the range that was requested, within the limit",
-                "others",
-            ));
+            return Err(self.mismatch("rows in order, of the range that was requested, within the limit", "others"));
         }
         let stray = keys().find(|key| !self.extent().has(key));
-        stray.map_or(Ok(()), |stray| {
-            Err(self.mismatch("rows of the requested leaves", &describe::key(stray)))
-        })
+        stray.map_or(Ok(()), |stray| Err(self.mismatch("rows of the requested leaves", &describe::key(stray))))
     }
 
     fn check_reported_ballots(&self) -> Result<(), Mismatch> {
@@ -92,10 +87,7 @@ impl Context<'_> {
         };
         let (from, partition, node) = (describe::key(&step.from), step.partition.0, describe::node(self.node));
         let rows = step.cells.len();
-        let bound = step
-            .bound
-            .as_ref()
-            .map_or("the end".to_owned(), |bound| describe::key(bound));
+        let bound = step.bound.as_ref().map_or("the end".to_owned(), |bound| describe::key(bound));
         Mismatch {
             machine: format!("the page of {node} in partition {partition} for {request} from {from}"),
             input: format!("at most {} rows; found {rows} up to {bound}, {context}", step.limit),

@@ -118,11 +118,7 @@ impl<P: Protocol> Run<P> {
 
     fn send_all(&mut self, (time, durable): (u64, u32), from: Party, sent: Vec<Sent<P::Message>>) {
         for sent in sent {
-            let delay = if from == sent.to {
-                0
-            } else {
-                self.zones.delay_us(self.zone(from), self.zone(sent.to))
-            };
+            let delay = if from == sent.to { 0 } else { self.zones.delay_us(self.zone(from), self.zone(sent.to)) };
             self.sent += 1;
             *self.payloads.entry(from).or_default() += P::payload(&sent.message) as u64;
             let order = (time + delay, durable + sent.stores, self.sent);

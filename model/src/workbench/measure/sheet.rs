@@ -86,16 +86,12 @@ pub fn sheet<P: Protocol>(protocol: &P, zones: &Zones) -> Sheet {
 fn costs<P: Protocol>(protocol: &P, kind: Kind, zones: &Zones) -> Costs {
     let measured = |zones: &Zones, zone: usize| {
         let mut run = run_after_write(protocol, zones.clone());
-        let (_, measurement) = run
-            .perform(kind, zone)
-            .expect("an operation finishes when no node has failed");
+        let (_, measurement) = run.perform(kind, zone).expect("an operation finishes when no node has failed");
         measurement
     };
     Costs {
         alike: measured(&Zones::with_one_node_each(UNIFORM), 0),
-        zones_us: (0..zones.names().len())
-            .map(|zone| measured(zones, zone).time_us)
-            .collect(),
+        zones_us: (0..zones.names().len()).map(|zone| measured(zones, zone).time_us).collect(),
     }
 }
 
@@ -108,9 +104,7 @@ fn run_after_write<P: Protocol>(protocol: &P, zones: Zones) -> Run<P> {
 fn availability<P: Protocol>(protocol: &P, failed: u32) -> Availability {
     let combinations: Vec<u8> = (0_u8..8).filter(|nodes| nodes.count_ones() == failed).collect();
     let count_finishing = |kind: Kind, removal: Removal| {
-        let finishes = combinations
-            .iter()
-            .filter(|nodes| finishes(protocol, kind, **nodes, removal));
+        let finishes = combinations.iter().filter(|nodes| finishes(protocol, kind, **nodes, removal));
         finishes.count()
     };
     let removed = || count_finishing(Kind::Write, Removal::Removed).min(count_finishing(Kind::Read, Removal::Removed));

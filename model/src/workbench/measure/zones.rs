@@ -88,12 +88,7 @@ impl Zones {
 
     /// The node that a client in `zone` contacts: one in the same zone, or else the one with the shortest round trip.
     pub fn nearest(&self, zone: usize) -> u8 {
-        let distance = |node: &u8| {
-            (
-                self.zone_of(*node) != zone,
-                self.round_trip_us(zone, self.zone_of(*node)),
-            )
-        };
+        let distance = |node: &u8| (self.zone_of(*node) != zone, self.round_trip_us(zone, self.zone_of(*node)));
         (0..NODES).min_by_key(distance).expect("there is at least one node")
     }
 }
@@ -122,9 +117,7 @@ impl ZonesFile {
                 return Err(format!("delays_ms has {delays} delays from {from} to {count} zones"));
             }
             if let Some((to, ms)) = self.zones.iter().zip(row).find(|(_, ms)| !is_delay(ms)) {
-                return Err(format!(
-                    "{ms} ms from {from} to {to} is not between 0 and {DELAY_MAX_MS}"
-                ));
+                return Err(format!("{ms} ms from {from} to {to} is not between 0 and {DELAY_MAX_MS}"));
             }
             delays_us.push(row.iter().map(|ms| (ms * 1000.0).round() as u64).collect());
         }
@@ -136,10 +129,6 @@ impl ZonesFile {
             zone.ok_or_else(|| format!("a node is in {name}, but the zones are {}", self.zones.join(", ")))
         };
         let node_zones = self.nodes.iter().map(zone_of).collect::<Result<Vec<usize>, String>>()?;
-        Ok(Zones {
-            names: self.zones,
-            delays_us,
-            node_zones,
-        })
+        Ok(Zones { names: self.zones, delays_us, node_zones })
     }
 }

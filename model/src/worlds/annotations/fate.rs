@@ -27,11 +27,7 @@ pub(super) struct Doubt {
 
 impl Doubt {
     pub(super) fn new(before: Option<(OpId, Text)>) -> Self {
-        Doubt {
-            before,
-            writes: 0,
-            last_op: before.map(|(op, _)| op).unwrap_or_default(),
-        }
+        Doubt { before, writes: 0, last_op: before.map(|(op, _)| op).unwrap_or_default() }
     }
 
     pub(super) fn on_write(&mut self, op: OpId) {

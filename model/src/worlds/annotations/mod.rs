@@ -145,10 +145,7 @@ impl AnnotationWorld {
         let initial = script.starts_with("A:").then_some(INITIAL_TEXT);
         let retain = |mode| {
             let until_ms = RETAINED_UNTIL_MS;
-            Kind::Lock(LockChange::Retention(
-                Some(Retention { mode, until_ms }),
-                Bypass::Governance,
-            ))
+            Kind::Lock(LockChange::Retention(Some(Retention { mode, until_ms }), Bypass::Governance))
         };
         let mut requests = Vec::new();
         for client in script.trim_start_matches("A:").split('|') {
@@ -163,18 +160,10 @@ impl AnnotationWorld {
                     "C" => retain(Mode::Compliance),
                     _ => unreachable!("unknown request {letter:?} in {script}"),
                 };
-                requests.push(Request {
-                    kind,
-                    follows: position > 0,
-                    is_uncertain: letter.ends_with('?'),
-                });
+                requests.push(Request { kind, follows: position > 0, is_uncertain: letter.ends_with('?') });
             }
         }
-        AnnotationWorld {
-            requests,
-            initial,
-            missing_guard,
-        }
+        AnnotationWorld { requests, initial, missing_guard }
     }
 
     /// Runs the next step of a request, and returns its new phase.
@@ -200,11 +189,7 @@ impl AnnotationWorld {
                 current => Phase::Returned(Response::Found(current.map(|(_, text)| text))),
             },
             (Phase::Check(protection, op), Kind::Write(_, bypass)) => {
-                let checked = if rereads_lock::<MutantRules>() {
-                    state.version
-                } else {
-                    protection
-                };
+                let checked = if rereads_lock::<MutantRules>() { state.version } else { protection };
                 match checked.check_replacement::<MutantRules>(op, NOW_MS + SKEW_MS, SKEW_MS, bypass) {
                     Verdict::Allow => Phase::Swap(protection, Some(op)),
                     Verdict::Seal => Phase::Seal(checked, op),
@@ -318,9 +303,7 @@ impl Model for AnnotationWorld {
             Property::always("the requests have a legal order", |world: &Self, state: &State| {
                 !world.is_finished(state) || world.has_order(state, 0, Lock::default(), world.initial)
             }),
-            Property::sometimes("all requests return", |world: &Self, state: &State| {
-                world.is_finished(state)
-            }),
+            Property::sometimes("all requests return", |world: &Self, state: &State| world.is_finished(state)),
         ]
     }
 }
@@ -330,11 +313,7 @@ const ANNOTATION: Party = Party::Node('N');
 
 impl AnnotationWorld {
     fn client(&self, request: usize) -> usize {
-        self.requests[..=request]
-            .iter()
-            .filter(|request| !request.follows)
-            .count()
-            - 1
+        self.requests[..=request].iter().filter(|request| !request.follows).count() - 1
     }
 }
 

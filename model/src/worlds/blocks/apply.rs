@@ -194,11 +194,7 @@ impl BlockWorld {
         let view = process.view;
         let sets = Self::sets(view);
         process.stage = Arc::new(Stage::Placing(Placing::new(Block::default(), sets.clone())));
-        let call = Call::Keep {
-            reference,
-            with_data,
-            view,
-        };
+        let call = Call::Keep { reference, with_data, view };
         self.send(state, pid, call, sets.members().into_iter().map(node_index));
     }
 
@@ -315,12 +311,7 @@ impl BlockWorld {
         let process = state.process(pid);
         process.result = LastResult::StoredAndWritten;
         let (ballot, version) = (process.stamp, process.version);
-        let accepted = Accepted {
-            ballot,
-            op: OpId(version.0),
-            base: None,
-            content: Content::Value(object(version)),
-        };
+        let accepted = Accepted { ballot, op: OpId(version.0), base: None, content: Content::Value(object(version)) };
         for number in 0..ROW_REPLICAS {
             let cell = &mut state.node(number).object;
             if cell.promised < ballot {
@@ -334,10 +325,7 @@ impl BlockWorld {
         let process = state.process(pid);
         let op = OpId([0x80 + pid * OP_IDS_PER_CLIENT + process.step; 16]);
         process.upload = op;
-        let swap = Swap {
-            guard: Guard::WrittenBy(from),
-            content: Content::Value(upload(to, until)),
-        };
+        let swap = Swap { guard: Guard::WrittenBy(from), content: Content::Value(upload(to, until)) };
         let swap = Conditional::new(Self::row_sets(), op, swap, u64::MAX);
         self.run_attempt(state, pid, Key::Upload, RowAttempt::Swap(swap));
     }
@@ -349,19 +337,11 @@ impl BlockWorld {
             return self.finish(state, pid);
         }
         process.stamp = process.stamp.max(Stamp::new(row.ballot.time + 1, process.stamp.by.0));
-        let (op, content) = (
-            OpId([0x80 + pid * OP_IDS_PER_CLIENT; 16]),
-            Content::Value(object(process.version)),
-        );
+        let (op, content) = (OpId([0x80 + pid * OP_IDS_PER_CLIENT; 16]), Content::Value(object(process.version)));
         let attempt = match self.plan.changes {
             Changes::Guarded => {
                 let guard = Guard::WrittenBy(row.op);
-                RowAttempt::Swap(Conditional::new(
-                    Self::row_sets(),
-                    op,
-                    Swap { guard, content },
-                    u64::MAX,
-                ))
+                RowAttempt::Swap(Conditional::new(Self::row_sets(), op, Swap { guard, content }, u64::MAX))
             }
             Changes::Blind => RowAttempt::Write(Self::write(process, WriteMode::Available, content)),
         };
@@ -424,9 +404,7 @@ impl BlockWorld {
                         if !matches!(row.state, UploadState::Completed(_) | UploadState::Aborted) =>
                     {
                         let until = row.until;
-                        process.stamp = process
-                            .stamp
-                            .max(Stamp::new(accepted.ballot.time + 1, process.stamp.by.0));
+                        process.stamp = process.stamp.max(Stamp::new(accepted.ballot.time + 1, process.stamp.by.0));
                         self.swap_upload(state, pid, accepted.op, UploadState::Aborted, until);
                     }
                     Some(_) | None => self.finish(state, pid),

@@ -67,10 +67,7 @@ impl BlockWorld {
     }
 
     fn swap_bucket(&self, state: &mut State, pid: u8, (from, op): (OpId, OpId), to: BucketState) {
-        let swap = Swap {
-            guard: Guard::WrittenBy(from),
-            content: Content::Value(bucket(to)),
-        };
+        let swap = Swap { guard: Guard::WrittenBy(from), content: Content::Value(bucket(to)) };
         let swap = Conditional::new(Self::row_sets(), op, swap, u64::MAX);
         self.run_attempt(state, pid, Key::Bucket, RowAttempt::Swap(swap));
     }

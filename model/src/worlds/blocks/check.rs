@@ -19,9 +19,7 @@ use crate::story::walk::Replayable;
 /// Whether claim C10 holds, in a stronger form: the block is stored for every version that a read can return, whether
 /// or not it was acknowledged.
 pub(super) fn all_readable_are_stored(state: &State) -> bool {
-    readable_versions(state)
-        .into_iter()
-        .all(|version| is_stored(state, version))
+    readable_versions(state).into_iter().all(|version| is_stored(state, version))
 }
 
 /// The versions that a read from some majority would return. Reads in a deleted bucket fail.
@@ -55,10 +53,7 @@ fn is_stored(state: &State, version: VersionId) -> bool {
 /// Whether every node that has the data also has a reference or a mark, without which it could never collect the data.
 pub(super) fn all_data_is_accounted_for(state: &State) -> bool {
     let is_accounted_for = |node: &Arc<Node>| !node.references.is_empty() || node.mark.is_some();
-    state
-        .nodes
-        .iter()
-        .all(|node| node.data == Data::Absent || is_accounted_for(node))
+    state.nodes.iter().all(|node| node.data == Data::Absent || is_accounted_for(node))
 }
 
 /// Searches a world.
@@ -68,12 +63,7 @@ pub fn search(world: BlockWorld, search: Search) -> Report<Path<State, Action>> 
 
 /// Truncates a path at its first violation, because a search may report a path that continues beyond it.
 fn up_to_failure(world: &BlockWorld, path: Path<State, Action>) -> Path<State, Action> {
-    let start = path
-        .clone()
-        .into_states()
-        .into_iter()
-        .next()
-        .expect("a path has an initial state");
+    let start = path.clone().into_states().into_iter().next().expect("a path has an initial state");
     let steps = path.into_vec().into_iter();
     let steps = steps.take_while(|(state, _)| world.verdict(state) == Verdict::Fine);
     let actions: Vec<Action> = steps.filter_map(|(_, action)| action).collect();

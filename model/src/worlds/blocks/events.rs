@@ -39,9 +39,7 @@ impl Replayable for BlockWorld {
         let mut events = self.action_events(last, action, names);
         let mut next = last.without_results();
         self.apply(&mut next, action);
-        let results = (0..)
-            .zip(&next.processes)
-            .filter_map(|(pid, process)| Some((pid, process.result.text()?)));
+        let results = (0..).zip(&next.processes).filter_map(|(pid, process)| Some((pid, process.result.text()?)));
         events.extend(results.map(|(pid, text)| note(Party::Client(pid), text)));
         events
     }
@@ -52,11 +50,7 @@ impl Replayable for BlockWorld {
         let mut next = last.clone();
         self.apply(&mut next, action);
         self.drop_obsolete(&mut next);
-        let names = if self.sorted {
-            names.sorted(&next.nodes)
-        } else {
-            names.clone()
-        };
+        let names = if self.sorted { names.sorted(&next.nodes) } else { names.clone() };
         self.normalize(&mut next);
         (lines.join("; "), next, names)
     }
@@ -71,9 +65,7 @@ impl Replayable for BlockWorld {
         let properties = self.properties().into_iter();
         let mut violated = properties
             .filter(|property| property.expectation == Expectation::Always && !(property.condition)(self, state));
-        violated
-            .next()
-            .map_or(Verdict::Fine, |property| Verdict::Violated(property.name))
+        violated.next().map_or(Verdict::Fine, |property| Verdict::Violated(property.name))
     }
 }
 
@@ -92,15 +84,8 @@ impl BlockWorld {
                 let mut after = last.clone();
                 self.apply(&mut after, action);
                 let remaining = &after.nodes[usize::from(node)];
-                let remaining = format!(
-                    "references: {}; data: {}",
-                    show_references(remaining),
-                    show_data(remaining)
-                );
-                let request = self
-                    .exchange(last, (pid, node), names, Line::LostReply)
-                    .into_iter()
-                    .take(1);
+                let remaining = format!("references: {}; data: {}", show_references(remaining), show_data(remaining));
+                let request = self.exchange(last, (pid, node), names, Line::LostReply).into_iter().take(1);
                 let crash = note(party(node), &format!("crashes after its first step, with {remaining}"));
                 request.chain([crash]).collect()
             }
@@ -110,10 +95,9 @@ impl BlockWorld {
                 let text = late.map(show_call).unwrap_or_default();
                 vec![message(Party::UnderWay, party(node), Line::Request, text)]
             }
-            Action::Drop(node, dead) => at_node(
-                node,
-                &format!("drops its reference of {}, which is dead", version(version_id(dead))),
-            ),
+            Action::Drop(node, dead) => {
+                at_node(node, &format!("drops its reference of {}, which is dead", version(version_id(dead))))
+            }
             Action::Notice(node) => at_node(node, "sees that the data can be deleted, and holds no lock"),
             Action::Delete(node) => at_node(node, "deletes the data"),
             Action::Learn => at_node(super::transition::ENTERING, "learns of the next layout"),
@@ -132,10 +116,7 @@ impl BlockWorld {
             Action::Fetch(node) => at_node(node, "fetches the data"),
             Action::Synced(node) => at_node(node, "is synced"),
             Action::Retire(node) => at_node(node, "treats the next layout as the oldest active one"),
-            Action::Leave => at_node(
-                super::transition::LEAVING,
-                "drops everything, because it left the partition",
-            ),
+            Action::Leave => at_node(super::transition::LEAVING, "drops everything, because it left the partition"),
             Action::Relay(pid, source, target) => {
                 let text = format!("store the block from {}", names.of(source));
                 vec![message(Party::Client(pid), party(target), Line::Request, text)]

@@ -13,11 +13,8 @@ impl BlockWorld {
     /// Starts an inquiry about a version, at the upload's row if the version belongs to an upload.
     pub(super) fn inquire(&self, state: &mut State, version: VersionId) {
         state.inquiries += 1;
-        let until = state
-            .nodes
-            .iter()
-            .find_map(|node| node.references.get(&version))
-            .map_or(0, |reference| reference.until);
+        let until =
+            state.nodes.iter().find_map(|node| node.references.get(&version)).map_or(0, |reference| reference.until);
         let pid = self.collector();
         let process = state.process(pid);
         (process.version, process.step, process.stamps) = (version, 0, 0);

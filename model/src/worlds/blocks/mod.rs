@@ -275,11 +275,7 @@ impl BlockWorld {
     /// The replica sets of the block's partition in a view.
     fn sets(view: View) -> ReplicaSets {
         let layouts = view.lo.0..=view.hi.0;
-        ReplicaSets::new(
-            layouts
-                .map(|layout| (layout - 1..layout + 2).map(NodeId).collect())
-                .collect(),
-        )
+        ReplicaSets::new(layouts.map(|layout| (layout - 1..layout + 2).map(NodeId).collect()).collect())
     }
 
     fn row_sets() -> ReplicaSets {
@@ -372,10 +368,7 @@ fn version_id(version: u8) -> VersionId {
 }
 
 fn first_view() -> View {
-    View {
-        lo: LayoutVersion(1),
-        hi: LayoutVersion(1),
-    }
+    View { lo: LayoutVersion(1), hi: LayoutVersion(1) }
 }
 
 /// Every possible order of the clients' clocks.
@@ -400,10 +393,7 @@ impl Model for BlockWorld {
 
     fn init_states(&self) -> Vec<State> {
         rules::select(self.missing_guard);
-        clock_orders(self.plan.programs.len())
-            .into_iter()
-            .map(|times| self.initial_state(times))
-            .collect()
+        clock_orders(self.plan.programs.len()).into_iter().map(|times| self.initial_state(times)).collect()
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -442,18 +432,14 @@ impl Model for BlockWorld {
             }),
         ];
         if self.plan.inquiries > 0 {
-            properties.push(Property::sometimes("a reference was dropped", |_, state: &State| {
-                state.dropped
-            }));
-            properties.push(Property::sometimes("data was deleted", |_, state: &State| {
-                state.deleted
-            }));
+            properties.push(Property::sometimes("a reference was dropped", |_, state: &State| state.dropped));
+            properties.push(Property::sometimes("data was deleted", |_, state: &State| state.deleted));
         }
         if self.plan.drains == Drains::Checked {
-            properties.push(Property::always(
-                "the space of unreferenced blocks is reclaimed",
-                |world: &Self, state| world.reclaims_space(state),
-            ));
+            properties
+                .push(Property::always("the space of unreferenced blocks is reclaimed", |world: &Self, state| {
+                    world.reclaims_space(state)
+                }));
         }
         if self.has_layout_change() {
             properties.push(Property::sometimes("the partition moved", |_, state: &State| {

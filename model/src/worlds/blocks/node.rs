@@ -20,10 +20,7 @@ use crate::worlds::row_store::RowStore;
 impl BlockWorld {
     pub(super) fn node_actions(&self, state: &State, actions: &mut Vec<Action>) {
         for (node_id, node) in (0_u8..).zip(&state.nodes) {
-            let dead = node
-                .references
-                .keys()
-                .filter(|version| state.dead.contains_key(version));
+            let dead = node.references.keys().filter(|version| state.dead.contains_key(version));
             actions.extend(dead.map(|version| Action::Drop(node_id, version.0[0])));
             let is_removable = removable(reference_state(node), 0, 0);
             match self.plan.lock {
@@ -41,11 +38,7 @@ impl BlockWorld {
         match call {
             Call::Row(key, request) => {
                 let served = self.serve(node, *key, request);
-                for change in served
-                    .transaction
-                    .iter()
-                    .flat_map(|transaction| transaction.changes.as_slice())
-                {
+                for change in served.transaction.iter().flat_map(|transaction| transaction.changes.as_slice()) {
                     *node.cell_mut(*key) = change.after.clone();
                 }
                 let Reply::Row(reply, _) = served.reply else {
@@ -54,19 +47,11 @@ impl BlockWorld {
                 Some(NodeReply::Row(reply))
             }
             Call::Scan => Some(NodeReply::Scanned(node.scan())),
-            Call::Keep {
-                reference,
-                with_data,
-                view,
-            } => {
+            Call::Keep { reference, with_data, view } => {
                 if let Err(newer) = self.admit(node, *view) {
                     return Some(NodeReply::Stale(newer));
                 }
-                let payload = if *with_data {
-                    StorePayload::Data
-                } else {
-                    StorePayload::Nothing
-                };
+                let payload = if *with_data { StorePayload::Data } else { StorePayload::Nothing };
                 self.store(node, reference, payload, crashes).map(NodeReply::Kept)
             }
         }

@@ -38,9 +38,8 @@ impl BlockWorld {
             node.slots.fill(Slot::Empty);
         }
         let running = || (0..ROW_REPLICAS).filter(move |node| *node != failed);
-        let mut versions: Vec<VersionId> = running()
-            .flat_map(|node_id| state.nodes[usize::from(node_id)].references.keys().copied())
-            .collect();
+        let mut versions: Vec<VersionId> =
+            running().flat_map(|node_id| state.nodes[usize::from(node_id)].references.keys().copied()).collect();
         versions.sort();
         versions.dedup();
         for version in versions {
@@ -111,11 +110,8 @@ impl BlockWorld {
             .and_then(Row::upload)
             .is_some_and(|upload| matches!(upload.state, UploadState::Open | UploadState::Completing(_)));
         // The references of an upload have no deadline.
-        let has_upload_reference = |node: &Arc<Node>| {
-            node.references
-                .get(&version)
-                .is_some_and(|reference| reference.until == 0)
-        };
+        let has_upload_reference =
+            |node: &Arc<Node>| node.references.get(&version).is_some_and(|reference| reference.until == 0);
         is_open && state.nodes.iter().any(has_upload_reference)
     }
 }

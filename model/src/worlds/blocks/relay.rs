@@ -83,14 +83,7 @@ impl BlockWorld {
         let (Some(stage), Some(Call::Keep { reference, view, .. })) = (stage, state.process(pid).call.clone()) else {
             return;
         };
-        state.relay = Some(Relay {
-            caller: Some(pid),
-            source: Some(source),
-            target,
-            reference,
-            view,
-            finished: 0,
-        });
+        state.relay = Some(Relay { caller: Some(pid), source: Some(source), target, reference, view, finished: 0 });
         if let Stage::Placing(placing) = &stage {
             let verdict = placing.verdict();
             state.process(pid).stage = Arc::new(stage);
@@ -132,10 +125,10 @@ impl BlockWorld {
 
     /// The situations that a world with relays must reach.
     pub(super) fn relay_properties(&self) -> Vec<Property<Self>> {
-        let mut properties = vec![Property::sometimes(
-            "a relayed copy completes a quorum",
-            |world: &Self, state: &State| world.relay_completes_quorum(state),
-        )];
+        let mut properties =
+            vec![Property::sometimes("a relayed copy completes a quorum", |world: &Self, state: &State| {
+                world.relay_completes_quorum(state)
+            })];
         if self.plan.inquiries > 0 {
             properties.push(Property::sometimes(
                 "the source deleted the block before the fetch",
@@ -146,13 +139,10 @@ impl BlockWorld {
             ));
         }
         if self.has_layout_change() {
-            properties.push(Property::sometimes(
-                "a view is outdated at the end of a fetch",
-                |_, state: &State| {
-                    let mut fetched = state.relay.iter().filter(|relay| relay.source.is_none());
-                    fetched.any(|relay| state.nodes[usize::from(relay.target)].view.hi > relay.view.hi)
-                },
-            ));
+            properties.push(Property::sometimes("a view is outdated at the end of a fetch", |_, state: &State| {
+                let mut fetched = state.relay.iter().filter(|relay| relay.source.is_none());
+                fetched.any(|relay| state.nodes[usize::from(relay.target)].view.hi > relay.view.hi)
+            }));
         }
         properties
     }
@@ -164,10 +154,7 @@ impl BlockWorld {
         super::rules::select(self.missing_guard);
         let mut next = state.without_results();
         self.continue_relay(&mut next);
-        matches!(
-            next.process(pid).result,
-            LastResult::Stored | LastResult::StoredAndWritten
-        )
+        matches!(next.process(pid).result, LastResult::Stored | LastResult::StoredAndWritten)
     }
 }
 

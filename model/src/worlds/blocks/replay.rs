@@ -33,11 +33,7 @@ type Delayed = (char, Call);
 impl BlockWorld {
     /// The plan for these steps from the initial state with index `start`. Fails if a step is not enabled.
     pub(crate) fn replay_plan(&self, start: usize, steps: &[Action]) -> Result<ReplayPlan, ReplayPlanError> {
-        let mut state = self
-            .init_states()
-            .into_iter()
-            .nth(start)
-            .ok_or(ReplayPlanError::NoStart)?;
+        let mut state = self.init_states().into_iter().nth(start).ok_or(ReplayPlanError::NoStart)?;
         let (mut plan, mut replicas_by_step) = (self.empty_plan(&state), Vec::new());
         let (mut names, mut delayed) = (self.names(), BTreeMap::new());
         for (index, step) in steps.iter().enumerate() {
@@ -98,11 +94,7 @@ impl BlockWorld {
             Program::Delete | Program::Abort => Kind::Delete,
             Program::DropBucket => Kind::DropBucket,
         });
-        let script_op = |(client, kind)| ScriptOp {
-            client,
-            kind,
-            key: Key(0),
-        };
+        let script_op = |(client, kind)| ScriptOp { client, kind, key: Key(0) };
         (0..).zip(kinds.chain([Kind::Head])).map(script_op).collect()
     }
 
@@ -132,10 +124,7 @@ impl BlockWorld {
             Action::Pull(node_id, source) => rows::ReplayAction::Message {
                 op: self.sync_op(node_id),
                 node: node(source),
-                asked: RequestSummary {
-                    row: None,
-                    kind: RequestKind::Pull,
-                },
+                asked: RequestSummary { row: None, kind: RequestKind::Pull },
                 said: match state.nodes[usize::from(source)].view.lo > state.nodes[usize::from(node_id)].view.lo {
                     true => ReplySummary::Refused,
                     false => ReplySummary::Rows,
@@ -145,20 +134,15 @@ impl BlockWorld {
             // Real nodes announce automatically that they have copied the partition (*synced*). The step's `synced`
             // field records the announcement.
             Action::Synced(node_id) => rows::ReplayAction::GoOn(self.sync_op(node_id)),
-            Action::Retire(node_id) => rows::ReplayAction::Retire {
-                node: node(node_id),
-                to: u8::try_from(NEWEST.0).unwrap_or(u8::MAX),
-            },
+            Action::Retire(node_id) => {
+                rows::ReplayAction::Retire { node: node(node_id), to: u8::try_from(NEWEST.0).unwrap_or(u8::MAX) }
+            }
             Action::Leave => rows::ReplayAction::Drop { node: node(LEAVING) },
             Action::Inquire(version) => block(BlockAction::Inquire(writer(version_id(version)))),
-            Action::Cut(pid, node_id) => block(BlockAction::Cut {
-                op: OpIndex(pid),
-                node: node(node_id),
-            }),
-            Action::Drop(node_id, version) => block(BlockAction::Drop {
-                op: writer(version_id(version)),
-                node: node(node_id),
-            }),
+            Action::Cut(pid, node_id) => block(BlockAction::Cut { op: OpIndex(pid), node: node(node_id) }),
+            Action::Drop(node_id, version) => {
+                block(BlockAction::Drop { op: writer(version_id(version)), node: node(node_id) })
+            }
             Action::Notice(_) => block(BlockAction::Notice),
             Action::Delete(node_id) => block(BlockAction::Delete { node: node(node_id) }),
             Action::Fetch(node_id) => block(BlockAction::Fetch { node: node(node_id) }),
@@ -194,9 +178,7 @@ impl BlockWorld {
 
     /// The operation number of a node's sync. Syncs are numbered after all other operations.
     fn sync_op(&self, node_id: u8) -> OpIndex {
-        let before = NEW_NODES
-            .into_iter()
-            .filter(|node| self.syncs(*node) && *node < node_id);
+        let before = NEW_NODES.into_iter().filter(|node| self.syncs(*node) && *node < node_id);
         OpIndex(self.collector() + 1 + u8::try_from(before.count()).unwrap_or(u8::MAX))
     }
 
@@ -221,9 +203,7 @@ impl BlockWorld {
         };
         for (node_id, node) in (0..).zip(&state.nodes) {
             for call in &node.late {
-                delayed
-                    .entry((names.of(node_id), call.clone()))
-                    .or_insert(OpIndex(sender));
+                delayed.entry((names.of(node_id), call.clone())).or_insert(OpIndex(sender));
             }
         }
     }
@@ -236,37 +216,21 @@ pub(super) fn writer(version: VersionId) -> OpIndex {
 
 fn summarize(call: &Call) -> RequestSummary {
     match call {
-        Call::Row(Row::Object, request) => RequestSummary {
-            row: Some(Key(0)),
-            kind: RequestKind::of(request),
-        },
-        Call::Row(Row::Upload | Row::Gate | Row::Bucket, request) => RequestSummary {
-            row: None,
-            kind: RequestKind::of(request),
-        },
-        Call::Scan => RequestSummary {
-            row: None,
-            kind: RequestKind::Scan,
-        },
-        Call::Keep { with_data, .. } => RequestSummary {
-            row: None,
-            kind: if *with_data {
-                RequestKind::Keep
-            } else {
-                RequestKind::Refer
-            },
-        },
+        Call::Row(Row::Object, request) => RequestSummary { row: Some(Key(0)), kind: RequestKind::of(request) },
+        Call::Row(Row::Upload | Row::Gate | Row::Bucket, request) => {
+            RequestSummary { row: None, kind: RequestKind::of(request) }
+        }
+        Call::Scan => RequestSummary { row: None, kind: RequestKind::Scan },
+        Call::Keep { with_data, .. } => {
+            RequestSummary { row: None, kind: if *with_data { RequestKind::Keep } else { RequestKind::Refer } }
+        }
     }
 }
 
 /// The operations that finish in this step, with their outcomes.
 fn finished_operations(after: &State) -> Vec<(OpIndex, Outcome)> {
-    let finished = (0..)
-        .zip(&after.processes)
-        .filter(|(_, process)| *process.stage == Stage::Done);
-    finished
-        .filter_map(|(pid, process)| Some((OpIndex(pid), process.result.outcome(process.version)?)))
-        .collect()
+    let finished = (0..).zip(&after.processes).filter(|(_, process)| *process.stage == Stage::Done);
+    finished.filter_map(|(pid, process)| Some((OpIndex(pid), process.result.outcome(process.version)?))).collect()
 }
 
 /// The nodes that become synced in this step, with their layouts. Nodes are not reordered in worlds with a layout
@@ -275,11 +239,6 @@ fn newly_synced(before: &State, after: &State, names: &Names) -> Vec<(u8, u8)> {
     let nodes = (0..).zip(before.nodes.iter().zip(&after.nodes));
     let synced = nodes.filter(|(_, (before, after))| !before.synced && after.synced);
     synced
-        .map(|(node_id, (_, after))| {
-            (
-                node_number(names.of(node_id)),
-                u8::try_from(after.view.hi.0).unwrap_or(u8::MAX),
-            )
-        })
+        .map(|(node_id, (_, after))| (node_number(names.of(node_id)), u8::try_from(after.view.hi.0).unwrap_or(u8::MAX)))
         .collect()
 }

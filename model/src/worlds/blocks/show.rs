@@ -88,11 +88,7 @@ impl State {
 
     /// The name of a process. The last process is the collector.
     pub(super) fn name(&self, process: usize) -> String {
-        if process + 1 == self.processes.len() {
-            "collector".to_owned()
-        } else {
-            format!("client {process}")
-        }
+        if process + 1 == self.processes.len() { "collector".to_owned() } else { format!("client {process}") }
     }
 }
 
@@ -150,11 +146,7 @@ pub(super) fn version(version: VersionId) -> String {
 
 pub(super) fn show_references(node: &Node) -> String {
     let versions: Vec<String> = node.references.keys().copied().map(version).collect();
-    if versions.is_empty() {
-        "none".to_owned()
-    } else {
-        versions.join(", ")
-    }
+    if versions.is_empty() { "none".to_owned() } else { versions.join(", ") }
 }
 
 pub(super) fn show_data(node: &Node) -> String {
@@ -203,16 +195,8 @@ fn show_value(value: Option<&Accepted<Row>>) -> String {
 
 pub(super) fn show_call(call: &Call) -> String {
     match call {
-        Call::Keep {
-            reference,
-            with_data,
-            view,
-        } => {
-            let view_text = if view.hi.0 > 1 {
-                format!(", under {}", show_view(*view))
-            } else {
-                String::new()
-            };
+        Call::Keep { reference, with_data, view } => {
+            let view_text = if view.hi.0 > 1 { format!(", under {}", show_view(*view)) } else { String::new() };
             let data = if *with_data { "and the data" } else { "to existing data" };
             format!("store a reference of {} {data}{view_text}", version(reference.version))
         }

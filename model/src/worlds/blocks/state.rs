@@ -233,10 +233,7 @@ impl State {
     /// This state, without the last result of any process.
     pub(super) fn without_results(&self) -> Self {
         let mut state = self.clone();
-        state
-            .processes
-            .iter_mut()
-            .for_each(|process| process.result = LastResult::None);
+        state.processes.iter_mut().for_each(|process| process.result = LastResult::None);
         state
     }
 
@@ -278,12 +275,7 @@ pub(super) fn object_address() -> Address {
 
 /// A version's reference to the block.
 pub(super) fn reference(version: VersionId, until: u64) -> BlockReference {
-    BlockReference {
-        block: BlockName::default(),
-        owner: object_address(),
-        version,
-        until,
-    }
+    BlockReference { block: BlockName::default(), owner: object_address(), version, until }
 }
 
 /// The value of the object's row for a version.
@@ -300,13 +292,7 @@ pub(super) fn object(version: VersionId) -> Row {
 
 /// The value of the upload's row.
 pub(super) fn upload(state: UploadState, until: u64) -> Row {
-    Row::Upload(Upload {
-        initiated_ms: 0,
-        initiator: String::new(),
-        headers: BTreeMap::new(),
-        state,
-        until,
-    })
+    Row::Upload(Upload { initiated_ms: 0, initiator: String::new(), headers: BTreeMap::new(), state, until })
 }
 
 /// The completion of the upload as this version.
@@ -314,13 +300,7 @@ pub(super) fn completion(version: VersionId, stamp: Stamp) -> Completion {
     let Row::Object(object) = object(version) else {
         unreachable!("`object` returns an object row");
     };
-    Completion {
-        op: OpId(version.0),
-        asked: [0; 32],
-        object,
-        stamp,
-        until: stamp.time,
-    }
+    Completion { op: OpId(version.0), asked: [0; 32], object, stamp, until: stamp.time }
 }
 
 /// An object's row that exists in the initial state.
@@ -335,8 +315,5 @@ pub(super) fn initial_upload(state: UploadState, until: u64) -> Cell<Row> {
 
 pub(super) fn initial_cell(row: Row) -> Cell<Row> {
     let ballot = Stamp::new(1, 0);
-    Cell {
-        promised: ballot,
-        accepted: Some(Accepted::anonymous(ballot, Content::Value(row))),
-    }
+    Cell { promised: ballot, accepted: Some(Accepted::anonymous(ballot, Content::Value(row))) }
 }

@@ -38,11 +38,7 @@ impl BlockWorld {
                 actions.push(Action::Synced(node_id));
             }
             if !is_complete {
-                actions.extend(
-                    sources(node(node_id).view)
-                        .into_iter()
-                        .map(|source| Action::Pull(node_id, source)),
-                );
+                actions.extend(sources(node(node_id).view).into_iter().map(|source| Action::Pull(node_id, source)));
             }
             let needs_data = node(node_id).data == Data::Absent && !node(node_id).references.is_empty();
             if needs_data && state.nodes.iter().any(|other| other.data == Data::Verified) {
@@ -71,13 +67,7 @@ impl BlockWorld {
         let node = &state.nodes[usize::from(node_id)];
         let dropped = |version| state.dead.contains_key(&version) && !node.references.contains_key(&version);
         Self::pulling(state, node_id).is_some_and(|pulling| {
-            pulling.is_synced(|reference| {
-                if dropped(reference.version) {
-                    Data::Verified
-                } else {
-                    node.data
-                }
-            })
+            pulling.is_synced(|reference| if dropped(reference.version) { Data::Verified } else { node.data })
         })
     }
 
@@ -122,25 +112,16 @@ impl BlockWorld {
             source_node.view = source_node.view.join(view);
         }
         let data = source_node.data;
-        let reported = source_node.references.values().map(|reference| PulledReference {
-            reference: reference.clone(),
-            data,
-        });
+        let reported =
+            source_node.references.values().map(|reference| PulledReference { reference: reference.clone(), data });
         let reported: Vec<PulledReference> = reported.collect();
         let node = state.node(node_id);
         for pulled in &reported {
-            node.references
-                .insert(pulled.reference.version, pulled.reference.clone());
+            node.references.insert(pulled.reference.version, pulled.reference.clone());
             node.mark = None;
         }
-        let new_pull = || {
-            (
-                view,
-                Pulling::new(ReplicaSets::new(vec![
-                    sources(view).map(u64::from).map(NodeId).to_vec(),
-                ])),
-            )
-        };
+        let new_pull =
+            || (view, Pulling::new(ReplicaSets::new(vec![sources(view).map(u64::from).map(NodeId).to_vec()])));
         let slot = &mut state.pulling[usize::from(node_id)];
         if slot.as_ref().is_none_or(|(pull_view, _)| *pull_view != view) {
             *slot = Some(new_pull());

@@ -285,11 +285,7 @@ impl CausalWorld {
             Task::Watch(watch, marker) => {
                 let report = node.watch_range(marker);
                 is_watching = report == RangeReport::Watching;
-                to_progress(
-                    watch.on(Input::Response(round, node_id(to), report)),
-                    drop,
-                    Progress::Range,
-                )
+                to_progress(watch.on(Input::Response(round, node_id(to), report)), drop, Progress::Range)
             }
         };
         if is_watching {
@@ -372,11 +368,7 @@ impl CausalWorld {
         let found = writes_of(siblings.values());
         self.check_read(state, coordinator, key, found);
         let is_intact = |value: &Value<Bytes>| value.bytes == self.content(value.entry.time_ms as usize);
-        self.check(
-            state,
-            Guarantee::AcknowledgedIsRead,
-            siblings.values().iter().all(is_intact),
-        );
+        self.check(state, Guarantee::AcknowledgedIsRead, siblings.values().iter().all(is_intact));
         if let Some(range) = &mut coordinator.range {
             if !range.changes.as_mut().is_some_and(|changes| changes.add_item(siblings)) {
                 return;
@@ -427,10 +419,7 @@ impl CausalWorld {
     fn check_read(&self, state: &mut State, coordinator: &Coordinator, key: Key, found: Writes) {
         let item = self.writes(|line| line.key == key);
         let may_return = !self.expects_returning_tombstone();
-        for (guarantee, holds) in state
-            .history
-            .read(coordinator.results_at_start, item, found, may_return)
-        {
+        for (guarantee, holds) in state.history.read(coordinator.results_at_start, item, found, may_return) {
             self.check(state, guarantee, holds);
         }
     }
@@ -449,9 +438,7 @@ impl CausalWorld {
             client.marker = range.changes.take().expect("a page has arrived").finish();
             client.listed |= range.new_writes;
             let covered = self.writes_with_dot(|dot| !client.marker.is_outdated_by([dot]));
-            let holds = state
-                .history
-                .accounts_for(client.listed, covered & !state.history.cancelled);
+            let holds = state.history.accounts_for(client.listed, covered & !state.history.cancelled);
             return self.check(state, Guarantee::PollMissesNothing, holds);
         };
         state.calls[op] = Call::Running(coordinator);
@@ -474,9 +461,7 @@ impl CausalWorld {
                 let seen = client.reads[*key].1;
                 let live = seen & self.writes(|line| line.kind != Kind::Delete);
                 operation.is_watching()
-                    && !state
-                        .history
-                        .is_current(seen, live, self.writes(|line| line.key == *key))
+                    && !state.history.is_current(seen, live, self.writes(|line| line.key == *key))
                     && watchers.all(|(_, node)| node.evaluate(*key, request).0 == Response::Watching)
             }
             Task::Watch(watch, marker) => {

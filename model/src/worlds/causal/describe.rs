@@ -83,11 +83,7 @@ impl CausalWorld {
         let vector = self.writes_with_dot(|dot| node.replica.vector().contains(dot));
         let sources: String = node.pulls.keys().copied().map(letter).collect();
         Lifeline::node(index, "replica")
-            .with_facts([format!(
-                "values {}, vector {}",
-                describe_writes(values),
-                describe_writes(vector)
-            )])
+            .with_facts([format!("values {}, vector {}", describe_writes(values), describe_writes(vector))])
             .with_facts((early != 0).then(|| format!("early {}", describe_writes(early))))
             .with_facts((node.stage != Stage::Initial).then(|| format!("stage: {}", words(&node.stage))))
             .with_facts(node.is_synced.then_some("synced"))

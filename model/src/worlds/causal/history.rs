@@ -97,18 +97,9 @@ impl History {
         let tolerated = if may_return { self.purged } else { 0 };
         let outdated = self.replaced_by(before.returned | found) | (before.omitted & !tolerated);
         [
-            (
-                Guarantee::AcknowledgedIsRead,
-                self.accounts_for(found, before.acknowledged & item),
-            ),
-            (
-                Guarantee::ReplacedIsNotRead,
-                found & self.replaced_by(before.acknowledged) == 0,
-            ),
-            (
-                Guarantee::MonotonicReads,
-                self.accounts_for(found, before.returned & item) && found & outdated == 0,
-            ),
+            (Guarantee::AcknowledgedIsRead, self.accounts_for(found, before.acknowledged & item)),
+            (Guarantee::ReplacedIsNotRead, found & self.replaced_by(before.acknowledged) == 0),
+            (Guarantee::MonotonicReads, self.accounts_for(found, before.returned & item) && found & outdated == 0),
         ]
     }
 

@@ -174,11 +174,7 @@ fn stages(layouts: &[Vec<usize>], nodes: usize) -> Vec<Knowledge> {
     let mut stages = vec![knowledge.clone()];
     if let Some(replicas) = layouts.get(1) {
         let (version, previous) = (LayoutVersion(2), first.hash());
-        let second = Layout {
-            version,
-            previous,
-            ..layout(replicas)
-        };
+        let second = Layout { version, previous, ..layout(replicas) };
         knowledge.learn(second).expect("it follows the first layout");
         stages.push(knowledge.clone());
         let (lo, hi) = (version, version);
@@ -219,10 +215,7 @@ impl CausalWorld {
     /// The same world, which does not tolerate this exception.
     pub(crate) fn expecting(mut self, expected_exception: Option<Exception>) -> Self {
         self.setup.loses_row |= expected_exception == Some(Exception::LostItemRow);
-        CausalWorld {
-            expected_exception,
-            ..self
-        }
+        CausalWorld { expected_exception, ..self }
     }
 
     fn initial_state(&self) -> State {
@@ -257,11 +250,7 @@ impl CausalWorld {
 
     /// The writes whose dot satisfies the predicate.
     fn writes_with_dot(&self, matches: impl Fn(Dot) -> bool) -> Writes {
-        let writes = self
-            .dots
-            .iter()
-            .enumerate()
-            .filter(|(_, dot)| dot.is_some_and(&matches));
+        let writes = self.dots.iter().enumerate().filter(|(_, dot)| dot.is_some_and(&matches));
         writes.map(|(op, _)| 1 << op).sum()
     }
 
@@ -327,13 +316,8 @@ impl Model for CausalWorld {
                 })),+]
             };
         }
-        let mut properties = always![
-            AcknowledgedIsRead,
-            ReplacedIsNotRead,
-            MonotonicReads,
-            PollMissesNothing,
-            OnlySeenIsReplaced
-        ];
+        let mut properties =
+            always![AcknowledgedIsRead, ReplacedIsNotRead, MonotonicReads, PollMissesNothing, OnlySeenIsReplaced];
         properties.push(Property::sometimes(WITNESS, Self::is_witness));
         properties
     }

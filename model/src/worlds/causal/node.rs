@@ -53,10 +53,7 @@ pub(super) enum PullMessage {
 
 impl Node {
     pub(super) fn new(limited_writes: Writes) -> Self {
-        Node {
-            limited_writes,
-            ..Node::default()
-        }
+        Node { limited_writes, ..Node::default() }
     }
 
     pub(super) fn start_change_log(&mut self) {
@@ -75,10 +72,7 @@ impl Node {
         let (mut response, batch) = self.evaluate(key, request);
         self.commit(batch);
         if let Response::Values(values) = &mut response {
-            for value in values
-                .iter_mut()
-                .filter(|value| !request.needs_bytes(node_id(node_index), value.dot))
-            {
+            for value in values.iter_mut().filter(|value| !request.needs_bytes(node_id(node_index), value.dot)) {
                 value.bytes = None;
             }
         }
@@ -105,11 +99,7 @@ impl Node {
             |key: &Key| since.is_none_or(|since| since.is_outdated_by(self.rows[*key].item.entries.keys().copied()));
         Scanned {
             vector: self.replica.vector().clone(),
-            items: BTreeMap::from_iter(
-                keys.next()
-                    .filter(is_included)
-                    .map(|key| (key, self.rows[key].to_values())),
-            ),
+            items: BTreeMap::from_iter(keys.next().filter(is_included).map(|key| (key, self.rows[key].to_values()))),
             bound: keys.next(),
         }
     }
@@ -189,9 +179,7 @@ impl Node {
         page: &SourcePage<Key, Bytes>,
         own_rows: &BTreeMap<Key, ItemRows<Bytes>>,
     ) -> SyncStep<Key> {
-        let (step, batch) = self
-            .replica
-            .on_page::<_, MutantRules>(request, node_id(source), page, own_rows);
+        let (step, batch) = self.replica.on_page::<_, MutantRules>(request, node_id(source), page, own_rows);
         self.commit(batch);
         step
     }
@@ -225,8 +213,7 @@ impl CausalWorld {
     }
 
     pub(super) fn admit(&self, node: &mut Node, node_index: usize, requested: Stage) -> Result<(), Stage> {
-        self.fence(node, node_index, requested)
-            .map(|stage| node.advance_to(stage))
+        self.fence(node, node_index, requested).map(|stage| node.advance_to(stage))
     }
 
     pub(super) fn start_sync(&self, node: &mut Node, node_index: usize) {
@@ -276,8 +263,7 @@ impl CausalWorld {
                     Pull::Page(start) if self.setup.omits_identical => Some(node.rows[start.unwrap_or(0)].clone()),
                     Pull::Page(_) | Pull::Summary => None,
                 };
-                node.pulls
-                    .insert(source, (request, PullMessage::Request(pull, own_rows)));
+                node.pulls.insert(source, (request, PullMessage::Request(pull, own_rows)));
             }
             SyncStep::Done => {
                 node.is_synced |= node.is_entering;
@@ -306,18 +292,15 @@ impl CausalWorld {
         }
         let source = &state.nodes[from];
         let response = match pull {
-            Pull::Summary => PullMessage::Summary(
-                source.replica.summary(),
-                self.setup.omits_identical.then(|| source.rows.clone()),
-            ),
+            Pull::Summary => {
+                PullMessage::Summary(source.replica.summary(), self.setup.omits_identical.then(|| source.rows.clone()))
+            }
             Pull::Page(start) => {
                 let key = start.unwrap_or(0);
                 let omitted = own_rows.filter(|own_rows| *own_rows == source.rows[key]);
                 let page = SourcePage {
                     rows: BTreeMap::from_iter(
-                        omitted
-                            .is_none()
-                            .then(|| (key, source.rows[key].export::<MutantRules>())),
+                        omitted.is_none().then(|| (key, source.rows[key].export::<MutantRules>())),
                     ),
                     bound: Some(key + 1).filter(|next| *next < self.keys),
                     generation: source.replica.generation(),
@@ -332,14 +315,8 @@ impl CausalWorld {
         let synced = |node: NodeId| LayoutVersion(1 + u64::from(state.nodes[node.0 as usize].is_synced));
         let knowledge = self.knowledge.get(Stage::Transition as usize);
         knowledge.is_some_and(|stage_knowledge| {
-            Certificate::of::<MutantRules>(
-                stage_knowledge,
-                node_id(node_index),
-                PARTITION,
-                LayoutVersion(2),
-                synced,
-            )
-            .is_some()
+            Certificate::of::<MutantRules>(stage_knowledge, node_id(node_index), PARTITION, LayoutVersion(2), synced)
+                .is_some()
         })
     }
 }

@@ -56,11 +56,7 @@ impl CausalWorld {
             Call::Running(coordinator) => {
                 actions.extend(self.can_time_out(coordinator).then_some(Action::Timeout(op)));
                 actions.extend(self.setup.has_deadlines.then_some(Action::Deadline(op)));
-                (
-                    coordinator.stage,
-                    coordinator.outstanding,
-                    coordinator.mutation().is_some(),
-                )
+                (coordinator.stage, coordinator.outstanding, coordinator.mutation().is_some())
             }
             Call::Waiting(_) | Call::Succeeded | Call::Failed => return,
         };
@@ -144,11 +140,7 @@ impl CausalWorld {
         state.late.sort();
         state.late.dedup();
         let discarded = state.nodes.iter().fold(0, |all, node| all | self.discarded(node));
-        self.check(
-            state,
-            Guarantee::OnlySeenIsReplaced,
-            discarded & !state.history.discardable() == 0,
-        );
+        self.check(state, Guarantee::OnlySeenIsReplaced, discarded & !state.history.discardable() == 0);
         let misses_write = (0..self.script.len()).any(|op| self.misses_write(state, op));
         self.check(state, Guarantee::PollMissesNothing, !misses_write);
     }

@@ -50,16 +50,10 @@ fn walk(world: &CausalWorld, rng: &mut Rng, state: &mut State, visited: &mut Has
     };
     let mut weights: Vec<u64> = (0..=background).map(|_| rng.pick(&ACTOR_WEIGHTS, |_| 1)).collect();
     for _ in 0..BURSTS_MAX {
-        if state
-            .calls
-            .iter()
-            .all(|call| matches!(call, Call::Succeeded | Call::Failed))
-        {
+        if state.calls.iter().all(|call| matches!(call, Call::Succeeded | Call::Failed)) {
             break;
         }
-        let actors: Vec<usize> = (0..=background)
-            .filter(|actor| !actions_of(state, *actor).is_empty())
-            .collect();
+        let actors: Vec<usize> = (0..=background).filter(|actor| !actions_of(state, *actor).is_empty()).collect();
         let actor = rng.pick(&actors, |actor| weights[actor]);
         let unreachable = rng.below(world.nodes as u64 + 1) as usize;
         let length = rng.pick(&BURST_LENGTHS, |_| 1);

@@ -16,11 +16,7 @@ impl CausalWorld {
     /// The content that a line writes, or `None` for a tombstone.
     pub(super) fn content(&self, op: usize) -> Option<Bytes> {
         let line = &self.script[op];
-        let content = if line.has_shared_content() {
-            SHARED_CONTENT
-        } else {
-            [op as u8]
-        };
+        let content = if line.has_shared_content() { SHARED_CONTENT } else { [op as u8] };
         (line.kind != Kind::Delete).then_some(content)
     }
 

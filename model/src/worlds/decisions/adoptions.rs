@@ -134,10 +134,7 @@ impl System for Pair {
     fn facts(&self) -> Vec<String> {
         let status = self.node.history.rejection().map_or("not rejected", |_| "rejected");
         vec![
-            format!(
-                "the node is {status}, and has recorded adoption {}",
-                self.node.recorded.0
-            ),
+            format!("the node is {status}, and has recorded adoption {}", self.node.recorded.0),
             format!("the node has {} writes", self.node.writes.count_ones()),
             format!(
                 "the peer has seen {} writes since adoption {}",

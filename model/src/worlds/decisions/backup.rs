@@ -63,24 +63,16 @@ impl Repository {
 
     fn plan_backup(&self, letter: char, actor: usize) -> Option<Vec<Request>> {
         let records = self.list();
-        let base = records
-            .checkpoint()
-            .unwrap_or((records.snapshots().pop()?, Kind::Snapshot));
+        let base = records.checkpoint().unwrap_or((records.snapshots().pop()?, Kind::Snapshot));
         let ((sequence, _), _) = *self.records.keys().next_back()?;
         let (run, reused): (RunId, u8) = ((sequence + 1, 2 << actor), self.records[&base]);
         let used = if letter == 'N' { run.1 } else { run.1 | reused };
-        let mut plan = vec![
-            Request::Write((run, Kind::Start), reused),
-            Request::Confirm(base),
-            Request::WriteFile(run),
-        ];
+        let mut plan =
+            vec![Request::Write((run, Kind::Start), reused), Request::Confirm(base), Request::WriteFile(run)];
         plan.extend(matches!(letter, 'C' | 'F').then_some(Request::Write((run, Kind::Checkpoint(1)), used)));
         match letter {
             'F' => plan.push(Request::RecordEnd(run)),
-            _ => plan.extend([
-                Request::Write((run, Kind::Snapshot), used),
-                Request::Delete((run, Kind::Start)),
-            ]),
+            _ => plan.extend([Request::Write((run, Kind::Snapshot), used), Request::Delete((run, Kind::Start))]),
         }
         Some(plan)
     }
@@ -179,10 +171,7 @@ impl System for Repository {
         findings.witness(CANCELLED, matches!(request, Request::Write((_, Kind::Cancellation), _)));
         let newest = self.list().snapshots().pop();
         let description = self.execute(request, letter, actor)?;
-        let (snapshots, present) = (
-            self.list().snapshots(),
-            self.files.iter().fold(0_u8, |all, run| all | run.1),
-        );
+        let (snapshots, present) = (self.list().snapshots(), self.files.iter().fold(0_u8, |all, run| all | run.1));
         let is_restorable = |run: &RunId| self.records[&(*run, Kind::Snapshot)] & !present == 0;
         findings.require(RESTORABLE, snapshots.iter().all(is_restorable));
         findings.require(KEEPS_NEWEST, snapshots.last().copied() >= newest);
@@ -192,8 +181,6 @@ impl System for Repository {
     fn facts(&self) -> Vec<String> {
         let records = self.records.iter();
         let records = records.map(|((run, kind), files)| format!("{kind:?} of run {run:?} uses {files:04b}"));
-        records
-            .chain(self.files.iter().map(|run| format!("file {:04b}", run.1)))
-            .collect()
+        records.chain(self.files.iter().map(|run| format!("file {:04b}", run.1))).collect()
     }
 }

@@ -69,10 +69,7 @@ impl Node {
             is_after_eviction: self.entry.is_none(),
         };
         let now = self.now;
-        let usage = self
-            .entry
-            .as_mut()
-            .map(|entry| entry.on_use::<MutantRules>(now, LIFETIME));
+        let usage = self.entry.as_mut().map(|entry| entry.on_use::<MutantRules>(now, LIFETIME));
         if usage == Some(Use::Revalidate) {
             self.revalidation = Some(Revalidation::Started(now));
         }
@@ -159,12 +156,8 @@ impl System for Node {
         let age = self.entry.map(|entry| entry.age(self.now));
         vec![
             format!("the time is {:?}", self.now),
-            age.map_or("nothing is cached".to_owned(), |age| {
-                format!("the entry is {age:?} old")
-            }),
-            (self.revoked_at).map_or("the permission is valid".to_owned(), |time| {
-                format!("revoked at {time:?}")
-            }),
+            age.map_or("nothing is cached".to_owned(), |age| format!("the entry is {age:?} old")),
+            (self.revoked_at).map_or("the permission is valid".to_owned(), |time| format!("revoked at {time:?}")),
         ]
     }
 }

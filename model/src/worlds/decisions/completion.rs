@@ -127,10 +127,7 @@ impl Rows {
             self.upload.headers.insert(Upload::VERSIONED.to_owned(), String::new());
         }
         let clock_us = if letter == 'A' { 20 } else { 10 };
-        let stamp = Stamp::new(
-            (self.upload.last_claim::<MutantRules>().time + 1).max(clock_us),
-            actor as u64,
-        );
+        let stamp = Stamp::new((self.upload.last_claim::<MutantRules>().time + 1).max(clock_us), actor as u64);
         let reopens = self.upload.reopens_after_rejection::<MutantRules>();
         self.upload.state = UploadState::Completing(Completion {
             op: OpId::default(),
@@ -159,11 +156,7 @@ impl Rows {
         if letter == 'C' && self.object.value == Value::OtherObject && !self.has_object() {
             return reopens.then_some(UploadState::Open);
         }
-        let row = if self.is_versioned {
-            &mut self.log
-        } else {
-            &mut self.object
-        };
+        let row = if self.is_versioned { &mut self.log } else { &mut self.object };
         let is_unconditional = letter != 'C' && !self.is_versioned;
         let ballot = match is_unconditional {
             true => completion.stamp,
@@ -242,10 +235,7 @@ impl Rows {
         let UploadVerdict::UpToObject(until) = upload_verdict::<MutantRules>(&upload) else {
             return None;
         };
-        let dead_rows = upload
-            .written_rows::<MutantRules>(&upload_address())
-            .into_iter()
-            .take(index);
+        let dead_rows = upload.written_rows::<MutantRules>(&upload_address()).into_iter().take(index);
         let proofs: Vec<Dead> = dead_rows.map(|row| proof_of_fenced(row, until)).collect();
         if DeadOwner::of_upload::<MutantRules>(&upload_address(), &upload, &proofs).is_some() {
             self.is_collected = true;
@@ -255,11 +245,7 @@ impl Rows {
             return None;
         }
         findings.witness(COLLECTED, self.is_collected);
-        Some(if self.is_collected {
-            "delete the parts"
-        } else {
-            "find the object dead in one row"
-        })
+        Some(if self.is_collected { "delete the parts" } else { "find the object dead in one row" })
     }
 }
 
@@ -335,11 +321,7 @@ impl System for Rows {
             (Progress::Waiting, 'P' | 'D') => {
                 self.object = Row {
                     ballot: Stamp::new(self.object.ballot.time + 1, 0),
-                    value: if letter == 'P' {
-                        Value::OtherObject
-                    } else {
-                        Value::Absent
-                    },
+                    value: if letter == 'P' { Value::OtherObject } else { Value::Absent },
                 };
                 "replace the object"
             }
@@ -368,10 +350,8 @@ impl System for Rows {
                 "record the result, if the claim still holds"
             }
         };
-        findings.require(
-            ABORT_IS_FINAL,
-            self.is_lost || self.upload.state != UploadState::Aborted || !self.has_object(),
-        );
+        findings
+            .require(ABORT_IS_FINAL, self.is_lost || self.upload.state != UploadState::Aborted || !self.has_object());
         findings.require(KEEPS_PARTS, !self.is_collected || !self.has_object());
         Some(description)
     }

@@ -175,14 +175,8 @@ impl System for Bucket {
             BucketState::Deleting { .. } => "being deleted",
             BucketState::Deleted => "deleted",
         };
-        let live = self
-            .live
-            .iter()
-            .map(|(table, _)| format!("has {table:?}").to_lowercase());
+        let live = self.live.iter().map(|(table, _)| format!("has {table:?}").to_lowercase());
         let gates = format!("gates: index {:?}, items {:?}", self.index_gate, self.item_gate);
-        [format!("the bucket is {state}"), gates]
-            .into_iter()
-            .chain(live)
-            .collect()
+        [format!("the bucket is {state}"), gates].into_iter().chain(live).collect()
     }
 }

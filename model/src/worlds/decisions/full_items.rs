@@ -60,10 +60,7 @@ pub(super) struct Pair {
 impl Pair {
     fn write(&mut self, content: Option<Content>, Action { actor, choice }: Action) -> Option<()> {
         let key = choice % ITEMS;
-        let dot = Dot {
-            by: Incarnation(actor as u64),
-            number: 1,
-        };
+        let dot = Dot { by: Incarnation(actor as u64), number: 1 };
         (!self.source.replica.vector().contains(dot)).then_some(())?;
         let mut value = Value::new(dot, &Token::default(), content, 0);
         value.entry.replaces = self.source.items[key].item.entries.keys().copied().collect();
@@ -103,10 +100,7 @@ impl Pair {
             let entries = &rows.item.entries;
             let is_kept = |dot: &Dot| entries.contains_key(dot) || !self.full.replica.vector().contains(*dot);
             findings.require(KEEPS_VALUES, self.source.items[key].item.entries.keys().all(is_kept));
-            findings.require(
-                KEEPS_ITEMS,
-                !entries.is_empty() || before.items[key].item.entries.is_empty(),
-            );
+            findings.require(KEEPS_ITEMS, !entries.is_empty() || before.items[key].item.entries.is_empty());
         }
     }
 }
@@ -142,8 +136,6 @@ impl System for Pair {
             let [first, second] = node.items.each_ref().map(|rows| rows.item.entries.len());
             format!("the items of the {name} have {first} and {second} entries")
         };
-        [("source", &self.source), ("full replica", &self.full)]
-            .map(describe)
-            .into()
+        [("source", &self.source), ("full replica", &self.full)].map(describe).into()
     }
 }

@@ -25,10 +25,7 @@ const KEEPS_PAGES: &str = "a manifest page outlives its version by the grace per
 const STALE_READ_HAS_BLOCKS: &str = "a local read returns no object whose blocks can have been deleted";
 const DELETED: &str = "a block can be deleted";
 
-const PERIODS: GracePeriods = GracePeriods {
-    normal_ms: 4,
-    low_space_ms: 2,
-};
+const PERIODS: GracePeriods = GracePeriods { normal_ms: 4, low_space_ms: 2 };
 const END_MS: u64 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -112,10 +109,7 @@ impl Node {
             // A replica that still returns a replaced version has been stale at least since that version was replaced.
             let staleness_ms = self.versions.iter().map(age_ms).min().unwrap_or_default();
             findings.require(KEEPS_BLOCKS, staleness_ms >= grace_ms);
-            findings.require(
-                STALE_READ_HAS_BLOCKS,
-                !PERIODS.covers_staleness::<MutantRules>(staleness_ms),
-            );
+            findings.require(STALE_READ_HAS_BLOCKS, !PERIODS.covers_staleness::<MutantRules>(staleness_ms));
             findings.witness(DELETED, true);
         }
         let page = Row::Manifest(Manifest::Blocks(Vec::new()));

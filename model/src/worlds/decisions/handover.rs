@@ -115,10 +115,7 @@ impl Owners {
         let evidence: BTreeMap<NodeId, Evidence> = subset(replying).map(evidence_of).collect();
         let verdict = verdict::<MutantRules>(&replica_sets(OWNERS), &evidence, true);
         let is_healthy = self.rows.iter().all(|row| matches!(row, Replica::Intact(_)));
-        findings.require(
-            REMOVES,
-            verdict == Verdict::Remove || !is_healthy || replying != SUBSETS - 1,
-        );
+        findings.require(REMOVES, verdict == Verdict::Remove || !is_healthy || replying != SUBSETS - 1);
         if verdict == Verdict::Supply {
             for owner in subset(replying) {
                 let value = self.rows[owner].value();
@@ -156,14 +153,9 @@ impl Owners {
 
     fn inquire(&self, findings: &mut Findings) -> Option<&'static str> {
         (self.rows == [Replica::Placeholder; OWNERS]).then_some(())?;
-        let body = Body::Inline(Inline {
-            digest: BlockName::default(),
-            bytes: None,
-        });
-        let accepted = Some(Accepted::anonymous(
-            Stamp::new(9, 0),
-            Content::Value(Row::Object(Object { body, ..object(0) })),
-        ));
+        let body = Body::Inline(Inline { digest: BlockName::default(), bytes: None });
+        let accepted =
+            Some(Accepted::anonymous(Stamp::new(9, 0), Content::Value(Row::Object(Object { body, ..object(0) }))));
         let address = Address::object(BucketId::default(), 1, b"key");
         let mut inquiry = Inquiry::<Row, MutantRules>::new(replica_sets(OWNERS), address, object(1).version, 0);
         let Step::Ask(request) = inquiry.start(Stamp::ZERO) else {
@@ -193,11 +185,7 @@ impl System for Owners {
 
     fn new(initial: &str, _: usize) -> Self {
         let third = if initial == "hl" { Write::Earlier } else { Write::Own };
-        Owners {
-            rows: [Write::Own, Write::Own, third].map(Replica::Intact),
-            blocks: [true; OWNERS],
-            is_removed: false,
-        }
+        Owners { rows: [Write::Own, Write::Own, third].map(Replica::Intact), blocks: [true; OWNERS], is_removed: false }
     }
 
     fn role(letter: char) -> (&'static str, usize) {

@@ -45,10 +45,7 @@ const NODES_MAX: usize = 8;
 
 /// A storage node.
 pub(super) fn member(id: u64, zone: char) -> Member {
-    Member {
-        id: NodeId(id),
-        ..Member::storage([0; 32], [0; 16], zone, CAPACITY_BYTES)
-    }
+    Member { id: NodeId(id), ..Member::storage([0; 32], [0; 16], zone, CAPACITY_BYTES) }
 }
 
 /// The observation of a healthy node with an empty disk, which has counted all partitions.
@@ -56,14 +53,8 @@ pub(super) fn healthy(layout: &Layout, block_bytes: u64) -> Observation {
     let size = |partition| block_bytes * u64::from(layout.is_block_partition(partition));
     Observation {
         is_serving: true,
-        row_disk: Some(DiskSpace {
-            size_bytes: DISK_BYTES,
-            free_bytes: DISK_BYTES,
-        }),
-        partition_bytes: layout
-            .partitions()
-            .map(|partition| (partition, size(partition)))
-            .collect(),
+        row_disk: Some(DiskSpace { size_bytes: DISK_BYTES, free_bytes: DISK_BYTES }),
+        partition_bytes: layout.partitions().map(|partition| (partition, size(partition))).collect(),
         ..Observation::default()
     }
 }
@@ -72,11 +63,7 @@ pub(super) fn healthy(layout: &Layout, block_bytes: u64) -> Observation {
 pub(super) fn all_synced(layout: &Layout, is_selected: impl Fn(NodeId) -> bool) -> AnnouncementSet {
     let announcements = layout.partitions().flat_map(|partition| {
         let replicas = layout.replicas(partition).into_iter();
-        replicas.map(move |node| Announcement {
-            node,
-            partition,
-            version: layout.version,
-        })
+        replicas.map(move |node| Announcement { node, partition, version: layout.version })
     });
     announcements.filter(|synced| is_selected(synced.node)).collect()
 }
@@ -139,10 +126,8 @@ impl Cluster {
     fn observe(&self, node: NodeId) -> Observation {
         let (newest, condition) = (self.newest(), self.condition(node));
         let mut observation = healthy(newest, BLOCK_BYTES[self.growth]);
-        observation.timers = Timers {
-            elapsed_ms: newest.members.iter().map(|member| (member.id, 1)).collect(),
-            ..Timers::default()
-        };
+        observation.timers =
+            Timers { elapsed_ms: newest.members.iter().map(|member| (member.id, 1)).collect(), ..Timers::default() };
         observation.is_serving = self.serves(node);
         observation.is_reconciling = condition == Condition::Reconciling;
         observation.row_disk = (condition != Condition::FaultyDisk).then(|| DiskSpace {
@@ -172,16 +157,11 @@ impl Cluster {
         let newest = self.newest();
         let requirements = |layout: &Layout| layout.requirements().without_offline(|_| false);
         let is_optimal = next.check(Some(newest)).is_ok();
-        findings.require(
-            REQUIREMENTS,
-            is_optimal && next.forced.is_none() && requirements(next) == requirements(newest),
-        );
+        findings
+            .require(REQUIREMENTS, is_optimal && next.forced.is_none() && requirements(next) == requirements(newest));
         for partition in newest.partitions() {
             let zones = |layout: &Layout| {
-                let holders = layout
-                    .members
-                    .iter()
-                    .filter(|member| layout.holds(member.id, partition));
+                let holders = layout.members.iter().filter(|member| layout.holds(member.id, partition));
                 holders.map(|member| &member.zone).collect::<BTreeSet<_>>().len()
             };
             findings.require(ZONES, zones(next) >= zones(newest));
@@ -206,20 +186,14 @@ impl Cluster {
     fn check_node(&self, member: &Member, next: &Layout, findings: &mut Findings) {
         let (newest, node) = (self.newest(), member.id);
         let is_busy = matches!(self.condition(node), Condition::Copying | Condition::Reconciling);
-        findings.require(
-            SETTLED,
-            !is_busy || self.bytes(|blocks| newest.holds(node, blocks)) == 0,
-        );
+        findings.require(SETTLED, !is_busy || self.bytes(|blocks| newest.holds(node, blocks)) == 0);
         if self.bytes(|blocks| next.holds(node, blocks) && !newest.holds(node, blocks)) > 0 {
             let is_healthy = self.serves(node) && self.condition(node) != Condition::FaultyDisk;
             findings.require(RECEIVERS, is_healthy);
             let stored_bytes = self.bytes(|blocks| next.holds(node, blocks));
             let peak_bytes = self.bytes(|blocks| next.holds(node, blocks) || newest.holds(node, blocks));
             findings.require(SPACE, stored_bytes * 100 < CAPACITY_BYTES * 85);
-            findings.require(
-                SPACE,
-                (peak_bytes + self.other_files_bytes(node)) * 100 < DISK_BYTES * 85,
-            );
+            findings.require(SPACE, (peak_bytes + self.other_files_bytes(node)) * 100 < DISK_BYTES * 85);
         }
     }
 }

@@ -102,21 +102,14 @@ impl Cluster {
     }
 
     fn is_migrating(&self) -> bool {
-        let mut views = self
-            .newest()
-            .partitions()
-            .map(|partition| self.knowledge.view(partition));
+        let mut views = self.newest().partitions().map(|partition| self.knowledge.view(partition));
         views.any(|view| view.lo < view.hi)
     }
 
     fn tick(&mut self) {
         let elapsed_ms = if self.was_suspended { 1 + PERIOD } else { 1 };
         for (node, connected) in self.timed_nodes() {
-            let sample = Sample {
-                connected: &connected,
-                elapsed_ms,
-                elapsed_max_ms: 1,
-            };
+            let sample = Sample { connected: &connected, elapsed_ms, elapsed_max_ms: 1 };
             let (timers, stored) = &mut self.timers[node];
             timers.advance::<MutantRules>(&self.knowledge, sample, PERIOD);
             if timers.must_persist::<MutantRules>(stored, PERIOD) {
@@ -142,8 +135,7 @@ impl Cluster {
     fn timed_nodes(&self) -> Vec<(usize, BTreeSet<NodeId>)> {
         let members = self.newest().members.iter();
         let core = members.filter(|member| member.role.stores() && member.id != SUBJECT);
-        core.map(|member| (member.id.0 as usize, self.connected(member.id)))
-            .collect()
+        core.map(|member| (member.id.0 as usize, self.connected(member.id))).collect()
     }
 
     fn evidence(&self, decider: NodeId) -> Evidence {
@@ -199,15 +191,7 @@ impl Cluster {
 }
 
 impl System for Cluster {
-    const INVARIANTS: &[&str] = &[
-        AGREEMENT,
-        UNSEEN,
-        RESTARTS,
-        SPACING,
-        READMISSION,
-        REVOCATION,
-        MAINTENANCE,
-    ];
+    const INVARIANTS: &[&str] = &[AGREEMENT, UNSEEN, RESTARTS, SPACING, READMISSION, REVOCATION, MAINTENANCE];
     const WITNESSES: &[&str] = &[ELECTED];
 
     fn new(flags: &str, actors: usize) -> Self {
@@ -216,9 +200,7 @@ impl System for Cluster {
         for member in &mut members {
             member.role = match member.id {
                 GATEWAY => Role::Gateway,
-                id => member
-                    .role
-                    .absent_if(id == SPARE || id == SUBJECT && flags.contains('a')),
+                id => member.role.absent_if(id == SPARE || id == SUBJECT && flags.contains('a')),
             };
         }
         Cluster {
@@ -230,10 +212,7 @@ impl System for Cluster {
             hold_ticks: 0,
             timers: vec![Default::default(); 6],
             proposals: vec![None; actors],
-            truth: Truth {
-                settled_samples: PERIOD + 1,
-                ..Truth::default()
-            },
+            truth: Truth { settled_samples: PERIOD + 1, ..Truth::default() },
         }
     }
 
@@ -296,10 +275,6 @@ impl System for Cluster {
             Reach::AllBut(node) => format!("the subject is connected to all nodes but {}", node.0),
         };
         let timers: Vec<u64> = self.timers[..3].iter().map(|(timers, _)| timers.of(SUBJECT)).collect();
-        vec![
-            format!("in layout {}, the subject {role}", newest.version.0),
-            reach,
-            format!("timers {timers:?}"),
-        ]
+        vec![format!("in layout {}, the subject {role}", newest.version.0), reach, format!("timers {timers:?}")]
     }
 }

@@ -12,11 +12,7 @@ const STORES_NO_PART: &str = "no part is acknowledged after its upload has expir
 const WAS_IDLE: &str = "an upload expires only after the idle period";
 const EXPIRED: &str = "an upload with a part expires";
 
-const PERIODS: IdlePeriods = IdlePeriods {
-    idle_us: 4,
-    part_us: 3,
-    skew_us: 1,
-};
+const PERIODS: IdlePeriods = IdlePeriods { idle_us: 4, part_us: 3, skew_us: 1 };
 const END_US: u64 = 13;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -115,10 +111,7 @@ impl System for Upload {
 
     fn facts(&self) -> Vec<String> {
         let part = self.part_us.map(|(part_us, _)| format!("part written at {part_us}"));
-        let times = [
-            format!("time {}", self.now_us),
-            format!("row written at {}", self.row_us),
-        ];
+        let times = [format!("time {}", self.now_us), format!("row written at {}", self.row_us)];
         let abort = self.is_aborted.then(|| "aborted".to_owned());
         times.into_iter().chain(part).chain(abort).collect()
     }

@@ -40,10 +40,7 @@ fn start_calendar(record: Record, now: Now) -> Calendar<usize> {
 }
 
 fn clocks(running_us: u64, years_ahead: u64) -> Now {
-    Now {
-        wall_us: TODAY_US + years_ahead * YEAR_US + running_us,
-        monotonic_us: running_us,
-    }
+    Now { wall_us: TODAY_US + years_ahead * YEAR_US + running_us, monotonic_us: running_us }
 }
 
 impl Node {
@@ -64,10 +61,7 @@ impl Node {
         };
         let now_us = self.calendar.collection_us::<MutantRules>(now, GRACE_US);
         self.is_deleted = removable(ReferenceState::Marked(mark), now_us, GRACE_US);
-        findings.require(
-            KEEPS_GRACE,
-            !self.is_deleted || self.running_us >= marked_at_us + GRACE_US,
-        );
+        findings.require(KEEPS_GRACE, !self.is_deleted || self.running_us >= marked_at_us + GRACE_US);
         findings.witness(COLLECTED, self.is_deleted && mark.since_us > dates.due_us);
         self.is_deleted.then_some("delete the block")
     }

@@ -41,11 +41,7 @@ pub(super) fn run(
     let mut step = operation.on(Input::Start(issuer.issue(clock_us, Stamp::ZERO)));
     loop {
         step = match step {
-            Step::Send {
-                round,
-                audience,
-                request,
-            } => {
+            Step::Send { round, audience, request } => {
                 let mut next = Step::Wait;
                 for (index, rows) in replicas.iter_mut().enumerate() {
                     let node = NodeId(index as u64);

@@ -71,10 +71,7 @@ impl Policy for Rules {
             Position::Current { .. } => {
                 (self.0 == 'C' && created_ms(version) <= CUTOFF_MS).then_some(Expiry::AddMarker)
             }
-            Position::Noncurrent {
-                since_ms,
-                newer_noncurrent,
-            } => {
+            Position::Noncurrent { since_ms, newer_noncurrent } => {
                 let is_retained = self.0 == 'K' && (newer_noncurrent == 0 || since_ms > CUTOFF_MS);
                 (self.0 != 'C' && !is_retained).then_some(Expiry::Delete)
             }
@@ -88,10 +85,7 @@ fn is_marker(version: &Version<Object>) -> bool {
 
 fn cell(version: &Version<Object>) -> Cell<Version<Object>> {
     let ballot = version.stamp.max(Stamp::new(1, 0));
-    Cell {
-        promised: ballot,
-        accepted: Some(Accepted::anonymous(ballot, Content::Value(version.clone()))),
-    }
+    Cell { promised: ballot, accepted: Some(Accepted::anonymous(ballot, Content::Value(version.clone()))) }
 }
 
 impl Key {
@@ -116,17 +110,11 @@ impl Key {
     fn run(&mut self, command: Command<Object, ObjectChange>, clause: Clause) -> Outcome<Object> {
         let mut replicas = [KeyRows {
             current: self.versions.first().map(cell).unwrap_or_default(),
-            versions: self
-                .versions
-                .iter()
-                .map(|version| (version.id, cell(version)))
-                .collect(),
+            versions: self.versions.iter().map(|version| (version.id, cell(version))).collect(),
         }];
         let outcome = run(&mut replicas, None, (command, clause), CLOCK_US);
         let rows = replicas[0].versions.values();
-        self.versions = rows
-            .filter_map(|row| row.accepted.as_ref()?.content.live().cloned())
-            .collect();
+        self.versions = rows.filter_map(|row| row.accepted.as_ref()?.content.live().cloned()).collect();
         self.versions.sort_by_key(|version| std::cmp::Reverse(version.stamp));
         outcome
     }
@@ -173,14 +161,8 @@ impl Key {
         let before = self.versions.clone();
         if change.action == Expiry::AddMarker {
             let current = before.first();
-            if change
-                .condition
-                .holds(current.and_then(|current| current.body.object()))
-            {
-                findings.require(
-                    EXPIRES_EVALUATED,
-                    current.map(|current| current.stamp) == Some(change.version.stamp),
-                );
+            if change.condition.holds(current.and_then(|current| current.body.object())) {
+                findings.require(EXPIRES_EVALUATED, current.map(|current| current.stamp) == Some(change.version.stamp));
                 self.put('m');
             }
             return "add a delete marker";
@@ -188,14 +170,9 @@ impl Key {
         let command = Command::DeleteVersionIf(change.version.id, Bypass::None, change.condition);
         if let Outcome::Deleted(Some(deleted)) = self.run(command, change.clause) {
             let newer = &before[..before.partition_point(|version| version.stamp > deleted.stamp)];
-            findings.require(
-                KEEPS_CURRENT,
-                !newer.is_empty() || (is_marker(&deleted) && before.len() == 1),
-            );
+            findings.require(KEEPS_CURRENT, !newer.is_empty() || (is_marker(&deleted) && before.len() == 1));
             if let ('K', Some(successor)) = (letter, newer.last()) {
-                let is_displaced = newer[1..]
-                    .iter()
-                    .any(|version| is_marker(&deleted) || !is_marker(version));
+                let is_displaced = newer[1..].iter().any(|version| is_marker(&deleted) || !is_marker(version));
                 findings.require(KEEPS_RETAINED, is_displaced && created_ms(successor) <= CUTOFF_MS);
             }
             findings.witness(DELETED, true);
@@ -212,10 +189,7 @@ impl Key {
                 else {
                     return ("delete a version by its ID", false);
                 };
-                (
-                    "find the version pinned",
-                    deletion.on_rejected::<_, MutantRules>(&version),
-                )
+                ("find the version pinned", deletion.on_rejected::<_, MutantRules>(&version))
             }
             DeletionStep::List(window) => {
                 deletion.on_listed(&self.list(window));
@@ -234,11 +208,7 @@ impl System for Key {
     const WITNESSES: &[&str] = &[DELETED];
 
     fn new(initial: &str, actors: usize) -> Self {
-        let mut key = Key {
-            versions: Vec::new(),
-            now_ms: 0,
-            actors: vec![Progress::Waiting; actors],
-        };
+        let mut key = Key { versions: Vec::new(), now_ms: 0, actors: vec![Progress::Waiting; actors] };
         initial.chars().for_each(|kind| key.put(kind));
         key
     }
@@ -269,10 +239,7 @@ impl System for Key {
             (progress, _) => (choice == 0).then_some(progress)?,
         };
         let (description, continues) = match &mut progress {
-            Progress::Scanning(scan) => (
-                self.scan(scan, letter, findings),
-                scan.step::<MutantRules>() != Step::Done,
-            ),
+            Progress::Scanning(scan) => (self.scan(scan, letter, findings), scan.step::<MutantRules>() != Step::Done),
             Progress::Deleting(id, deletion) => self.delete(*id, deletion),
             Progress::Waiting | Progress::Done => return None,
         };

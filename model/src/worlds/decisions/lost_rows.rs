@@ -131,17 +131,9 @@ impl Replica {
             is_sole_replica: self.is_bodiless() && self.damage.is_none(),
             ..RowStore::new(&self.cell, GateState::default())
         };
-        let fencing = if self.is_leaving {
-            leaving_replica()
-        } else {
-            single_layout()
-        };
+        let fencing = if self.is_leaving { leaving_replica() } else { single_layout() };
         let served = store.serve::<MutantRules>(fencing, Operation::Row(request)).ok()?;
-        for change in served
-            .transaction
-            .iter()
-            .flat_map(|transaction| transaction.changes.as_slice())
-        {
+        for change in served.transaction.iter().flat_map(|transaction| transaction.changes.as_slice()) {
             let before = std::mem::replace(&mut self.cell, change.after.clone());
             self.damage = None;
             self.restore_body(before.accepted.as_ref());
@@ -238,9 +230,7 @@ impl Row {
     ) -> Option<Loss> {
         let mut query = |request| -> BTreeMap<_, _> {
             let nodes = self.without(silent);
-            nodes
-                .map(|node| (id(node), self.replicas[node].holding(request)))
-                .collect()
+            nodes.map(|node| (id(node), self.replicas[node].holding(request))).collect()
         };
         let replies = match matches!(request, Request::Prepare { .. }) {
             true => promises::<_, MutantRules>(&query(&Request::Read(Fetch::Metadata)), query(request)),
@@ -262,9 +252,7 @@ impl Row {
         self.replicas.get(node)?.damage.filter(|_| silent != Some(node))?;
         let (head, departed) = (self.replicas[node].cell.accepted.clone(), self.departed(silent));
         // The ceilings of other replicas are unknown.
-        let known = self
-            .without(silent)
-            .filter(|other| *other == node || self.replicas[*other].ceiling().is_none());
+        let known = self.without(silent).filter(|other| *other == node || self.replicas[*other].ceiling().is_none());
         let highest = known.map(|other| self.replicas[other].cell.promised.time).max()?;
         let ballot = Stamp::new(highest + 1, node as u64);
         let request = if head.is_some() {
@@ -300,10 +288,8 @@ impl Row {
                 let has_head = self.without(departed).any(|other| self.replicas[other].has_head());
                 findings.require(NO_HEAD, !has_head);
                 findings.witness(ROW_LOST, true);
-                self.replicas[node].cell = Cell {
-                    promised: ballot,
-                    accepted: Some(object(PLACEHOLDER, ballot, Body::Detached)),
-                };
+                self.replicas[node].cell =
+                    Cell { promised: ballot, accepted: Some(object(PLACEHOLDER, ballot, Body::Detached)) };
                 "store a placeholder"
             }
             Loss::Revert => {
@@ -402,24 +388,12 @@ impl Row {
 }
 
 impl System for Row {
-    const INVARIANTS: &[&str] = &[
-        NOT_OLDER,
-        NO_COPY,
-        NO_HEAD,
-        KEEPS_CHOSEN,
-        KEEPS_BODY,
-        KEEPS_HEAD,
-        UNBLOCKS,
-        FENCES,
-    ];
+    const INVARIANTS: &[&str] = &[NOT_OLDER, NO_COPY, NO_HEAD, KEEPS_CHOSEN, KEEPS_BODY, KEEPS_HEAD, UNBLOCKS, FENCES];
     const WITNESSES: &[&str] = &[BODY_LOST, ROW_LOST, RESTORED, SETTLED_LOST];
 
     fn new(initial: &str, _: usize) -> Self {
         let nodes = OLD_NODES + usize::from(initial.contains('r')) - usize::from(initial.contains('2'));
-        let replica = |node| Replica {
-            is_leaving: node == C && initial.contains('r'),
-            ..Replica::default()
-        };
+        let replica = |node| Replica { is_leaving: node == C && initial.contains('r'), ..Replica::default() };
         Row {
             replicas: (0..nodes).map(replica).collect(),
             is_forced: initial.contains('f'),
@@ -474,11 +448,6 @@ impl System for Row {
                 (Some(write), None) => format!("{name} has {write:?}"),
             };
         let acknowledged = self.acknowledged.map(|write| format!("{write:?} is acknowledged"));
-        self.replicas
-            .iter()
-            .zip('A'..)
-            .map(describe)
-            .chain(acknowledged)
-            .collect()
+        self.replicas.iter().zip('A'..).map(describe).chain(acknowledged).collect()
     }
 }

@@ -26,10 +26,7 @@ const REBUILDS: &str = "a rebuilt item keeps its value, with the content if any 
 const LOSES_CONTENT: &str = "a sync finishes without the content";
 
 const SOURCES: usize = 3;
-const DOT: Dot = Dot {
-    by: Incarnation(1),
-    number: 1,
-};
+const DOT: Dot = Dot { by: Incarnation(1), number: 1 };
 
 type Content = [u8; 1];
 
@@ -42,10 +39,7 @@ struct Node {
 impl Node {
     fn commit(&mut self, batch: Batch<(), Content>) {
         self.replica.commit::<_, MutantRules>(&batch);
-        batch
-            .items
-            .into_iter()
-            .for_each(|((), change)| self.rows.commit(change));
+        batch.items.into_iter().for_each(|((), change)| self.rows.commit(change));
     }
 
     fn adopt(&mut self, values: &[Value<Content>]) {
@@ -168,8 +162,6 @@ impl System for Sources {
             (true, true) => "intact",
         };
         let sources = self.except(None);
-        sources
-            .map(|(id, node)| format!("source {}: {}", id.0, state(node)))
-            .collect()
+        sources.map(|(id, node)| format!("source {}: {}", id.0, state(node))).collect()
     }
 }

@@ -13,10 +13,7 @@ const OMITS_NO_DELETION: &str = "a poll that succeeds omits no deletion";
 const STAYS_VALID: &str = "a client that polls continuously is not rejected";
 const RENEWED: &str = "a marker is renewed after the first tombstone age";
 
-const LIFETIME: MarkerLifetime = MarkerLifetime {
-    tombstone_age_ms: 8,
-    skew_ms: 1,
-};
+const LIFETIME: MarkerLifetime = MarkerLifetime { tombstone_age_ms: 8, skew_ms: 1 };
 /// The longest time until a tombstone is on a quorum.
 const DELAY_MS: u64 = 1;
 /// The timeout that the client requests.
@@ -85,12 +82,7 @@ impl Range {
                 };
                 (poll, "start a poll")
             }
-            Client::Polling {
-                date_ms,
-                clock,
-                started_ms,
-                until_ms,
-            } if clock == choice => {
+            Client::Polling { date_ms, clock, started_ms, until_ms } if clock == choice => {
                 if LIFETIME.has_expired::<MutantRules>(Some(date_ms), clock_ms) {
                     findings.require(STAYS_VALID, !self.is_continuous);
                     (Client::Done, "reject the marker")
@@ -120,12 +112,7 @@ impl System for Range {
     const WITNESSES: &[&str] = &[RENEWED];
 
     fn new(initial: &str, _: usize) -> Self {
-        Range {
-            is_continuous: initial == "c",
-            now_ms: LIFETIME.skew_ms,
-            item: Item::Live,
-            client: Client::New,
-        }
+        Range { is_continuous: initial == "c", now_ms: LIFETIME.skew_ms, item: Item::Live, client: Client::New }
     }
 
     fn role(letter: char) -> (&'static str, usize) {

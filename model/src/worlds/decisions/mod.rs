@@ -222,12 +222,7 @@ pub struct Action {
 impl DecisionWorld {
     pub(crate) fn new(topic: Topic, script: &str, missing_guard: Option<Flaw>) -> Self {
         let (initial, actors) = script.split_once(':').unwrap_or(("", script));
-        DecisionWorld {
-            topic,
-            initial: initial.to_owned(),
-            actors: actors.chars().collect(),
-            missing_guard,
-        }
+        DecisionWorld { topic, initial: initial.to_owned(), actors: actors.chars().collect(), missing_guard }
     }
 
     fn step(&self, last: &State, action: Action) -> Option<(State, &'static str)> {
@@ -252,10 +247,7 @@ impl Model for DecisionWorld {
 
     fn init_states(&self) -> Vec<State> {
         select_rules(self.missing_guard);
-        vec![State {
-            system: self.topic.initial(&self.initial, self.actors.len()),
-            findings: Findings::default(),
-        }]
+        vec![State { system: self.topic.initial(&self.initial, self.actors.len()), findings: Findings::default() }]
     }
 
     fn actions(&self, _: &State, actions: &mut Vec<Action>) {
@@ -283,12 +275,8 @@ impl Model for DecisionWorld {
             Self::holds::<6>,
             Self::holds::<7>,
         ];
-        let witnesses: [Condition; 4] = [
-            Self::is_witnessed::<0>,
-            Self::is_witnessed::<1>,
-            Self::is_witnessed::<2>,
-            Self::is_witnessed::<3>,
-        ];
+        let witnesses: [Condition; 4] =
+            [Self::is_witnessed::<0>, Self::is_witnessed::<1>, Self::is_witnessed::<2>, Self::is_witnessed::<3>];
         let always = self.topic.invariants().iter().enumerate();
         let sometimes = self.topic.witnesses().iter().enumerate();
         let always = always.map(|(index, &name)| Property::always(name, invariants[index]));

@@ -28,11 +28,8 @@ const SERVED_IN_SESSION: &str = "a session reads its write locally";
 
 const MAX_STALE_MS: u64 = 1;
 const OFFLINE_LIMIT_MS: u64 = 2;
-const POLICY: Policy = Policy {
-    max_stale_ms: MAX_STALE_MS,
-    offline_limit_ms: Some(OFFLINE_LIMIT_MS),
-    is_permanent: false,
-};
+const POLICY: Policy =
+    Policy { max_stale_ms: MAX_STALE_MS, offline_limit_ms: Some(OFFLINE_LIMIT_MS), is_permanent: false };
 const REPLICAS: usize = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -75,10 +72,7 @@ impl Site {
         let mode = POLICY.mode::<MutantRules>(guarantee, connectivity)?;
         mode.accepts::<_, MutantRules>(&report).then_some(())?;
 
-        let missed_for_ms = self
-            .writes_ms
-            .get(self.local_writes)
-            .map(|write_ms| self.now_ms - write_ms);
+        let missed_for_ms = self.writes_ms.get(self.local_writes).map(|write_ms| self.now_ms - write_ms);
         let is_extended = self.unreachable > 1 && !matches!(guarantee, Guarantee::Session(_));
         let bound_ms = if is_extended { OFFLINE_LIMIT_MS } else { MAX_STALE_MS };
         findings.require(IS_WITHIN_BOUND, missed_for_ms <= Some(bound_ms));
@@ -135,11 +129,7 @@ impl System for Site {
     fn facts(&self) -> Vec<String> {
         vec![
             format!("time {}", self.now_ms),
-            format!(
-                "the replica has {} of {} versions",
-                self.local_writes,
-                self.writes_ms.len()
-            ),
+            format!("the replica has {} of {} versions", self.local_writes, self.writes_ms.len()),
             format!("{} replicas are unreachable", self.unreachable),
         ]
     }

@@ -74,10 +74,7 @@ fn write(op: u8, time: u64) -> Request<RowValue> {
 }
 
 fn prepare(time: u64) -> Request<RowValue> {
-    Request::Prepare {
-        ballot: Stamp::new(time, 0),
-        purpose: Purpose::Propose,
-    }
+    Request::Prepare { ballot: Stamp::new(time, 0), purpose: Purpose::Propose }
 }
 
 fn serve(cell: &mut Cell<RowValue>, request: &Request<RowValue>) -> Reply<RowValue> {
@@ -175,11 +172,7 @@ impl Transition {
             page.record(settled);
         }
         self.running[row] = match step {
-            SyncStep::Ask(_, request) => Some(Running {
-                sync,
-                request,
-                served: 0,
-            }),
+            SyncStep::Ask(_, request) => Some(Running { sync, request, served: 0 }),
             SyncStep::Wait => earlier.map(|earlier| Running { sync, ..earlier }),
             SyncStep::Done(synced) => {
                 self.announce(synced, findings);
@@ -193,20 +186,13 @@ impl Transition {
     }
 
     fn deliver(&mut self, row: usize, node: usize, findings: &mut Findings) -> Option<&'static str> {
-        let running = self.running[row]
-            .as_mut()
-            .filter(|running| running.served & 1 << node == 0)?;
+        let running = self.running[row].as_mut().filter(|running| running.served & 1 << node == 0)?;
         running.served |= 1 << node;
         let reply = serve(&mut self.nodes.get_mut(node)?[row], &running.request.request);
         let input = SyncInput::Reply(running.request.round, World::node(node), reply);
         let sync = running.sync.clone();
         self.drive_row((row, sync), input, findings);
-        Some(
-            [
-                "deliver a request for the first row",
-                "deliver a request for the second row",
-            ][row],
-        )
+        Some(["deliver a request for the first row", "deliver a request for the second row"][row])
     }
 }
 

@@ -55,12 +55,8 @@ impl Replicas {
         };
         self.operations[key] += 1;
         let clock_us = 100 * self.operations[key];
-        if let Outcome::Written(stamp) = run(
-            &mut self.keys[key],
-            Some(unreachable),
-            (command, Clause::None),
-            clock_us,
-        ) {
+        if let Outcome::Written(stamp) = run(&mut self.keys[key], Some(unreachable), (command, Clause::None), clock_us)
+        {
             self.versions[key].insert(0, stamp);
             return Some("write a version");
         }
@@ -73,10 +69,7 @@ impl Replicas {
         let rows = (0..keys).map(|key| (name(key), &self.keys[key][replica]));
         let stored = rows.filter(|(_, rows)| **rows != KeyRows::default());
         let snapshots = stored.map(|(key, rows)| (key, rows.snapshot::<MutantRules>(Window::newest(u32::MAX), None)));
-        VersionsPage {
-            keys: snapshots.collect(),
-            bound: (keys < KEYS).then(|| name(keys)),
-        }
+        VersionsPage { keys: snapshots.collect(), bound: (keys < KEYS).then(|| name(keys)) }
     }
 
     /// The keys below a bound, with their versions.
@@ -91,15 +84,9 @@ impl Replicas {
         let (mut step, mut disagreeing) = (ListingStep::Wait, BTreeSet::new());
         for (node, page) in (0..).map(NodeId).zip(pages) {
             let keys = page.keys.iter();
-            disagreeing.extend(
-                keys.clone()
-                    .filter(|(_, snapshot)| !snapshot.agrees)
-                    .map(|(key, _)| key.clone()),
-            );
+            disagreeing.extend(keys.clone().filter(|(_, snapshot)| !snapshot.agrees).map(|(key, _)| key.clone()));
             let scanned = Scanned {
-                rows: keys
-                    .filter_map(|(key, snapshot)| Some((key.clone(), snapshot.current.clone()?)))
-                    .collect(),
+                rows: keys.filter_map(|(key, snapshot)| Some((key.clone(), snapshot.current.clone()?))).collect(),
                 bound: page.bound.clone(),
                 gate: GateState::default(),
             };
@@ -109,10 +96,7 @@ impl Replicas {
             unreachable!("a majority has replied");
         };
         suspect_disagreeing::<_, MutantRules>(&mut page, disagreeing);
-        for (key, versions) in self
-            .covered(page.bound.as_ref())
-            .filter(|(key, _)| !page.suspects.contains(key))
-        {
+        for (key, versions) in self.covered(page.bound.as_ref()).filter(|(key, _)| !page.suspects.contains(key)) {
             let current = page.rows.get(&key).and_then(|row| row.content.live());
             findings.require(LISTS_OBJECTS, current.map(|current| &current.stamp) == versions.first());
         }
@@ -121,11 +105,7 @@ impl Replicas {
     fn list_versions(&self, pages: Vec<VersionsPage<Object>>, findings: &mut Findings) {
         let (listings, bound) = merge_versions::<_, MutantRules>(pages, (&[], None), u32::MAX);
         for (key, versions) in self.covered(bound.as_ref()) {
-            match listings
-                .iter()
-                .find(|listing| listing.key == key)
-                .map(|listing| &listing.listed)
-            {
+            match listings.iter().find(|listing| listing.key == key).map(|listing| &listing.listed) {
                 Some(Some(listed)) => {
                     let stamps = listed.versions.iter().map(|version| &version.stamp);
                     findings.require(LISTS_VERSIONS, stamps.eq(versions));
@@ -179,7 +159,6 @@ impl System for Replicas {
 
     fn facts(&self) -> Vec<String> {
         let keys = self.versions.iter().enumerate();
-        keys.map(|(key, versions)| format!("key {key} has {} versions", versions.len()))
-            .collect()
+        keys.map(|(key, versions)| format!("key {key} has {} versions", versions.len())).collect()
     }
 }

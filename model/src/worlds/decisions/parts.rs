@@ -59,10 +59,7 @@ impl System for Parts {
         }
         findings.witness(REPLACED, !part.earlier.is_empty());
         let newest = self.newest()?;
-        findings.require(
-            LATER_PART_WINS,
-            self.stored().all(|(_, part)| !part.earlier.contains(&newest)),
-        );
+        findings.require(LATER_PART_WINS, self.stored().all(|(_, part)| !part.earlier.contains(&newest)));
         Some("store the part")
     }
 

@@ -99,11 +99,7 @@ impl Machine {
 
     fn start(&mut self, nonce: u32) {
         self.log.push(0);
-        let start = Start {
-            nonce,
-            number: self.history.starts().len() as u64 + 1,
-            opened_at: self.commits(),
-        };
+        let start = Start { nonce, number: self.history.starts().len() as u64 + 1, opened_at: self.commits() };
         self.history.record_start::<MutantRules>(start);
         (self.incarnation, self.opened_at, self.reported) = (start.incarnation(true), start.opened_at, start.opened_at);
         (self.is_accepted, self.is_unchecked, self.greeting) = (false, false, None);

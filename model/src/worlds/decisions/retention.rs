@@ -51,11 +51,7 @@ impl System for History {
     const WITNESSES: &[&str] = &[FIRST_DELETED];
 
     fn new(_: &str, _: usize) -> Self {
-        History {
-            day: 0,
-            written: Vec::new(),
-            remaining: BTreeSet::new(),
-        }
+        History { day: 0, written: Vec::new(), remaining: BTreeSet::new() }
     }
 
     fn role(letter: char) -> (&'static str, usize) {
@@ -74,18 +70,9 @@ impl System for History {
             }
             'B' if self.written.len() < SNAPSHOTS_MAX => {
                 let id = self.written.len();
-                self.written.push(Dated {
-                    id,
-                    period: self.day,
-                    is_complete: choice != 1,
-                    is_damaged: choice == 2,
-                });
+                self.written.push(Dated { id, period: self.day, is_complete: choice != 1, is_damaged: choice == 2 });
                 self.remaining.insert(id);
-                [
-                    "write an intact snapshot",
-                    "write an incomplete snapshot",
-                    "write a damaged snapshot",
-                ][choice]
+                ["write an intact snapshot", "write an incomplete snapshot", "write a damaged snapshot"][choice]
             }
             'P' => {
                 let listed = Vec::from_iter(self.remaining.iter().map(|id| self.written[*id]));
@@ -98,10 +85,7 @@ impl System for History {
         findings.witness(FIRST_DELETED, is_first_deleted);
         findings.require(KEEPS_FIRST, !is_first_deleted || self.days(|_| true) >= KEPT_DAYS);
         let mut recent = self.written.iter().filter(|snapshot| self.is_recent(snapshot));
-        findings.require(
-            KEEPS_RECENT,
-            recent.all(|snapshot| self.remaining.contains(&snapshot.id)),
-        );
+        findings.require(KEEPS_RECENT, recent.all(|snapshot| self.remaining.contains(&snapshot.id)));
         Some(description)
     }
 

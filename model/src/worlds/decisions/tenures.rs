@@ -92,14 +92,7 @@ impl System for Cluster {
         let description = match (letter, choice) {
             ('P', _) if view.hi < LAST_LAYOUT => {
                 let (version, previous) = (view.hi.next(), newest.hash());
-                let next = with_owner(
-                    Layout {
-                        version,
-                        previous,
-                        ..newest
-                    },
-                    choice,
-                );
+                let next = with_owner(Layout { version, previous, ..newest }, choice);
                 check_candidate::<MutantRules>(&self.knowledge, &next, |_| view.lo).ok()?;
                 self.knowledge.learn(next).ok()?;
                 "elect a layout"
@@ -109,34 +102,24 @@ impl System for Cluster {
                     self.copies.extend(self.tenure(view.hi));
                 }
                 let (partition, version) = (PARTITION, view.hi);
-                let announcement = Announcement {
-                    node,
-                    partition,
-                    version,
-                };
+                let announcement = Announcement { node, partition, version };
                 (self.announcements.record(&self.knowledge, &announcement)).then_some("sync the partition")?
             }
             ('S', _) => {
-                let certificate = self
-                    .announcements
-                    .certificate::<MutantRules>(&self.knowledge, node, PARTITION)?;
+                let certificate = self.announcements.certificate::<MutantRules>(&self.knowledge, node, PARTITION)?;
                 self.knowledge.retire(&certificate);
                 "retire the older layouts"
             }
             ('D', _) => {
                 let (node, entered) = *self.copies.iter().nth(choice)?;
-                (self
-                    .announcements
-                    .is_obsolete::<MutantRules>(&self.knowledge, node, PARTITION, entered))
-                .then_some(())?;
+                (self.announcements.is_obsolete::<MutantRules>(&self.knowledge, node, PARTITION, entered))
+                    .then_some(())?;
                 findings.witness(DELETED, self.copies.remove(&(node, entered)));
                 "delete obsolete rows"
             }
             ('F', _) => {
-                let (rival, fencing) = (
-                    with_owner(newest.clone(), choice),
-                    self.knowledge.fencing_state(node, PARTITION),
-                );
+                let (rival, fencing) =
+                    (with_owner(newest.clone(), choice), self.knowledge.fencing_state(node, PARTITION));
                 let is_served = fencing.admit::<MutantRules>(PARTITION, view).is_ok()
                     && !fencing.is_contradicted(LayoutMark::of(&newest.hash()), view, LayoutMark::of(&rival.hash()));
                 findings.require(REJECTS_RIVAL, is_served == (rival == newest));
@@ -150,19 +133,10 @@ impl System for Cluster {
 
     fn facts(&self) -> Vec<String> {
         let view = self.knowledge.view(PARTITION);
-        let owner = |version| {
-            Some(format!(
-                "layout {version}: node {}",
-                self.owner(LayoutVersion(version))?.0
-            ))
-        };
+        let owner = |version| Some(format!("layout {version}: node {}", self.owner(LayoutVersion(version))?.0));
         let copies =
             (self.copies.iter()).map(|(node, entered)| format!("node {} has rows since layout {}", node.0, entered.0));
         let oldest = format!("layout {} is the oldest active one", view.lo.0);
-        (1..=view.hi.0)
-            .filter_map(owner)
-            .chain([oldest])
-            .chain(copies)
-            .collect()
+        (1..=view.hi.0).filter_map(owner).chain([oldest]).chain(copies).collect()
     }
 }

@@ -105,9 +105,7 @@ impl Cluster {
     fn relocate(&mut self, index: usize) -> Option<&'static str> {
         let count = |position: usize| {
             let replicas = self.replicas.iter();
-            replicas
-                .filter(|replica| replica.slots[position] != Slot::Empty)
-                .count()
+            replicas.filter(|replica| replica.slots[position] != Slot::Empty).count()
         };
         let (has_source, is_stored) = (count(1) > 0, count(0) > REPLICAS / 2);
         let replica = &mut self.replicas[index];
@@ -150,11 +148,7 @@ impl System for Cluster {
         };
         let mut cluster = Cluster {
             is_used: holders > 0 || initial == "uo",
-            forced: if initial == "uo" {
-                LayoutVersion::default()
-            } else {
-                FORCED
-            },
+            forced: if initial == "uo" { LayoutVersion::default() } else { FORCED },
             has_dead_reference: initial == "ud",
             ..Cluster::default()
         };

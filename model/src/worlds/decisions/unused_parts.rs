@@ -69,24 +69,12 @@ fn page(parts: u8) -> Manifest {
 }
 
 fn object_with(parts: u8) -> Object {
-    let manifest = PageRef {
-        manifest: VersionId([parts; 16]),
-        page_bytes: vec![parts.into()],
-    };
-    Object {
-        body: Body::Paged(manifest),
-        ..object(0)
-    }
+    let manifest = PageRef { manifest: VersionId([parts; 16]), page_bytes: vec![parts.into()] };
+    Object { body: Body::Paged(manifest), ..object(0) }
 }
 
 fn completion(parts: u8) -> Completion {
-    Completion {
-        op: OpId::default(),
-        asked: [parts; 32],
-        object: object_with(parts),
-        stamp: Stamp::ZERO,
-        until: 0,
-    }
+    Completion { op: OpId::default(), asked: [parts; 32], object: object_with(parts), stamp: Stamp::ZERO, until: 0 }
 }
 
 impl Rows {
@@ -143,10 +131,7 @@ impl Rows {
 
     fn force(&mut self, loses_manifest: bool) -> (Progress, &'static str) {
         let forced = self.recovery.forced.next();
-        self.recovery = Recovery {
-            forced,
-            reconciled: forced,
-        };
+        self.recovery = Recovery { forced, reconciled: forced };
         for progress in &mut self.actors {
             if matches!(progress, Progress::Claimed | Progress::Written) {
                 *progress = Progress::Done;
@@ -177,10 +162,7 @@ impl System for Rows {
             manifests: Vec::new(),
             objects: Vec::new(),
             is_collected: false,
-            recovery: Recovery {
-                forced: LayoutVersion::default(),
-                reconciled: LayoutVersion::default(),
-            },
+            recovery: Recovery { forced: LayoutVersion::default(), reconciled: LayoutVersion::default() },
             actors: vec![Progress::Waiting; actors],
         }
     }

@@ -46,12 +46,7 @@ impl Replica {
 
     fn write(&mut self, content: Content<RowValue>) {
         let (ballot, op, base) = (self.next_ballot(), OpId::default(), None);
-        let value = Accepted {
-            ballot,
-            op,
-            base,
-            content,
-        };
+        let value = Accepted { ballot, op, base, content };
         self.history.extend(value.content.live().map(|_| value.clone()));
         self.serve(&Request::Write(value));
     }
@@ -66,12 +61,7 @@ impl System for Replica {
     const WITNESSES: &[&str] = &[RESTORED, SETTLED];
 
     fn new(_: &str, actors: usize) -> Self {
-        Replica {
-            cell: Cell::default(),
-            watermark: Stamp::ZERO,
-            history: Vec::new(),
-            is_done: vec![false; actors],
-        }
+        Replica { cell: Cell::default(), watermark: Stamp::ZERO, history: Vec::new(), is_done: vec![false; actors] }
     }
 
     fn role(letter: char) -> (&'static str, usize) {
@@ -113,11 +103,7 @@ impl System for Replica {
             }
             ('O', _) => {
                 let value = self.history.get(choice / 2)?;
-                let offered = if choice.is_multiple_of(2) {
-                    value.clone()
-                } else {
-                    value.head()
-                };
+                let offered = if choice.is_multiple_of(2) { value.clone() } else { value.head() };
                 let stored = self.cell.accepted.as_mut();
                 let stored = stored.filter(|stored| !stored.content.is_whole() && restores(stored, &offered))?;
                 stored.content = offered.content;
@@ -138,10 +124,7 @@ impl System for Replica {
         };
         let has_object = (self.cell.accepted.as_ref()).is_some_and(|value| value.content.live().is_some());
         let is_collectable = is_unsettled(&self.cell) || self.purged_watermark().is_some();
-        findings.require(
-            IS_COLLECTABLE,
-            has_object || is_collectable || self.cell == Cell::default(),
-        );
+        findings.require(IS_COLLECTABLE, has_object || is_collectable || self.cell == Cell::default());
         Some(description)
     }
 

@@ -38,10 +38,7 @@ impl State {
             return permanent;
         }
         let is_versioned = row.record.gate.gate.is_versioned();
-        let gates = self
-            .route(&row.map)
-            .into_iter()
-            .map(|shard| self.shards[shard].current.gate);
+        let gates = self.route(&row.map).into_iter().map(|shard| self.shards[shard].current.gate);
         let is_gated = (gates.chain([self.items.current.gate]))
             .any(|gate| gate.ballot > row.record.gate.ballot || (gate.gate.is_versioned() && !is_versioned));
         let hidden = first_of([
@@ -93,20 +90,11 @@ impl RecoveryWorld {
             (true, ("all operations, moves and reconciliations finish", has_finished)),
             (has_moves || has_shards, ("a map is rebuilt", is_rebuilt)),
             (has_moves, ("a rebuild creates a shard", creates_shard)),
-            (
-                self.has(Operation::Enable),
-                ("the row loses its versioning", hides_version),
-            ),
+            (self.has(Operation::Enable), ("the row loses its versioning", hides_version)),
             (self.has(Operation::Lock), ("the row loses its Object Lock", hides_lock)),
             (self.has(Operation::Item), ("the row loses its K2V mark", hides_item)),
-            (
-                self.has(Operation::Collect),
-                ("garbage collection resumes", has_collected),
-            ),
-            (
-                self.has(Operation::Drop),
-                ("a gate outlives its deletion", has_orphaned_gate),
-            ),
+            (self.has(Operation::Collect), ("garbage collection resumes", has_collected)),
+            (self.has(Operation::Drop), ("a gate outlives its deletion", has_orphaned_gate)),
         ];
         let relevant = witnesses.into_iter().filter(|(is_relevant, _)| *is_relevant);
         relevant.map(|(_, witness)| witness).collect()

@@ -13,18 +13,11 @@ use super::state::{Kind, LOG, OBJECT, Rows, State, VERSION, Value, index, is_loc
 use crate::worlds::rules::MutantRules;
 
 /// The bucket's state during its deletion. A script has at most one, so the ID is constant.
-const DELETING: BucketState = BucketState::Deleting {
-    by: OpId([1; 16]),
-    since_ms: 0,
-};
+const DELETING: BucketState = BucketState::Deleting { by: OpId([1; 16]), since_ms: 0 };
 
 /// Stands for any write, because a gate distinguishes only the kinds of requests.
-const WRITE: Request<()> = Request::Write(Accepted {
-    ballot: Stamp::ZERO,
-    op: OpId([1; 16]),
-    base: None,
-    content: Content::Value(()),
-});
+const WRITE: Request<()> =
+    Request::Write(Accepted { ballot: Stamp::ZERO, op: OpId([1; 16]), base: None, content: Content::Value(()) });
 
 /// An operation of the script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,10 +63,7 @@ impl Operation {
 impl RecoveryWorld {
     pub(super) fn run_client(&self, state: &mut State, index: usize) -> Option<()> {
         let (mut client, node) = (state.clients[index], index.saturating_sub(1) % state.nodes.len());
-        let (operation, recovery) = (
-            *self.clients[index].get(client.finished_count)?,
-            state.nodes[node].recovery,
-        );
+        let (operation, recovery) = (*self.clients[index].get(client.finished_count)?, state.nodes[node].recovery);
         let is_admitted = recovery.trusts_gates::<MutantRules>() || state.row().state == BucketState::Active;
         // A rejected write fails if the bucket is deleted, and otherwise waits.
         let if_rejected = (state.row().state == BucketState::Deleted).then_some(true);
@@ -96,10 +86,7 @@ impl RecoveryWorld {
             (Operation::Collect, Some((_, writes))) => state.collect(node, writes)?,
             (Operation::Drop, Some(_)) => state.delete_bucket(node, &mut client.deletion)?,
         };
-        let next = Client {
-            finished_count: client.finished_count + 1,
-            ..Client::default()
-        };
+        let next = Client { finished_count: client.finished_count + 1, ..Client::default() };
         state.clients[index] = if has_finished { next } else { client };
         Some(())
     }
@@ -116,9 +103,7 @@ impl State {
         }
         let shards = self.nodes[node].map.gates();
         let is_unfenced = shards.iter().any(|shard| self.shards[index(*shard)].is_damaged(node));
-        recovery
-            .allows_write::<MutantRules>(is_rolled_back && is_unfenced)
-            .then_some(())?;
+        recovery.allows_write::<MutantRules>(is_rolled_back && is_unfenced).then_some(())?;
         let (route, carried_gate) = (self.send_request(node)?, self.row().carried_gate());
         let mut is_rejected = false;
         for shard in &route {
@@ -139,9 +124,7 @@ impl State {
     /// Writes the gates from the bucket's row. This waits while a forced layout may have rolled that row back. Reading
     /// the stale row could give it a new, higher ballot, with which it would override the gates that record versioning.
     fn reopen_gates(&mut self, node: usize) -> Option<()> {
-        let is_allowed = self.nodes[node]
-            .recovery
-            .allows_write::<MutantRules>(self.system.is_damaged(node));
+        let is_allowed = self.nodes[node].recovery.allows_write::<MutantRules>(self.system.is_damaged(node));
         (is_allowed && self.row().state == BucketState::Active).then_some(())?;
         self.read_row(node);
         self.write_gates(self.row().record.gate.gate);
@@ -170,10 +153,7 @@ impl State {
         }
         self.has_replaced_lock |= replaces_lock;
         self.writes += 1;
-        let value = Value {
-            write: self.writes,
-            kind,
-        };
+        let value = Value { write: self.writes, kind };
         match (gate, kind) {
             // A delete marker hides no row of this world.
             (Gate::Enabled, Kind::Tombstone) => {}

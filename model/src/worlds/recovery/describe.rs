@@ -59,11 +59,7 @@ impl Narrated for RecoveryWorld {
             }
         }
         for (index, node) in state.nodes.iter().enumerate() {
-            let status = if node.recovery.is_pending() {
-                "not reconciled"
-            } else {
-                "reconciled"
-            };
+            let status = if node.recovery.is_pending() { "not reconciled" } else { "reconciled" };
             let cache = format!("has cached map {}", node.map.version());
             lifelines.push((Lifeline::node(index, "node").with_facts([status])).with_activity(Some(cache)));
         }
@@ -95,11 +91,7 @@ impl Narrated for RecoveryWorld {
                 let operation = self.clients[client][last.clients[client].finished_count];
                 requests(Party::client(client), &words(&operation))
             }
-            Action::StartMove {
-                from,
-                merges,
-                is_chosen,
-            } => {
+            Action::StartMove { from, merges, is_chosen } => {
                 let verb = if merges { "merge" } else { "split" };
                 proposal(format!("{verb} at {}", key(KEYS[from])), is_chosen)
             }
@@ -108,10 +100,7 @@ impl Narrated for RecoveryWorld {
             Action::Fence(shard) => vec![Party::node(0).sends(shard_party(shard), "current header")],
             Action::Remove(shard) => vec![shard_party(shard).note("removes its departed rows")],
             Action::Purge(shard) => vec![shard_party(shard).note("purges the tombstone")],
-            Action::Fail => vec![Event::Note(
-                NoteScope::All,
-                "nodes fail, and a layout is forced".to_owned(),
-            )],
+            Action::Fail => vec![Event::Note(NoteScope::All, "nodes fail, and a layout is forced".to_owned())],
             Action::Survive => decision("keeps its majority".to_owned()),
             Action::RollBack(choice) => decision(format!("is rolled back to state {choice}")),
             Action::Reconcile(node) => {
@@ -129,15 +118,8 @@ impl Narrated for RecoveryWorld {
 
     fn remarks(&self, state: &State) -> Vec<String> {
         self.select_rules();
-        let expected = format!(
-            "the key is {}; reads must return {}",
-            key(state.key()),
-            rows(&state.expected)
-        );
-        [expected]
-            .into_iter()
-            .chain(state.violation().map(str::to_owned))
-            .collect()
+        let expected = format!("the key is {}; reads must return {}", key(state.key()), rows(&state.expected));
+        [expected].into_iter().chain(state.violation().map(str::to_owned)).collect()
     }
 }
 
@@ -147,16 +129,9 @@ fn bucket(BucketRow { state, record, map, .. }: &BucketRow) -> Vec<String> {
     let mut parts = vec![format!("map {}: {}", map.version(), Vec::from_iter(shards).join(", "))];
     parts.extend(map.current_move().map(|moving| {
         let (source, destination) = (name(moving.source), name(moving.destination));
-        format!(
-            "{:?} {} from {source} to {destination}",
-            moving.stage,
-            span(&moving.keys)
-        )
+        format!("{:?} {} from {source} to {destination}", moving.stage, span(&moving.keys))
     }));
-    parts.push(format!(
-        "{state:?}, {:?} at {}",
-        record.gate.gate, record.gate.ballot.time
-    ));
+    parts.push(format!("{state:?}, {:?} at {}", record.gate.gate, record.gate.ballot.time));
     parts.extend(record.has_object_lock.then(|| "Object Lock".to_owned()));
     parts.extend(record.has_items.then(|| "items".to_owned()));
     parts
@@ -164,19 +139,10 @@ fn bucket(BucketRow { state, record, map, .. }: &BucketRow) -> Vec<String> {
 
 fn contents(shard: &Shard) -> [String; 3] {
     let fence = shard.fence.as_ref().map_or("no fence".to_owned(), |fence| {
-        format!(
-            "fence {} {} up to {}",
-            fence.version,
-            span(&fence.stable),
-            end(&fence.end)
-        )
+        format!("fence {} {} up to {}", fence.version, span(&fence.stable), end(&fence.end))
     });
     let (gate, ballot) = (shard.gate.gate, shard.gate.ballot.time);
-    [
-        fence,
-        format!("gate {} at {ballot}", words(&gate)),
-        format!("rows {}", rows(&shard.rows)),
-    ]
+    [fence, format!("gate {} at {ballot}", words(&gate)), format!("rows {}", rows(&shard.rows))]
 }
 
 fn rows(rows: &Rows) -> String {

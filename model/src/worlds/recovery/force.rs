@@ -43,12 +43,8 @@ impl Partition<Shard> {
         for (position, header) in self.history.iter().enumerate() {
             let mut choices = vec![Rows::default()];
             for row in [OBJECT, VERSION, LOG] {
-                let mut values = Vec::from_iter(
-                    self.history[..=position]
-                        .iter()
-                        .map(|shard| shard.rows[row])
-                        .chain([None]),
-                );
+                let mut values =
+                    Vec::from_iter(self.history[..=position].iter().map(|shard| shard.rows[row]).chain([None]));
                 values.sort();
                 values.dedup();
                 for mut rows in std::mem::take(&mut choices) {
@@ -130,10 +126,9 @@ impl State {
     fn force(&mut self, is_damaged: impl Fn(usize) -> bool) {
         let all_nodes = (1u8 << self.nodes.len()) - 1;
         let shards = (SHARDS..).zip(self.shards.iter_mut().map(|shard| &mut shard.damaged_for));
-        for (partition, damaged_for) in shards.chain([
-            (SYSTEM, &mut self.system.damaged_for),
-            (ITEMS, &mut self.items.damaged_for),
-        ]) {
+        for (partition, damaged_for) in
+            shards.chain([(SYSTEM, &mut self.system.damaged_for), (ITEMS, &mut self.items.damaged_for)])
+        {
             *damaged_for |= if is_damaged(partition) { all_nodes } else { 0 };
         }
         self.lower_expectations();

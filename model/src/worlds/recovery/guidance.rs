@@ -58,19 +58,14 @@ impl Guided for RecoveryWorld {
         let clients = state.clients.iter().zip(&self.clients);
         let remaining = clients.flat_map(|(client, operations)| &operations[client.finished_count..]);
         // `None` if all operations have finished.
-        let has_write = remaining
-            .map(|operation| matches!(operation, Operation::Write | Operation::Item))
-            .max();
+        let has_write = remaining.map(|operation| matches!(operation, Operation::Write | Operation::Item)).max();
         let progress = (phase, has_write, state.system.is_damaged(0), owner.is_damaged(0));
 
         let fence_age = |shard: usize| {
             let fence = state.shards[shard].current.fence.as_ref();
             fence.map_or(0, |fence| fence.version).cmp(&row.map.version())
         };
-        let moving = row
-            .map
-            .current_move()
-            .filter(|moving| moving.keys.contains(state.key()));
+        let moving = row.map.current_move().filter(|moving| moving.keys.contains(state.key()));
         let moving = moving.map(|moving| {
             let fences = [moving.source, moving.destination].map(|shard| fence_age(index(shard)));
             (discriminant(&moving.stage), fences)

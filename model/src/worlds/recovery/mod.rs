@@ -128,12 +128,7 @@ impl fmt::Display for Setup {
             (self.forces.into(), "force"),
         ];
         let counts = counts.map(|(count, noun)| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }));
-        write!(
-            out,
-            "{}{}",
-            counts.join(", "),
-            if self.faults { ", faults" } else { "" }
-        )
+        write!(out, "{}{}", counts.join(", "), if self.faults { ", faults" } else { "" })
     }
 }
 
@@ -142,11 +137,7 @@ impl RecoveryWorld {
         let (first, others) = script.split_once(':').unwrap_or(("", script));
         let client = |operations: &str| Vec::from_iter(operations.split_terminator(';').map(Operation::parse));
         let clients = [first].into_iter().chain(others.split('|')).map(client).collect();
-        RecoveryWorld {
-            clients,
-            setup,
-            missing_guard,
-        }
+        RecoveryWorld { clients, setup, missing_guard }
     }
 
     /// Selects this world's rules for the current thread.
@@ -166,11 +157,7 @@ impl RecoveryWorld {
         }
         for from in 1..=self.setup.splits {
             let (merges, is_chosen) = (false, true);
-            let mut actions = vec![Action::StartMove {
-                from,
-                merges,
-                is_chosen,
-            }];
+            let mut actions = vec![Action::StartMove { from, merges, is_chosen }];
             while let Some(next) = actions.iter().find_map(|action| self.step(&state, *action)) {
                 (state, actions) = (next, vec![Action::Mover, Action::Remove(from - 1)]);
             }
@@ -184,11 +171,7 @@ impl RecoveryWorld {
         let mut next = last.clone();
         match action {
             Action::Client(client) => self.run_client(&mut next, client)?,
-            Action::StartMove {
-                from,
-                merges,
-                is_chosen,
-            } => next.start_move(from, merges, is_chosen)?,
+            Action::StartMove { from, merges, is_chosen } => next.start_move(from, merges, is_chosen)?,
             Action::Abandon { is_chosen } => next.abandon_move(is_chosen)?,
             Action::Mover => next.drive_move()?,
             Action::Fence(shard) => next.send_header(&last.row().map, shard)?,

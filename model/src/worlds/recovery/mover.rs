@@ -22,11 +22,7 @@ impl State {
         for is_chosen in [true, false].into_iter().take(1 + usize::from(self.may_propose)) {
             if moving.is_none() && self.moves > 0 {
                 let starts = (0..keys).flat_map(|from| [(from, false), (from, true)]);
-                actions.extend(starts.map(|(from, merges)| Action::StartMove {
-                    from,
-                    merges,
-                    is_chosen,
-                }));
+                actions.extend(starts.map(|(from, merges)| Action::StartMove { from, merges, is_chosen }));
             }
             actions.extend((self.row().map.can_abandon::<MutantRules>()).then_some(Action::Abandon { is_chosen }));
         }
@@ -44,13 +40,7 @@ impl State {
             false => self.add_shard(),
         };
         self.moves -= u8::from(is_chosen);
-        let change = Change::Start {
-            from: KEYS[from].to_vec(),
-            destination,
-            now_ms: 0,
-            bytes: 0,
-            overlap: None,
-        };
+        let change = Change::Start { from: KEYS[from].to_vec(), destination, now_ms: 0, bytes: 0, overlap: None };
         self.propose(change, is_chosen)
     }
 
@@ -68,10 +58,7 @@ impl State {
         if is_chosen {
             self.write_map(0, map);
         } else {
-            let row = BucketRow {
-                map: Arc::new(map),
-                ..self.row().clone()
-            };
+            let row = BucketRow { map: Arc::new(map), ..self.row().clone() };
             Arc::make_mut(&mut self.system.history).push(row);
             self.may_propose = false;
         }
@@ -80,9 +67,7 @@ impl State {
 
     pub(super) fn changed_map(&self, change: Change) -> Option<ShardMap> {
         let row = self.row();
-        row.map
-            .changed::<MutantRules>(change, &row.state, row.carried_gate())
-            .ok()
+        row.map.changed::<MutantRules>(change, &row.state, row.carried_gate()).ok()
     }
 
     /// Replaces the map in the bucket's row. Claim S1 covers movers that continue under the previous map.
@@ -128,10 +113,7 @@ impl State {
 
     fn has_departed_rows(&self, shard: usize) -> bool {
         let shard = &self.shards[shard].current;
-        let departed = shard
-            .fence
-            .as_ref()
-            .and_then(|fence| fence.removable_keys::<MutantRules>());
+        let departed = shard.fence.as_ref().and_then(|fence| fence.removable_keys::<MutantRules>());
         shard.rows != Rows::default() && departed.is_some_and(|keys| keys.contains(self.key()))
     }
 
@@ -151,9 +133,7 @@ impl State {
     /// Purges the object's tombstone. Every replica has reported it, so no rollback can restore an earlier value.
     pub(super) fn purge(&mut self, shard: usize) {
         let Partition { current, history, .. } = &mut self.shards[shard];
-        self.purged = self
-            .purged
-            .max(current.rows[OBJECT].map_or(0, |tombstone| tombstone.write));
+        self.purged = self.purged.max(current.rows[OBJECT].map_or(0, |tombstone| tombstone.write));
         for contents in Arc::make_mut(history).iter_mut().chain([current]) {
             contents.rows[OBJECT] = None;
         }

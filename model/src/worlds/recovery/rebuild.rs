@@ -30,13 +30,7 @@ pub(super) struct Rebuild {
 
 impl Rebuild {
     pub(super) fn new(row: BucketRow, record: BucketRecord, fences: Vec<Fence>) -> Self {
-        Rebuild {
-            row,
-            record,
-            fences,
-            frozen: Vec::new(),
-            rebuilt: None,
-        }
+        Rebuild { row, record, fences, frozen: Vec::new(), rebuilt: None }
     }
 
     /// Whether the new map has been computed, and a merge has run.
@@ -96,10 +90,7 @@ impl State {
             now_ms: 0,
         };
         let new_shard = |era, keys: &KeySpan| self.created_shard((era, keys.clone()));
-        let mut rebuilt = rebuild
-            .row
-            .map
-            .rebuilt::<MutantRules>(&rebuild.frozen, context, new_shard);
+        let mut rebuilt = rebuild.row.map.rebuilt::<MutantRules>(&rebuild.frozen, context, new_shard);
         rebuilt.merges.retain(|merge| merge.keys.contains(self.key()));
         rebuilt
     }
@@ -114,10 +105,7 @@ impl State {
     }
 
     fn merge(&mut self, map: &ShardMap, merge: &Merge) -> Option<()> {
-        let header = |fence: &Fence| Header {
-            fence: fence.clone(),
-            ..map.header::<MutantRules>(fence.shard)
-        };
+        let header = |fence: &Fence| Header { fence: fence.clone(), ..map.header::<MutantRules>(fence.shard) };
         self.deliver(header(&merge.source))?;
         let is_copied = |value: &Value| ballot(value.write) > merge.cutoff;
         let rows = self.shards[index(merge.source.shard)].current.rows;

@@ -52,9 +52,7 @@ impl State {
             },
             Reconciliation::Rebuilding(rebuild) => self.continue_rebuild(node, *rebuild),
             Reconciliation::Fencing(map, mut shards) => match shards.pop() {
-                Some(shard) => self
-                    .send_header(&map, shard)
-                    .map(|()| Reconciliation::Fencing(map, shards)),
+                Some(shard) => self.send_header(&map, shard).map(|()| Reconciliation::Fencing(map, shards)),
                 None => self.finish(node, &map),
             },
         };
@@ -70,18 +68,10 @@ impl State {
             self.repair_closed_gates(node);
             return Reconciliation::Fencing(row.map, Vec::new());
         }
-        let fences: Vec<Fence> = survey
-            .iter()
-            .filter_map(|(fence, _)| fence.as_deref().cloned())
-            .collect();
+        let fences: Vec<Fence> = survey.iter().filter_map(|(fence, _)| fence.as_deref().cloned()).collect();
         let newest = row.map.newest_fences(&fences);
-        let gates = newest
-            .iter()
-            .filter_map(|fence| Some(survey.get(index(fence.shard))?.1));
-        let mut survivors = Survivors {
-            gates: gates.collect(),
-            ..Survivors::default()
-        };
+        let gates = newest.iter().filter_map(|fence| Some(survey.get(index(fence.shard))?.1));
+        let mut survivors = Survivors { gates: gates.collect(), ..Survivors::default() };
         if self.system.is_damaged(node) {
             let items = &self.items.current;
             survivors.gates.push(items.gate);
@@ -164,10 +154,7 @@ impl State {
     }
 
     pub(super) fn restore_object_lock(&mut self, node: usize) {
-        let survivors = Survivors {
-            has_locks: true,
-            ..Survivors::default()
-        };
+        let survivors = Survivors { has_locks: true, ..Survivors::default() };
         let record = self.row().record.reconciled::<MutantRules>(&survivors);
         if let Some(record) = record.filter(|_| self.row().state != BucketState::Deleted) {
             self.system.current.state = BucketState::Active;

@@ -156,11 +156,7 @@ pub(super) fn is_locked(value: &Option<Value>) -> bool {
 
 impl<T: Clone + PartialEq> Partition<T> {
     pub(super) fn new(current: T) -> Self {
-        Partition {
-            history: Arc::new(vec![current.clone()]),
-            current,
-            damaged_for: 0,
-        }
+        Partition { history: Arc::new(vec![current.clone()]), current, damaged_for: 0 }
     }
 
     pub(super) fn is_damaged(&self, node: usize) -> bool {
@@ -237,13 +233,7 @@ impl State {
 
     pub(super) fn id(&self, shard: usize) -> ShardId {
         let offset = shard as u8;
-        BucketId(
-            [if self.ids_descend {
-                BUCKET - offset
-            } else {
-                BUCKET + offset
-            }; 16],
-        )
+        BucketId([if self.ids_descend { BUCKET - offset } else { BUCKET + offset }; 16])
     }
 
     pub(super) fn row(&self) -> &BucketRow {
@@ -278,14 +268,7 @@ impl State {
             self.shards[index(shard)].current.adopt(gate);
         }
         if record.has_items {
-            let gate = GateState {
-                gate: if gate.gate.is_closed() {
-                    Gate::Closed
-                } else {
-                    Gate::Open
-                },
-                ..gate
-            };
+            let gate = GateState { gate: if gate.gate.is_closed() { Gate::Closed } else { Gate::Open }, ..gate };
             self.items.current.adopt(gate);
         }
     }
@@ -338,12 +321,7 @@ impl State {
 
     /// The newest value of each row in these shards.
     pub(super) fn read(&self, route: &[usize]) -> Rows {
-        let newest = |row: usize| {
-            route
-                .iter()
-                .filter_map(|shard| self.shards[*shard].current.rows[row])
-                .max()
-        };
+        let newest = |row: usize| route.iter().filter_map(|shard| self.shards[*shard].current.rows[row]).max();
         [OBJECT, VERSION, LOG].map(newest)
     }
 

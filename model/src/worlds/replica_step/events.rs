@@ -20,10 +20,7 @@ pub(super) const OBJECT_KEY: &[u8] = b"key";
 
 const CURRENT: RowId = RowId::Current;
 const NULL: RowId = RowId::Version(VersionId::Null);
-const ENABLED: GateState = GateState {
-    gate: Gate::Enabled,
-    ballot: stamp(1),
-};
+const ENABLED: GateState = GateState { gate: Gate::Enabled, ballot: stamp(1) };
 
 /// Something that happens to the replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,10 +84,7 @@ pub(super) fn of_script(script: &str) -> Vec<Event> {
     let (older_row, newer_row) = (RowId::Version(older.id), RowId::Version(newer.id));
     let created = |version: &Value| accepted(version.stamp.time, Some(version));
     let put = |version: &Value| key(CURRENT, Request::Write(created(version)));
-    let prepare = |time| Request::Prepare {
-        ballot: stamp(time),
-        purpose: Purpose::Settle,
-    };
+    let prepare = |time| Request::Prepare { ballot: stamp(time), purpose: Purpose::Settle };
     let read = key(CURRENT, Request::Read(Fetch::Full));
     match script {
         "marks" => vec![

@@ -32,11 +32,7 @@ use crate::story::narrated::{Lifeline, Narrated};
 type Value = Version<RowValue>;
 
 /// Stamps up to the time 20 are acceptable.
-const CLOCK: Clock = Clock {
-    now_us: 10,
-    skew_us: 10,
-    due_ms: 0,
-};
+const CLOCK: Clock = Clock { now_us: 10, skew_us: 10, due_ms: 0 };
 /// The durable upper bound on the replica's ballots. It lies between the ballots of the versions and those of their
 /// repairs.
 const CEILING: Stamp = Stamp::new(5, 9);
@@ -143,16 +139,8 @@ impl State {
             row_key: &|_| row_bound(b'o', SHARD, OBJECT_KEY),
             ..KeyStore::new(&last.rows, row)
         };
-        let target = Target {
-            shard: Some(SHARD),
-            row: Some(row),
-        };
-        let outcome = store.serve(&Request {
-            fencing,
-            header: None,
-            target,
-            operation,
-        });
+        let target = Target { shard: Some(SHARD), row: Some(row) };
+        let outcome = store.serve(&Request { fencing, header: None, target, operation });
         self.gate = store.gate;
         if let Some(transaction) = outcome.as_ref().ok().and_then(|served| served.transaction.as_ref()) {
             commit(&mut self.rows, row, transaction);
@@ -186,18 +174,12 @@ impl State {
         let is_promised = matches!(served.reply, Reply::Copied(CopyOutcome::Promised(_)));
         let mut new_values = changes.iter().filter_map(|change| change.after.accepted.as_ref());
         let properties = [
-            (
-                "a key that disagrees after a change is marked",
-                !needs_mark || self.is_marked,
-            ),
+            ("a key that disagrees after a change is marked", !needs_mark || self.is_marked),
             (
                 "loading some rows gives the same result as loading all",
                 self.matches_all_rows(last, event, &served.reply),
             ),
-            (
-                "a request under a rival layout is rejected",
-                *event != Event::RivalLayout,
-            ),
+            ("a request under a rival layout is rejected", *event != Event::RivalLayout),
             (
                 "a replica that serves a versioned request has a versioned gate",
                 !matches!(event, Event::Key(..)) || self.gate.gate.is_versioned(),
@@ -210,10 +192,7 @@ impl State {
                 "a row that has departed is not stored again",
                 changes.is_empty() || departed.is_none_or(|keys| !keys.contains(OBJECT_KEY)),
             ),
-            (
-                "a value is stored with its inline body",
-                new_values.all(|value| value.content.is_whole()),
-            ),
+            ("a value is stored with its inline body", new_values.all(|value| value.content.is_whole())),
             (
                 "no promise blocks a copy into a frozen shard",
                 !(is_promised && matches!(event, Event::Copy(_, _, Some(version)) if is_frozen_version(*version))),
@@ -226,11 +205,7 @@ impl State {
     fn matches_all_rows(&self, last: &State, event: &Event, reply: &Reply<Value, RowValue>) -> bool {
         if let (Event::Row(row, request), Reply::Row(register::Reply::Promise { .. }, _)) = (event, reply) {
             let mut rows = last.rows.clone();
-            rows.serve::<Sound>(
-                last.watermark,
-                CLOCK.due_ms,
-                &version::Request::Row(*row, request.clone()),
-            );
+            rows.serve::<Sound>(last.watermark, CLOCK.due_ms, &version::Request::Row(*row, request.clone()));
             return rows == self.rows;
         }
         let (Event::Key(_, request), Reply::Key(response, _), None) = (event, reply, last.lost_head) else {
@@ -265,9 +240,7 @@ impl Model for ReplicaStepWorld {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("the step keeps the replica consistent", |_, state: &State| {
-                state.violated.is_none()
-            }),
+            Property::always("the step keeps the replica consistent", |_, state: &State| state.violated.is_none()),
             Property::sometimes("a key is marked", |_, state: &State| state.is_marked),
             Property::sometimes("a key with a current version is not marked", |_, state: &State| {
                 !state.is_marked && state.rows.current.accepted.is_some()

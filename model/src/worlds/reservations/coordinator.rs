@@ -93,12 +93,7 @@ impl Kind {
 impl Coordinator {
     pub(super) fn new(kind: &Kind, stamp: Stamp) -> Self {
         let is_holding = matches!(kind, Kind::Read { is_holding: true } | Kind::Swap { is_holding: true });
-        Coordinator {
-            attempt: kind.attempt(stamp),
-            stamp,
-            retries: 0,
-            escalation: Escalation::new(is_holding),
-        }
+        Coordinator { attempt: kind.attempt(stamp), stamp, retries: 0, escalation: Escalation::new(is_holding) }
     }
 
     pub(super) fn stamp(&self) -> Stamp {

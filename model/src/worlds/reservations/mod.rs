@@ -100,12 +100,8 @@ impl ReservationWorld {
             match &name[..1] {
                 "W" => Kind::Write(route()),
                 "C" => Kind::Complete(route()),
-                "R" | "H" => Kind::Read {
-                    is_holding: name == "H",
-                },
-                "P" | "Q" => Kind::Swap {
-                    is_holding: name == "Q",
-                },
+                "R" | "H" => Kind::Read { is_holding: name == "H" },
+                "P" | "Q" => Kind::Swap { is_holding: name == "Q" },
                 _ => unreachable!("unknown operation {name:?} in {script}"),
             }
         };
@@ -191,9 +187,7 @@ impl ReservationWorld {
 
     fn send(&self, state: &mut State, op: usize, holder: Option<HoldId>, request: &RoundRequest<Object>) {
         for message in state.replicas.iter_mut().flat_map(|replica| &mut replica.inbox) {
-            message
-                .round
-                .take_if(|round| message.op == op && *round != request.round);
+            message.round.take_if(|round| message.op == op && *round != request.round);
         }
         for NodeId(node) in request.audience.recipients(&replica_sets()) {
             if node == LAST as u64 && self.is_last_offline {
@@ -212,10 +206,7 @@ impl ReservationWorld {
     fn is_deadlocked(&self, state: &State) -> bool {
         let mut actions = Vec::new();
         self.actions(state, &mut actions);
-        !state.has_finished()
-            && actions
-                .into_iter()
-                .all(|action| self.next_state(state, action).is_none())
+        !state.has_finished() && actions.into_iter().all(|action| self.next_state(state, action).is_none())
     }
 }
 
@@ -242,9 +233,7 @@ impl State {
     }
 
     fn has_finished(&self) -> bool {
-        self.ops
-            .iter()
-            .all(|progress| matches!(progress, Progress::Finished(_)))
+        self.ops.iter().all(|progress| matches!(progress, Progress::Finished(_)))
     }
 }
 
@@ -292,9 +281,7 @@ impl Model for ReservationWorld {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("a write is stored under one stamp", |_, state: &State| {
-                !state.is_stored_twice
-            }),
+            Property::always("a write is stored under one stamp", |_, state: &State| !state.is_stored_twice),
             Property::always(
                 "no write has an unknown outcome unless a reservation expires",
                 |world: &Self, state: &State| {

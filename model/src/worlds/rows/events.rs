@@ -57,12 +57,7 @@ impl World {
             message(from, node(column), Line::Request, self.describe_request(last, op))
         };
         let reply = |op: u8, column, line, text: String| {
-            message(
-                node(column),
-                self.party(op.into(), names),
-                line,
-                format!("to #{op}: {text}"),
-            )
+            message(node(column), self.party(op.into(), names), line, format!("to #{op}: {text}"))
         };
         let note = |scope| vec![Event::Note(scope, self.describe_action(last, action, names))];
         match action {

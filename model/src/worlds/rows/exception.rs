@@ -21,11 +21,7 @@ impl World {
             | Exception::PurgedDeletion
             | Exception::UndetectedStaleCopy => unreachable!("{exception:?} does not concern rows"),
         };
-        World {
-            claims: vec![Property::always(exception.title(), holds)],
-            expected_exception,
-            ..self
-        }
+        World { claims: vec![Property::always(exception.title(), holds)], expected_exception, ..self }
     }
 }
 
@@ -33,11 +29,7 @@ impl World {
 fn reads_surviving_write(world: &World, state: &State) -> bool {
     let is_lost = |column: u8| world.force.as_ref().is_some_and(|force| force.lost.contains(&column));
     let mut survivors = (0..).zip(&state.columns).filter(|(column, _)| !is_lost(*column));
-    let survivor_has_write = survivors.any(|(_, replica)| {
-        replica.rows[0]
-            .accepted
-            .as_ref()
-            .is_some_and(|row| row.content.live().is_some())
-    });
+    let survivor_has_write =
+        survivors.any(|(_, replica)| replica.rows[0].accepted.as_ref().is_some_and(|row| row.content.live().is_some()));
     !(survivor_has_write && state.outcomes().eq(&[Outcome::Wrote, Outcome::Found(None)]))
 }

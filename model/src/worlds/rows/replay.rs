@@ -182,15 +182,8 @@ impl World {
     /// The plan for these steps from the initial state with index `start`. Fails if a step is not enabled.
     pub(crate) fn replay_plan(&self, start: usize, steps: &[Action]) -> Result<ReplayPlan, ReplayPlanError> {
         // The search starts after the world's fixed first steps (`prelude`), but a replay must perform those too.
-        let world = World {
-            prelude: &[],
-            ..self.clone()
-        };
-        let mut state = world
-            .init_states()
-            .into_iter()
-            .nth(start)
-            .ok_or(ReplayPlanError::NoStart)?;
+        let world = World { prelude: &[], ..self.clone() };
+        let mut state = world.init_states().into_iter().nth(start).ok_or(ReplayPlanError::NoStart)?;
         let mut plan = world.empty_plan(&state);
         let (mut names, mut delayed) = (Names::letters(self.replicas), BTreeMap::new());
         for (index, step) in self.prelude.iter().chain(steps).enumerate() {
@@ -201,12 +194,7 @@ impl World {
             let (line, next, next_names) = world.step(&state, *step, &names);
             let (finished, synced) = (finished_operations(&state, &next), newly_synced(&state, &next, &names));
             record_delayed(&next, &next_names, advanced_operation(*step), &mut delayed);
-            plan.beats.push(ReplayStep {
-                cue: action,
-                line,
-                told: finished,
-                synced,
-            });
+            plan.beats.push(ReplayStep { cue: action, line, told: finished, synced });
             (state, names) = (next, next_names);
         }
         plan.verdict = state.verdict;
@@ -243,10 +231,9 @@ impl World {
         match step {
             Action::Deliver { op, column } => self.message(state, (op, column), names, ReplyDelivery::AtOnce),
             Action::Serve { op, column } => self.message(state, (op, column), names, ReplyDelivery::NotYet),
-            Action::Receive { op, column } => ReplayAction::Receive {
-                op: OpIndex(op),
-                node: node_number(names.of(column)),
-            },
+            Action::Receive { op, column } => {
+                ReplayAction::Receive { op: OpIndex(op), node: node_number(names.of(column)) }
+            }
             Action::Late { column, index } => {
                 let (view, key, request) = &state.columns[usize::from(column)].late[usize::from(index)];
                 let name = names.of(column);
@@ -260,32 +247,20 @@ impl World {
             Action::GiveUp { op } => ReplayAction::GiveUp(OpIndex(op)),
             Action::Decide if self.is_forced(state.decided + 1) => ReplayAction::Force,
             Action::Decide => ReplayAction::Decide,
-            Action::Learn { column } => ReplayAction::Learn {
-                node: node_number(names.of(column)),
-            },
-            Action::Retire { column, to } => ReplayAction::Retire {
-                node: node_number(names.of(column)),
-                to,
-            },
-            Action::Drop { column } => ReplayAction::Drop {
-                node: node_number(names.of(column)),
-            },
-            Action::Inform { op, column } => ReplayAction::Inform {
-                op: OpIndex(op),
-                node: node_number(names.of(column)),
-            },
+            Action::Learn { column } => ReplayAction::Learn { node: node_number(names.of(column)) },
+            Action::Retire { column, to } => ReplayAction::Retire { node: node_number(names.of(column)), to },
+            Action::Drop { column } => ReplayAction::Drop { node: node_number(names.of(column)) },
+            Action::Inform { op, column } => {
+                ReplayAction::Inform { op: OpIndex(op), node: node_number(names.of(column)) }
+            }
             Action::GoOn { op } => ReplayAction::GoOn(OpIndex(op)),
-            Action::Report { column, row } => ReplayAction::Report {
-                node: node_number(names.of(column)),
-                row: Key(row),
-            },
-            Action::Forget { column, row } => ReplayAction::Forget {
-                node: node_number(names.of(column)),
-                row: Key(row),
-            },
-            Action::Crash { column } => ReplayAction::Crash {
-                node: node_number(names.of(column)),
-            },
+            Action::Report { column, row } => {
+                ReplayAction::Report { node: node_number(names.of(column)), row: Key(row) }
+            }
+            Action::Forget { column, row } => {
+                ReplayAction::Forget { node: node_number(names.of(column)), row: Key(row) }
+            }
+            Action::Crash { column } => ReplayAction::Crash { node: node_number(names.of(column)) },
             Action::Restamp { .. }
             | Action::Flush { .. }
             | Action::Repair { .. }
@@ -329,22 +304,10 @@ pub(crate) fn node_number(name: char) -> u8 {
 
 fn summarize(call: &Call) -> RequestSummary {
     match call {
-        Call::Row(key, request) => RequestSummary {
-            row: Some(*key),
-            kind: RequestKind::of(request),
-        },
-        Call::Scan(_) => RequestSummary {
-            row: None,
-            kind: RequestKind::Scan,
-        },
-        Call::Pull(Pull::Summary) => RequestSummary {
-            row: None,
-            kind: RequestKind::SumUp,
-        },
-        Call::Pull(Pull::Rows(_)) => RequestSummary {
-            row: None,
-            kind: RequestKind::Pull,
-        },
+        Call::Row(key, request) => RequestSummary { row: Some(*key), kind: RequestKind::of(request) },
+        Call::Scan(_) => RequestSummary { row: None, kind: RequestKind::Scan },
+        Call::Pull(Pull::Summary) => RequestSummary { row: None, kind: RequestKind::SumUp },
+        Call::Pull(Pull::Rows(_)) => RequestSummary { row: None, kind: RequestKind::Pull },
     }
 }
 

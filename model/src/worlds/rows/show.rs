@@ -42,16 +42,9 @@ impl World {
         let text = self.narrate(last, action, names);
         let mut next = last.clone();
         self.apply(&mut next, action);
-        let unsorted = World {
-            sorted: false,
-            ..self.clone()
-        };
+        let unsorted = World { sorted: false, ..self.clone() };
         unsorted.normalize(&mut next);
-        let names = if self.sorted {
-            names.sorted(&next.columns)
-        } else {
-            names.clone()
-        };
+        let names = if self.sorted { names.sorted(&next.columns) } else { names.clone() };
         self.normalize(&mut next);
         (text, next, names)
     }
@@ -78,11 +71,7 @@ impl World {
             }
             Action::Serve { op, column } => {
                 let reply = self.describe_reply(last, op, column);
-                format!(
-                    "{} at {} -> {reply}, not received",
-                    self.describe_request(last, op),
-                    names.of(column)
-                )
+                format!("{} at {} -> {reply}, not received", self.describe_request(last, op), names.of(column))
             }
             Action::Receive { op, column } => format!("#{op} receives the reply of {}", names.of(column)),
             Action::Late { column, index } => {
@@ -111,10 +100,7 @@ impl World {
                 format!("the row of {} becomes corrupt", names.of(column))
             }
             Action::LoseDisk { column } if self.disk_loss == DiskLoss::Full => {
-                format!(
-                    "the disk of {} fills up, or regains space if it was full",
-                    names.of(column)
-                )
+                format!("the disk of {} fills up, or regains space if it was full", names.of(column))
             }
             Action::LoseDisk { column } => format!("the disk of {} loses everything", names.of(column)),
             Action::GoOn { op } => format!("#{op} continues after raising its node's purge watermark"),
@@ -178,21 +164,13 @@ pub(crate) fn show_reply(reply: &CallReply) -> String {
             format!("the digest is {first:02x}{second:02x}")
         }
         CallReply::Pulled(PullReply::Rows(pulled)) => {
-            let rows = pulled
-                .rows
-                .iter()
-                .map(|(key, cell)| format!("{}: {}", key.0, show_cell(cell)));
+            let rows = pulled.rows.iter().map(|(key, cell)| format!("{}: {}", key.0, show_cell(cell)));
             format!("[{}]", rows.collect::<Vec<_>>().join(", "))
         }
         CallReply::Scanned(scanned) => {
-            let rows: Vec<String> = scanned
-                .rows
-                .iter()
-                .map(|(key, value)| format!("{}: {}", key.0, show_value(Some(value))))
-                .collect();
-            let bound = scanned
-                .bound
-                .map_or_else(|| "the end".to_owned(), |bound| bound.0.to_string());
+            let rows: Vec<String> =
+                scanned.rows.iter().map(|(key, value)| format!("{}: {}", key.0, show_value(Some(value)))).collect();
+            let bound = scanned.bound.map_or_else(|| "the end".to_owned(), |bound| bound.0.to_string());
             format!("[{}] up to {bound}", rows.join(", "))
         }
     }
@@ -205,11 +183,7 @@ pub(super) fn show_late(last: &State, column: u8, index: u8) -> String {
 }
 
 pub(crate) fn show_stamp(stamp: Stamp) -> String {
-    if stamp == Stamp::ZERO {
-        "0".to_owned()
-    } else {
-        format!("{}.{}", stamp.time, stamp.by.0)
-    }
+    if stamp == Stamp::ZERO { "0".to_owned() } else { format!("{}.{}", stamp.time, stamp.by.0) }
 }
 
 pub(crate) fn show_view(view: View) -> String {
@@ -249,11 +223,7 @@ fn show_value(value: Option<&Accepted<RowValue>>) -> String {
 }
 
 pub(super) fn show_request(key: Key, request: &Request<RowValue>) -> String {
-    let row = if key.0 == 0 {
-        String::new()
-    } else {
-        format!(" (row {})", key.0)
-    };
+    let row = if key.0 == 0 { String::new() } else { format!(" (row {})", key.0) };
     match request {
         Request::Read(fetch) => format!("read {fetch:?}{row}"),
         Request::Write(new) => format!("write {}{row}", show_value(Some(new))),
@@ -283,10 +253,7 @@ pub(crate) fn show_outcome(outcome: &Outcome) -> String {
         Outcome::Refused(found) => format!("rejected, there is {}", object(found)),
         Outcome::Found(found) => format!("found {}", object(found)),
         Outcome::Listed(rows) => {
-            let rows: Vec<String> = rows
-                .iter()
-                .map(|(key, writer)| format!("{}: #{}'s", key.0, writer.0))
-                .collect();
+            let rows: Vec<String> = rows.iter().map(|(key, writer)| format!("{}: #{}'s", key.0, writer.0)).collect();
             format!("[{}]", rows.join(", "))
         }
         Outcome::Synced => "synced".to_owned(),
@@ -298,11 +265,7 @@ pub(crate) fn show_outcome(outcome: &Outcome) -> String {
 
 pub(crate) fn show_cell(cell: &Cell<RowValue>) -> String {
     let value = show_value(cell.accepted.as_ref());
-    if cell.promised > cell.ballot() {
-        format!("{value}, promised {}", show_stamp(cell.promised))
-    } else {
-        value
-    }
+    if cell.promised > cell.ballot() { format!("{value}, promised {}", show_stamp(cell.promised)) } else { value }
 }
 
 fn show_rows(column: &Column) -> String {
@@ -327,12 +290,7 @@ impl fmt::Debug for State {
             }
             let layout_state = column.layout_state;
             if layout_state.view.hi.0 > 1 {
-                write!(
-                    f,
-                    " ({}, synced {})",
-                    show_view(layout_state.view),
-                    layout_state.synced.0
-                )?;
+                write!(f, " ({}, synced {})", show_view(layout_state.view), layout_state.synced.0)?;
             }
             for (_, key, request) in &column.late {
                 write!(f, "\n   late: {}", show_request(*key, request))?;
@@ -354,17 +312,9 @@ impl State {
             Progress::Waiting => "queued".to_owned(),
             Progress::Responded { outcome, .. } => show_outcome(outcome),
             Progress::Running(Running { call: None, .. }) => "waits for a stamp".to_owned(),
-            Progress::Running(Running {
-                call: Some(call),
-                after,
-                ..
-            }) => {
+            Progress::Running(Running { call: Some(call), after, .. }) => {
                 let slots = self.columns.iter().map(|column| show_slot(&column.slots[index]));
-                let slots: Vec<String> = names
-                    .iter()
-                    .zip(slots)
-                    .map(|(name, slot)| format!("{name} {slot}"))
-                    .collect();
+                let slots: Vec<String> = names.iter().zip(slots).map(|(name, slot)| format!("{name} {slot}")).collect();
                 let prefix = if after.is_none() { "not started: " } else { "" };
                 format!("{prefix}{} ({})", show_call(call), slots.join(", "))
             }

@@ -23,11 +23,7 @@ impl World {
             let column = &state.columns[usize::from(*index)];
             let is_dirty = !column.durable.is_empty() && column.durable != column.rows;
             let notes = [(column.dead, " (failed)"), (is_dirty, " (not durable)")];
-            let mut notes: String = notes
-                .iter()
-                .filter(|(applies, _)| *applies)
-                .map(|(_, note)| *note)
-                .collect();
+            let mut notes: String = notes.iter().filter(|(applies, _)| *applies).map(|(_, note)| *note).collect();
             if column.watermark != Stamp::ZERO {
                 notes += &format!(" (purge watermark {})", show_stamp(column.watermark));
             }
@@ -40,11 +36,7 @@ impl World {
             }
             line
         });
-        Table {
-            rows: lines.collect(),
-            below: lines_below(state, names, &by_name),
-            head,
-        }
+        Table { rows: lines.collect(), below: lines_below(state, names, &by_name), head }
     }
 }
 

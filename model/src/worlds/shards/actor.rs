@@ -131,10 +131,7 @@ impl Actor {
             lost: BTreeSet::new(),
             gate: Gate::Open,
         };
-        Actor {
-            job: Job::Idle,
-            endpoint,
-        }
+        Actor { job: Job::Idle, endpoint }
     }
 }
 
@@ -197,9 +194,7 @@ impl StepContext<'_> {
         self.send_by_key(key, call);
         if audience != Audience::All {
             let recipients = audience.recipients(&self.quorum(key));
-            self.endpoint
-                .pending
-                .retain(|message| recipients.contains(&message.member));
+            self.endpoint.pending.retain(|message| recipients.contains(&message.member));
         }
         if let Some((pending, lost)) = earlier {
             self.endpoint.pending.extend(pending);

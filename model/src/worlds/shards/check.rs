@@ -63,21 +63,14 @@ impl ShardWorld {
             return (!holds).then_some("no object is acknowledged in a deleted bucket");
         }
         for key in 0..script.keys() {
-            let mut objects: Vec<_> = self
-                .readable_values(state, Row::object(key))
-                .into_iter()
-                .map(writer)
-                .collect();
+            let mut objects: Vec<_> = self.readable_values(state, Row::object(key)).into_iter().map(writer).collect();
             objects.sort_unstable();
             objects.dedup();
             for object in objects {
                 if state.is_dead && key == 0 && object.is_some() {
                     return Some("no object outlives its blocks");
                 }
-                let read = Record {
-                    after: definite_operations(records),
-                    outcome: Some(Outcome::Found(object)),
-                };
+                let read = Record { after: definite_operations(records), outcome: Some(Outcome::Found(object)) };
                 entries.push(entry(records.len(), Kind::Read, Key(key), read));
                 if !history::is_valid(&entries, script.keys(), WriteMode::Strict) {
                     return Some("the history and any next read are linearizable");
@@ -108,11 +101,7 @@ impl ShardWorld {
                     .all(|shard| is_quorum(sets(shard.0), |node| responder(*shard, node).is_some_and(is_counted)))
             };
             for shard in shards.iter().filter(|_| has_quorum(None)) {
-                for replica in sets(shard.0)
-                    .members()
-                    .into_iter()
-                    .filter_map(|node| responder(*shard, node))
-                {
+                for replica in sets(shard.0).members().into_iter().filter_map(|node| responder(*shard, node)) {
                     if !values.contains(&value_of(replica)) && has_quorum(Some(ballot(replica))) {
                         values.push(value_of(replica));
                     }
@@ -142,10 +131,7 @@ impl ShardWorld {
     /// Whether two layouts are active in the joint stage. Trivially true if no layout changes, if no range moves, or if
     /// the world starts with a fixed sequence of steps.
     pub(super) fn has_overlap(&self, state: &State) -> bool {
-        let is_joint = state
-            .map()
-            .current_move()
-            .is_some_and(|moving| moving.stage == Stage::Joint);
+        let is_joint = state.map().current_move().is_some_and(|moving| moving.stage == Stage::Joint);
         !self.setup.layouts.contains(&true)
             || self.setup.moves == Moves::Fixed
             || !self.setup.opening.is_empty()

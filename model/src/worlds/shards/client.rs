@@ -121,10 +121,9 @@ impl History {
     pub(super) fn is_definite(&self, op: usize) -> Option<bool> {
         Some(match self {
             History::Rows(records) => *records[op].as_ref()?.outcome.as_ref()? != Outcome::Unknown,
-            History::Versions(history) => !matches!(
-                history.outcome(op)?,
-                version::Outcome::Unknown | version::Outcome::Unavailable
-            ),
+            History::Versions(history) => {
+                !matches!(history.outcome(op)?, version::Outcome::Unknown | version::Outcome::Unavailable)
+            }
         })
     }
 }
@@ -143,10 +142,7 @@ impl ShardWorld {
     /// value to be offered to all replicas.
     fn route(&self, op: usize) -> Route {
         let has_near = self.setup.has_near_replicas && self.setup.opening.is_empty() && op % 3 < 2;
-        Route {
-            near: has_near.then_some(NodeId(op as u64 % 3 + 1)),
-            silent: Vec::new(),
-        }
+        Route { near: has_near.then_some(NodeId(op as u64 % 3 + 1)), silent: Vec::new() }
     }
 
     /// The oldest map with which an operation can start; `None` if its client is not ready.
@@ -186,16 +182,10 @@ impl Operation {
             Clients::Rows(script) => script,
         };
         if let History::Rows(records) = Arc::make_mut(&mut context.state.history) {
-            records[op] = Some(Record {
-                after: definite_operations(records),
-                outcome: None,
-            });
+            records[op] = Some(Record { after: definite_operations(records), outcome: None });
         }
         let (row, id) = (Row::object(script.ops()[op].key.0), OpId([op as u8 + 1; 16]));
-        let (sets, object) = (
-            context.quorum(row.key_name()),
-            Content::Value(Version::legacy(Object(op as u8))),
-        );
+        let (sets, object) = (context.quorum(row.key_name()), Content::Value(Version::legacy(Object(op as u8))));
         let write = |sets, content, until| Operation::Write(row, Once::new(sets, world.route(op), id, content, until));
         let swap = |sets, change, until| Operation::Swap(row, Conditional::new(sets, id, change, until));
         match script.ops()[op].kind {
@@ -351,11 +341,7 @@ fn drive_versioned(task: &mut Task, context: &mut StepContext<'_>, event: Event)
         }
         input = match step {
             Step::NeedStamp { above, .. } => Input::Stamp(context.endpoint.issuer.issue(0, above)),
-            Step::Send {
-                round,
-                audience,
-                request,
-            } => {
+            Step::Send { round, audience, request } => {
                 context.send_round(KEYS[0], round, audience, Call::Key(0, versions.sender(op), request));
                 return false;
             }

@@ -79,11 +79,7 @@ impl Narrated for ShardWorld {
         self.select_rules();
         let actor = |actor: usize| (self.actor_lifeline(state, actor)).with_activity(self.activity(state, actor));
         let stage = state.map().current_move().map(|moving| words(&moving.stage));
-        let map = format!(
-            "map {}, {}",
-            state.map().version(),
-            stage.as_deref().unwrap_or("no move")
-        );
+        let map = format!("map {}, {}", state.map().version(), stage.as_deref().unwrap_or("no move"));
         let others = [
             Lifeline::late_requests(state.late.len()),
             Lifeline::new(BUCKET, "bucket's row").with_facts([map, bucket_state(&state.bucket).to_owned()]),
@@ -106,11 +102,7 @@ impl Narrated for ShardWorld {
             Action::DeliverLate(index) => {
                 Party::UnderWay.sends(Party::node(last.late[index].to), request(&last.late[index]))
             }
-            Action::Start {
-                actor,
-                map,
-                knows_layouts,
-            } => {
+            Action::Start { actor, map, knows_layouts } => {
                 let layouts = if knows_layouts { "" } else { " and the first layouts" };
                 note(actor, &format!("starts with map {map}{layouts}"))
             }
@@ -189,9 +181,7 @@ fn reply(reply: &Reply) -> String {
         Reply::Done(false) => "rejected".to_owned(),
         Reply::Stamp(ballot) => stamp(*ballot),
         Reply::Pulled(_) | Reply::Page(_) => "page".to_owned(),
-        Reply::Fence(fence) => fence
-            .as_ref()
-            .map_or("no fence".to_owned(), |fence| format!("fence {}", fence.version)),
+        Reply::Fence(fence) => fence.as_ref().map_or("no fence".to_owned(), |fence| format!("fence {}", fence.version)),
         Reply::Tree(_) => "digest".to_owned(),
         Reply::Unstored(vote) => format!("{} (not stored)", self::reply(vote)),
         Reply::StaleMap => "rejected: stale map".to_owned(),

@@ -57,13 +57,7 @@ pub(super) struct Deleter {
 
 impl Lister {
     pub(super) fn new(reply_filter: ReplyFilter) -> Self {
-        Lister {
-            reply_filter,
-            from: RowKey::new(),
-            end: None,
-            objects: Vec::new(),
-            phase: Phase::Starting,
-        }
+        Lister { reply_filter, from: RowKey::new(), end: None, objects: Vec::new(), phase: Phase::Starting }
     }
 
     pub(super) fn on(&mut self, context: &mut StepContext<'_>, event: Event) -> Option<Outcome> {
@@ -108,10 +102,7 @@ impl Lister {
             return None;
         }
         if page.emptiness::<MutantRules>() == Emptiness::Live {
-            let objects = page
-                .rows
-                .iter()
-                .filter_map(|(key, row)| Some((Key(*key), writer(Some(row))?)));
+            let objects = page.rows.iter().filter_map(|(key, row)| Some((Key(*key), writer(Some(row))?)));
             self.objects.extend(objects);
         }
         let Some(next) = self.end.take() else {
@@ -141,9 +132,7 @@ impl Deleter {
             }
             (DeletionStep::SetGate(_), Event::Reply(from, _)) => {
                 self.holders.insert(from);
-                if !is_quorum(context.sets(self.gates[self.gates_set]), |node| {
-                    self.holders.contains(&node)
-                }) {
+                if !is_quorum(context.sets(self.gates[self.gates_set]), |node| self.holders.contains(&node)) {
                     return None;
                 }
                 self.gates_set += 1;
@@ -158,11 +147,7 @@ impl Deleter {
                 let Outcome::Listed(found) = self.lister.as_mut()?.on(context, event)? else {
                     return Some(Outcome::Nothing);
                 };
-                (self.deletion).on_listed(if found.is_empty() {
-                    Emptiness::Empty
-                } else {
-                    Emptiness::Live
-                })
+                (self.deletion).on_listed(if found.is_empty() { Emptiness::Empty } else { Emptiness::Live })
             }
             (DeletionStep::Decide(decision), Event::Advance) => {
                 let has_claim = matches!(context.state.bucket, BucketState::Deleting { by, .. } if may_decide::<MutantRules>(by, op_id));
@@ -184,10 +169,7 @@ impl Deleter {
             DeletionStep::SetGate(gate) => context.send_to_shard(self.gates[self.gates_set], Call::SetGate(gate)),
             DeletionStep::List(ballot) => {
                 self.gates_set = 0;
-                return self
-                    .lister
-                    .insert(Lister::new(ReplyFilter::GateClosedUnder(ballot)))
-                    .scan(context);
+                return self.lister.insert(Lister::new(ReplyFilter::GateClosedUnder(ballot))).scan(context);
             }
             DeletionStep::Claim | DeletionStep::Decide(_) => context.end_round(),
             DeletionStep::Done(DeletionOutcome::Deleted) => return Some(Outcome::Dropped),

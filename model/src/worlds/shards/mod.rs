@@ -59,22 +59,13 @@ const PROPERTY: &str = "the claims hold across every move";
 type Witness = (&'static str, fn(&ShardWorld, &State) -> bool);
 
 const WITNESSES: [Witness; 7] = [
-    (
-        "all operations, moves and layout changes finish",
-        ShardWorld::has_finished,
-    ),
+    ("all operations, moves and layout changes finish", ShardWorld::has_finished),
     ("a layout changes in the joint stage", ShardWorld::has_overlap),
-    (
-        "a sync settles a row with an unstored vote",
-        ShardWorld::settles_unstored,
-    ),
+    ("a sync settles a row with an unstored vote", ShardWorld::settles_unstored),
     ("a session reads locally", ShardWorld::serves_locally),
     ("a content-addressed read finds an object", ShardWorld::serves_immutable),
     ("an offline read finds an object", ShardWorld::serves_offline),
-    (
-        "an offline read returns an unconfirmed write",
-        ShardWorld::serves_unconfirmed,
-    ),
+    ("an offline read returns an unconfirmed write", ShardWorld::serves_unconfirmed),
 ];
 
 /// A script, its moves and faults, and the guard that is missing, if any.
@@ -239,12 +230,8 @@ impl ShardWorld {
             let layouts = 0..=u8::from(setup.layouts.get(shard) == Some(&true));
             let layouts: Vec<Vec<u8>> = layouts.map(|first| (first..).take(replication).collect()).collect();
             let views = layout_knowledge(replication as u8 + 1, &layouts, None).into_iter();
-            let views = views.map(|(view, knowledge)| {
-                (
-                    knowledge.clone(),
-                    knowledge.replica_sets::<MutantRules>(PARTITION, view),
-                )
-            });
+            let views = views
+                .map(|(view, knowledge)| (knowledge.clone(), knowledge.replica_sets::<MutantRules>(PARTITION, view)));
             partitions.push(Partition {
                 first: partitions.iter().map(Partition::nodes).sum(),
                 replication,

@@ -40,11 +40,7 @@ enum Phase {
 }
 
 fn current_move(context: &StepContext<'_>) -> Move {
-    context
-        .map()
-        .current_move()
-        .expect("a mover starts under a move")
-        .clone()
+    context.map().current_move().expect("a mover starts under a move").clone()
 }
 
 impl Mover {

@@ -137,10 +137,7 @@ impl ShardWorld {
                 [_, b'>', shard, _] => world.next_step(&mut state, number(0), Some(replica(shard))),
                 [_, b'-', shard, _] => world.deliver_unstored(&mut state, number(0), replica(shard)),
                 [_, b'@', shard, _] => {
-                    let action = Action::StartRepair {
-                        actor: number(0),
-                        replica: replica(shard),
-                    };
+                    let action = Action::StartRepair { actor: number(0), replica: replica(shard) };
                     world.apply(&mut state, action)
                 }
                 _ => unreachable!("openings of claims are well formed"),
@@ -172,11 +169,7 @@ impl ShardWorld {
     }
 
     fn run_until_settling(&self, state: &mut State, actor: usize) {
-        while state.actors[actor]
-            .job
-            .repair()
-            .is_some_and(|repair| !repair.is_settling())
-        {
+        while state.actors[actor].job.repair().is_some_and(|repair| !repair.is_settling()) {
             self.next_step(state, actor, None);
         }
     }
@@ -185,21 +178,9 @@ impl ShardWorld {
     fn reserve(&self, state: &mut State, actor: usize) {
         if state.actors[actor].job == Job::Idle {
             let (map, knows_layouts) = (state.maps.len() - 1, true);
-            self.apply(
-                state,
-                Action::Start {
-                    actor,
-                    map,
-                    knows_layouts,
-                },
-            );
+            self.apply(state, Action::Start { actor, map, knows_layouts });
         }
-        while state.actors[actor]
-            .endpoint
-            .pending
-            .first()
-            .is_some_and(Message::is_reservation)
-        {
+        while state.actors[actor].endpoint.pending.first().is_some_and(Message::is_reservation) {
             let (message, fate) = (0, Fate::Received);
             self.apply(state, Action::Deliver { actor, message, fate });
         }
@@ -209,17 +190,7 @@ impl ShardWorld {
     fn next_step(&self, state: &mut State, actor: usize, to: Option<usize>) {
         self.reserve(state, actor);
         let mut pending = state.actors[actor].endpoint.pending.iter();
-        let (message, fate) = (
-            pending.position(|message| to.is_none_or(|to| message.to == to)),
-            Fate::Received,
-        );
-        self.apply(
-            state,
-            message.map_or(Action::Advance(actor), |message| Action::Deliver {
-                actor,
-                message,
-                fate,
-            }),
-        );
+        let (message, fate) = (pending.position(|message| to.is_none_or(|to| message.to == to)), Fate::Received);
+        self.apply(state, message.map_or(Action::Advance(actor), |message| Action::Deliver { actor, message, fate }));
     }
 }

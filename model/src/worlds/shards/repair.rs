@@ -112,11 +112,7 @@ impl Repair {
             (
                 Phase::Syncing,
                 Event::Reply(from, Reply::Key(Response::Current { reply, .. } | Response::Version { reply, .. }, _)),
-            ) => SyncInput::Reply(
-                context.endpoint.round,
-                from,
-                trace::reply(&reply, &mut Stored::of_object),
-            ),
+            ) => SyncInput::Reply(context.endpoint.round, from, trace::reply(&reply, &mut Stored::of_object)),
             (Phase::Syncing, Event::Timeout) => SyncInput::StragglerTimeout,
             (Phase::Syncing, Event::NewMap) => {
                 self.router.on_resharded(shard_id(self.shard), shard_id(0));
@@ -138,8 +134,7 @@ impl Repair {
             }
             (&mut Phase::ReadingMap(above), Event::Advance) => {
                 context.read_map();
-                self.router
-                    .on_map(shard_id(0), context.state.maps[context.endpoint.map].clone());
+                self.router.on_map(shard_id(0), context.state.maps[context.endpoint.map].clone());
                 match self.route(context, above) {
                     ControlFlow::Continue(input) => input,
                     ControlFlow::Break(has_stopped) => return has_stopped,
@@ -210,10 +205,7 @@ impl Repair {
                     ControlFlow::Break(has_stopped) => return has_stopped,
                 },
                 SyncStep::Ask(slot, round_request) => {
-                    let (row, request) = (
-                        slot.object(),
-                        trace::request(&round_request.request, &mut Stored::object),
-                    );
+                    let (row, request) = (slot.object(), trace::request(&round_request.request, &mut Stored::object));
                     context.endpoint.round = round_request.round;
                     let call = Call::Key(row.key, Sender::Unversioned, Request::Row(row.id, request));
                     context.send(self.shard, &self.sync.sources().settle_nodes(), None, call);
@@ -229,10 +221,7 @@ impl Repair {
     fn route(&mut self, context: &mut StepContext<'_>, above: Stamp) -> ControlFlow<bool, SyncInput<Slot, Stored>> {
         let row = self.sync.settling().expect("only a settle is routed").object();
         let fence = context.state.replicas[self.replica].fence.as_ref();
-        match self
-            .router
-            .route::<MutantRules>(shard_id(self.shard), row.key_name(), fence)
-        {
+        match self.router.route::<MutantRules>(shard_id(self.shard), row.key_name(), fence) {
             RepairRoute::InPartition => match context.stamp(above) {
                 Some(stamp) => ControlFlow::Continue(SyncInput::Again(stamp)),
                 None => ControlFlow::Break(true),
@@ -250,9 +239,7 @@ impl Repair {
     }
 
     fn settle(&mut self, context: &mut StepContext<'_>, row: Row, above: Stamp) -> bool {
-        let (route, sets) = (context.route(row.key_name()), |shard| {
-            context.sets(shard_index(shard)).clone()
-        });
+        let (route, sets) = (context.route(row.key_name()), |shard| context.sets(shard_index(shard)).clone());
         let destination = route.joint.filter(|_| context.world.setup.has_full_disks());
         self.joint = destination.map(|destination| JointRepair::new(sets(route.shard), sets(destination)));
         self.has_counted_unstored = false;

@@ -213,9 +213,7 @@ impl Replica {
     }
 
     pub(super) fn rejects(&self, version: u64) -> bool {
-        self.fence
-            .as_ref()
-            .is_some_and(|fence| fence.rejects::<MutantRules>(version))
+        self.fence.as_ref().is_some_and(|fence| fence.rejects::<MutantRules>(version))
     }
 
     pub(super) fn allows_purge(&self, version: u64, row: Row) -> bool {
@@ -240,20 +238,12 @@ impl Replica {
             let before = self.keys.clone();
             let reply = self.serve(position, message, Fate::Received, may_purge)?;
             let after = std::mem::replace(&mut self.keys, before);
-            return Some(if after == self.keys {
-                reply
-            } else {
-                Reply::Unstored(Box::new(reply))
-            });
+            return Some(if after == self.keys { reply } else { Reply::Unstored(Box::new(reply)) });
         }
         let request = message.step_request();
         if matches!(fate, Fate::CrashBeforeFence | Fate::CrashAfterFence) {
             let operation = Operation::Enter;
-            let _ = self.step(
-                position,
-                StepRequest { operation, ..request },
-                fate == Fate::CrashBeforeFence,
-            );
+            let _ = self.step(position, StepRequest { operation, ..request }, fate == Fate::CrashBeforeFence);
             return None;
         }
         let reply = match self.step(position, request, false) {
@@ -294,22 +284,12 @@ impl Replica {
     fn scan(&self, from: &[u8]) -> Scanned<u8, Value> {
         let rows = self.rows().filter(|(row, _)| row.key_name() >= from);
         let rows = rows.filter_map(|(row, cell)| Some((row.key, cell.accepted.clone()?)));
-        Scanned {
-            rows: rows.collect(),
-            bound: None,
-            gate: self.gate,
-        }
+        Scanned { rows: rows.collect(), bound: None, gate: self.gate }
     }
 
     fn pull(&self, from: Option<Row>, keys: &KeySpan) -> Reply {
-        let rows = self
-            .rows()
-            .filter(|(row, _)| Some(*row) >= from && keys.contains(row.key_name()));
-        Reply::Pulled(pulled_rows(
-            rows.map(|(row, cell)| (row, cell.clone())),
-            self.watermark,
-            1,
-        ))
+        let rows = self.rows().filter(|(row, _)| Some(*row) >= from && keys.contains(row.key_name()));
+        Reply::Pulled(pulled_rows(rows.map(|(row, cell)| (row, cell.clone())), self.watermark, 1))
     }
 
     fn purge(&mut self, row: Row, ballot: Stamp) -> bool {

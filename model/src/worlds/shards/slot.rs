@@ -31,10 +31,7 @@ pub(super) enum Stored {
 }
 
 /// The keys of the fence and the gate.
-pub(super) const CONTROL_SLOTS: Range<Slot> = Slot::Fence..Slot::Object(Row {
-    key: 0,
-    id: RowId::Current,
-});
+pub(super) const CONTROL_SLOTS: Range<Slot> = Slot::Fence..Slot::Object(Row { key: 0, id: RowId::Current });
 
 /// This node ends its first page after the gate, as if other rows followed. Depending on the quorum, a sync therefore
 /// pulls the fence either together with the first object row or before it.
@@ -88,10 +85,8 @@ impl Replica {
         let objects = (self.rows()).map(|(row, cell)| (Slot::Object(row), trace::cell(cell, &mut Stored::of_object)));
         let all = fence.into_iter().chain(gate).chain(objects);
         let mut rows: Vec<_> = all.filter(|(slot, _)| Some(*slot) >= from).collect();
-        let (control_rows, watermark) = (
-            rows.iter().filter(|(slot, _)| CONTROL_SLOTS.contains(slot)).count(),
-            self.watermark,
-        );
+        let (control_rows, watermark) =
+            (rows.iter().filter(|(slot, _)| CONTROL_SLOTS.contains(slot)).count(), self.watermark);
         if node == SHORT_PAGE_NODE && from < Some(CONTROL_SLOTS.end) {
             rows.truncate(control_rows);
             let bound = Some(CONTROL_SLOTS.end);
@@ -120,8 +115,5 @@ impl Replica {
 
 fn cell(ballot: Stamp, value: Stored) -> Cell<Stored> {
     let accepted = Accepted::anonymous(ballot, Content::Value(value));
-    Cell {
-        promised: ballot,
-        accepted: Some(accepted),
-    }
+    Cell { promised: ballot, accepted: Some(accepted) }
 }

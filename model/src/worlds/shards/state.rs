@@ -102,10 +102,7 @@ impl ShardWorld {
             Some(_) => {
                 let highest = (self.setup.purges && self.setup.crashes).then(|| state.highest_ballot());
                 for (replica, stored) in state.replicas.iter().enumerate() {
-                    let departed = stored
-                        .rows()
-                        .enumerate()
-                        .filter(|(_, (row, _))| stored.has_departed(*row));
+                    let departed = stored.rows().enumerate().filter(|(_, (row, _))| stored.has_departed(*row));
                     actions.extend(departed.map(|(row, _)| Action::Remove { replica, row }));
                     actions.extend((Some(stored.watermark) < highest).then_some(Action::RaiseWatermark(replica)));
                     actions.extend((self.setup.crashes && stored.ledger.is_some()).then_some(Action::Restart(replica)));
@@ -119,11 +116,7 @@ impl ShardWorld {
         let mut start = |oldest: usize| {
             let can_be_stale = state.views != [View::Old; SHARDS];
             for knows_layouts in [true, false].into_iter().take(1 + usize::from(can_be_stale)) {
-                actions.extend((oldest..=newest).map(|map| Action::Start {
-                    actor,
-                    map,
-                    knows_layouts,
-                }));
+                actions.extend((oldest..=newest).map(|map| Action::Start { actor, map, knows_layouts }));
             }
         };
         match self.roles[actor] {
@@ -131,10 +124,7 @@ impl ShardWorld {
             Role::Collector => start(0),
             Role::Mover if state.map().current_move().is_some() => start(newest),
             Role::Mover => {
-                let can_start = self
-                    .next_move(state)
-                    .and_then(|change| state.changed_map(change))
-                    .is_some();
+                let can_start = self.next_move(state).and_then(|change| state.changed_map(change)).is_some();
                 actions.extend(can_start.then_some(Action::StartMove));
             }
             Role::Repairer => {
@@ -167,14 +157,10 @@ impl ShardWorld {
                 (Fate::ResponseLost, self.setup.delays && request.writes()),
                 (Fate::CrashBeforeFence, can_crash),
                 (Fate::CrashAfterFence, can_crash),
-                (
-                    Fate::Unstored,
-                    request.view == View::Both && job.repair().is_some_and(Repair::counts_unstored),
-                ),
+                (Fate::Unstored, request.view == View::Both && job.repair().is_some_and(Repair::counts_unstored)),
             ];
-            let possible = fates
-                .into_iter()
-                .filter(|(_, is_possible)| *is_possible && state.replicas[request.to].is_open());
+            let possible =
+                fates.into_iter().filter(|(_, is_possible)| *is_possible && state.replicas[request.to].is_open());
             actions.extend(possible.map(|(fate, _)| Action::Deliver { actor, message, fate }));
         }
         let has_local_step = match job {
@@ -253,11 +239,7 @@ impl ShardWorld {
         // A step that only starts or resumes a round cannot violate a claim.
         let mut can_violate = true;
         match action {
-            Action::Start {
-                actor,
-                map,
-                knows_layouts,
-            } => {
+            Action::Start { actor, map, knows_layouts } => {
                 can_violate = false;
                 let endpoint = &mut Arc::make_mut(&mut state.actors[actor]).endpoint;
                 (endpoint.map, endpoint.views) = (map, if knows_layouts { state.views } else { Default::default() });
@@ -294,18 +276,12 @@ impl ShardWorld {
                 self.serve(state, &message, Fate::ResponseLost);
             }
             Action::StartMove => {
-                self.next_move(state)
-                    .into_iter()
-                    .for_each(|change| state.change_map(change));
+                self.next_move(state).into_iter().for_each(|change| state.change_map(change));
                 state.moves += 1;
             }
             Action::Abandon => state.change_map(Change::Abandon),
             Action::AdvanceLayout(shard) => {
-                state.views[shard] = if state.views[shard] == View::Old {
-                    View::Both
-                } else {
-                    View::New
-                };
+                state.views[shard] = if state.views[shard] == View::Old { View::Both } else { View::New };
             }
             Action::Remove { replica, row } => {
                 let stored = Arc::make_mut(&mut state.replicas[replica]);
@@ -330,11 +306,8 @@ impl ShardWorld {
         let may_purge = matches!(*message.call, Call::Purge(..)) && {
             let knowledge = partition.knowledge(message.view);
             let view = knowledge.view(PARTITION);
-            let sync_activity = if state.is_repairing(message.to) {
-                SyncActivity::Pulling
-            } else {
-                SyncActivity::Quiet
-            };
+            let sync_activity =
+                if state.is_repairing(message.to) { SyncActivity::Pulling } else { SyncActivity::Quiet };
             tombstone::may_purge::<MutantRules>(
                 knowledge,
                 node,
@@ -363,10 +336,7 @@ impl ShardWorld {
             };
             self.step(state, actor, |_| None, event);
         } else if fate == Fate::ResponseLost && self.reserves(actor) && message.is_offer() {
-            Arc::make_mut(&mut state.actors[actor])
-                .endpoint
-                .lost
-                .insert(message.member);
+            Arc::make_mut(&mut state.actors[actor]).endpoint.lost.insert(message.member);
         }
         message.writes()
     }
@@ -385,12 +355,7 @@ impl ShardWorld {
     ) {
         let mut actors = std::mem::take(&mut state.actors);
         let current = Arc::make_mut(&mut actors[actor]);
-        let context = &mut StepContext {
-            world: self,
-            state,
-            actor,
-            endpoint: &mut current.endpoint,
-        };
+        let context = &mut StepContext { world: self, state, actor, endpoint: &mut current.endpoint };
         if let Some(job) = replace(context) {
             current.job = job;
         }
@@ -405,10 +370,7 @@ impl ShardWorld {
         if has_stopped {
             context.end_round();
             *current = match current.job {
-                Job::Client(_) => Actor {
-                    job: Job::Finished,
-                    ..Actor::new(actor)
-                },
+                Job::Client(_) => Actor { job: Job::Finished, ..Actor::new(actor) },
                 Job::Idle | Job::Move(_) | Job::Repair(_) | Job::Purge(_) | Job::Compare(_) | Job::Finished => {
                     Actor::idle(current.endpoint.issuer.clone(), current.endpoint.stamps)
                 }

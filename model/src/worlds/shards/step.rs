@@ -53,10 +53,7 @@ impl StepRequest<'_> {
         Request {
             fencing: fencing(state, self.view.layouts(), self.needs_watermark),
             header: self.header,
-            target: Target {
-                shard: self.row.map(|_| shard_id(shard)),
-                row: self.row.map(|row| row.id),
-            },
+            target: Target { shard: self.row.map(|_| shard_id(shard)), row: self.row.map(|row| row.id) },
             operation: self.operation,
         }
     }
@@ -70,10 +67,7 @@ impl Replica {
     /// The replica's state for a request about `row`. `row_key` returns the stored keys of the rows of that key.
     pub(super) fn key_store<'a>(&'a self, row: Row, row_key: &'a dyn Fn(RowId) -> RowKey) -> KeyStore<'a, Object> {
         KeyStore {
-            openness: Openness {
-                synced: self.synced,
-                raised: self.raised,
-            },
+            openness: Openness { synced: self.synced, raised: self.raised },
             gate: self.gate,
             watermark: self.watermark,
             fence: self.fence.as_ref().map(Cow::Borrowed),
@@ -94,14 +88,9 @@ impl Replica {
         let (row, shard) = (request.row.unwrap_or(Row::object(0)), self.shard);
         let row_key = |id| Row { id, ..row }.stored_key(shard);
         loop {
-            let mut store = KeyStore {
-                crashes_before_fence,
-                ..self.key_store(row, &row_key)
-            };
+            let mut store = KeyStore { crashes_before_fence, ..self.key_store(row, &row_key) };
             let outcome = store.serve(&request.at(shard, self.fencing_state(position)));
-            let KeyStore {
-                gate, watermark, fence, ..
-            } = store;
+            let KeyStore { gate, watermark, fence, .. } = store;
             if let Some(Cow::Owned(adopted)) = fence {
                 self.fence = Some(adopted);
             }

@@ -80,19 +80,11 @@ fn burst(
         return false;
     };
     let (agent, now) = (agents[position], resume_times[agents[position]]);
-    agents[..=position]
-        .iter()
-        .for_each(|agent| resume_times[*agent] = now + pause(rng));
-    let distant = world
-        .partitions
-        .iter()
-        .map(|partition| partition.first + rng.below(partition.nodes() as u64 + 1) as usize);
+    agents[..=position].iter().for_each(|agent| resume_times[*agent] = now + pause(rng));
+    let distant =
+        world.partitions.iter().map(|partition| partition.first + rng.below(partition.nodes() as u64 + 1) as usize);
     let distant: Vec<usize> = distant.collect();
-    let length = if agent < world.roles.len() {
-        rng.pick(&BURST_LENGTHS, |_| 1)
-    } else {
-        1
-    };
+    let length = if agent < world.roles.len() { rng.pick(&BURST_LENGTHS, |_| 1) } else { 1 };
     for _ in 0..length {
         if actions.is_empty() || state.violated.is_some() {
             break;
@@ -121,11 +113,7 @@ fn weight(state: &State, action: Action, distant: &[usize]) -> u64 {
                 Fate::ResponseLost => 2,
                 Fate::CrashBeforeFence | Fate::CrashAfterFence => 1,
             };
-            if distant[state.replicas[to].shard] == to {
-                weight
-            } else {
-                20 * weight
-            }
+            if distant[state.replicas[to].shard] == to { weight } else { 20 * weight }
         }
         Action::Advance(_) | Action::Remove { .. } => 200,
         Action::Timeout(_) => 20,

@@ -99,7 +99,5 @@ fn rebuild(script: &Script, state: &mut State, index: usize, setting: Setting) -
     let node = &state.nodes[index];
     let needed = script.needed(state, index, node.references.versions(), setting)?;
     require(node.references != Set::NONE && !node.is_full && !node.stored.covers(needed))?;
-    script
-        .decodes(state, node.view)
-        .then(|| state.nodes[index].write(needed.into()))
+    script.decodes(state, node.view).then(|| state.nodes[index].write(needed.into()))
 }

@@ -10,10 +10,7 @@ use super::script::Script;
 use super::state::{Read, Set, Span, State, Version, require};
 use crate::worlds::rules::MutantRules;
 
-const BLOCK: Block = Block {
-    name: BlockName([0; 32]),
-    length: 1,
-};
+const BLOCK: Block = Block { name: BlockName([0; 32]), length: 1 };
 
 /// Stores a reference with `data`, and delivers the node's vote.
 pub(super) fn store(script: &Script, state: &mut State, index: usize, version: usize, data: Pieces) -> Option<()> {
@@ -63,13 +60,8 @@ fn is_stored(script: &Script, version: usize, view: Span, copies: Set, shares: S
 pub(super) fn start_read(script: &Script, state: &mut State, quorum: Set) -> Option<()> {
     require(state.read.is_none() && state.versions[0] == Version::Live)?;
     require(script.layouts.view(state.active).quorums.contains(&quorum))?;
-    state.read = Some(Read {
-        view: state.active,
-        quorum,
-        finished_rounds: 0,
-        replied: [Set::NONE; 2],
-        found: Pieces::NONE,
-    });
+    state.read =
+        Some(Read { view: state.active, quorum, finished_rounds: 0, replied: [Set::NONE; 2], found: Pieces::NONE });
     Some(())
 }
 

@@ -11,12 +11,7 @@ use super::state::{Cuts, Node, Set, Setting, Span, State, VERSIONS_MAX, require}
 use crate::worlds::rules::MutantRules;
 
 fn local_block(node: &Node, share: Share) -> LocalBlock<'static, usize> {
-    LocalBlock {
-        view: node.view.view(),
-        share,
-        references: node.references.versions(),
-        stored: node.stored,
-    }
+    LocalBlock { view: node.view.view(), share, references: node.references.versions(), stored: node.stored }
 }
 
 pub(super) fn cut(script: &Script, state: &mut State, index: usize, version: usize, setting: Setting) -> Option<()> {
@@ -24,12 +19,7 @@ pub(super) fn cut(script: &Script, state: &mut State, index: usize, version: usi
     let layout = script.layouts.get(node.view.hi);
     let (local, verified) = (local_block(node, layout.shares[index]?), node.verified());
     require(layout.is_convertible[usize::from(script.are_coded(&[version], setting))])?;
-    require(share::may_cut::<MutantRules, _>(
-        &local,
-        local.view,
-        &[version],
-        verified,
-    ))?;
+    require(share::may_cut::<MutantRules, _>(&local, local.view, &[version], verified))?;
     let piece = local.share.into();
     if !verified.contains(local.share) {
         node.write(piece);
@@ -51,9 +41,7 @@ pub(super) fn trim(script: &Script, state: &mut State, index: usize, cut_under: 
     let (node, layout) = (&mut state.nodes[index], script.layouts.get(cut_under));
     let local = local_block(node, layout.shares[index]?);
     let cuts = state.cuts[usize::from(cut_under)];
-    let listed: Set = (0..VERSIONS_MAX)
-        .filter(|version| layout.may_trim(cuts[*version]))
-        .collect();
+    let listed: Set = (0..VERSIONS_MAX).filter(|version| layout.may_trim(cuts[*version])).collect();
     require(listed != Set::NONE && cut_under <= node.view.hi)?;
     // Confirmations do not record the oldest layout of their view, so the node's own is assumed if that is possible.
     let view = match node.view.hi == cut_under {
@@ -68,11 +56,7 @@ pub(super) fn trim(script: &Script, state: &mut State, index: usize, cut_under: 
 pub(super) fn forget_unusable_cuts(script: &Script, state: &mut State) {
     for index in 0..state.active.hi {
         let layout = script.layouts.get(index);
-        let remaining: Set = layout
-            .owners
-            .iter()
-            .filter(|node| state.nodes[*node].view.hi <= index)
-            .collect();
+        let remaining: Set = layout.owners.iter().filter(|node| state.nodes[*node].view.hi <= index).collect();
         for cuts in &mut state.cuts[usize::from(index)] {
             let (confirmed, dissenting) = (cuts.confirmed.union(remaining), Set::NONE);
             if !layout.may_trim(Cuts { confirmed, dissenting }) {

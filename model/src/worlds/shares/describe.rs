@@ -90,10 +90,7 @@ impl Narrated for ShareWorld {
             true => Lifeline::node(index, "node").with_facts(["lost"]),
             false => Lifeline::node(index, "node").with_facts(describe_node(&state.nodes[index])),
         };
-        [clients]
-            .into_iter()
-            .chain(self.script.layouts.nodes().iter().map(node))
-            .collect()
+        [clients].into_iter().chain(self.script.layouts.nodes().iter().map(node)).collect()
     }
 
     fn messages(&self, last: &State, action: Action) -> Vec<Event> {

@@ -77,13 +77,8 @@ impl Layouts {
             lost: set_of(knowledge.lost()),
             tolerance: layout.code().map_or(spare_copies, |code| code.parity().into()),
             is_convertible: [false, true].map(|is_coded| share::is_convertible::<MutantRules>(&layout, is_coded)),
-            trim_quorums: owners
-                .subsets()
-                .filter(|set| may_trim(owners, *set, Set::NONE))
-                .collect(),
-            views: (0..=hi)
-                .map(|lo| ViewTable::new(knowledge.clone(), Span { lo, hi }))
-                .collect(),
+            trim_quorums: owners.subsets().filter(|set| may_trim(owners, *set, Set::NONE)).collect(),
+            views: (0..=hi).map(|lo| ViewTable::new(knowledge.clone(), Span { lo, hi })).collect(),
         });
     }
 
@@ -163,10 +158,7 @@ impl ViewTable {
 
 fn successor(knowledge: &Knowledge, scheme: &str, nodes: &str) -> Layout {
     let (owners, lost) = nodes.split_once('-').unwrap_or((nodes, ""));
-    let member = |index| Member {
-        id: node_id(index),
-        ..Member::storage([0; 32], [0; 16], "zone", 1)
-    };
+    let member = |index| Member { id: node_id(index), ..Member::storage([0; 32], [0; 16], "zone", 1) };
     let mut requirements = LayoutRequirements {
         members: (0..NODES_MAX).map(member).collect(),
         replication_factor: owners.len() as u8,

@@ -60,11 +60,7 @@ impl ShareWorld {
     pub(crate) fn new(script: &str, missing_guard: Option<Flaw>) -> Self {
         select_rules(missing_guard);
         let script = Script::parse(script);
-        ShareWorld {
-            actions: script.actions(),
-            script,
-            missing_guard,
-        }
+        ShareWorld { actions: script.actions(), script, missing_guard }
     }
 
     /// Selects the world's rules for the current thread, and returns its script.
@@ -127,27 +123,17 @@ impl Model for ShareWorld {
     fn properties(&self) -> Vec<Property<Self>> {
         let always = Property::<Self>::always;
         let mut properties = vec![
-            always("every quorum can decode a live block", |world, state| {
-                check::quorums_decode(&world.script, state)
+            always("every quorum can decode a live block", |world, state| check::quorums_decode(&world.script, state)),
+            always("a read from any quorum succeeds", |world, state| check::reads_succeed(world.activate(), state)),
+            always("every quorum has a copy for a bucket that was never coded", |world, state| {
+                check::quorums_have_copies(&world.script, state)
             }),
-            always("a read from any quorum succeeds", |world, state| {
-                check::reads_succeed(world.activate(), state)
-            }),
-            always(
-                "every quorum has a copy for a bucket that was never coded",
-                |world, state| check::quorums_have_copies(&world.script, state),
-            ),
-            always("a live block survives", |world, state| {
-                check::survives(&world.script, state)
-            }),
-            always("the fragments of a lost block are kept", |world, state| {
-                check::keeps_remains(&world.script, state)
-            }),
+            always("a live block survives", |world, state| check::survives(&world.script, state)),
+            always("the fragments of a lost block are kept", |world, state| check::keeps_remains(&world.script, state)),
         ];
         if self.script.checks_convergence {
-            properties.push(always(CONVERGES, |world, state| {
-                check::converges(world.activate(), &world.actions, *state)
-            }));
+            properties
+                .push(always(CONVERGES, |world, state| check::converges(world.activate(), &world.actions, *state)));
         }
         properties.extend(self.required_situations());
         properties

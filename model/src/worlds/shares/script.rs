@@ -98,11 +98,7 @@ impl Script {
             actions.push(Action::Commit(version));
             actions.extend(self.has_deletions.then_some(Action::Delete(version)));
         }
-        let is_quorum = |set: &Set| {
-            self.layouts
-                .spans()
-                .any(|view| self.layouts.view(view).quorums.contains(set))
-        };
+        let is_quorum = |set: &Set| self.layouts.spans().any(|view| self.layouts.view(view).quorums.contains(set));
         if self.has_reads {
             actions.extend(self.layouts.nodes().subsets().filter(is_quorum).map(Action::Read));
         }
@@ -115,11 +111,7 @@ impl Script {
     }
 
     fn steps(&self) -> Vec<Step> {
-        let settings = || {
-            [Setting::Current]
-                .into_iter()
-                .chain(self.returns_to_copies.then_some(Setting::Stale))
-        };
+        let settings = || [Setting::Current].into_iter().chain(self.returns_to_copies.then_some(Setting::Stale));
         let mut steps = vec![Step::Free, Step::Scrub, Step::Crash];
         steps.extend((self.faults_max > 0).then_some(Step::Corrupt));
         if self.has_reads {
@@ -129,13 +121,7 @@ impl Script {
             steps.extend(self.layouts.spans().skip(1).map(Step::Learn));
             steps.extend(self.layouts.nodes().iter().map(Step::Pull));
             steps.extend(settings().map(Step::Adopt));
-            steps.extend([
-                Step::Skip,
-                Step::Abandon(true),
-                Step::Abandon(false),
-                Step::Announce,
-                Step::Leave,
-            ]);
+            steps.extend([Step::Skip, Step::Abandon(true), Step::Abandon(false), Step::Announce, Step::Leave]);
         }
         steps.extend(settings().map(Step::Rebuild));
         for version in 0..self.was_coded.len() {

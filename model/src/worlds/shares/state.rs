@@ -278,9 +278,7 @@ impl Version {
 
 impl State {
     pub(super) fn live(&self) -> Set {
-        (0..VERSIONS_MAX)
-            .filter(|version| self.versions[*version] == Version::Live)
-            .collect()
+        (0..VERSIONS_MAX).filter(|version| self.versions[*version] == Version::Live).collect()
     }
 
     /// Whether a participant with the view `old` can learn `new` in one step.

@@ -18,10 +18,7 @@ pub(super) fn elect(script: &Script, state: &mut State) -> Option<()> {
     require(next.owners.iter().all(may_enter))?;
     state.active.hi += 1;
     for lost in next.lost.iter() {
-        state.nodes[lost] = Node {
-            announced: state.nodes[lost].announced,
-            ..Node::default()
-        };
+        state.nodes[lost] = Node { announced: state.nodes[lost].announced, ..Node::default() };
     }
     Some(())
 }
@@ -31,11 +28,7 @@ pub(super) fn retire(script: &Script, state: &mut State, lo: u8) -> Option<()> {
     // The retiring node may have received an announcement for `lo`, but not yet the later ones.
     let synced = |id: NodeId| {
         let node = &state.nodes[id.0 as usize];
-        layout_version(if node.announced.has(lo.into()) {
-            lo
-        } else {
-            node.synced()
-        })
+        layout_version(if node.announced.has(lo.into()) { lo } else { node.synced() })
     };
     let knowledge = &script.layouts.view(state.active).knowledge;
     Certificate::of::<MutantRules>(knowledge, node_id(0), PARTITION, layout_version(lo), synced)?;
@@ -147,12 +140,7 @@ pub(super) fn leave(script: &Script, state: &mut State, index: usize) -> Option<
     let synced = |id: NodeId| layout_version(state.nodes[id.0 as usize].synced());
     Droppable::of::<MutantRules>(knowledge, node_id(index), PARTITION, synced)?;
     require(!retains_permanently(knowledge, node_id(index), PARTITION))?;
-    let owners = script
-        .layouts
-        .get(node.view.hi)
-        .owners
-        .iter()
-        .map(|owner| &state.nodes[owner]);
+    let owners = script.layouts.get(node.view.hi).owners.iter().map(|owner| &state.nodes[owner]);
     let referring = owners.filter(|owner| owner.references != Set::NONE);
     let found = referring.fold(Pieces::NONE, |found, owner| found | owner.stored);
     let is_dead = |version| state.versions[version] == Version::Dead;

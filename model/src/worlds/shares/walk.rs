@@ -22,9 +22,7 @@ pub(super) fn search(world: &ShareWorld, seed: u64, walks: usize) -> Report<Trai
     let is_invariant = |property: &Property<_>| property.expectation.discovery_is_failure();
     let (invariants, mut unreached): (Vec<_>, Vec<_>) = world.properties().into_iter().partition(is_invariant);
     let violated = |state: &State, is_last: bool| {
-        let mut checked = invariants
-            .iter()
-            .filter(|property| is_last || property.name != CONVERGES);
+        let mut checked = invariants.iter().filter(|property| is_last || property.name != CONVERGES);
         checked.find(|property| !(property.condition)(world, state))
     };
     let (mut final_states, mut results) = (HashSet::new(), Walks::new());
@@ -53,19 +51,11 @@ pub(super) fn search(world: &ShareWorld, seed: u64, walks: usize) -> Report<Trai
 fn weighted_actions(world: &ShareWorld, rng: &mut Rng) -> Vec<(Action, u64)> {
     let (speeds, mut by_kind) = ([(); NODES_MAX].map(|()| 1 << rng.below(4)), HashMap::new());
     let weighted = |&action: &Action| {
-        let (speed, step) = if let Action::Node(node, step) = action {
-            (speeds[node], Some(step))
-        } else {
-            (4, None)
-        };
-        let is_rare = matches!(
-            action,
-            Action::Delete(_) | Action::Elect | Action::Node(_, Step::Crash | Step::Corrupt)
-        );
+        let (speed, step) = if let Action::Node(node, step) = action { (speeds[node], Some(step)) } else { (4, None) };
+        let is_rare =
+            matches!(action, Action::Delete(_) | Action::Elect | Action::Node(_, Step::Crash | Step::Corrupt));
         let kind = (discriminant(&action), step.as_ref().map(discriminant));
-        let exponent = by_kind
-            .entry(kind)
-            .or_insert_with(|| if is_rare { rng.below(6) } else { 3 + rng.below(7) });
+        let exponent = by_kind.entry(kind).or_insert_with(|| if is_rare { rng.below(6) } else { 3 + rng.below(7) });
         (action, speed << *exponent)
     };
     world.actions.iter().map(weighted).collect()

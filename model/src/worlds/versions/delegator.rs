@@ -96,17 +96,9 @@ impl Delegator {
     /// Starts the next round of the active participant.
     fn resume(&mut self) -> Step<Object> {
         let Some((_, request)) = &self.repairs.front().unwrap_or(&self.main).request else {
-            return Step::NeedStamp {
-                above: Stamp::ZERO,
-                is_retry: false,
-                is_creation: false,
-            };
+            return Step::NeedStamp { above: Stamp::ZERO, is_retry: false, is_creation: false };
         };
         self.round += 1;
-        Step::Send {
-            round: self.round,
-            audience: Audience::All,
-            request: request.clone(),
-        }
+        Step::Send { round: self.round, audience: Audience::All, request: request.clone() }
     }
 }

@@ -88,11 +88,7 @@ impl Narrated for VersionWorld {
                 vec![Event::Note(NoteScope::All, text.to_owned())]
             }
             Action::Sync { row: index, excluded } => {
-                let text = format!(
-                    "syncs {} without {}",
-                    row(last.transition.unsynced[index]),
-                    letter(excluded)
-                );
+                let text = format!("syncs {} without {}", row(last.transition.unsynced[index]), letter(excluded));
                 vec![Party::node(self.nodes() - 1).note(text)]
             }
             Action::Purge { replica, tombstone } => {
@@ -123,11 +119,7 @@ pub(crate) fn row(row: RowId) -> String {
 
 fn version(version: &Version<Object>) -> String {
     let pending = if version.is_live() { "" } else { " pending" };
-    let locked = if version.lock == Default::default() {
-        ""
-    } else {
-        " locked"
-    };
+    let locked = if version.lock == Default::default() { "" } else { " locked" };
     let null = if version.id == VersionId::Null { " null" } else { "" };
     let revised = "'".repeat(version.revision as usize);
     // An object that was written without versioning has no stamp, so it is named after its operation.
@@ -172,10 +164,7 @@ pub(crate) fn response(response: &Response<Object>) -> String {
         Response::Scan(snapshot) => {
             let versions: Vec<String> = snapshot.versions.values().map(value).collect();
             let current = optional_value(snapshot.current.as_ref());
-            (
-                format!("current = {current}, [{}]", versions.join(", ")),
-                snapshot.agrees,
-            )
+            (format!("current = {current}, [{}]", versions.join(", ")), snapshot.agrees)
         }
     };
     if agrees { reply } else { reply + ", rows disagree" }

@@ -21,10 +21,7 @@ use super::state::State;
 use crate::worlds::rules::MutantRules;
 
 /// The gate of every replica and coordinator in a world whose bucket was versioned before the script starts.
-pub(crate) const ALREADY_VERSIONED: GateState = GateState {
-    gate: Gate::Enabled,
-    ballot: Stamp::ZERO,
-};
+pub(crate) const ALREADY_VERSIONED: GateState = GateState { gate: Gate::Enabled, ballot: Stamp::ZERO };
 
 /// The value of an unversioned object's row.
 type Legacy = Version<Object>;
@@ -90,10 +87,7 @@ impl VersionWorld {
     pub(super) fn rejects_stale_puts(&self, state: &State) -> bool {
         let lines = &self.script.lines;
         let has_set_gates = |op: usize| {
-            let has_result = !matches!(
-                state.calls[op].outcome(),
-                None | Some(Outcome::Unknown | Outcome::Unavailable)
-            );
+            let has_result = !matches!(state.calls[op].outcome(), None | Some(Outcome::Unknown | Outcome::Unavailable));
             has_result && !matches!(lines[op].kind, Kind::Unversioned(_))
         };
         let is_stale = |op: &usize| {
@@ -101,10 +95,7 @@ impl VersionWorld {
             lines[*op].kind.writes_legacy() && !lines[*op].is_unreserved() && earlier.any(has_set_gates)
         };
         let is_stored = |op: usize| {
-            let rows = state
-                .replicas
-                .iter()
-                .filter_map(|replica| replica.cell(RowId::Version(VersionId::Null)));
+            let rows = state.replicas.iter().filter_map(|replica| replica.cell(RowId::Version(VersionId::Null)));
             let mut versions = rows.filter_map(|row| row.accepted.as_ref()?.content.live());
             versions.any(|version| version.body.object() == Some(&Object(op as u8)))
         };
@@ -156,8 +147,8 @@ impl StaleOperation {
                 OnceOutcome::Gated | OnceOutcome::NoQuorum => Outcome::Unavailable,
                 OnceOutcome::Unknown => Outcome::Unknown,
             }),
-            StaleOperation::PutIf(swap) => map_outcome(swap.on(input), |outcome| {
-                match outcome.behind_gate::<MutantRules>(gate, true) {
+            StaleOperation::PutIf(swap) => {
+                map_outcome(swap.on(input), |outcome| match outcome.behind_gate::<MutantRules>(gate, true) {
                     ConditionalOutcome::Written(row) => {
                         *ballot = Some(row.ballot);
                         Outcome::Completed
@@ -166,8 +157,8 @@ impl StaleOperation {
                     ConditionalOutcome::Gated | ConditionalOutcome::Unknown | ConditionalOutcome::NoQuorum => {
                         Outcome::Unknown
                     }
-                }
-            }),
+                })
+            }
             StaleOperation::Get(read) => map_outcome(read.on(input), |outcome| match outcome {
                 ReadOutcome::Found(row) if !gate.effect_on_read::<MutantRules>().needs_versioning => {
                     *ballot = row.as_ref().map(|row| row.ballot);

@@ -120,9 +120,7 @@ fn add_events<'a>(world: &VersionWorld, op: usize, kind: Kind, call: &'a Call, e
         });
     };
     let is_legacy_ack = kind.writes_legacy() && response == Some(&Outcome::Completed);
-    let created = call
-        .created()
-        .or(call.attempts.last().copied().filter(|_| is_legacy_ack));
+    let created = call.created().or(call.attempts.last().copied().filter(|_| is_legacy_ack));
     if response.is_some() && !matches!(kind, Kind::Settle(_) | Kind::PrepareNullLock) {
         add(created, response, 1 << op);
     }
@@ -216,11 +214,7 @@ impl Event<'_> {
         let below = self.target.and_then(VersionId::stamp);
         let is_covered = |stamp| below.is_none_or(|below| stamp < below) && bound.is_none_or(|bound| stamp > bound);
         Some(Outcome::Listed(Listed {
-            versions: key
-                .iter()
-                .filter(|version| is_covered(version.stamp))
-                .cloned()
-                .collect(),
+            versions: key.iter().filter(|version| is_covered(version.stamp)).cloned().collect(),
             current: key.first().map(|current| current.stamp),
             bound,
         }))

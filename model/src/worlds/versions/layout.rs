@@ -72,12 +72,7 @@ impl View {
 
 impl Default for Transition {
     fn default() -> Self {
-        Transition {
-            view: View::Old,
-            unsynced: Vec::new(),
-            adopters: 0,
-            issuer: Issuer::new(Incarnation(100)),
-        }
+        Transition { view: View::Old, unsynced: Vec::new(), adopters: 0, issuer: Issuer::new(Incarnation(100)) }
     }
 }
 
@@ -139,10 +134,7 @@ fn all_of(replicas: impl IntoIterator<Item = usize>) -> ReplicaSets {
 }
 
 fn adopt_watermarks(state: &mut State, sources: &[usize]) {
-    let watermarks = sources
-        .iter()
-        .chain(&[NEW_OWNER])
-        .map(|index| state.replicas[*index].watermark);
+    let watermarks = sources.iter().chain(&[NEW_OWNER]).map(|index| state.replicas[*index].watermark);
     let watermark = watermarks.max().unwrap_or_default();
     Arc::make_mut(&mut state.replicas[NEW_OWNER]).watermark = watermark;
 }

@@ -148,10 +148,7 @@ impl Script {
             })
         };
         let lines = names(prelude).chain(clients.split('|').flat_map(names)).map(line);
-        Some(Script {
-            lines: lines.collect::<Option<_>>()?,
-            prelude: names(prelude).count(),
-        })
+        Some(Script { lines: lines.collect::<Option<_>>()?, prelude: names(prelude).count() })
     }
 }
 

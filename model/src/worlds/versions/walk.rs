@@ -43,13 +43,7 @@ pub(super) fn search(world: &VersionWorld, seed: u64, walks: usize) -> Report<Tr
                 ranks.swap(position, world.script.prelude + rng.below(choices) as usize);
             }
         }
-        let mut walk = Walk {
-            world,
-            rng,
-            state: world.initial_state(&ranks),
-            path: Vec::new(),
-            visited: &mut visited,
-        };
+        let mut walk = Walk { world, rng, state: world.initial_state(&ranks), path: Vec::new(), visited: &mut visited };
         walk.run();
         results.count(&walk.path);
         unreached.retain(|(_, is_reached)| !is_reached(world, &walk.state));

@@ -27,10 +27,7 @@ impl Actor {
     }
 
     pub(crate) fn of_token(token: &TokenSummary) -> Actor {
-        Actor::Token {
-            name: token.name.clone(),
-            scope: token.scope,
-        }
+        Actor::Token { name: token.name.clone(), scope: token.scope }
     }
 
     /// Whether the actor may use every route.

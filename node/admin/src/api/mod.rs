@@ -105,9 +105,9 @@ pub(crate) async fn route(
         (Method::GET, ["v1", "traffic"]) => Ok(to_json(&traffic::show(context).await)),
         (Method::GET, ["v1", "workers"]) => Ok(to_json(&cluster_workers(context))),
         (Method::GET, ["v1", "workers", "all"]) => Ok(to_json(&all_workers(context))),
-        (Method::GET, ["v1", "lost"]) => Ok(to_json(
-            &cluster::report_losses(context.coordinator(), LOST_OBJECTS_MAX).await,
-        )),
+        (Method::GET, ["v1", "lost"]) => {
+            Ok(to_json(&cluster::report_losses(context.coordinator(), LOST_OBJECTS_MAX).await))
+        }
         (Method::GET, ["v1", "listeners"]) => Ok(to_json(&listeners(context))),
         (Method::GET, ["v1", "endpoints"]) => Ok(to_json(context.endpoints())),
         (Method::GET, ["v1", "nodes"]) => Ok(to_json(&context.nodes())),
@@ -236,11 +236,9 @@ pub(crate) async fn route(
             reply(identity.change_provider(&percent_decode(name), parse_body(body)?).await)
         }
         (Method::DELETE, ["v1", "providers", name]) => reply(identity.remove_provider(&percent_decode(name)).await),
-        (Method::POST, ["v1", "providers", name, "check"]) => reply(
-            identity
-                .provider_matches(&percent_decode(name), &parse_body(body)?)
-                .await,
-        ),
+        (Method::POST, ["v1", "providers", name, "check"]) => {
+            reply(identity.provider_matches(&percent_decode(name), &parse_body(body)?).await)
+        }
         (Method::POST, ["v1", "providers", name, "test"]) => {
             reply(identity.test_provider(&percent_decode(name), parse_body(body)?).await)
         }
@@ -343,10 +341,7 @@ pub(crate) async fn route(
         (Method::POST, ["v1", "buckets", name, "keys", key, "enable"]) => {
             bucket_keys::set_state(context, actor, &bucket(name).await?, key, KeyState::Enabled).await
         }
-        (method, _) => Err(admin_error(
-            StatusCode::NOT_FOUND,
-            format!("there is no {method} {path}"),
-        )),
+        (method, _) => Err(admin_error(StatusCode::NOT_FOUND, format!("there is no {method} {path}"))),
     }
 }
 
@@ -365,11 +360,8 @@ fn storage_coordinator(context: &AdminContext) -> Result<&Arc<Coordinator>, Admi
     let coordinator = context.coordinator();
     let snapshot = coordinator.layouts().now();
     let newest = snapshot.newest_layout();
-    let stores_replicas = |layout: &Layout| {
-        layout
-            .partitions()
-            .any(|partition| layout.holds(snapshot.peer.me, partition))
-    };
+    let stores_replicas =
+        |layout: &Layout| layout.partitions().any(|partition| layout.holds(snapshot.peer.me, partition));
     if newest.is_some_and(stores_replicas) {
         Ok(coordinator)
     } else {
@@ -401,20 +393,10 @@ fn invite(context: &AdminContext, request: &NewInvitation) -> Result<Bytes, Admi
 
 async fn create_key(context: &AdminContext, actor: &Actor, request: NewKeyName) -> Result<Bytes, AdminError> {
     check_key_name(&request.name)?;
-    let permissions = KeyRights {
-        creates_buckets: request.creates_buckets,
-        operator: request.operator,
-    };
+    let permissions = KeyRights { creates_buckets: request.creates_buckets, operator: request.operator };
     let (store, provenance) = (context.store(), actor.provenance(None));
-    let key = store
-        .access_keys
-        .create_key(&request.name, permissions, provenance)
-        .await?;
-    Ok(to_json(&KeySecret {
-        id: key.id.0,
-        name: request.name,
-        secret: key.secret.0,
-    }))
+    let key = store.access_keys.create_key(&request.name, permissions, provenance).await?;
+    Ok(to_json(&KeySecret { id: key.id.0, name: request.name, secret: key.secret.0 }))
 }
 
 /// Validates the name of an access key.
@@ -458,22 +440,14 @@ async fn change_key(context: &AdminContext, id: &str, request: &NewKeyRights) ->
     if let Some(operator) = request.operator {
         updated_key = Some(store.access_keys.set_operator(id, operator).await?);
     }
-    let no_change_error = || {
-        admin_error(
-            StatusCode::BAD_REQUEST,
-            "specify `creates_buckets`, `operator`, or both".to_owned(),
-        )
-    };
+    let no_change_error =
+        || admin_error(StatusCode::BAD_REQUEST, "specify `creates_buckets`, `operator`, or both".to_owned());
     Ok(to_json(&updated_key.ok_or_else(no_change_error)?))
 }
 
 async fn renew_key(context: &AdminContext, id: &str) -> Result<Bytes, AdminError> {
     let (key, secret) = context.access_keys().rotate_key(id).await?;
-    Ok(to_json(&KeySecret {
-        id: key.id,
-        name: key.name,
-        secret: secret.0,
-    }))
+    Ok(to_json(&KeySecret { id: key.id, name: key.name, secret: secret.0 }))
 }
 
 /// Parses the JSON body of a request.

@@ -44,10 +44,7 @@ pub fn serve(env: &Env, data_dir: &Path, context: AdminContext) -> Result<AdminS
             stop_signal.run_until_cancelled(accept_loop).await;
         }),
     );
-    Ok(AdminServer {
-        socket: data_dir.join(SOCKET_FILE),
-        _stop: stop.drop_guard(),
-    })
+    Ok(AdminServer { socket: data_dir.join(SOCKET_FILE), _stop: stop.drop_guard() })
 }
 
 impl Drop for AdminServer {
@@ -81,9 +78,7 @@ async fn serve_connection(stream: UnixStream, context: AdminContext) {
         async move { Ok::<_, Infallible>(respond(&context, uid, request).await) }
     });
     // A connection error affects only this client, which sees it too.
-    let _ = http1::Builder::new()
-        .serve_connection(TokioIo::new(stream), service)
-        .await;
+    let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
 /// Handles a request of the user `uid` on the admin socket, whose callers have full access.

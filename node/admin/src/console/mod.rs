@@ -153,8 +153,7 @@ pub fn serve(path: &str, headers: &HeaderMap) -> Option<Response<Bytes>> {
     let (_, content) = FILES.iter().find(|(name, _)| *name == path)?;
     let is_cached = headers.get_all(IF_NONE_MATCH).iter().any(|tags| {
         let tags = tags.to_str().unwrap_or_default().split(',');
-        tags.map(|tag| tag.trim().trim_start_matches("W/"))
-            .any(|tag| *FILES_ETAG == tag)
+        tags.map(|tag| tag.trim().trim_start_matches("W/")).any(|tag| *FILES_ETAG == tag)
     });
     let mut response = Response::new(Bytes::from_static(if is_cached { b"" } else { content }));
     if is_cached {
@@ -199,11 +198,7 @@ mod tests {
     #[test]
     fn every_console_file_is_embedded() {
         let mut files = BTreeSet::from([REPOSITORY.0.to_owned()]);
-        collect_names(
-            &Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/files"),
-            "",
-            &mut files,
-        );
+        collect_names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/console/files"), "", &mut files);
         let embedded: BTreeSet<String> = FILES.iter().map(|(name, _)| (*name).to_owned()).collect();
         assert_eq!(files, embedded);
     }
@@ -217,10 +212,7 @@ mod tests {
         let if_none_match = format!("\"other\", W/{}", first.headers()[ETAG].to_str().unwrap());
         let headers = HeaderMap::from_iter([(IF_NONE_MATCH, HeaderValue::try_from(if_none_match).unwrap())]);
         let revalidated = serve("index.html", &headers).unwrap();
-        assert_eq!(
-            (revalidated.status(), revalidated.body().len()),
-            (StatusCode::NOT_MODIFIED, 0)
-        );
+        assert_eq!((revalidated.status(), revalidated.body().len()), (StatusCode::NOT_MODIFIED, 0));
         assert!(serve("../mod.rs", &headers).is_none());
     }
 }

@@ -54,10 +54,7 @@ pub async fn adopt(context: &AdminContext, request: Adopt) -> Result<AdoptionRep
     let snapshot = context.layouts();
     let knowledge = &snapshot.peer.knowledge;
     if let Some(reason) = objection(knowledge, &nodes, &request) {
-        return Err(admin_error(
-            StatusCode::CONFLICT,
-            format!("{reason}. Nothing was changed"),
-        ));
+        return Err(admin_error(StatusCode::CONFLICT, format!("{reason}. Nothing was changed")));
     }
     let next = draft(knowledge.clone(), newest(&snapshot)?).await?;
     if request.confirm {

@@ -21,12 +21,8 @@ use crate::encodings::node;
 fn role(choices: &mut Choices) -> Role {
     choices.one_of(|previous, choices| match previous {
         None => Some(Role::Gateway),
-        Some(Role::Gateway) => Some(Role::Storage {
-            capacity_bytes: choices.any(),
-        }),
-        Some(Role::Storage { .. }) => Some(Role::Absent {
-            capacity_bytes: choices.any(),
-        }),
+        Some(Role::Gateway) => Some(Role::Storage { capacity_bytes: choices.any() }),
+        Some(Role::Storage { .. }) => Some(Role::Absent { capacity_bytes: choices.any() }),
         Some(Role::Absent { .. }) => None,
     })
 }
@@ -49,10 +45,7 @@ fn change(choices: &mut Choices) -> Change {
             tags: choices.any(),
         }),
         Some(Change::Assign { .. }) => Some(Change::Remove { node: choices.any() }),
-        Some(Change::Remove { .. }) => Some(Change::Replace {
-            old: choices.any(),
-            new: choices.any(),
-        }),
+        Some(Change::Remove { .. }) => Some(Change::Replace { old: choices.any(), new: choices.any() }),
         Some(Change::Replace { .. }) => Some(Change::Config {
             offline: choices.any(),
             replication_factor: choices.any(),
@@ -74,11 +67,9 @@ fn staged(choices: &mut Choices) -> Staged {
     let node = |choices: &mut Choices| {
         choices.one_of(|previous, choices| match previous {
             None => Some(StagedNode::Remove),
-            Some(StagedNode::Remove) => Some(StagedNode::Assign {
-                zone: choices.any(),
-                role: role(choices),
-                tags: choices.any(),
-            }),
+            Some(StagedNode::Remove) => {
+                Some(StagedNode::Assign { zone: choices.any(), role: role(choices), tags: choices.any() })
+            }
             Some(StagedNode::Assign { .. }) => None,
         })
     };
@@ -150,18 +141,12 @@ pub(crate) fn layout(choices: &mut Choices) -> LayoutReport {
 }
 
 fn stuck(choices: &mut Choices) -> Stuck {
-    Stuck {
-        partitions: choices.any(),
-        of: choices.any(),
-        offline: choices.list_of(NodeName::arbitrary),
-    }
+    Stuck { partitions: choices.any(), of: choices.any(), offline: choices.list_of(NodeName::arbitrary) }
 }
 
 fn preview(choices: &mut Choices) -> Preview {
-    let shortfall = |choices: &mut Choices| CapacityShortfall {
-        id: NodeName::arbitrary(choices),
-        lacking_bytes: choices.any(),
-    };
+    let shortfall =
+        |choices: &mut Choices| CapacityShortfall { id: NodeName::arbitrary(choices), lacking_bytes: choices.any() };
     let node = |choices: &mut Choices| PreviewNode {
         id: choices.any(),
         zone: choices.any(),
@@ -242,11 +227,7 @@ fn history(choices: &mut Choices) -> History {
         shares_synced: choices.any(),
         shares: choices.any(),
     };
-    History {
-        versions: choices.list_of(version),
-        moving: choices.any(),
-        stuck: optional(choices, stuck),
-    }
+    History { versions: choices.list_of(version), moving: choices.any(), stuck: optional(choices, stuck) }
 }
 
 proptest! {

@@ -66,11 +66,7 @@ pub(super) fn desired_after(desired: u8, before: u8, layout: &Layout, is_explici
         true => layout.forced.is_none() && factor < storage_nodes(&layout.members),
         false => is_explicit,
     };
-    if is_choice || layout.has_shares() {
-        factor
-    } else {
-        desired.max(factor)
-    }
+    if is_choice || layout.has_shares() { factor } else { desired.max(factor) }
 }
 
 /// The code that a forced layout has removed, unless a later layout has had shares or enough replicas for it.
@@ -96,9 +92,7 @@ pub(super) fn with_code(mut requirements: LayoutRequirements, suspended: Option<
 
 /// Whether the choice of this factor for the next layout would not be evident from the layouts.
 pub(super) fn needs_record(knowledge: &Knowledge, factor: u8) -> bool {
-    let is_lowered = knowledge
-        .newest()
-        .is_some_and(|newest| factor < newest.replication_factor);
+    let is_lowered = knowledge.newest().is_some_and(|newest| factor < newest.replication_factor);
     !is_lowered && factor < upper_bound(knowledge)
 }
 
@@ -114,12 +108,8 @@ pub(super) fn raise(
 ) -> Option<LayoutRequirements> {
     let online = requirements.clone().without_offline(|node| offline.contains(&node));
     let replication_factor = desired.min(storage_nodes(&online.members));
-    (replication_factor > requirements.replication_factor && requirements.code().is_none()).then(|| {
-        LayoutRequirements {
-            replication_factor,
-            ..requirements.clone()
-        }
-    })
+    (replication_factor > requirements.replication_factor && requirements.code().is_none())
+        .then(|| LayoutRequirements { replication_factor, ..requirements.clone() })
 }
 
 /// The number of nodes that can be replicas of one partition. A witness is one only together with exactly two others.
@@ -127,19 +117,14 @@ fn storage_nodes(members: &[Member]) -> u8 {
     if can_use_witness(members) {
         return WITNESS_FACTOR;
     }
-    let nodes = members
-        .iter()
-        .filter(|member| member.role.stores() && !member.is_witness());
+    let nodes = members.iter().filter(|member| member.role.stores() && !member.is_witness());
     u8::try_from(nodes.count()).unwrap_or(u8::MAX)
 }
 
 /// Reads the desired factor. A cluster that has reached it according to its layouts sends no request.
 pub(super) async fn read(context: &AdminContext, knowledge: &Knowledge) -> Result<u8, AdminError> {
     let bound = upper_bound(knowledge);
-    if knowledge
-        .newest()
-        .is_none_or(|newest| newest.replication_factor == bound)
-    {
+    if knowledge.newest().is_none_or(|newest| newest.replication_factor == bound) {
         return Ok(bound);
     }
     let failure = |cause: &str| {
@@ -156,19 +141,13 @@ pub(super) async fn read(context: &AdminContext, knowledge: &Knowledge) -> Resul
     let entries = context.coordinator().env.timeout(READ_TIMEOUT, listing).await;
     let entries = entries.map_err(|_| failure("the request timed out"))?;
     let entries = entries.map_err(|error| failure(&error.to_string()))?;
-    Ok(desired(
-        knowledge,
-        &entries.into_iter().map(|(name, _)| name).collect_tree(),
-    ))
+    Ok(desired(knowledge, &entries.into_iter().map(|(name, _)| name).collect_tree()))
 }
 
 /// Records that the operator chose the factor of this candidate. An earlier attempt may have done so already.
 pub(super) async fn record(context: &AdminContext, candidate: &Layout) -> Result<(), StoreError> {
     let (name, text) = (record_name(candidate), Blob::from(&b"{}"[..]));
-    context
-        .store()
-        .change_entry(ENTRY_KIND, &name, None, Some(text))
-        .await?;
+    context.store().change_entry(ENTRY_KIND, &name, None, Some(text)).await?;
     Ok(())
 }
 

@@ -141,22 +141,15 @@ fn lost_nodes(
     let matches = force.lost.iter().map(|prefix| staged.find(node_names, prefix));
     let lost: BTreeSet<NodeName> = matches.collect::<Result<_, _>>().map_err(bad_request)?;
     if lost.is_empty() {
-        return Err(conflict(
-            "no node is declared lost, so nothing has to be forced".to_owned(),
-        ));
+        return Err(conflict("no node is declared lost, so nothing has to be forced".to_owned()));
     }
     let own_name = context.membership().own_contact().name;
     let knowledge = &context.layouts().peer.knowledge;
     for node in &lost {
-        let is_member = knowledge
-            .newest_first()
-            .any(|layout| layout.member(node.id()).is_some());
+        let is_member = knowledge.newest_first().any(|layout| layout.member(node.id()).is_some());
         if *node == own_name || !is_member {
             let reason = if is_member { "is this node" } else { "is in no layout" };
-            return Err(conflict(format!(
-                "node {} {reason}, so it cannot be lost",
-                short_id(node)
-            )));
+            return Err(conflict(format!("node {} {reason}, so it cannot be lost", short_id(node))));
         }
     }
     let was_recently_seen = |node: &&NodeName| {
@@ -196,15 +189,8 @@ fn require_force_needed(knowledge: &Knowledge, forced: &Forced) -> Result<(), Ad
 /// service.
 fn require_reachable_quorums(context: &AdminContext, knowledge: &Knowledge, next: &Layout) -> Result<(), AdminError> {
     let mut next_knowledge = knowledge.clone();
-    next_knowledge
-        .learn(next.clone())
-        .map_err(|error| internal_error(format!("{error:?}")))?;
-    let member = |node: NodeId| {
-        next_knowledge
-            .newest_first()
-            .find_map(|layout| layout.member(node))
-            .cloned()
-    };
+    next_knowledge.learn(next.clone()).map_err(|error| internal_error(format!("{error:?}")))?;
+    let member = |node: NodeId| next_knowledge.newest_first().find_map(|layout| layout.member(node)).cloned();
     let is_connected = |node| member(node).is_some_and(|member| context.is_connected(PeerId(member.key)));
     let Some(unavailable) = Quorums::of(&next_knowledge).find_unavailable(is_connected) else {
         return Ok(());
@@ -223,10 +209,7 @@ fn require_reachable_quorums(context: &AdminContext, knowledge: &Knowledge, next
 /// Returns the number of storage nodes that elect the next layout, and how many of them are not lost.
 fn electors(layout: Option<&Layout>, lost: &BTreeSet<NodeId>) -> (usize, usize) {
     let members = layout.into_iter().flat_map(|layout| &layout.members);
-    let electors: Vec<NodeId> = members
-        .filter(|member| member.role.stores())
-        .map(|member| member.id)
-        .collect();
+    let electors: Vec<NodeId> = members.filter(|member| member.role.stores()).map(|member| member.id).collect();
     let survivors = electors.iter().filter(|node| !lost.contains(node)).count();
     (electors.len(), survivors)
 }
@@ -241,9 +224,7 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
     let survivors = Survivors::survey(context.coordinator(), &forced).await;
     let losses = losses(context.coordinator(), &draft.newest, &survivors, &connected).await;
     let desired = factor::read(context, knowledge).await;
-    let desired = desired
-        .unwrap_or_else(|_| factor::upper_bound(knowledge))
-        .max(draft.next.replication_factor);
+    let desired = desired.unwrap_or_else(|_| factor::upper_bound(knowledge)).max(draft.next.replication_factor);
     let unrecoverable = UnrecoverableBlocks::of(knowledge, &forced);
     let mut report = ForceReport {
         forced: report(knowledge, &draft.next, &forced),
@@ -257,21 +238,9 @@ async fn build_report(context: &AdminContext, draft: Draft) -> ForceReport {
         losses,
     };
     report.preview.coding.notes.extend(unrecoverable.warnings());
-    report
-        .preview
-        .coding
-        .notes
-        .extend(unsynced_warning(&survivors, &unrecoverable));
-    report
-        .preview
-        .coding
-        .notes
-        .extend(unverified_warning(&survivors, &unrecoverable));
-    report
-        .preview
-        .coding
-        .notes
-        .extend(former_owners_warning(context, &forced).await);
+    report.preview.coding.notes.extend(unsynced_warning(&survivors, &unrecoverable));
+    report.preview.coding.notes.extend(unverified_warning(&survivors, &unrecoverable));
+    report.preview.coding.notes.extend(former_owners_warning(context, &forced).await);
     report.preview.coding.notes.extend(cut_off_warning(context));
     report
 }
@@ -298,13 +267,7 @@ fn unverified_warning(survivors: &Survivors<'_>, unrecoverable: &UnrecoverableBl
 
 async fn former_owners_warning(context: &AdminContext, forced: &Forced) -> Option<String> {
     let snapshot = context.layouts();
-    let member = |node| {
-        snapshot
-            .peer
-            .knowledge
-            .newest_first()
-            .find_map(|layout| layout.member(node))
-    };
+    let member = |node| snapshot.peer.knowledge.newest_first().find_map(|layout| layout.member(node));
     let former = unused_former_owners(context.coordinator(), forced).await;
     let names = Vec::from_iter(former.into_iter().filter_map(member).map(NodeName::of));
     (!names.is_empty()).then(|| {
@@ -374,13 +337,7 @@ mod tests {
     fn repeated_force_reports_that_the_layout_was_already_forced() {
         let member = Member::storage([1; 32], [1; 16], "zone".to_owned(), 1 << 40);
         let elected = initial(vec![member], 1, 1).unwrap();
-        let forced = Layout {
-            forced: Some(Forced {
-                epoch: Epoch(7),
-                ..Forced::default()
-            }),
-            ..elected.clone()
-        };
+        let forced = Layout { forced: Some(Forced { epoch: Epoch(7), ..Forced::default() }), ..elected.clone() };
         assert!(lost_election_message(&elected).contains("nothing was forced"));
         assert!(lost_election_message(&forced).contains("already forced with epoch 7"));
     }

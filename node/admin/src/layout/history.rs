@@ -27,10 +27,7 @@ fn version_report(snapshot: &LayoutSnapshot, layout: &Layout) -> VersionReport {
         hash: hex(&layout.hash()),
         decided_ms: dates.decided_ms,
         retired_ms: dates.retired_ms,
-        forced: layout
-            .forced
-            .as_ref()
-            .map(|forced| force::report(&snapshot.peer.knowledge, layout, forced)),
+        forced: layout.forced.as_ref().map(|forced| force::report(&snapshot.peer.knowledge, layout, forced)),
         nodes: layout.members.len(),
         replication_factor: layout.replication_factor,
         zone_redundancy: Redundancy(layout.redundancy),
@@ -71,9 +68,6 @@ pub(crate) fn node_migrations(
 pub(super) fn progress(snapshot: &LayoutSnapshot, layout: &Layout) -> Progress {
     layout.members.iter().fold(Progress::default(), |sum, member| {
         let Progress { synced, shares } = progress_of(snapshot, layout, member.id);
-        Progress {
-            synced: sum.synced + synced,
-            shares: sum.shares + shares,
-        }
+        Progress { synced: sum.synced + synced, shares: sum.shares + shares }
     })
 }

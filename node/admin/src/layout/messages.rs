@@ -41,10 +41,9 @@ pub(super) fn explain(error: &DraftError, staged: &Staged, node_names: &BTreeSet
         DraftError::Unchanged => {
             "the staged changes match the current layout; `trellis layout revert` discards them".to_owned()
         }
-        DraftError::Assign(error) => format!(
-            "no layout satisfies the staged changes: {}",
-            with_node_names(error, node_names)
-        ),
+        DraftError::Assign(error) => {
+            format!("no layout satisfies the staged changes: {}", with_node_names(error, node_names))
+        }
         DraftError::NotProven(violation) => format!(
             "the computed layout is not optimal ({}); this is a bug in Trellis. \
              Nothing was changed",
@@ -63,11 +62,7 @@ pub(super) fn explain_capacity(error: &CapacityError) -> String {
                 been counted yet. Nodes count it after they start, so apply again in a few minutes. Nothing was changed"
                 .to_owned();
         }
-        CapacityError::TooSmall {
-            lacking_bytes: excess_bytes,
-            nodes,
-            uncounted,
-        } => (excess_bytes, nodes, uncounted),
+        CapacityError::TooSmall { lacking_bytes: excess_bytes, nodes, uncounted } => (excess_bytes, nodes, uncounted),
     };
     let estimate_note = match uncounted {
         0 => String::new(),

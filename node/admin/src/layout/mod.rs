@@ -89,9 +89,7 @@ pub async fn show(context: &AdminContext) -> Result<LayoutReport, AdminError> {
         roles: roles(context, &snapshot, newest),
         nodes: context.nodes(),
         staged: report_staged(&load_staged(context)?, &snapshot)?,
-        moving: survey.map_or_else(Vec::new, |survey| {
-            history::node_migrations(&survey.redundancy, &snapshot, newest)
-        }),
+        moving: survey.map_or_else(Vec::new, |survey| history::node_migrations(&survey.redundancy, &snapshot, newest)),
     })
 }
 
@@ -116,9 +114,7 @@ pub fn stage(context: &AdminContext, mut change: ChangeRequest) -> Result<Staged
     let knowledge = &snapshot.peer.knowledge;
     let _staging = context.lock_staged_changes();
     let mut staged = load_staged(context)?;
-    staged
-        .stage_request(newest, &known_nodes(context, knowledge), knowledge.lost(), change)
-        .map_err(bad_request)?;
+    staged.stage_request(newest, &known_nodes(context, knowledge), knowledge.lost(), change).map_err(bad_request)?;
     save_staged(context, &staged)?;
     report_staged(&staged, &snapshot)
 }
@@ -145,11 +141,7 @@ fn report_staged(staged: &Staged, snapshot: &LayoutSnapshot) -> Result<StagedRep
 pub async fn preview(context: &AdminContext) -> Result<Preview, AdminError> {
     let (planned, preview) = plan_staged(context, &load_staged(context)?).await?;
     let current_placement = verify_proof(&context.layouts(), &planned.draft.newest);
-    Ok(Preview {
-        follows: current_placement,
-        stuck: context.stuck(),
-        ..preview
-    })
+    Ok(Preview { follows: current_placement, stuck: context.stuck(), ..preview })
 }
 
 /// Proposes the previewed layout in an election.
@@ -194,10 +186,7 @@ async fn commit(context: &AdminContext, staged: &Staged, planned: &Planned) -> R
     match cluster::elect(context.coordinator(), draft.next.clone()).await {
         Ok(ElectionResult::Won) => Ok(()),
         Ok(ElectionResult::Lost(winner)) => Err(admin_error(StatusCode::CONFLICT, lost_election_message(&winner))),
-        Err(error) => Err(election_error(
-            &error,
-            &known_nodes(context, &context.layouts().peer.knowledge),
-        )),
+        Err(error) => Err(election_error(&error, &known_nodes(context, &context.layouts().peer.knowledge))),
     }
 }
 
@@ -216,9 +205,7 @@ fn stage_separately(context: &AdminContext, changes: Vec<ChangeRequest>) -> Resu
     let (newest, knowledge) = (newest(&snapshot)?, &snapshot.peer.knowledge);
     let (mut staged, node_names) = (Staged::default(), known_nodes(context, knowledge));
     for change in changes {
-        staged
-            .stage_request(newest, &node_names, knowledge.lost(), change)
-            .map_err(bad_request)?;
+        staged.stage_request(newest, &node_names, knowledge.lost(), change).map_err(bad_request)?;
     }
     Ok(staged)
 }
@@ -235,9 +222,7 @@ async fn require_applicable(
         let survey = cluster::survey_redundancy(context.coordinator()).await;
         shares::full_nodes::check(&context.layouts().peer.knowledge, draft, code, sizes, &survey).map_err(conflict)?;
     }
-    draft
-        .fits(sizes)
-        .map_err(|error| admin_error(StatusCode::CONFLICT, explain_capacity(&error)))
+    draft.fits(sizes).map_err(|error| admin_error(StatusCode::CONFLICT, explain_capacity(&error)))
 }
 
 /// Reports all layouts that this node knows, and the progress of the migration to the newest one.
@@ -246,9 +231,7 @@ pub async fn history(context: &AdminContext) -> Result<History, AdminError> {
     let snapshot = context.layouts();
     let newest = newest(&snapshot)?;
     Ok(History {
-        moving: survey.map_or_else(Vec::new, |survey| {
-            history::node_migrations(&survey.redundancy, &snapshot, newest)
-        }),
+        moving: survey.map_or_else(Vec::new, |survey| history::node_migrations(&survey.redundancy, &snapshot, newest)),
         versions: history_of(&snapshot),
         stuck: context.stuck(),
     })
@@ -293,12 +276,7 @@ fn require_election_quorum(context: &AdminContext, newest: &Layout) -> Result<()
 /// Fails if a partition has no quorum. Such a partition could not migrate to any new layout, and client requests would
 /// still need a quorum in the old layout.
 fn require_no_stuck_partitions(context: &AdminContext) -> Result<(), AdminError> {
-    let Some(Stuck {
-        partitions,
-        of: total,
-        offline: offline_nodes,
-    }) = context.stuck()
-    else {
+    let Some(Stuck { partitions, of: total, offline: offline_nodes }) = context.stuck() else {
         return Ok(());
     };
     let message = format!(
@@ -366,10 +344,9 @@ fn election_error(error: &ElectError, node_names: &BTreeSet<NodeName>) -> AdminE
             ),
         ),
         ElectError::Fenced(_) => (StatusCode::CONFLICT, error.to_string()),
-        ElectError::Changed => (
-            StatusCode::CONFLICT,
-            format!("{error}: preview the layout again. Nothing was changed"),
-        ),
+        ElectError::Changed => {
+            (StatusCode::CONFLICT, format!("{error}: preview the layout again. Nothing was changed"))
+        }
         ElectError::Layouts(_) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
     admin_error(status, message)
@@ -384,13 +361,8 @@ pub(crate) fn find(node_names: &BTreeSet<NodeName>, prefix: &str) -> Result<Node
 fn known_nodes(context: &AdminContext, knowledge: &Knowledge) -> BTreeSet<NodeName> {
     let membership = context.membership();
     let peers = membership.known_peers().into_iter().map(|peer| peer.name);
-    let members = knowledge
-        .newest_first()
-        .flat_map(|layout| layout.members.iter().map(NodeName::of));
-    peers
-        .chain(members)
-        .chain([membership.own_contact().name])
-        .collect_tree()
+    let members = knowledge.newest_first().flat_map(|layout| layout.members.iter().map(NodeName::of));
+    peers.chain(members).chain([membership.own_contact().name]).collect_tree()
 }
 
 fn newest(snapshot: &LayoutSnapshot) -> Result<&Layout, AdminError> {

@@ -40,10 +40,7 @@ pub(super) fn planner(context: &AdminContext) -> Planner<'_, impl Fn(&Member) ->
 
 /// The tolerance of a layout after its migration, with the nodes that are connected now.
 pub(super) fn tolerance_of(context: &AdminContext, layout: &Layout) -> Tolerance {
-    let unreachable = planner(context)
-        .unreachable_nodes(layout)
-        .map(|member| member.id)
-        .collect_tree();
+    let unreachable = planner(context).unreachable_nodes(layout).map(|member| member.id).collect_tree();
     Tolerance::after_migration(layout, &unreachable, &context.relayed_links())
 }
 
@@ -56,10 +53,8 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
     let reject = |cause: String| conflict(cause + &rules::reversal_advice(knowledge, staged).unwrap_or_default());
     rules::check_staged(current, staged).map_err(reject)?;
     let (requirements, before) = (staged.requirements(current), current.replication_factor);
-    let (is_explicit, keeps_offline) = (
-        staged.replication_factor.is_some(),
-        staged.offline == Some(OfflinePolicy::Keep),
-    );
+    let (is_explicit, keeps_offline) =
+        (staged.replication_factor.is_some(), staged.offline == Some(OfflinePolicy::Keep));
     let desired = match factor::read(context, knowledge).await {
         Err(_) if is_explicit || context.stuck().is_some() => before,
         result => result?,
@@ -195,19 +190,14 @@ async fn migration_seconds(context: &AdminContext, Planned { draft, stock: sizes
     let coordinator = context.coordinator();
     let cache = &coordinator.replica.bandwidth.limits;
     let zones = cache.get(&coordinator.env, LIMITS_TIMEOUT).await;
-    let limits = RateLimits {
-        sync_bytes_per_s: coordinator.limits.sync_busy_bytes_per_s,
-        zones: &zones,
-    };
+    let limits = RateLimits { sync_bytes_per_s: coordinator.limits.sync_busy_bytes_per_s, zones: &zones };
     draft.migration_seconds(sizes, &limits, |member| context.is_connected(PeerId(member.key)))
 }
 
 /// Previews a planned layout, including the nodes that are not connected.
 pub(super) fn build_preview(context: &AdminContext, Planned { draft, stock: sizes }: &Planned) -> Preview {
     let planner = planner(context);
-    let unreachable = planner
-        .unreachable_nodes(&draft.next)
-        .map(|member| NodeName::of(member).to_string());
+    let unreachable = planner.unreachable_nodes(&draft.next).map(|member| NodeName::of(member).to_string());
     let mut preview = Preview {
         not_connected: unreachable.collect(),
         tolerance: tolerance_of(context, &draft.next),
@@ -225,11 +215,8 @@ impl Draft {
     /// Describes the effects of this draft, given the sizes of the partitions.
     pub fn preview(&self, sizes: &PartitionSizes) -> Preview {
         let (next, plan) = (&self.next, &self.plan);
-        let mut nodes: Vec<PreviewNode> = plan
-            .nodes
-            .iter()
-            .filter_map(|(id, node)| self.preview_node(*id, node, sizes))
-            .collect();
+        let mut nodes: Vec<PreviewNode> =
+            plan.nodes.iter().filter_map(|(id, node)| self.preview_node(*id, node, sizes)).collect();
         nodes.sort_by(|a, b| (&a.zone, &a.id).cmp(&(&b.zone, &b.id)));
         let zone = |(zone, change): (&String, &assign::Change)| PreviewZone {
             zone: zone.clone(),
@@ -291,10 +278,6 @@ impl Draft {
 /// A hash of the layout without the optimality proof and without the nodes that are ineligible for each partition.
 /// Those fields change as a migration progresses, which must not invalidate the hash that a preview showed.
 fn assignment_hash(next: &Layout) -> LayoutHash {
-    let stable = Layout {
-        barred: BTreeMap::new(),
-        proof: assign::Proof::default(),
-        ..next.clone()
-    };
+    let stable = Layout { barred: BTreeMap::new(), proof: assign::Proof::default(), ..next.clone() };
     stable.hash()
 }

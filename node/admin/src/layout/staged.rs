@@ -66,10 +66,7 @@ pub enum StagedError {
     )]
     UnknownNode(String),
     /// Several node IDs start with the prefix.
-    #[error(
-        "several node IDs start with {prefix}: {}; use a longer prefix",
-        join_short_ids(candidates)
-    )]
+    #[error("several node IDs start with {prefix}: {}; use a longer prefix", join_short_ids(candidates))]
     Ambiguous {
         /// The prefix that was given.
         prefix: String,
@@ -145,8 +142,7 @@ impl Staged {
 
     /// Whether the staged replication factor is a choice that has to be [recorded](factor).
     pub(super) fn needs_record(&self, knowledge: &Knowledge) -> bool {
-        self.replication_factor
-            .is_some_and(|chosen| factor::needs_record(knowledge, chosen))
+        self.replication_factor.is_some_and(|chosen| factor::needs_record(knowledge, chosen))
     }
 
     /// Like [`Self::stage`], for a change of any kind.
@@ -215,16 +211,10 @@ impl Staged {
                 let new = self.find(node_names, &new).and_then(not_lost)?;
                 self.replace(newest, self.find(node_names, &old)?, new)?;
             }
-            Change::Config {
-                replication_factor: None,
-                zone_redundancy: None,
-                offline: None,
-            } => return Err(StagedError::Nothing),
-            Change::Config {
-                replication_factor,
-                zone_redundancy,
-                offline: offline_policy,
-            } => {
+            Change::Config { replication_factor: None, zone_redundancy: None, offline: None } => {
+                return Err(StagedError::Nothing);
+            }
+            Change::Config { replication_factor, zone_redundancy, offline: offline_policy } => {
                 self.offline = offline_policy.or(self.offline);
                 self.replication_factor = replication_factor.or(self.replication_factor);
                 self.zone_redundancy = zone_redundancy.or(self.zone_redundancy);
@@ -259,23 +249,17 @@ impl Staged {
     fn current_assignment(&self, newest: &Layout, name: &NodeName) -> Option<(String, Role, Vec<String>)> {
         match self.nodes.get(name) {
             Some(StagedNode::Assign { zone, role, tags }) => Some((zone.clone(), *role, tags.clone())),
-            Some(StagedNode::Remove) | None => newest.member(name.id()).map(|member| {
-                (
-                    member.zone.clone(),
-                    Role::of(member.role.absent_if(false)),
-                    member.labels(),
-                )
-            }),
+            Some(StagedNode::Remove) | None => newest
+                .member(name.id())
+                .map(|member| (member.zone.clone(), Role::of(member.role.absent_if(false)), member.labels())),
         }
     }
 
     /// Finds the known or staged node whose ID starts with `prefix`.
     pub fn find(&self, node_names: &BTreeSet<NodeName>, prefix: &str) -> Result<NodeName, StagedError> {
         let candidates = node_names.iter().chain(self.nodes.keys());
-        let matches: BTreeSet<NodeName> = candidates
-            .filter(|name| name.to_string().starts_with(prefix))
-            .copied()
-            .collect_tree();
+        let matches: BTreeSet<NodeName> =
+            candidates.filter(|name| name.to_string().starts_with(prefix)).copied().collect_tree();
         let mut matches = matches.into_iter();
         match (matches.next(), matches.next()) {
             (Some(name), None) if !prefix.is_empty() => Ok(name),
@@ -334,9 +318,7 @@ impl Staged {
         let mut requirements = LayoutRequirements {
             members,
             replication_factor: newest.replication_factor,
-            redundancy: self
-                .zone_redundancy
-                .map_or(newest.redundancy, |redundancy| redundancy.0),
+            redundancy: self.zone_redundancy.map_or(newest.redundancy, |redundancy| redundancy.0),
         };
         let implied_factor = self.shares.apply(newest, &mut requirements);
         if let Some(factor) = self.replication_factor.or(implied_factor) {
@@ -354,12 +336,7 @@ impl Staged {
             StagedNode::Remove => true,
         };
         let role = |(name, node): (&NodeName, &StagedNode)| match node.clone() {
-            StagedNode::Assign { zone, role, tags } => NewRole::Assign {
-                id: name.to_string(),
-                zone,
-                role,
-                tags,
-            },
+            StagedNode::Assign { zone, role, tags } => NewRole::Assign { id: name.to_string(), zone, role, tags },
             StagedNode::Remove => NewRole::Remove { id: name.to_string() },
         };
         StagedReport {

@@ -104,9 +104,7 @@ impl Tolerance {
                 let spare = total(&spread).checked_sub(set.quorum_size());
                 has_quorums &= spare.is_some();
                 serving.restrict(&spread, spare.unwrap_or(0));
-                let too_large = spread
-                    .iter()
-                    .filter(|(_, count)| spare.is_some_and(|spare| *count > spare));
+                let too_large = spread.iter().filter(|(_, count)| spare.is_some_and(|spare| *count > spare));
                 critical.extend(too_large.map(|(zone, _)| *zone));
             }
             // Until the oldest layout is retired, a write may be on no more than a majority of its replicas.
@@ -122,9 +120,7 @@ impl Tolerance {
             }
             let spare = match knowledge.accepts_loss_in(partition) {
                 true => 0,
-                false => parity
-                    .min(majority(oldest.len()) - 1)
-                    .saturating_sub(oldest.len() - total(&spread)),
+                false => parity.min(majority(oldest.len()) - 1).saturating_sub(oldest.len() - total(&spread)),
             };
             durable.restrict(&spread, spare);
         }
@@ -134,9 +130,7 @@ impl Tolerance {
             let available = members().filter(|member| zones.contains_key(&member.id));
             let topology = Topology {
                 links,
-                zones: members()
-                    .map(|member| (PeerId(member.key), member.zone.as_str()))
-                    .collect_tree(),
+                zones: members().map(|member| (PeerId(member.key), member.zone.as_str())).collect_tree(),
                 available: available.map(|member| (member.id, PeerId(member.key))).collect_tree(),
                 replica_sets,
             };
@@ -163,11 +157,7 @@ impl Tolerance {
 
     /// `voters` are the nodes with replicas in any active layout.
     fn describe(&self, newest: &Layout, voters: &BTreeSet<NodeId>, unavailable: &BTreeSet<NodeId>) -> String {
-        let further = if voters.is_disjoint(unavailable) {
-            ""
-        } else {
-            "further "
-        };
+        let further = if voters.is_disjoint(unavailable) { "" } else { "further " };
         let voters = voters.len();
         if !self.has_quorums {
             return "Survives no further failure: some partitions already have no quorum.".to_owned();
@@ -179,20 +169,14 @@ impl Tolerance {
         let mut text = match self.without_stopping.nodes {
             0 if voters == 2 => "Two nodes stop when either fails.".to_owned(),
             0 => format!("One {further}node failure can stop requests."),
-            _ => format!(
-                "Keeps serving after the failure of {}.",
-                self.without_stopping.describe(further)
-            ),
+            _ => format!("Keeps serving after the failure of {}.", self.without_stopping.describe(further)),
         };
         text += &match self.without_data_loss.nodes {
             0 if newest.replication_factor == 1 => {
                 format!(" With one replica, the data depends on all {voters} nodes.")
             }
             0 => format!(" The permanent loss of one {further}node can destroy data."),
-            _ => format!(
-                " Keeps all data after the permanent loss of {}.",
-                self.without_data_loss.describe(further)
-            ),
+            _ => format!(" Keeps all data after the permanent loss of {}.", self.without_data_loss.describe(further)),
         };
         // Only the storage nodes of the newest layout elect the next one.
         let electors = newest.members.iter().filter(|member| member.role.stores());
@@ -201,9 +185,7 @@ impl Tolerance {
             text += " At least half of the storage nodes are down: the layout cannot change, and a node that restarts \
                      cannot serve.";
         } else if !self.critical_zones.is_empty() {
-            let (named, others) = self
-                .critical_zones
-                .split_at(self.critical_zones.len().min(NAMED_ZONES_MAX));
+            let (named, others) = self.critical_zones.split_at(self.critical_zones.len().min(NAMED_ZONES_MAX));
             let others = if others.is_empty() { "" } else { ", among others," };
             text += &format!(" The failure of zone {}{others} stops requests.", named.join(" or "));
         } else if let Some(zone) = dominant_zone(newest) {
@@ -217,10 +199,7 @@ impl Tolerance {
 }
 
 impl Failures {
-    const UNLIMITED: Failures = Failures {
-        nodes: usize::MAX,
-        zones: usize::MAX,
-    };
+    const UNLIMITED: Failures = Failures { nodes: usize::MAX, zones: usize::MAX };
 
     /// Lowers the numbers so that no failures take more than `spare` of these replicas.
     fn restrict(&mut self, spread: &Spread<'_>, spare: usize) {

@@ -45,9 +45,5 @@ pub(super) fn register(gauges: &mut Gauges<'_>, backups: &[BackupFigures]) {
     let help = "Age at which a backup is reported as old";
     gauges.gauge_family("backup_max_age_seconds", help, samples(|figures| figures.max_age_s));
     let help = "1 if a run of the backup has ever completed";
-    gauges.gauge_family(
-        "backup_completed",
-        help,
-        samples(|figures| figures.has_completed.into()),
-    );
+    gauges.gauge_family("backup_completed", help, samples(|figures| figures.has_completed.into()));
 }

@@ -33,18 +33,12 @@ pub(super) async fn collect_figures(context: &AdminContext) -> BucketFigures {
     let store = context.store();
     let buckets = store.buckets.all_buckets().await.unwrap_or_default();
     let (usage, moves) = join(store.buckets.usage(&buckets), store.sharding.moves(&buckets)).await;
-    let usage = buckets
-        .iter()
-        .filter_map(|bucket| Some((bucket.name.to_string(), *usage.get(&bucket.id)?)));
+    let usage = buckets.iter().filter_map(|bucket| Some((bucket.name.to_string(), *usage.get(&bucket.id)?)));
     let shards = buckets.iter().map(|bucket| {
         let count = store.cached_shard_map(bucket).shards().len();
         (bucket.name.to_string(), count as u64)
     });
-    BucketFigures {
-        usage: usage.collect(),
-        shards: shards.collect(),
-        moves,
-    }
+    BucketFigures { usage: usage.collect(), shards: shards.collect(), moves }
 }
 
 pub(super) fn register(gauges: &mut Gauges<'_>, buckets: &BucketFigures) {
@@ -53,24 +47,16 @@ pub(super) fn register(gauges: &mut Gauges<'_>, buckets: &BucketFigures) {
 }
 
 fn register_shards(gauges: &mut Gauges<'_>, shards: &[(String, u64)], moves: &[BucketMove]) {
-    let labels = |bucket: &str| BucketLabels {
-        bucket: bucket.to_owned(),
-    };
+    let labels = |bucket: &str| BucketLabels { bucket: bucket.to_owned() };
     let counts = shards.iter().map(|(bucket, count)| (labels(bucket), *count));
     gauges.gauge_family("bucket_shards", "Number of shards of a bucket", counts);
     let stages = moves.iter().map(|BucketMove { bucket, moving }| {
         let (bucket, stage) = (bucket.clone(), moving.stage.name());
         (MoveLabels { bucket, stage }, 1)
     });
-    gauges.gauge_family(
-        "bucket_move_in_progress",
-        "1 for the stage of a move between shards",
-        stages,
-    );
+    gauges.gauge_family("bucket_move_in_progress", "1 for the stage of a move between shards", stages);
     let samples = |value_of: fn(&ShardMove) -> Option<u64>| {
-        moves
-            .iter()
-            .filter_map(move |bucket_move| Some((labels(&bucket_move.bucket), value_of(&bucket_move.moving)?)))
+        moves.iter().filter_map(move |bucket_move| Some((labels(&bucket_move.bucket), value_of(&bucket_move.moving)?)))
     };
     gauges.gauge_family(
         "bucket_move_started_timestamp_seconds",
@@ -96,16 +82,8 @@ fn register_usage(gauges: &mut Gauges<'_>, buckets: &[(String, Usage)]) {
             (BucketLabels { bucket }, count(usage))
         })
     };
-    gauges.gauge_family(
-        "bucket_objects",
-        "Number of objects in a bucket",
-        samples(|usage| usage.objects),
-    );
-    gauges.gauge_family(
-        "bucket_bytes",
-        "Total size of the objects in a bucket",
-        samples(|usage| usage.bytes),
-    );
+    gauges.gauge_family("bucket_objects", "Number of objects in a bucket", samples(|usage| usage.objects));
+    gauges.gauge_family("bucket_bytes", "Total size of the objects in a bucket", samples(|usage| usage.bytes));
     let help = "Number of incomplete multipart uploads in a bucket";
     gauges.gauge_family("bucket_unfinished_uploads", help, samples(|usage| usage.uploads));
 }

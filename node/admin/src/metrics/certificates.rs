@@ -27,10 +27,7 @@ pub(super) fn collect_figures(context: &AdminContext) -> CertificateFigures {
     let now = WallTime::from_seconds((context.now_ms() / 1000).cast_signed());
     let expiries = certificates.expiries().into_iter();
     let expiries = expiries.map(|(file, expiry)| (file.display().to_string(), expiry.seconds().max(0).cast_unsigned()));
-    CertificateFigures {
-        expiring: certificates.warnings(now).len() as u64,
-        expiries: expiries.collect(),
-    }
+    CertificateFigures { expiring: certificates.warnings(now).len() as u64, expiries: expiries.collect() }
 }
 
 pub(super) fn register(gauges: &mut Gauges<'_>, figures: &CertificateFigures) {

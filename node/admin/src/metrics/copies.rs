@@ -57,14 +57,9 @@ pub(super) fn register(gauges: &mut Gauges<'_>, health: &HealthReport) {
     let reason_label = |cause: &Cause| {
         let reason = serde_json::to_value(cause.reason).ok();
         let reason = reason.as_ref().and_then(|reason| reason.as_str()).unwrap_or_default();
-        ReasonLabel {
-            reason: reason.to_owned(),
-        }
+        ReasonLabel { reason: reason.to_owned() }
     };
-    let causes = redundancy
-        .causes
-        .iter()
-        .map(|cause| (reason_label(cause), cause.copies));
+    let causes = redundancy.causes.iter().map(|cause| (reason_label(cause), cause.copies));
     let help = "Partition replicas that are not in sync, by reason";
     gauges.gauge_family("copies_lacking", help, causes);
 }
@@ -76,9 +71,6 @@ pub(super) fn register_repairs(gauges: &mut Gauges<'_>, report: &ReplicaReport) 
     let help = "Bytes that this node repaired from other replicas";
     gauges.counter("repaired_bytes", help, report.repaired.bytes);
     let help = "Blocks referenced on this node of which no replica remains";
-    let lost_blocks = report
-        .lost
-        .values()
-        .fold(0, |sum: u64, lost_blocks| sum.saturating_add(*lost_blocks));
+    let lost_blocks = report.lost.values().fold(0, |sum: u64, lost_blocks| sum.saturating_add(*lost_blocks));
     gauges.gauge("lost_blocks", help, lost_blocks);
 }

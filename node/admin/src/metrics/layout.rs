@@ -16,13 +16,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, layout: &LayoutReport) {
 }
 
 fn count_changes(staged: &StagedReport) -> u64 {
-    let StagedReport {
-        nodes,
-        replication_factor,
-        zone_redundancy,
-        offline,
-        shares,
-    } = staged;
+    let StagedReport { nodes, replication_factor, zone_redundancy, offline, shares } = staged;
     let settings = [
         replication_factor.is_some(),
         zone_redundancy.is_some(),

@@ -97,13 +97,7 @@ impl Metrics {
 
     /// Records a completed request.
     pub fn record(&self, request: RequestMetrics) {
-        let RequestMetrics {
-            operation,
-            status: code,
-            took: duration,
-            received_bytes,
-            sent_bytes,
-        } = request;
+        let RequestMetrics { operation, status: code, took: duration, received_bytes, sent_bytes } = request;
         let labels = OperationLabels { operation };
         self.requests.get_or_create(&ResponseLabels { operation, code }).inc();
         self.durations.get_or_create(&labels).observe(duration.as_secs_f64());
@@ -128,11 +122,7 @@ impl Metrics {
         let version = vec![("version", env!("CARGO_PKG_VERSION"))];
         registry.register("build", "Version of Trellis", Info::new(version));
         let mut gauges = Gauges(&mut registry);
-        gauges.gauge(
-            "uptime_seconds",
-            "Time since the node started",
-            snapshot.uptime.as_secs(),
-        );
+        gauges.gauge("uptime_seconds", "Time since the node started", snapshot.uptime.as_secs());
         verdict::register(&mut gauges, &snapshot.overall);
         copies::register(&mut gauges, &snapshot.health);
         copies::register_repairs(&mut gauges, &snapshot.replica_report);
@@ -140,11 +130,7 @@ impl Metrics {
         storage::register_disks(&mut gauges, &snapshot.disks);
         storage::register_inodes(&mut gauges, &snapshot.inodes);
         storage::register_uploads(&mut gauges, snapshot.uploads.as_ref());
-        gauges.gauge(
-            "layout_version",
-            "Latest layout version known to this node",
-            snapshot.layout_version,
-        );
+        gauges.gauge("layout_version", "Latest layout version known to this node", snapshot.layout_version);
         if let Some(layout) = &snapshot.layout {
             layout::register(&mut gauges, layout);
         }
@@ -154,12 +140,7 @@ impl Metrics {
         if let Some(shares) = &snapshot.shares {
             shares::register(&mut gauges, shares);
         }
-        nodes::register(
-            &mut gauges,
-            &snapshot.nodes,
-            &snapshot.links,
-            snapshot.background_limit_bytes_per_s,
-        );
+        nodes::register(&mut gauges, &snapshot.nodes, &snapshot.links, snapshot.background_limit_bytes_per_s);
         workers::register(&mut gauges, &snapshot.workers);
         buckets::register(&mut gauges, &snapshot.buckets);
         if let Some(backups) = &snapshot.backups {

@@ -20,9 +20,7 @@ pub(super) fn register(
     links: &[LinkStatus],
     background_limit: Option<u64>,
 ) {
-    let members = nodes
-        .iter()
-        .filter(|node| matches!(node.role, NodeRole::Storage | NodeRole::Gateway));
+    let members = nodes.iter().filter(|node| matches!(node.role, NodeRole::Storage | NodeRole::Gateway));
     let members: Vec<(NodeLabels, &NodeStatus)> = members.map(|node| (node_labels(node), node)).collect();
     let labelled_nodes = || members.iter().map(|(labels, node)| (labels.clone(), *node));
     let is_connected = |node: &NodeStatus| matches!(node.state, LinkState::Connected | LinkState::ThisNode);
@@ -61,8 +59,5 @@ pub(super) fn register(
 }
 
 fn node_labels(node: &NodeStatus) -> NodeLabels {
-    NodeLabels {
-        node: node.id.chars().take(NODE_DIGITS).collect(),
-        zone: node.zone.clone(),
-    }
+    NodeLabels { node: node.id.chars().take(NODE_DIGITS).collect(), zone: node.zone.clone() }
 }

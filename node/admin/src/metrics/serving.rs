@@ -80,10 +80,7 @@ async fn serve_connection(
         async move { Ok::<_, Infallible>(respond(&metrics, &context, &request).await) }
     });
     // A connection error affects only this client, which sees it too.
-    let _ = http1::Builder::new()
-        .keep_alive(false)
-        .serve_connection(TokioIo::new(stream), service)
-        .await;
+    let _ = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await;
 }
 
 async fn respond(metrics: &Metrics, context: &AdminContext, request: &Request<Incoming>) -> Response<Full<Bytes>> {

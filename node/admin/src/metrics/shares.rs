@@ -7,9 +7,5 @@ pub(super) fn register(gauges: &mut Gauges<'_>, shares: &SharesStatus) {
     let help = "Estimated number of blocks in the cluster that wait for conversion, or that the witness holds";
     gauges.optional_gauge("conversion_waiting_blocks", help, shares.known_backlog());
     let help = "Further nodes whose permanent loss converted data survives";
-    gauges.gauge(
-        "conversion_tolerated_losses",
-        help,
-        shares.tolerated_losses.unwrap_or(0),
-    );
+    gauges.gauge("conversion_tolerated_losses", help, shares.tolerated_losses.unwrap_or(0));
 }

@@ -19,9 +19,7 @@ struct DirectoryLabels {
 }
 
 fn directory_labels(directory: &str) -> DirectoryLabels {
-    DirectoryLabels {
-        folder: directory.to_owned(),
-    }
+    DirectoryLabels { folder: directory.to_owned() }
 }
 
 /// Registers the used and free space of the node's directories.
@@ -31,17 +29,9 @@ pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data_di
     gauges.gauge("takes_new_data", help, accepts_new_data.into());
     gauges.gauge("log_bytes", "Size of the commit log", storage.log_bytes);
     gauges.gauge("index_bytes", "Size of the row index", storage.index_bytes);
-    gauges.gauge(
-        "blocks_bytes",
-        "Size of the blocks on all disks of the node",
-        storage.blocks_bytes,
-    );
+    gauges.gauge("blocks_bytes", "Size of the blocks on all disks of the node", storage.blocks_bytes);
     let reclaimable_bytes = storage.reclaimable.map_or(0, |space| space.bytes);
-    gauges.gauge(
-        "returning_bytes",
-        "Reclaimable space of deleted data",
-        reclaimable_bytes,
-    );
+    gauges.gauge("returning_bytes", "Reclaimable space of deleted data", reclaimable_bytes);
     let help = "Number of times that the node has started";
     gauges.counter("starts", help, storage.start_counter);
     let blocks = storage.block_dirs.iter();
@@ -58,18 +48,14 @@ pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data_di
 
 /// Registers the size and state of each disk.
 pub(super) fn register_disks(gauges: &mut Gauges<'_>, disks: &[DiskReport]) {
-    let sizes = disks
-        .iter()
-        .filter_map(|disk| Some((directory_labels(&disk.directory), disk.size_bytes?)));
+    let sizes = disks.iter().filter_map(|disk| Some((directory_labels(&disk.directory), disk.size_bytes?)));
     gauges.gauge_family("disk_size_bytes", "Size of the file system of a directory", sizes);
     // `Offline` is a missing disk, and `Resting` one that is temporarily out of use.
     let is_in_use = |disk: &DiskReport| match disk.state {
         DiskState::InUse | DiskState::NearlyFull | DiskState::Full | DiskState::Stalled | DiskState::Other => true,
         DiskState::ReadOnly | DiskState::Offline | DiskState::Resting => false,
     };
-    let in_use = disks
-        .iter()
-        .map(|disk| (directory_labels(&disk.directory), is_in_use(disk).into()));
+    let in_use = disks.iter().map(|disk| (directory_labels(&disk.directory), is_in_use(disk).into()));
     gauges.gauge_family("disk_in_use", "0 while a disk is missing or read-only", in_use);
     let in_state = |states: &'static [DiskState]| {
         let disks = disks.iter();
@@ -78,18 +64,12 @@ pub(super) fn register_disks(gauges: &mut Gauges<'_>, disks: &[DiskReport]) {
     let full = in_state(&[DiskState::NearlyFull, DiskState::Full]);
     gauges.gauge_family("disk_full", "1 if the disk has no free space for new data", full);
     let stalled = in_state(&[DiskState::Stalled]);
-    gauges.gauge_family(
-        "disk_stalled",
-        "1 if writes to the disk neither complete nor fail",
-        stalled,
-    );
+    gauges.gauge_family("disk_stalled", "1 if writes to the disk neither complete nor fail", stalled);
 }
 
 /// Registers the inodes of the file systems that limit them.
 pub(super) fn register_inodes(gauges: &mut Gauges<'_>, inodes: &[(String, Inodes)]) {
-    let total = inodes
-        .iter()
-        .map(|(directory, inodes)| (directory_labels(directory), inodes.total));
+    let total = inodes.iter().map(|(directory, inodes)| (directory_labels(directory), inodes.total));
     gauges.gauge_family("disk_inodes", "Inodes of the file system of a directory", total);
     let free = inodes
         .iter()

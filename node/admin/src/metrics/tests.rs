@@ -51,10 +51,7 @@ fn exported_metrics() -> BTreeSet<String> {
             webhooks: status.webhooks,
             rate_limited: choices.any(),
             lifecycle: choices.any(),
-            certificates: certificates::CertificateFigures {
-                expiring: choices.any(),
-                expiries: choices.any(),
-            },
+            certificates: certificates::CertificateFigures { expiring: choices.any(), expiries: choices.any() },
             corrupt_rows: choices.any(),
             retained_bytes: choices.any(),
         };

@@ -27,12 +27,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, assessment: &Assessment) {
     gauges.gauge_family(
         "health_state",
         "1 for the current verdict of this node: healthy, degraded or unavailable",
-        Verdict::ALL.map(|verdict| {
-            (
-                StateLabels { state: verdict.name() },
-                (verdict == assessment.state).into(),
-            )
-        }),
+        Verdict::ALL.map(|verdict| (StateLabels { state: verdict.name() }, (verdict == assessment.state).into())),
     );
     let mut counts = BTreeMap::<String, u64>::new();
     let mut by_code = BTreeMap::<CodeLabels, u64>::new();

@@ -24,9 +24,5 @@ pub(super) fn register(gauges: &mut Gauges<'_>, webhooks: &[WebhookStatus]) {
     let help = "Events that were dropped from the queue of a webhook, by an operator or as corrupt";
     gauges.counter_family("webhook_events_dropped", help, samples(|status| status.dropped));
     let help = "Buckets whose events currently cannot be delivered to a webhook";
-    gauges.gauge_family(
-        "webhook_failing_buckets",
-        help,
-        samples(|status| status.failing_buckets),
-    );
+    gauges.gauge_family("webhook_failing_buckets", help, samples(|status| status.failing_buckets));
 }

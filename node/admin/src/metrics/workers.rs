@@ -30,27 +30,15 @@ pub(super) fn register(gauges: &mut Gauges<'_>, workers: &[WorkerReport]) {
     );
     let help = "Total steps (partitions, blocks or rows) of the current or last run; omitted if unknown";
     let with_steps = labelled_reports().filter(|(_, report)| report.steps > 0);
-    gauges.gauge_family(
-        "worker_steps",
-        help,
-        with_steps.map(|(labels, report)| (labels, report.steps)),
-    );
+    gauges.gauge_family("worker_steps", help, with_steps.map(|(labels, report)| (labels, report.steps)));
     let done = labelled_reports().map(|(labels, report)| (labels, report.steps_done));
     gauges.gauge_family("worker_steps_done", "Completed steps of the current or last run", done);
     let seconds_left = labelled_reports().filter_map(|(labels, report)| Some((labels, report.seconds_left?)));
-    gauges.gauge_family(
-        "worker_left_seconds",
-        "Estimated time until the run finishes",
-        seconds_left,
-    );
+    gauges.gauge_family("worker_left_seconds", "Estimated time until the run finishes", seconds_left);
     let runs = labelled_reports().map(|(labels, report)| (labels, report.runs));
     gauges.counter_family("worker_runs", "Completed runs", runs);
     let end_times = labelled_reports().filter_map(|(labels, report)| Some((labels, report.ended_ms? / 1000)));
-    gauges.gauge_family(
-        "worker_ended_timestamp_seconds",
-        "Time at which the last run finished",
-        end_times,
-    );
+    gauges.gauge_family("worker_ended_timestamp_seconds", "Time at which the last run finished", end_times);
     let error_times =
         labelled_reports().filter_map(|(labels, report)| Some((labels, report.last_error.as_ref()?.at_ms / 1000)));
     gauges.gauge_family("worker_failed_timestamp_seconds", "Time of the last error", error_times);

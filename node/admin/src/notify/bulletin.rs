@@ -39,11 +39,7 @@ pub(super) async fn collect(context: &AdminContext, reload: bool) -> BTreeMap<St
         let json = bulletin_of(context.coordinator(), node_id(&node)?, reload).await;
         Some((node.id, serde_json::from_slice::<Bulletin>(&json).ok()?))
     };
-    join_all(nodes.into_iter().map(query))
-        .await
-        .into_iter()
-        .flatten()
-        .collect_tree()
+    join_all(nodes.into_iter().map(query)).await.into_iter().flatten().collect_tree()
 }
 
 /// The name of each destination to which deliveries keep failing, and a description of the failure.

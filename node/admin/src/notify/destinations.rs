@@ -117,9 +117,7 @@ pub fn check_destination_name(name: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     match (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_allowed) {
         true => Ok(name.to_owned()),
-        false => Err(format!(
-            "the name of a destination must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`"
-        )),
+        false => Err(format!("the name of a destination must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`")),
     }
 }
 
@@ -134,14 +132,8 @@ pub(super) async fn read(context: &AdminContext) -> Result<Vec<Destination>, Sto
 pub(crate) async fn list(context: &AdminContext) -> Result<Vec<DestinationReport>, AdminError> {
     let (destinations, bulletins) = (read(context).await?, bulletin::collect(context, false).await);
     let report = |destination: Destination| {
-        let schedules = bulletins
-            .values()
-            .filter_map(|node| node.schedules.get(&destination.id));
-        let last = schedules
-            .map(|shared| &shared.ledger.last)
-            .max()
-            .cloned()
-            .unwrap_or_default();
+        let schedules = bulletins.values().filter_map(|node| node.schedules.get(&destination.id));
+        let last = schedules.map(|shared| &shared.ledger.last).max().cloned().unwrap_or_default();
         destination.report(last.error.map(|error| DeliveryFailure {
             sender: label(context, &last.node),
             error,
@@ -178,12 +170,7 @@ pub(crate) async fn add(
         encrypted_url: store.wrap_secret(&secret_context(&id), &request.url).to_vec(),
         id,
     };
-    send_test(
-        context,
-        &destination,
-        "the test failed, so the destination was not added",
-    )
-    .await?;
+    send_test(context, &destination, "the test failed, so the destination was not added").await?;
     let text = Blob::from(&to_json(&destination)[..]);
     if !store.change_entry(ENTRY_KIND, name, None, Some(text)).await? {
         return Err(exists_error());
@@ -193,21 +180,14 @@ pub(crate) async fn add(
 }
 
 pub(crate) async fn test(context: &AdminContext, name: &str) -> Result<(), AdminError> {
-    let found = read(context)
-        .await?
-        .into_iter()
-        .find(|destination| destination.name == name);
+    let found = read(context).await?.into_iter().find(|destination| destination.name == name);
     send_test(context, &found.ok_or_else(not_found_error)?, "the test failed").await
 }
 
 pub(crate) async fn remove(context: &AdminContext, name: &str) -> Result<(), AdminError> {
     check_destination_name(name).map_err(|_| not_found_error())?;
     let store = context.store();
-    let last_write = store
-        .entry(ENTRY_KIND, name)
-        .await?
-        .ok_or_else(not_found_error)?
-        .written_by;
+    let last_write = store.entry(ENTRY_KIND, name).await?.ok_or_else(not_found_error)?.written_by;
     if !store.change_entry(ENTRY_KIND, name, Some(last_write), None).await? {
         return Err(StoreError::ConditionalConflict.into());
     }
@@ -221,9 +201,9 @@ fn validate(name: &str, request: &NewDestination) -> Result<(), String> {
         Some(_) if request.kind == DestinationKind::Heartbeat => {
             Err("a heartbeat has no delay; set the grace time in the service that receives it".to_owned())
         }
-        Some(after_s) if !DELAYS_S.contains(&after_s) => Err(format!(
-            "the delay cannot be {after_s} seconds; specify 1 second to 1 day"
-        )),
+        Some(after_s) if !DELAYS_S.contains(&after_s) => {
+            Err(format!("the delay cannot be {after_s} seconds; specify 1 second to 1 day"))
+        }
         Some(_) | None => message::parse_url(&request.url).map(drop),
     }
 }
@@ -250,11 +230,7 @@ pub(super) fn own_label(context: &AdminContext) -> String {
 }
 
 fn label(context: &AdminContext, id: &str) -> String {
-    match context
-        .nodes()
-        .iter()
-        .find(|node| node.id == id && !node.name.is_empty())
-    {
+    match context.nodes().iter().find(|node| node.id == id && !node.name.is_empty()) {
         Some(node) => format!("{} ({id:.16})", node.name),
         None => format!("{id:.16}"),
     }

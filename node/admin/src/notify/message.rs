@@ -59,12 +59,8 @@ impl DestinationKind {
 /// Parses a URL like that of an event webhook, and returns it with the `Authorization` header for its credentials.
 pub(super) fn parse_url(url: &str) -> Result<(Uri, Option<String>), String> {
     let webhook = WebhookConfig::parse(&format!("notify={url}")).ok();
-    let parsed = webhook.and_then(|webhook| {
-        Some((
-            without_credentials(webhook.check().ok()?)?,
-            webhook.open().ok()?.authorization,
-        ))
-    });
+    let parsed = webhook
+        .and_then(|webhook| Some((without_credentials(webhook.check().ok()?)?, webhook.open().ok()?.authorization)));
     parsed.filter(|_| url.len() <= URL_MAX_BYTES).ok_or_else(|| {
         format!(
             "invalid URL: it must start with http:// or https:// and a host, have at most {URL_MAX_BYTES} bytes, and \
@@ -105,13 +101,8 @@ pub(super) fn request(
                 Some(Severity::Warning) => ("3", "warning"),
                 None => ("3", "white_check_mark"),
             };
-            let request = request
-                .header(CONTENT_TYPE, "text/plain; charset=utf-8")
-                .header("x-title", title);
-            (
-                request.header("x-priority", priority).header("x-tags", tag),
-                truncate(text, NTFY_MAX_BYTES),
-            )
+            let request = request.header(CONTENT_TYPE, "text/plain; charset=utf-8").header("x-title", title);
+            (request.header("x-priority", priority).header("x-tags", tag), truncate(text, NTFY_MAX_BYTES))
         }
         DestinationKind::Slack => {
             let text = truncate(escape_for_slack(&format!("{title}\n{text}")), SLACK_MAX_BYTES);
@@ -148,15 +139,9 @@ pub(super) async fn deliver(env: &Env, request: Request<Bytes>) -> Result<(), St
     if !head.status.is_success() {
         return Err(format!("the server returned {}", head.status));
     }
-    let body = env
-        .timeout(TIMEOUT, Limited::new(body, RESPONSE_MAX_BYTES).collect())
-        .await;
+    let body = env.timeout(TIMEOUT, Limited::new(body, RESPONSE_MAX_BYTES).collect()).await;
     // Healthchecks responds to an unknown check with status 200.
-    match body
-        .ok()
-        .and_then(Result::ok)
-        .is_some_and(|body| body.to_bytes() == "OK (not found)")
-    {
+    match body.ok().and_then(Result::ok).is_some_and(|body| body.to_bytes() == "OK (not found)") {
         true => Err("the server does not know this check".to_owned()),
         false => Ok(()),
     }
@@ -173,10 +158,7 @@ pub(super) async fn is_routable(env: &Env, uri: &Uri) -> bool {
         let mut attempts: FuturesUnordered<_> = addresses.map(TcpStream::connect).collect();
         while let Some(result) = attempts.next().await {
             // A refusal is a response from the server's machine, and is reported by the delivery.
-            if result
-                .err()
-                .is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
-            {
+            if result.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused) {
                 return true;
             }
         }
@@ -224,27 +206,11 @@ fn title(update: &Update) -> String {
 fn text(sender: &str, update: &Update) -> String {
     let open = |state: &str, notice: &Notice| {
         let action = notice.action.as_ref().map(|action| format!(". Next step: {action}"));
-        format!(
-            "{state} ({}): {}{}",
-            notice.severity,
-            notice.summary,
-            action.unwrap_or_default()
-        )
+        format!("{state} ({}): {}{}", notice.severity, notice.summary, action.unwrap_or_default())
     };
-    let mut lines: Vec<String> = notices(&update.started)
-        .into_iter()
-        .map(|notice| open("New", notice))
-        .collect();
-    lines.extend(
-        notices(&update.ended)
-            .into_iter()
-            .map(|notice| format!("Ended: {}", notice.summary)),
-    );
-    lines.extend(
-        notices(&update.ongoing)
-            .into_iter()
-            .map(|notice| open("Ongoing", notice)),
-    );
+    let mut lines: Vec<String> = notices(&update.started).into_iter().map(|notice| open("New", notice)).collect();
+    lines.extend(notices(&update.ended).into_iter().map(|notice| format!("Ended: {}", notice.summary)));
+    lines.extend(notices(&update.ongoing).into_iter().map(|notice| open("Ongoing", notice)));
     if lines.is_empty() {
         lines.push("The cluster will report its problems here.".to_owned());
     }
@@ -285,10 +251,7 @@ mod tests {
             ..Notice::default()
         };
         let witnesses = Vec::new();
-        let update = Update {
-            started: vec![Sighting { notice, witnesses }],
-            ..Update::default()
-        };
+        let update = Update { started: vec![Sighting { notice, witnesses }], ..Update::default() };
         request(kind, "https://:tk_1@example.org/topic?a=b", "home", &update).unwrap()
     }
 
@@ -302,24 +265,15 @@ mod tests {
         let request = request_about(DestinationKind::Ntfy, "disk\nü failed");
         let headers = ["x-title", "x-priority", "authorization"].map(|name| request.headers()[name].to_str().unwrap());
         assert_eq!(request.uri().to_string(), "https://example.org/topic?a=b");
-        assert_eq!(
-            parse_url("http://a:b@[::1]:8").unwrap().0.to_string(),
-            "http://[::1]:8/"
-        );
+        assert_eq!(parse_url("http://a:b@[::1]:8").unwrap().0.to_string(), "http://[::1]:8/");
         assert_eq!(headers, ["Trellis: 1 problem detected", "5", "Basic OnRrXzE="]);
-        assert_eq!(
-            request.body(),
-            "New (critical): disk ü failed. Next step: replace it\nSent by node home."
-        );
+        assert_eq!(request.body(), "New (critical): disk ü failed. Next step: replace it\nSent by node home.");
     }
 
     #[test]
     fn names_do_not_become_mentions_or_links_in_slack() {
         let text = slack_text("<!here> & @everyone [a](b) ID@HOST");
-        assert!(
-            text.contains("&lt;!here&gt; &amp; @\u{200b}everyone [a]\u{200b}(b) ID@HOST"),
-            "{text}"
-        );
+        assert!(text.contains("&lt;!here&gt; &amp; @\u{200b}everyone [a]\u{200b}(b) ID@HOST"), "{text}");
     }
 
     #[test]
@@ -348,13 +302,7 @@ mod tests {
     #[test]
     fn invalid_urls_are_rejected_without_being_quoted() {
         let long = format!("https://example.org/{}", "secret".repeat(400));
-        for url in [
-            "example.org/secret",
-            "ftp://secret",
-            "https://a:secret/x@b",
-            "http://a/ secret",
-            &long,
-        ] {
+        for url in ["example.org/secret", "ftp://secret", "https://a:secret/x@b", "http://a/ secret", &long] {
             assert!(!parse_url(url).unwrap_err().contains("secret"));
         }
     }

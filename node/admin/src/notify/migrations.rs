@@ -66,18 +66,12 @@ mod tests {
 
     /// The report of a running sync that has copied these bytes, and last failed at this time.
     fn report(copied_bytes: u64, failed_ms: Option<u64>) -> ReplicaReport {
-        let error = |at_ms| WorkerError {
-            what: "no quorum".to_owned(),
-            at_ms,
-        };
+        let error = |at_ms| WorkerError { what: "no quorum".to_owned(), at_ms };
         ReplicaReport {
             unsynced: vec![Partition(0), Partition(1)],
             sync: Some(WorkerReport {
                 state: WorkerState::Working,
-                done: Amount {
-                    bytes: copied_bytes,
-                    ..Amount::default()
-                },
+                done: Amount { bytes: copied_bytes, ..Amount::default() },
                 last_error: failed_ms.map(error),
                 ..WorkerReport::idle(Job::Migration)
             }),

@@ -23,11 +23,8 @@ const WITNESSES_MAX: usize = 5;
 /// An absence cancels a quarter as much presence, so a problem starts if it is present for over a fifth of the time.
 const ABSENCE_DIVISOR: u32 = 4;
 /// The problems that appear briefly whenever a connection fails or returns. They must be present most of the time.
-const RECONNECTION_PROBLEMS: [ProblemCode; 3] = [
-    ProblemCode::UnderReplicated,
-    ProblemCode::CannotVote,
-    ProblemCode::ConnectionMissing,
-];
+const RECONNECTION_PROBLEMS: [ProblemCode; 3] =
+    [ProblemCode::UnderReplicated, ProblemCode::CannotVote, ProblemCode::ConnectionMissing];
 
 /// A problem, as nodes exchange it and JSON destinations receive it. Its fields are text, because a later version can add
 /// codes.
@@ -208,8 +205,7 @@ impl Schedule {
         // After each outage, the node reaches the destination a moment before its peers, and these moments must not add
         // up. A continuous problem keeps its history, so that it is reported even over a link that keeps failing.
         let ledger = &self.shared.ledger;
-        self.histories
-            .retain(|id, (_, history)| history.is_continuous() || ledger.open(id).is_some());
+        self.histories.retain(|id, (_, history)| history.is_continuous() || ledger.open(id).is_some());
     }
 
     fn update_histories(&mut self, round: &Round, delay: Duration) {
@@ -236,11 +232,7 @@ impl Schedule {
         self.histories.retain(|id, (last, history)| {
             let recorded = ledger.open(id).map(|(sighting, _)| sighting);
             if !round.problems.contains_key(id) && !round.may_hide(recorded.unwrap_or(last)) {
-                let divisor = if last.notice.is_reconnection_problem() {
-                    1
-                } else {
-                    ABSENCE_DIVISOR
-                };
+                let divisor = if last.notice.is_reconnection_problem() { 1 } else { ABSENCE_DIVISOR };
                 history.record_absence(elapsed, divisor, delay);
             }
             // The pauses of a migration do not add up, because the problem is the time since the last progress.
@@ -333,13 +325,10 @@ impl Round {
                 Some(false) => format!("the migration makes no progress: {}", notice.summary),
                 None => notice.summary.clone(),
             };
-            let sighting = self.problems.entry(notice.id.clone()).or_insert_with(|| Sighting {
-                notice: Notice {
-                    summary,
-                    ..notice.clone()
-                },
-                witnesses: Vec::new(),
-            });
+            let sighting = self
+                .problems
+                .entry(notice.id.clone())
+                .or_insert_with(|| Sighting { notice: Notice { summary, ..notice.clone() }, witnesses: Vec::new() });
             if sighting.witnesses.len() < WITNESSES_MAX {
                 sighting.witnesses.push(witness.to_owned());
             }

@@ -97,10 +97,7 @@ impl Worker {
             if has_destinations {
                 self.round().await;
             }
-            let _ = self
-                .env
-                .timeout(self.interval(), self.destinations_changed.notified())
-                .await;
+            let _ = self.env.timeout(self.interval(), self.destinations_changed.notified()).await;
         }
     }
 
@@ -152,9 +149,7 @@ impl Worker {
             // A message about the failure of this destination would be false when it arrives.
             let own_failure = notice_id(ProblemCode::NotificationFailing, "", &destination.name);
             round.problems.remove(&own_failure);
-            let shared = peers
-                .iter()
-                .filter_map(|(node, bulletin)| Some((node.as_str(), bulletin.schedules.get(id)?)));
+            let shared = peers.iter().filter_map(|(node, bulletin)| Some((node.as_str(), bulletin.schedules.get(id)?)));
             schedule.begin(&round, destination.delay(), &shared.collect::<Vec<_>>());
             let due = match destination.kind == DestinationKind::Heartbeat {
                 true => schedule.heartbeat(&round),
@@ -205,11 +200,7 @@ impl Worker {
         let node = problem.node.as_deref().unwrap_or_default();
         // Another node may send the message, in which "this node" would be misleading.
         let summary = match problem.code.is_local() {
-            true => format!(
-                "on node {}: {}",
-                destinations::own_label(&self.context),
-                problem.summary
-            ),
+            true => format!("on node {}: {}", destinations::own_label(&self.context), problem.summary),
             false => problem.summary,
         };
         Notice {
@@ -240,9 +231,7 @@ impl Worker {
         let schedules = state.schedules.iter();
         let bulletin = Bulletin {
             problems: state.problems.clone(),
-            schedules: schedules
-                .map(|(id, (_, schedule))| (id.clone(), schedule.shared.clone()))
-                .collect_tree(),
+            schedules: schedules.map(|(id, (_, schedule))| (id.clone(), schedule.shared.clone())).collect_tree(),
         };
         board(&self.context).publish(to_json(&bulletin), state.bulletin_expires);
         self.published.notify_one();
@@ -252,11 +241,7 @@ impl Worker {
     async fn follow_destinations(&self) {
         loop {
             let has_quorum = self.state.lock().has_quorum;
-            let wait = if has_quorum {
-                self.interval()
-            } else {
-                self.interval().min(READ_DELAY)
-            };
+            let wait = if has_quorum { self.interval() } else { self.interval().min(READ_DELAY) };
             let _ = self.env.timeout(wait, board(&self.context).reload.notified()).await;
             let result = destinations::read(&self.context).await;
             self.state.lock().has_quorum = result.is_ok();
@@ -268,13 +253,9 @@ impl Worker {
 
     fn set_destinations(&self, current: &[Destination]) {
         let mut state = self.state.lock();
-        let has_new = current
-            .iter()
-            .any(|destination| !state.schedules.contains_key(&destination.id));
+        let has_new = current.iter().any(|destination| !state.schedules.contains_key(&destination.id));
         if has_new || current.len() != state.schedules.len() {
-            state
-                .schedules
-                .retain(|_, (destination, _)| current.contains(destination));
+            state.schedules.retain(|_, (destination, _)| current.contains(destination));
             for destination in current {
                 state.schedule_of(destination);
             }

@@ -83,13 +83,8 @@ fn shortfalls(layout: &Layout, size: impl Fn(Partition) -> u64) -> Vec<CapacityS
         }
     }
     let shortfall = |member: &Member| {
-        let excess_bytes = stored_bytes
-            .get(&member.id)?
-            .saturating_sub(member.role.capacity_bytes());
-        (excess_bytes > 0).then(|| CapacityShortfall {
-            id: NodeName::of(member),
-            lacking_bytes: excess_bytes,
-        })
+        let excess_bytes = stored_bytes.get(&member.id)?.saturating_sub(member.role.capacity_bytes());
+        (excess_bytes > 0).then(|| CapacityShortfall { id: NodeName::of(member), lacking_bytes: excess_bytes })
     };
     // A witness has no capacity: only its free disk space is checked.
     let members = layout.members.iter().filter(|member| !member.is_witness());
@@ -97,9 +92,7 @@ fn shortfalls(layout: &Layout, size: impl Fn(Partition) -> u64) -> Vec<CapacityS
 }
 
 fn total_shortfall(nodes: &[CapacityShortfall]) -> u64 {
-    nodes
-        .iter()
-        .fold(0, |sum: u64, node| sum.saturating_add(node.lacking_bytes))
+    nodes.iter().fold(0, |sum: u64, node| sum.saturating_add(node.lacking_bytes))
 }
 
 impl Draft {

@@ -61,23 +61,14 @@ impl DiskCheck {
                 false => DiskContents::Data,
             };
             for holds in [DiskContents::Data, DiskContents::Blocks] {
-                let missing = draft
-                    .missing(member.id, sizes)
-                    .filter(|partition| destination(*partition) == holds);
+                let missing = draft.missing(member.id, sizes).filter(|partition| destination(*partition) == holds);
                 let needed_bytes =
                     total(missing.map(|partition| footprint.added(member.id, partition, size(partition))));
-                let usable = disks
-                    .iter()
-                    .filter(|disk| disk.holds == holds && disk.state == DiskState::InUse);
+                let usable = disks.iter().filter(|disk| disk.holds == holds && disk.state == DiskState::InUse);
                 let free_bytes = total(usable.clone().filter_map(|disk| disk.free_bytes));
                 let margin_bytes = total(usable.filter_map(|disk| disk.size_bytes)) / 100 * (100 - USED_PERCENT_MAX);
                 if needed_bytes > 0 && free_bytes.saturating_sub(needed_bytes) <= margin_bytes {
-                    check.low.push(LowDisk {
-                        id,
-                        holds,
-                        needed_bytes,
-                        free_bytes,
-                    });
+                    check.low.push(LowDisk { id, holds, needed_bytes, free_bytes });
                 }
             }
         }

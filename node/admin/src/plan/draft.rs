@@ -85,9 +85,7 @@ impl Draft {
         let (mut nodes_before, witness) = (newest.placement_requirements().nodes, newest.witness());
         // The capacity of a witness does not limit the size of partitions.
         if let Some(spec) = nodes_before.iter_mut().find(|spec| Some(spec.node) == witness) {
-            spec.role = assign::Role::Storage {
-                capacity_bytes: u64::MAX,
-            };
+            spec.role = assign::Role::Storage { capacity_bytes: u64::MAX };
         }
         let mut plan = Plan::new(
             &nodes_before,
@@ -101,25 +99,14 @@ impl Draft {
             plan.moves += owners.filter(|node| downloads(newest, &next, *node, partition)).count() as u64;
         }
         plan.bytes_to_move_at_most = plan.partition_bytes_before.saturating_mul(plan.moves);
-        Ok(Draft {
-            newest: newest.clone(),
-            next,
-            plan,
-        })
+        Ok(Draft { newest: newest.clone(), next, plan })
     }
 
     /// The storage nodes to which the draft assigns no partitions because they are offline.
     pub fn left_out(&self) -> impl Iterator<Item = &Member> {
-        let stored_data = |member: &&Member| {
-            self.newest
-                .member(member.id)
-                .is_some_and(|old_member| old_member.role.stores())
-        };
-        let absent = self
-            .next
-            .members
-            .iter()
-            .filter(|member| matches!(member.role, assign::Role::Absent { .. }));
+        let stored_data =
+            |member: &&Member| self.newest.member(member.id).is_some_and(|old_member| old_member.role.stores());
+        let absent = self.next.members.iter().filter(|member| matches!(member.role, assign::Role::Absent { .. }));
         absent.filter(stored_data)
     }
 }

@@ -40,9 +40,7 @@ impl<'a> Footprint<'a> {
         let stored_bytes = || (newest.block_partitions().map(sizes.estimator(newest))).fold(0, u64::saturating_add);
         if let Some(old) = newest.code().filter(|old| next.code() != Some(*old)) {
             let stored_bytes = stored_bytes();
-            let fragment_bytes = sizes
-                .coded_bytes()
-                .map_or(stored_bytes, |bytes| bytes / u64::from(old.data()));
+            let fragment_bytes = sizes.coded_bytes().map_or(stored_bytes, |bytes| bytes / u64::from(old.data()));
             replaced = fragment_bytes.min(stored_bytes) as f64 / stored_bytes.max(1) as f64;
             growth = f64::from(old.data()) / next.code().map_or(1.0, |new| new.data().into());
             // Without the size of the coded buckets, nothing is known to shrink.
@@ -57,12 +55,7 @@ impl<'a> Footprint<'a> {
             replaced = 1.0;
             growth = (needed_bytes as f64 / stored_bytes().max(1) as f64).min(1.0);
         }
-        Footprint {
-            newest,
-            next,
-            replaced,
-            growth,
-        }
+        Footprint { newest, next, replaced, growth }
     }
 
     /// The size that a replica of `bytes` has after the migration, unless it is on a witness.
@@ -82,11 +75,7 @@ impl<'a> Footprint<'a> {
 
     /// The size of the replaced fragments in a replica of `bytes`, and that of their replacements.
     fn replaced_bytes(&self, partition: Partition, bytes: u64) -> (u64, u64) {
-        let old = if self.next.is_block_partition(partition) {
-            bytes as f64 * self.replaced
-        } else {
-            0.0
-        };
+        let old = if self.next.is_block_partition(partition) { bytes as f64 * self.replaced } else { 0.0 };
         (old as u64, (old * self.growth) as u64)
     }
 }

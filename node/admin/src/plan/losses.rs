@@ -124,11 +124,8 @@ pub async fn losses(
     let is_lost = |partition: &Partition| forced.gone.contains(partition);
     let snapshot = coordinator.layouts().now();
     let unrecoverable = UnrecoverableBlocks::of(&snapshot.peer.knowledge, forced);
-    let lost_copies: BTreeSet<Partition> = newest
-        .block_partitions()
-        .filter(is_lost)
-        .chain(unrecoverable.only_witness)
-        .collect_tree();
+    let lost_copies: BTreeSet<Partition> =
+        newest.block_partitions().filter(is_lost).chain(unrecoverable.only_witness).collect_tree();
     let estimator = LossEstimator {
         coordinator,
         newest,
@@ -147,10 +144,7 @@ pub async fn losses(
     let deadline = clock.monotonic() + SCAN_TIMEOUT;
     let time_left = || deadline.saturating_sub(clock.monotonic());
     let names_and_keys = estimator.outcome(system_partition);
-    let indexes_by_name = coordinator
-        .env
-        .timeout(time_left(), estimator.buckets_by_name(system_partition))
-        .await;
+    let indexes_by_name = coordinator.env.timeout(time_left(), estimator.buckets_by_name(system_partition)).await;
     let Some(indexes_by_name) = indexes_by_name.ok().flatten() else {
         return Losses {
             names_and_keys: names_and_keys.max(LossOutcome::Unknown),
@@ -162,25 +156,15 @@ pub async fn losses(
     let estimate =
         |(name, bucket): (&String, &Option<BucketIndex>)| estimator.bucket_loss(name.clone(), bucket.clone(), deadline);
     let scans: Vec<Boxed<'_, BucketLoss>> = indexes_by_name.iter().map(estimate).collect();
-    let buckets = futures_util::stream::iter(scans)
-        .buffered(CONCURRENT_SCANS)
-        .collect()
-        .await;
+    let buckets = futures_util::stream::iter(scans).buffered(CONCURRENT_SCANS).collect().await;
     let indexes = indexes_by_name.values().flatten();
-    let named_ids: BTreeSet<BucketId> = indexes
-        .flat_map(|index| index.shards.iter().chain([&index.id]))
-        .copied()
-        .collect_tree();
+    let named_ids: BTreeSet<BucketId> =
+        indexes.flat_map(|index| index.shards.iter().chain([&index.id])).copied().collect_tree();
     let nameless_buckets = match names_and_keys {
         LossOutcome::Lost | LossOutcome::SomeLost => estimator.count_nameless_buckets(&named_ids, time_left()).await,
         LossOutcome::Kept | LossOutcome::NewestInDoubt | LossOutcome::Unknown => 0,
     };
-    Losses {
-        names_and_keys,
-        buckets,
-        nameless_buckets,
-        complete_until_ms,
-    }
+    Losses { names_and_keys, buckets, nameless_buckets, complete_until_ms }
 }
 
 /// The properties of a bucket that determine where its data is.
@@ -225,10 +209,7 @@ impl LossEstimator<'_> {
         if survivors.is_empty() {
             return Some(());
         }
-        let reachable: Vec<NodeId> = survivors
-            .into_iter()
-            .filter(|node| self.connected.contains(node))
-            .collect();
+        let reachable: Vec<NodeId> = survivors.into_iter().filter(|node| self.connected.contains(node)).collect();
         let (mut from, to) = (prefix.to_vec(), successor(prefix)?);
         'pages: loop {
             let page = scan_surviving_rows(self.coordinator, partition, &reachable, &from, &to).await?;
@@ -312,10 +293,7 @@ impl LossEstimator<'_> {
 
     /// The outcome for the objects of a bucket, and the percentage that is lost if it can be estimated.
     async fn objects_outcome(&self, index: Option<&BucketIndex>) -> (LossOutcome, Option<u8>) {
-        let Some(BucketIndex {
-            shards, has_been_coded, ..
-        }) = index
-        else {
+        let Some(BucketIndex { shards, has_been_coded, .. }) = index else {
             return (LossOutcome::Lost, Some(100));
         };
         let (lost, unsynced, unverified) = match has_been_coded {
@@ -323,10 +301,7 @@ impl LossEstimator<'_> {
             false => (&self.lost_copies, &self.unsynced, &self.unverified),
         };
         // An unknown part of the data in these partitions is lost, or may be lost.
-        let incomplete = [
-            (unsynced - lost, LossOutcome::SomeLost),
-            (unverified - lost, LossOutcome::Unknown),
-        ];
+        let incomplete = [(unsynced - lost, LossOutcome::SomeLost), (unverified - lost, LossOutcome::Unknown)];
         // The worst outcome whose extent cannot be estimated. An outdated row of the bucket can omit entire shards.
         let system_outcome = self.outcome(Placement::System.partition(self.newest));
         let mut unmeasured = (system_outcome >= LossOutcome::Unknown).then_some(LossOutcome::Unknown);
@@ -370,10 +345,7 @@ impl LossEstimator<'_> {
         match lost_ppm {
             PPM_SCALE.. => (LossOutcome::Lost, Some(100)),
             // A partial loss is never rounded to 0 or 100 percent.
-            1.. => (
-                LossOutcome::SomeLost,
-                u8::try_from((lost_ppm * 100 / PPM_SCALE).clamp(1, 99)).ok(),
-            ),
+            1.. => (LossOutcome::SomeLost, u8::try_from((lost_ppm * 100 / PPM_SCALE).clamp(1, 99)).ok()),
             0 if blocks.any(|partition| self.forced.doubtful.contains(&partition)) => {
                 (worst.max(LossOutcome::NewestInDoubt), Some(0))
             }
@@ -420,9 +392,7 @@ impl LossEstimator<'_> {
                     return PPM_SCALE;
                 }
                 // The block list is in other rows, so assume that the blocks are spread evenly over all partitions.
-                let lost_blocks = lost
-                    .iter()
-                    .filter(|partition| self.newest.is_block_partition(**partition));
+                let lost_blocks = lost.iter().filter(|partition| self.newest.is_block_partition(**partition));
                 let (total, lost) = (self.block_partitions, lost_blocks.count() as u64);
                 let survive_block = |survival_ppm: u64, _| survival_ppm * total.saturating_sub(lost) / total.max(1);
                 PPM_SCALE - (0..object.size.div_ceil(BLOCK_BYTES).min(BLOCKS_MAX)).fold(PPM_SCALE, survive_block)

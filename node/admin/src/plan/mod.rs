@@ -77,11 +77,7 @@ pub enum RetainedNodeReason {
 impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
     /// Creates a planner for the successor of the newest known layout.
     pub fn new(coordinator: &'a Coordinator, is_reachable: IsReachable) -> Self {
-        Planner {
-            coordinator,
-            is_reachable,
-            known: coordinator.layouts().now(),
-        }
+        Planner { coordinator, is_reachable, known: coordinator.layouts().now() }
     }
 
     /// Plans the best layout that meets the requirements. Unless `keep_offline_nodes` is set, it leaves out nodes that
@@ -91,24 +87,13 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         requirements: &LayoutRequirements,
         keep_offline_nodes: bool,
     ) -> (Result<Planned, DraftError>, Vec<RetainedNode>) {
-        let long_offline = if keep_offline_nodes {
-            Vec::new()
-        } else {
-            self.long_offline_nodes(requirements)
-        };
+        let long_offline = if keep_offline_nodes { Vec::new() } else { self.long_offline_nodes(requirements) };
         let all_nodes = [long_offline.clone()];
         // First try to leave out all long-offline nodes, because the nodes of a site go offline together. Then try each
         // node separately, because the other nodes may have capacity for the data of only some.
-        let single_nodes = long_offline
-            .iter()
-            .map(|node| vec![*node])
-            .filter(|_| long_offline.len() > 1);
+        let single_nodes = long_offline.iter().map(|node| vec![*node]).filter(|_| long_offline.len() > 1);
         let (mut left_out, mut best, mut retained) = (self.left_out(), None, Vec::new());
-        for nodes in all_nodes
-            .into_iter()
-            .chain(single_nodes)
-            .filter(|nodes| !nodes.is_empty())
-        {
+        for nodes in all_nodes.into_iter().chain(single_nodes).filter(|nodes| !nodes.is_empty()) {
             let mut excluded = left_out.clone();
             excluded.extend(nodes.iter().map(NodeName::id));
             let reason = match self.plan_without(requirements, &excluded).await {
@@ -141,8 +126,7 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
     /// Plans the best layout without the nodes that `forced` declares lost.
     pub async fn plan_forced(&self, requirements: LayoutRequirements, forced: Forced) -> Result<Draft, DraftError> {
         let excluded = self.left_out();
-        self.draft(move |knowledge| draft_forced(knowledge, requirements, &excluded, forced))
-            .await
+        self.draft(move |knowledge| draft_forced(knowledge, requirements, &excluded, forced)).await
     }
 
     /// Plans a layout that repeats the newest one.
@@ -169,9 +153,7 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         excluded: &BTreeSet<NodeId>,
     ) -> Result<Planned, DraftError> {
         let (requirements, excluded) = (requirements.clone(), excluded.clone());
-        let draft = self
-            .draft(move |knowledge| draft(knowledge, requirements, &excluded))
-            .await?;
+        let draft = self.draft(move |knowledge| draft(knowledge, requirements, &excluded)).await?;
         Ok(self.count(draft).await)
     }
 
@@ -182,9 +164,7 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
     ) -> Result<Draft, DraftError> {
         let snapshot = self.known.clone();
         let planning = tokio::task::spawn_blocking(move || draft(&snapshot.peer.knowledge));
-        planning
-            .await
-            .unwrap_or_else(|error| Err(DraftError::Interrupted(error.to_string())))
+        planning.await.unwrap_or_else(|error| Err(DraftError::Interrupted(error.to_string())))
     }
 
     /// The nodes that were left out of the newest layout and are still unreachable.
@@ -204,22 +184,13 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         let members = requirements.members.iter().filter(|member| !member.is_witness());
         let candidates =
             members.filter(|member| member.role.stores() && stores_data(member) && long_offline.contains(&member.id));
-        candidates
-            .filter(|member| !(self.is_reachable)(member))
-            .map(NodeName::of)
-            .collect()
+        candidates.filter(|member| !(self.is_reachable)(member)).map(NodeName::of).collect()
     }
 
     /// Whether the draft moves a partition to an unreachable node.
     fn moves_to_unreachable_node(&self, draft: &Draft) -> bool {
         let mut unreachable = self.unreachable_nodes(&draft.next);
-        unreachable.any(|member| {
-            draft
-                .plan
-                .nodes
-                .get(&member.id)
-                .is_some_and(|node| node.change.gains > 0)
-        })
+        unreachable.any(|member| draft.plan.nodes.get(&member.id).is_some_and(|node| node.change.gains > 0))
     }
 
     /// The storage nodes of a layout that are unreachable.

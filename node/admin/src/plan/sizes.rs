@@ -58,11 +58,7 @@ impl PartitionSizes {
         let interleaved = interleaved.filter(|partition| gained.contains(partition));
         let query = |node: NodeId| async move {
             let inquiry = Inquiry::Condition;
-            let reply = coordinator
-                .env
-                .timeout(DISKS_TIMEOUT, coordinator.calls.inquire(node, &inquiry))
-                .await
-                .ok()?;
+            let reply = coordinator.env.timeout(DISKS_TIMEOUT, coordinator.calls.inquire(node, &inquiry)).await.ok()?;
             Some((node, reply.condition()?.disks.clone()))
         };
         let queries: Vec<_> = draft.receivers().map(|member| query(member.id)).collect();
@@ -92,9 +88,7 @@ impl PartitionSizes {
     /// Records the shares that receivers still have from before an unfinished migration.
     pub(crate) fn with_retained(mut self, knowledge: &Knowledge, draft: &Draft) -> Self {
         for &Member { id, .. } in &draft.next.members {
-            let retained = draft
-                .gained(id)
-                .filter(|partition| knowledge.retains_share(&draft.next, id, *partition));
+            let retained = draft.gained(id).filter(|partition| knowledge.retains_share(&draft.next, id, *partition));
             self.retained.extend(retained.map(|partition| (id, partition)));
         }
         self
@@ -130,11 +124,7 @@ impl PartitionSizes {
         let rows = self.average(layout.row_partitions());
         let blocks = self.average(layout.block_partitions());
         move |partition| {
-            let average = if layout.is_block_partition(partition) {
-                blocks
-            } else {
-                rows
-            };
+            let average = if layout.is_block_partition(partition) { blocks } else { rows };
             self.bytes(partition).or(average).unwrap_or(0)
         }
     }
@@ -160,10 +150,7 @@ impl PartitionSizes {
                 uncounted: 0,
                 counted_seconds_ago: self.now_us.saturating_sub(count.at_us) / 1_000_000,
             },
-            None => MigrationSize {
-                uncounted: 1,
-                ..MigrationSize::default()
-            },
+            None => MigrationSize { uncounted: 1, ..MigrationSize::default() },
         };
         partitions.map(size_of_partition).sum()
     }
@@ -172,10 +159,7 @@ impl PartitionSizes {
 impl Draft {
     /// The nodes that gain partitions.
     pub(super) fn receivers(&self) -> impl Iterator<Item = &Member> {
-        self.next
-            .members
-            .iter()
-            .filter(|member| self.gained(member.id).next().is_some())
+        self.next.members.iter().filter(|member| self.gained(member.id).next().is_some())
     }
 
     /// The row and block partitions that are new to a node, or of which its share changes.
@@ -186,8 +170,7 @@ impl Draft {
 
     /// The [gained](Self::gained) partitions, without those whose share the node has retained.
     pub(super) fn missing(&self, node: NodeId, sizes: &PartitionSizes) -> impl Iterator<Item = Partition> {
-        self.gained(node)
-            .filter(move |partition| !sizes.retained.contains(&(node, *partition)))
+        self.gained(node).filter(move |partition| !sizes.retained.contains(&(node, *partition)))
     }
 
     /// The amount of data that a node has to copy.

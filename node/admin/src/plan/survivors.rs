@@ -20,19 +20,13 @@ impl<'a> Survivors<'a> {
     /// Queries the nodes.
     pub async fn survey(coordinator: &Coordinator, forced: &'a Forced) -> Self {
         let reports = survey_redundancy(coordinator).await.nodes;
-        Survivors {
-            forced,
-            snapshot: coordinator.layouts().now(),
-            reports,
-        }
+        Survivors { forced, snapshot: coordinator.layouts().now(), reports }
     }
 
     /// The partitions whose survivors are in this state.
     pub(crate) fn partitions(&self, state: SurvivingData, are_coded: bool) -> BTreeSet<Partition> {
         let partitions = self.snapshot.newest_layout().into_iter().flat_map(Layout::partitions);
-        partitions
-            .filter(|partition| self.data_in(*partition, are_coded) == Some(state))
-            .collect()
+        partitions.filter(|partition| self.data_in(*partition, are_coded) == Some(state)).collect()
     }
 
     /// The time until which the verified survivors of all doubtful partitions are complete, in microseconds since the Unix

@@ -40,10 +40,7 @@ impl UnrecoverableBlocks {
                 self.too_few_fragments.len(),
                 "CODED DATA IS LOST, which can affect any bucket that has ever been coded: too few fragments survive",
             ),
-            (
-                self.only_witness.len(),
-                "LARGE OBJECTS ARE LOST: only the witness survives",
-            ),
+            (self.only_witness.len(), "LARGE OBJECTS ARE LOST: only the witness survives"),
         ];
         let warning = |(partitions, cause)| {
             format!(
@@ -51,10 +48,6 @@ impl UnrecoverableBlocks {
                  import-blocks` can restore blocks from their files."
             )
         };
-        causes
-            .into_iter()
-            .filter(|(partitions, _)| *partitions > 0)
-            .map(warning)
-            .collect()
+        causes.into_iter().filter(|(partitions, _)| *partitions > 0).map(warning).collect()
     }
 }

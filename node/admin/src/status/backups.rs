@@ -42,11 +42,7 @@ impl BackupStatus {
     pub(crate) fn of(records: &[BackupReport]) -> Vec<BackupStatus> {
         let error = |backup: &BackupReport, record: &BackupReport| {
             let (_, task) = record.failed_task().filter(|(name, _)| *name == backup.name)?;
-            Some(BackupError {
-                task: task.to_owned(),
-                failed_ms: record.last_started_ms,
-                cause: record.detail.clone(),
-            })
+            Some(BackupError { task: task.to_owned(), failed_ms: record.last_started_ms, cause: record.detail.clone() })
         };
         let status = |backup: &BackupReport| BackupStatus {
             name: backup.name.clone(),

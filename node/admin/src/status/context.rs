@@ -260,10 +260,7 @@ impl AdminContext {
         self.inner
             .components
             .mesh
-            .until(|peers| {
-                self.unavailable_partitions(&self.layouts(), &self.connected_nodes(peers))
-                    .is_none()
-            })
+            .until(|peers| self.unavailable_partitions(&self.layouts(), &self.connected_nodes(peers)).is_none())
             .await;
     }
 
@@ -289,9 +286,7 @@ impl AdminContext {
         let (mounted, data_dir) = (self.inner.mounted, components.data_dir.clone());
         let check = move || (mounted.warning(&data_dir), descriptors::warning());
         let (mount, descriptors) = tokio::task::spawn_blocking(check).await.unwrap_or_default();
-        let duplicate = membership
-            .duplicate()
-            .map(|other| duplicate_node_warning(&other, &membership.own_contact()));
+        let duplicate = membership.duplicate().map(|other| duplicate_node_warning(&other, &membership.own_contact()));
         let clock = clock::warning(coordinator.replica.dates().trust, components.env.clock.wall_us());
         let mut problems = settings::problems(self);
         problems.extend(duplicate);
@@ -371,9 +366,7 @@ impl AdminContext {
         let offline_nodes = unavailable.missing.iter().filter_map(|node| member(&snapshot, *node));
         Some(Stuck {
             partitions: unavailable.partitions as u64,
-            of: snapshot
-                .newest_layout()
-                .map_or(0, |newest| newest.assignment.len() as u64),
+            of: snapshot.newest_layout().map_or(0, |newest| newest.assignment.len() as u64),
             offline: offline_nodes.map(NodeName::of).collect(),
         })
     }

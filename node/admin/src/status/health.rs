@@ -105,13 +105,7 @@ pub(crate) fn redundancy(
     newest: LayoutVersion,
     is_storage_offline: bool,
 ) -> RedundancyReport {
-    let Some(Survey {
-        started,
-        started_ms,
-        redundancy,
-        ..
-    }) = survey
-    else {
+    let Some(Survey { started, started_ms, redundancy, .. }) = survey else {
         return RedundancyReport {
             state: RedundancyState::Unknown,
             queried_ms: None,
@@ -192,10 +186,7 @@ impl Quorums {
         for (rows, blocks) in newest_layout.flat_map(|newest| newest.row_partitions().zip(newest.block_partitions())) {
             // The block partition can still need an older layout than the row partition, so use the view that covers
             // both.
-            let view = View {
-                lo: knowledge.view(rows).lo.min(knowledge.view(blocks).lo),
-                ..knowledge.view(rows)
-            };
+            let view = View { lo: knowledge.view(rows).lo.min(knowledge.view(blocks).lo), ..knowledge.view(rows) };
             let set = knowledge.replica_sets::<NodeRules>(rows, view);
             match sets.binary_search_by(|(other_set, _)| other_set.cmp(&set)) {
                 Ok(index) => sets[index].1 += 1,
@@ -208,10 +199,7 @@ impl Quorums {
     /// Finds the partitions that have no quorum among the connected nodes, if there are any.
     pub(crate) fn find_unavailable(&self, is_connected: impl Fn(NodeId) -> bool) -> Option<UnavailablePartitions> {
         let vote = |node| if is_connected(node) { Vote::Yes } else { Vote::No };
-        let mut unavailable = UnavailablePartitions {
-            partitions: 0,
-            missing: BTreeSet::new(),
-        };
+        let mut unavailable = UnavailablePartitions { partitions: 0, missing: BTreeSet::new() };
         for (set, partitions) in &self.0 {
             if set.verdict(vote) != Verdict::Reached {
                 unavailable.partitions += partitions;
@@ -232,10 +220,7 @@ mod tests {
     use super::*;
 
     fn quorums(nodes: u64, replication_factor: u8) -> Quorums {
-        let member = |id| Member {
-            id: NodeId(id),
-            ..Member::storage([0; 32], [0; 16], format!("zone-{id}"), 1 << 40)
-        };
+        let member = |id| Member { id: NodeId(id), ..Member::storage([0; 32], [0; 16], format!("zone-{id}"), 1 << 40) };
         let layout = initial((1..=nodes).map(member).collect(), replication_factor, 64);
         Quorums::of(&Knowledge::of(layout.unwrap()))
     }
@@ -253,10 +238,7 @@ mod tests {
     #[test]
     fn offline_gateway_does_not_affect_redundancy() {
         let member = |id: u8| Member::storage([id; 32], [id; 16], format!("zone-{id}"), 1 << 40);
-        let gateway = Member {
-            role: Role::Gateway,
-            ..member(3)
-        };
+        let gateway = Member { role: Role::Gateway, ..member(3) };
         let layout = initial(vec![member(1), member(2), gateway], 2, 8).unwrap();
         let knowledge = Knowledge::of(layout);
         let is_offline_without =
@@ -282,12 +264,7 @@ mod tests {
     #[test]
     fn full_redundancy_requires_a_current_survey() {
         let report_for = |survey: &Survey, now_s, newest, is_storage_offline| {
-            redundancy(
-                Some(survey),
-                Duration::from_secs(now_s),
-                LayoutVersion(newest),
-                is_storage_offline,
-            )
+            redundancy(Some(survey), Duration::from_secs(now_s), LayoutVersion(newest), is_storage_offline)
         };
         let full = survey(Vec::new());
         let report = report_for(&full, 110, 2, false);
@@ -297,14 +274,8 @@ mod tests {
             assert_eq!((report.state, report.full_until_ms), (RedundancyState::Unknown, None));
         }
         let without_survey = redundancy(None, Duration::from_secs(1), LayoutVersion(2), false);
-        assert_eq!(
-            (without_survey.state, without_survey.queried_ms),
-            (RedundancyState::Unknown, None)
-        );
-        assert_eq!(
-            report_for(&survey(vec![syncing(1, None)]), 110, 2, true).state,
-            RedundancyState::Lacking
-        );
+        assert_eq!((without_survey.state, without_survey.queried_ms), (RedundancyState::Unknown, None));
+        assert_eq!(report_for(&survey(vec![syncing(1, None)]), 110, 2, true).state, RedundancyState::Lacking);
     }
 
     fn syncing(node: u64, left_s: Option<u64>) -> MissingCopies {
@@ -312,10 +283,7 @@ mod tests {
             node: NodeId(node),
             partitions: 4,
             why: Reason::Syncing,
-            missing: Missing {
-                at_least: Amount::block(10),
-                ..Missing::default()
-            },
+            missing: Missing { at_least: Amount::block(10), ..Missing::default() },
             left_s,
         }
     }

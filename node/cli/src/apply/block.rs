@@ -11,10 +11,7 @@ use super::plan::CurrentState;
 /// Parses `true` for all settings, `false` for none, or the names of some.
 pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PublicAccessBlock>, D::Error> {
     #[derive(Deserialize)]
-    #[serde(
-        untagged,
-        expecting = "expected true, false or a list such as [\"IgnorePublicAcls\"]"
-    )]
+    #[serde(untagged, expecting = "expected true, false or a list such as [\"IgnorePublicAcls\"]")]
     enum Declared {
         All(bool),
         Named(Vec<String>),

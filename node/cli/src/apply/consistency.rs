@@ -14,9 +14,8 @@ pub(super) fn content_addressing(
     documents: Option<&DeclaredDocuments>,
     existing: Option<&BucketSummary>,
 ) -> Result<Option<ContentAddressing>, String> {
-    let declared_addressing = (declared.content_addressed == Some(true)).then_some(ContentAddressing {
-        allow_delete: declared.allow_delete == Some(true),
-    });
+    let declared_addressing = (declared.content_addressed == Some(true))
+        .then_some(ContentAddressing { allow_delete: declared.allow_delete == Some(true) });
     let addressing = existing.map_or(declared_addressing, |existing| existing.content_addressing);
     let immutable_error = |setting: &str, value: bool| {
         format!(

@@ -49,11 +49,8 @@ pub(super) async fn omit(
     };
     let declared_keys = declared.key.clone();
     let omitted: Vec<DeclaredKey> = declared.key.extract_if(.., is_omitted).collect();
-    let omission = Omission {
-        ids: omitted.iter().filter_map(|key| key.id.clone()).collect(),
-        keys: omitted,
-        declared_keys,
-    };
+    let omission =
+        Omission { ids: omitted.iter().filter_map(|key| key.id.clone()).collect(), keys: omitted, declared_keys };
     for bucket in &mut declared.bucket {
         for grantees in [&mut bucket.read, &mut bucket.write].into_iter().flatten() {
             grantees.retain(|grantee| !omission.ids.contains(grantee));
@@ -66,11 +63,7 @@ pub(super) async fn omit(
     }
     // A later key with the same name must not be trusted instead.
     let global_keys = omission.keys.iter().filter(|key| key.bucket.is_none());
-    let names = global_keys
-        .map(DeclaredKey::name_in_cluster)
-        .chain(&omission.ids)
-        .cloned()
-        .collect();
+    let names = global_keys.map(DeclaredKey::name_in_cluster).chain(&omission.ids).cloned().collect();
     for role in &mut declared.role {
         role.remove_principals(&names);
     }
@@ -159,10 +152,7 @@ async fn find_deleted(
 
 /// Whether an ID that no existing key or role has belongs to a deleted one.
 pub(crate) async fn is_deleted(id: &str, node: &mut Client) -> Result<bool, ClientError> {
-    let check = ImportCheck {
-        id: id.to_owned(),
-        secret: PROBE_SECRET.to_owned(),
-    };
+    let check = ImportCheck { id: id.to_owned(), secret: PROBE_SECRET.to_owned() };
     let result: Result<ImportState, ClientError> = node.post("/v1/keys/import/check", &check).await;
     match result {
         Err(ClientError::Refused(error)) if error.status == StatusCode::CONFLICT => Ok(true),

@@ -30,9 +30,7 @@ impl fmt::Display for Edit {
                 if let Some(creates) = permissions.creates_buckets {
                     write!(f, ", creates buckets: {}", yes_or_no(creates))?;
                 }
-                permissions
-                    .operator
-                    .map_or(Ok(()), |operator| write!(f, ", operator: {}", yes_or_no(operator)))
+                permissions.operator.map_or(Ok(()), |operator| write!(f, ", operator: {}", yes_or_no(operator)))
             }
             Edit::Federation(edit) => write!(f, "{edit}"),
             Edit::SaveSecret(id, _) => write!(f, "~ key {id}, generated secret"),
@@ -75,11 +73,7 @@ impl fmt::Display for Edit {
             Edit::Versioning(bucket, edit) => match *edit {
                 VersioningEdit::Status(status) => write!(f, "~ bucket {bucket}: versioning {status}"),
                 VersioningEdit::EnableLock(lock) => {
-                    write!(
-                        f,
-                        "+ bucket {bucket}: Object Lock and versioning (permanent), {}",
-                        retention(lock)
-                    )
+                    write!(f, "+ bucket {bucket}: Object Lock and versioning (permanent), {}", retention(lock))
                 }
                 VersioningEdit::Retention(lock) => write!(f, "~ bucket {bucket}: {}", retention(lock)),
             },
@@ -87,9 +81,7 @@ impl fmt::Display for Edit {
                 write!(f, "~ node {node:.16}")?;
                 zone.iter().try_for_each(|zone| write!(f, ", zone {zone}"))?;
                 match role {
-                    Some(Role::Storage {
-                        capacity_bytes: capacity_bytes @ 1..,
-                    }) => {
+                    Some(Role::Storage { capacity_bytes: capacity_bytes @ 1.. }) => {
                         write!(f, ", capacity {}", trellis_env::size::format_bytes(*capacity_bytes))?;
                     }
                     Some(Role::Gateway) => write!(f, ", gateway")?,
@@ -97,17 +89,11 @@ impl fmt::Display for Edit {
                 }
                 tags.iter().try_for_each(|tags| write!(f, ", tags {}", tags.join(" ")))
             }
-            Edit::Stage(Change::Config {
-                replication_factor,
-                zone_redundancy,
-                ..
-            }) => {
+            Edit::Stage(Change::Config { replication_factor, zone_redundancy, .. }) => {
                 write!(f, "~ layout")?;
                 let factor = replication_factor.iter();
                 factor.clone().try_for_each(|factor| write!(f, ", {factor} replicas"))?;
-                zone_redundancy
-                    .iter()
-                    .try_for_each(|zones| write!(f, ", zone redundancy {zones}"))
+                zone_redundancy.iter().try_for_each(|zones| write!(f, ", zone redundancy {zones}"))
             }
             Edit::SetRedundancy(bucket, redundancy) => write!(f, "~ bucket {bucket}: redundancy {redundancy}"),
             Edit::StageShares(changes) => write!(f, "~ layout, {}", share_changes(changes).join(", ")),

@@ -46,17 +46,13 @@ pub(super) fn plan(
     };
     changed.retain(|kind, document| must_write(*kind, document) || text(document).as_deref() != stored(*kind));
 
-    let policy = declared_documents
-        .get(&Kind::Policy)
-        .map_or_else(|| stored(Kind::Policy).map(str::to_owned), text);
+    let policy = declared_documents.get(&Kind::Policy).map_or_else(|| stored(Kind::Policy).map(str::to_owned), text);
     let public_through = exposure(&bucket.name, [(Kind::Policy.setting(), policy)].into())?;
     let sets_public_policy = changed.contains_key(&Kind::Policy) && public_through.contains(&PublicThrough::Policy);
     if sets_public_policy && stored_documents.rejects_public_policies {
-        return Err(
-            "the policy is public, but the bucket blocks public policies; remove the block with \
+        return Err("the policy is public, but the bucket blocks public policies; remove the block with \
                     `aws s3api delete-public-access-block`"
-                .to_owned(),
-        );
+            .to_owned());
     }
     let change = Documents::from_fn(|kind| changed.get(&kind).map(|document| text(document).unwrap_or_default()));
     if serde_json::to_vec(&change).is_ok_and(|body| body.len() as u64 > BODY_MAX_BYTES) {
@@ -64,10 +60,7 @@ pub(super) fn plan(
             "the changed documents exceed {BODY_MAX_BYTES} bytes; set the largest one with an S3 client instead"
         ));
     }
-    Ok(DocumentPlan {
-        change: (!changed.is_empty()).then_some(change),
-        public_through,
-    })
+    Ok(DocumentPlan { change: (!changed.is_empty()).then_some(change), public_through })
 }
 
 /// Whether the stored policy matches the declared one. A policy's key names are resolved to key IDs when it is set, so
@@ -110,11 +103,7 @@ fn principals(
 
 fn check_source_buckets(policy: &Document, declared: &DeclaredState, current: &CurrentState) -> Result<(), String> {
     let declared_aliases = declared.bucket.iter().flat_map(|bucket| &bucket.aliases);
-    let mut aliases = current
-        .buckets
-        .iter()
-        .flat_map(|bucket| &bucket.aliases)
-        .chain(declared_aliases);
+    let mut aliases = current.buckets.iter().flat_map(|bucket| &bucket.aliases).chain(declared_aliases);
     match aliases.find(|alias| policy.source_buckets.contains(*alias)) {
         Some(alias) => Err(format!(
             "the policy uses the alias {alias} in s3:x-amz-copy-source; use the name that the bucket was created with"
@@ -138,8 +127,6 @@ pub(super) fn bucket_with(name: &str, documents: &SettingsChange) -> Result<(Buc
         owner: AccessKey(String::new()),
         grants: Default::default(),
     };
-    let settings = Settings::default()
-        .changed(documents)
-        .ok_or("the documents are too large")?;
+    let settings = Settings::default().changed(documents).ok_or("the documents are too large")?;
     Ok((bucket, settings))
 }

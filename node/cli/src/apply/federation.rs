@@ -224,29 +224,15 @@ pub(super) fn plan(
     current: &CurrentState,
 ) -> Result<Vec<FederationEdit>, PlanError> {
     check_unique("provider", declared.provider.iter().map(|provider| &provider.name))?;
-    let arns: Vec<String> = (declared
-        .provider
-        .iter()
-        .map(|provider| arn::of_provider(&provider.issuer)))
-    .collect();
+    let arns: Vec<String> = (declared.provider.iter().map(|provider| arn::of_provider(&provider.issuer))).collect();
     check_unique("the provider", arns.iter())?;
     let mut edits = Vec::new();
     for provider in &declared.provider {
         let user = format!("provider {}", provider.name);
         for group in provider.groups.iter().flat_map(BTreeMap::values) {
-            check_groups(
-                &user,
-                Some(&group.iter().cloned().collect()),
-                declared,
-                &current.policies,
-            )?;
+            check_groups(&user, Some(&group.iter().cloned().collect()), declared, &current.policies)?;
         }
-        let overlay = inputs
-            .federation
-            .providers
-            .get(&provider.name)
-            .cloned()
-            .unwrap_or_default();
+        let overlay = inputs.federation.providers.get(&provider.name).cloned().unwrap_or_default();
         let edit = plan_provider(provider, overlay, &current.federation);
         edits.extend(edit.map_err(|problem| rejected(format!("{user}: {problem}")))?);
     }
@@ -265,14 +251,8 @@ fn plan_provider(
 ) -> Result<Option<FederationEdit>, String> {
     let DeclaredProvider { name, issuer, .. } = provider;
     let arn = arn::of_provider(issuer);
-    let mut related = current
-        .providers
-        .iter()
-        .filter(|other| other.name == *name || other.arn == arn);
-    if let Some(other) = related
-        .clone()
-        .find(|other| other.name != *name || other.settings.issuer != *issuer)
-    {
+    let mut related = current.providers.iter().filter(|other| other.name == *name || other.arn == arn);
+    if let Some(other) = related.clone().find(|other| other.name != *name || other.settings.issuer != *issuer) {
         return Err(format!(
             "the provider {} exists with the issuer {}, and neither can be changed; use both, or remove it with `trellis \
              provider remove`",
@@ -299,12 +279,7 @@ fn plan_role(
     declared: &DeclaredState,
     current: &CurrentState,
 ) -> Result<Option<FederationEdit>, String> {
-    let trust_policy = inputs
-        .federation
-        .trust_policies
-        .get(&role.name)
-        .cloned()
-        .unwrap_or_default();
+    let trust_policy = inputs.federation.trust_policies.get(&role.name).cloned().unwrap_or_default();
     // With another ID, the role would escape a `Deny` that has this one.
     let required_id = role.id.as_ref().filter(|id| inputs.has_id_in_policy(id));
     let mut change = RoleChange {
@@ -316,39 +291,23 @@ fn plan_role(
     };
     let request = role::new_role(role.name.clone(), change.clone());
     request.validate()?;
-    let imported = role
-        .id
-        .clone()
-        .map(|id| ImportedRole::new(id, request.clone()))
-        .transpose()?;
+    let imported = role.id.clone().map(|id| ImportedRole::new(id, request.clone())).transpose()?;
     let keys = resolve_keys(&trust_policy, declared, &current.keys)?;
     let Some(existing) = current.federation.roles.iter().find(|other| other.name == role.name) else {
-        return match current
-            .keys
-            .iter()
-            .any(|key| key.id == role.name || key.has_global_name(&role.name))
-        {
+        return match current.keys.iter().any(|key| key.id == role.name || key.has_global_name(&role.name)) {
             true => Err("an access key has that name; choose another name".to_owned()),
             false => Ok(Some(match imported {
-                Some(request) => FederationEdit::ImportRole {
-                    request,
-                    requires_id: required_id.is_some(),
-                },
+                Some(request) => FederationEdit::ImportRole { request, requires_id: required_id.is_some() },
                 None => FederationEdit::CreateRole(request),
             })),
         };
     };
     if let Some(id) = required_id.filter(|id| **id != existing.id) {
-        return Err(format!(
-            "its ID is {}, but a policy has the declared one; replace {id} everywhere",
-            existing.id
-        ));
+        return Err(format!("its ID is {}, but a policy has the declared one; replace {id} everywhere", existing.id));
     }
     // The same text must be set again if a name in it now refers to another key.
     (change.trust_policy).take_if(|text| is_same_json(text, &existing.trust_policy) && keys == existing.trusted_keys);
-    change
-        .max_duration_s
-        .take_if(|seconds| *seconds == existing.max_duration_s);
+    change.max_duration_s.take_if(|seconds| *seconds == existing.max_duration_s);
     change.creates_buckets.take_if(|flag| *flag == existing.creates_buckets);
     change.operator.take_if(|flag| *flag == existing.operator);
     let differences = selected([
@@ -422,10 +381,7 @@ async fn import_role(node: &mut Client, request: &ImportedRole, requires_id: boo
                 return Err(ClientError::Refused(error));
             }
             let role: Role = node.post("/v1/roles", &request.role).await?;
-            note(format!(
-                "warning: the role {} has the ID {} instead of {}",
-                role.name, role.id, request.id
-            ));
+            note(format!("warning: the role {} has the ID {} instead of {}", role.name, role.id, request.id));
             Ok(role)
         }
         result => result,
@@ -440,10 +396,7 @@ impl fmt::Display for FederationEdit {
                 write!(f, "~ provider {name}: {}", differences.join(", "))
             }
             FederationEdit::CreateRole(new)
-            | FederationEdit::ImportRole {
-                request: ImportedRole { role: new, .. },
-                ..
-            } => {
+            | FederationEdit::ImportRole { request: ImportedRole { role: new, .. }, .. } => {
                 write!(f, "+ role {}{}", new.name, if new.operator { ", operator" } else { "" })
             }
             FederationEdit::ChangeRole(name, _, differences) => write!(f, "~ role {name}: {}", differences.join(", ")),

@@ -58,11 +58,7 @@ impl DeclaredState {
         literals::check(&text)?;
         declared.key.extend(declared.role.iter().map(DeclaredRole::as_key));
         for key in &mut declared.key {
-            if let Some(id) = key
-                .id
-                .clone()
-                .filter(|_| declared.identify_keys_by_id || key.bucket.is_some())
-            {
+            if let Some(id) = key.id.clone().filter(|_| declared.identify_keys_by_id || key.bucket.is_some()) {
                 key.stored_name = Some(std::mem::replace(&mut key.name, id));
             }
         }
@@ -282,10 +278,7 @@ pub(super) struct DeclaredNode {
 
 /// A size with a unit, or a number of bytes.
 #[derive(Deserialize)]
-#[serde(
-    untagged,
-    expecting = "a size is a number and a unit in quotes, such as \"500GB\" or \"1.5TiB\""
-)]
+#[serde(untagged, expecting = "a size is a number and a unit in quotes, such as \"500GB\" or \"1.5TiB\"")]
 enum Size {
     Bytes(u64),
     Text(String),

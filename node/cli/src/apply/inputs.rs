@@ -41,9 +41,7 @@ impl Inputs {
         };
         for key in &declared.key {
             let new_key = credentials(key, directory).map_err(|problem| format!("key {}: {problem}", key.name))?;
-            inputs
-                .credentials
-                .extend(new_key.map(|new_key| (key.name.clone(), new_key)));
+            inputs.credentials.extend(new_key.map(|new_key| (key.name.clone(), new_key)));
         }
         for bucket in &declared.bucket {
             let parsed =
@@ -57,10 +55,7 @@ impl Inputs {
 
     /// Whether a policy of any kind contains this ID, in any case.
     pub(super) fn has_id_in_policy(&self, id: &str) -> bool {
-        let of_buckets = self
-            .documents
-            .values()
-            .filter_map(|documents| documents.get(&Kind::Policy)?.as_ref());
+        let of_buckets = self.documents.values().filter_map(|documents| documents.get(&Kind::Policy)?.as_ref());
         let mut texts = (of_buckets.map(|policy| policy.text.clone()))
             .chain(self.policies.texts())
             .chain(self.federation.trust_policies.values().cloned());
@@ -75,15 +70,12 @@ fn credentials(key: &DeclaredKey, directory: &Path) -> Result<Option<NewKey>, St
         (Some(id), None, true) => (id, random_secret()?),
         _ => {
             return Err(
-                "specify both `id` and `secret_file`, or `id` and `generate_secret`, or none of them".to_owned(),
+                "specify both `id` and `secret_file`, or `id` and `generate_secret`, or none of them".to_owned()
             );
         }
     };
     check_key_id(id)?;
-    Ok(Some(NewKey {
-        id: AccessKey(id.clone()),
-        secret: Secret(secret),
-    }))
+    Ok(Some(NewKey { id: AccessKey(id.clone()), secret: Secret(secret) }))
 }
 
 fn read_secret(file: &Path) -> Result<String, String> {
@@ -131,10 +123,7 @@ fn documents(bucket: &DeclaredBucket, directory: &Path) -> Result<DeclaredDocume
         };
         let name = bucket_name(&bucket.name).map_err(|error| error.to_string())?;
         // The generated IDs of lifecycle rules depend on the text, and must not depend on its line endings.
-        let parse = |text: String| {
-            kind.parse(&name, &text.replace("\r\n", "\n"))
-                .map_err(|error| error.message)
-        };
+        let parse = |text: String| kind.parse(&name, &text.replace("\r\n", "\n")).map_err(|error| error.message);
         let document = text.and_then(parse).map_err(|problem| format!("{origin}: {problem}"))?;
         parsed_documents.insert(kind, Some(document));
     }

@@ -50,13 +50,7 @@ pub(super) struct CurrentKeys {
 /// One step of a plan. A key is given by its ID, or by its name if the plan creates it without a declared ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KeyEdit {
-    ImportForBucket {
-        id: String,
-        secret: Secret,
-        name: String,
-        bucket: String,
-        independent: bool,
-    },
+    ImportForBucket { id: String, secret: Secret, name: String, bucket: String, independent: bool },
     Disable(String),
     SetExpiry(String, Option<u64>),
     SetRate(String, Rate),
@@ -67,18 +61,14 @@ impl<'de> Deserialize<'de> for DeclaredExpiry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let value = toml::Value::deserialize(deserializer)?;
         let text = value.as_str().map(str::to_owned);
-        let text = text
-            .or_else(|| value.as_datetime().map(ToString::to_string))
-            .unwrap_or_default();
+        let text = text.or_else(|| value.as_datetime().map(ToString::to_string)).unwrap_or_default();
         if text == "never" {
             return Ok(DeclaredExpiry(None));
         }
         let time = OffsetDateTime::parse(&text, &Rfc3339).ok();
         let time_ms = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
         let expected = "expected \"never\", or a time with its zone, such as 2030-01-31T00:00:00Z";
-        Ok(DeclaredExpiry(Some(
-            time_ms.ok_or_else(|| de::Error::custom(expected))?,
-        )))
+        Ok(DeclaredExpiry(Some(time_ms.ok_or_else(|| de::Error::custom(expected))?)))
     }
 }
 
@@ -116,22 +106,15 @@ pub(super) fn plan(declared: &DeclaredKey, current: &CurrentState) -> Result<Vec
         )));
     }
     let id = find_existing(declared, &current.keys)?.map(|existing| &existing.id);
-    let report = current
-        .key_state
-        .reports
-        .iter()
-        .find(|report| Some(&report.key.id) == id);
+    let report = current.key_state.reports.iter().find(|report| Some(&report.key.id) == id);
     let report = report.cloned().unwrap_or_default();
     let key = || id.or(declared.id.as_ref()).unwrap_or(&declared.name).clone();
     let expiry = declared.expires.filter(|expiry| expiry.0 != report.key.ends_ms);
-    let rate = declared
-        .rate
-        .map(|DeclaredRate { requests, bytes }| Rate { requests, bytes });
+    let rate = declared.rate.map(|DeclaredRate { requests, bytes }| Rate { requests, bytes });
     let edits = [
         (declared.disabled.is_some() && !report.disabled).then(|| KeyEdit::Disable(key())),
         expiry.map(|expiry| KeyEdit::SetExpiry(key(), expiry.0)),
-        rate.filter(|rate| *rate != report.key.rate)
-            .map(|rate| KeyEdit::SetRate(key(), rate)),
+        rate.filter(|rate| *rate != report.key.rate).map(|rate| KeyEdit::SetRate(key(), rate)),
     ];
     Ok(edits.into_iter().flatten().collect())
 }
@@ -182,20 +165,8 @@ impl KeyEdit {
     pub(super) async fn execute(&self, node: &mut Client) -> Result<(), ClientError> {
         let route = |key: &str, action: &str| format!("/v1/keys/{}/{action}", url_encode(key));
         let _: Value = match self.clone() {
-            KeyEdit::ImportForBucket {
-                id,
-                secret,
-                name,
-                bucket,
-                independent,
-            } => {
-                let request = ImportedBucketKey {
-                    id,
-                    secret: secret.0,
-                    name,
-                    bucket,
-                    independent,
-                };
+            KeyEdit::ImportForBucket { id, secret, name, bucket, independent } => {
+                let request = ImportedBucketKey { id, secret: secret.0, name, bucket, independent };
                 node.post("/v1/keys/import/bucket", &request).await?
             }
             KeyEdit::Disable(key) => node.post(&route(&key, "disable"), &()).await?,
@@ -220,12 +191,7 @@ impl fmt::Display for KeyEdit {
             KeyEdit::SetExpiry(key, None) => write!(f, "~ key {key}, never expires"),
             KeyEdit::SetExpiry(key, Some(time_ms)) => write!(f, "~ key {key}, expires {}", utc_time(*time_ms)),
             KeyEdit::SetRate(key, rate) => {
-                write!(
-                    f,
-                    "~ key {key}, requests: {}, bytes: {}",
-                    limit(rate.requests),
-                    limit(rate.bytes)
-                )
+                write!(f, "~ key {key}, requests: {}, bytes: {}", limit(rate.requests), limit(rate.bytes))
             }
             KeyEdit::CreateEncryptionKey(name) => write!(f, "+ encryption key {name}"),
         }

@@ -21,9 +21,7 @@ pub(super) fn plan(
         return plan_creation(declared, credentials, current);
     };
     let permissions = NewKeyRights {
-        creates_buckets: declared
-            .create_buckets
-            .filter(|declared| *declared != key.creates_buckets),
+        creates_buckets: declared.create_buckets.filter(|declared| *declared != key.creates_buckets),
         operator: declared.operator.filter(|declared| *declared != key.operator),
     };
     let changes_permissions = permissions.creates_buckets.is_some() || permissions.operator.is_some();
@@ -90,10 +88,7 @@ fn plan_creation(
         let import = Edit::ImportKey(id.0, secret, request);
         return Ok([import].into_iter().chain(save).collect());
     };
-    let permissions = NewKeyRights {
-        creates_buckets: Some(request.creates_buckets),
-        operator: Some(request.operator),
-    };
+    let permissions = NewKeyRights { creates_buckets: Some(request.creates_buckets), operator: Some(request.operator) };
     let permissions = (request.creates_buckets || request.operator).then(|| Edit::ChangeKey(id.0.clone(), permissions));
     let import = Edit::Key(KeyEdit::ImportForBucket {
         id: id.0,
@@ -114,25 +109,16 @@ fn find_by_id<'k>(
     let Some(key) = keys.iter().find(|key| declared.id.as_ref() == Some(&key.id)) else {
         return Ok(None);
     };
-    let full_name = declared
-        .bucket
-        .as_ref()
-        .map_or_else(|| name.to_owned(), |bucket| format!("{bucket}/{name}"));
+    let full_name = declared.bucket.as_ref().map_or_else(|| name.to_owned(), |bucket| format!("{bucket}/{name}"));
     let existing_name = key.qualified_name.as_ref().unwrap_or(&key.name);
     let problem = if *existing_name != full_name {
         format!("has the name {existing_name:?}; use that name")
     } else if key.parent.is_some() != (declared.bucket.is_some() && !declared.independent) {
-        format!(
-            "is {}; correct `independent`",
-            if key.parent.is_some() { "a child" } else { "independent" }
-        )
+        format!("is {}; correct `independent`", if key.parent.is_some() { "a child" } else { "independent" })
     } else {
         return Ok(Some(key));
     };
-    Err(rejected(format!(
-        "key {name}: the existing key with the ID {} {problem}, or choose another ID",
-        key.id
-    )))
+    Err(rejected(format!("key {name}: the existing key with the ID {} {problem}, or choose another ID", key.id)))
 }
 
 /// The existing key that a `[[key]]` describes.

@@ -54,12 +54,7 @@ fn check_value<'t>(text: &str, path: &mut Vec<&'t str>, value: &'t Spanned<DeVal
         DeValue::Datetime(time) => misread_error(time.to_string()),
     };
     problem.map_or(Ok(()), |problem| {
-        let line = text
-            .bytes()
-            .take(value.span().start)
-            .filter(|byte| *byte == b'\n')
-            .count()
-            + 1;
+        let line = text.bytes().take(value.span().start).filter(|byte| *byte == b'\n').count() + 1;
         Err(format!("line {line}: {} {problem}", path.join(".")))
     })
 }
@@ -89,17 +84,12 @@ mod tests {
     /// The stored text of the bucket's documents.
     fn stored(settings: &str) -> Result<String, String> {
         let declared = DeclaredState::parse(format!("[[bucket]]\nname = 'logs'\nowner = 'a'\n{settings}").as_bytes())?;
-        let documents = Inputs::read(&declared, Path::new(""))?
-            .documents
-            .into_values()
-            .flatten();
+        let documents = Inputs::read(&declared, Path::new(""))?.documents.into_values().flatten();
         Ok(documents.filter_map(|(_, document)| Some(document?.text)).collect())
     }
 
     fn rule(filter: &str, expiration: &str) -> Result<String, String> {
-        stored(&format!(
-            "[[bucket.lifecycle.Rules]]\nStatus = 'Enabled'\nFilter.{filter}\nExpiration.{expiration}"
-        ))
+        stored(&format!("[[bucket.lifecycle.Rules]]\nStatus = 'Enabled'\nFilter.{filter}\nExpiration.{expiration}"))
     }
 
     #[test]
@@ -108,17 +98,7 @@ mod tests {
             let text = rule(&format!("Prefix = {literal}"), "Days = 1").unwrap();
             assert!(text.contains(&format!("<Prefix>{literal}</Prefix>")), "{text}");
         }
-        for literal in [
-            "2024.10",
-            "2024_10",
-            "0x10",
-            "0o17",
-            "+49",
-            "-0",
-            "1e3",
-            "inf",
-            "2024-10-01 10:00:00",
-        ] {
+        for literal in ["2024.10", "2024_10", "0x10", "0o17", "+49", "-0", "1e3", "inf", "2024-10-01 10:00:00"] {
             let error = rule(&format!("Prefix = {literal}"), "Days = 1").unwrap_err();
             let location = format!("line 6: bucket.lifecycle.Rules.Filter.Prefix = {literal} would be read as");
             assert!(error.contains(&location), "{error}");
@@ -128,10 +108,7 @@ mod tests {
     #[test]
     fn numbers_and_times_can_have_any_unambiguous_spelling() {
         let text = rule("ObjectSizeGreaterThan = 1_000_000", "Date = 2040-01-01 00:00:00Z").unwrap();
-        assert!(
-            text.contains(">1000000<") && text.contains(">2040-01-01T00:00:00"),
-            "{text}"
-        );
+        assert!(text.contains(">1000000<") && text.contains(">2040-01-01T00:00:00"), "{text}");
         assert!(rule("Prefix = 'a'", "Days = 1.000").is_err());
         stored("quota = { objects = 1_000_000 }").unwrap();
     }

@@ -87,13 +87,7 @@ pub(super) struct Apply {
 
 impl Apply {
     pub(super) fn run(self) -> CliResult {
-        let Apply {
-            file,
-            diff,
-            for_restore,
-            secrets,
-            admin,
-        } = self;
+        let Apply { file, diff, for_restore, secrets, admin } = self;
         let mut declared = read_file(&file)?;
         if for_restore {
             declared.postpone_rules();
@@ -121,14 +115,8 @@ impl Apply {
             }
             let changes_layout = steps.iter().any(|step| step.layout_change().is_some());
             let needs_layout = |step: &&Edit| matches!(step, Edit::SetRedundancy(_, BucketRedundancy::Coded));
-            let mut executor = Executor {
-                node: &mut node,
-                secrets: &secrets,
-                new_keys: Vec::new(),
-            };
-            executor
-                .execute_all(steps.iter().filter(|step| !needs_layout(step)))
-                .await?;
+            let mut executor = Executor { node: &mut node, secrets: &secrets, new_keys: Vec::new() };
+            executor.execute_all(steps.iter().filter(|step| !needs_layout(step))).await?;
             let node = &mut *executor.node;
             warnings::print_after(node, &steps).await?;
             let layout = if changes_layout {
@@ -136,11 +124,7 @@ impl Apply {
                 // Lowering the factor to the number of nodes is temporary until it is repeated, but a declaration is not.
                 let factor = declared.layout.replication_factor;
                 if factor.is_some_and(|factor| factor < preview.desired_replication_factor) {
-                    let change = Change::Config {
-                        replication_factor: factor,
-                        zone_redundancy: None,
-                        offline: None,
-                    };
+                    let change = Change::Config { replication_factor: factor, zone_redundancy: None, offline: None };
                     let _: StagedReport = node.post("/v1/layout/staged", &change).await?;
                     preview = apply_layout(node).await?;
                 }
@@ -151,11 +135,7 @@ impl Apply {
             executor.execute_all(steps.iter().filter(needs_layout)).await?;
             let new_keys = executor.new_keys;
             let secrets = (!new_keys.is_empty()).then(|| secrets.to_string_lossy().into_owned());
-            print_steps(
-                &admin,
-                &steps,
-                json!({ "new_keys": new_keys, "secrets": secrets, "layout": layout }),
-            )
+            print_steps(&admin, &steps, json!({ "new_keys": new_keys, "secrets": secrets, "layout": layout }))
         })
     }
 }
@@ -172,9 +152,7 @@ async fn read_current_state(
     inputs: &Inputs,
 ) -> Result<CurrentState, ClientError> {
     let buckets: Vec<ListedBucket> = node.get("/v1/buckets").await?;
-    let coded = buckets
-        .iter()
-        .filter(|bucket| bucket.redundancy == BucketRedundancy::Coded);
+    let coded = buckets.iter().filter(|bucket| bucket.redundancy == BucketRedundancy::Coded);
     let mut current = CurrentState {
         keys: node.get("/v1/keys").await?,
         coded_buckets: coded.map(|bucket| bucket.summary.name.clone()).collect(),
@@ -224,10 +202,7 @@ async fn check(
     current: &CurrentState,
     secrets: &Path,
 ) -> CliResult {
-    if steps
-        .iter()
-        .any(|step| matches!(step, Edit::CreateKey(_) | Edit::SaveSecret(..)))
-    {
+    if steps.iter().any(|step| matches!(step, Edit::CreateKey(_) | Edit::SaveSecret(..))) {
         check_writable(secrets).map_err(secrets_error(secrets))?;
     }
     shares::preview(node, steps, current).await?;
@@ -293,9 +268,7 @@ impl Executor<'_> {
             Edit::BlockPublicAccess(bucket, settings) => block::write(node, bucket, *settings).await?,
             Edit::ImportKey(id, secret, key) => {
                 let (id, secret, key) = (id.clone(), secret.0.clone(), key.clone());
-                let _: Value = node
-                    .post("/v1/keys/import", &NewImportedKey { id, secret, key })
-                    .await?;
+                let _: Value = node.post("/v1/keys/import", &NewImportedKey { id, secret, key }).await?;
             }
             Edit::ImportSecret(id, secret) => {
                 let (path, secret) = (format!("/v1/keys/{}/import-secret", url_encode(id)), secret.0.clone());
@@ -305,9 +278,7 @@ impl Executor<'_> {
                 let _: Value = node.post(&format!("/v1/buckets/{bucket}/documents"), documents).await?;
             }
             Edit::ChangeKey(id, permissions) => {
-                let _: Value = node
-                    .post(&format!("/v1/keys/{}/rights", url_encode(id)), permissions)
-                    .await?;
+                let _: Value = node.post(&format!("/v1/keys/{}/rights", url_encode(id)), permissions).await?;
             }
             Edit::Federation(edit) => edit.execute(node).await?,
             Edit::Policy(edit) => edit.execute(node).await?,
@@ -354,10 +325,7 @@ async fn apply_layout(node: &mut Client) -> Result<Preview, ClientError> {
         Ok(preview) => preview,
         Err(error) => return Err(revert(node, error).await),
     };
-    let preconditions = layout::Apply {
-        version: Some(preview.version),
-        hash: Some(preview.hash.clone()),
-    };
+    let preconditions = layout::Apply { version: Some(preview.version), hash: Some(preview.hash.clone()) };
     let applied: Result<Applied, ClientError> = node.post("/v1/layout/apply", &preconditions).await;
     match applied {
         Ok(_) => Ok(preview),
@@ -374,23 +342,14 @@ async fn revert(node: &mut Client, error: ClientError) -> ClientError {
 }
 
 fn append(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new()
-        .create(true)
-        .append(true)
-        .mode(SECRET_MODE)
-        .open(path)?;
+    let mut file = OpenOptions::new().create(true).append(true).mode(SECRET_MODE).open(path)?;
     file.set_permissions(Permissions::from_mode(SECRET_MODE))?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }
 
 fn secrets_error(path: &Path) -> impl FnOnce(io::Error) -> String {
-    move |error| {
-        format!(
-            "cannot write secrets to {}: {error}; choose another file with --secrets",
-            path.display()
-        )
-    }
+    move |error| format!("cannot write secrets to {}: {error}; choose another file with --secrets", path.display())
 }
 
 fn print_steps(admin: &AdminArgs, steps: &[Edit], extra_fields: Value) -> CliResult {
@@ -409,9 +368,7 @@ fn print_steps(admin: &AdminArgs, steps: &[Edit], extra_fields: Value) -> CliRes
         print_line(format!("\nThe secrets of new keys are in {}.", quoted(Path::new(path))));
     }
     if let Some(version) = extra_fields["layout"].as_u64() {
-        print_line(format!(
-            "\nLayout {version} is applied. Follow the data migration with `trellis layout show`."
-        ));
+        print_line(format!("\nLayout {version} is applied. Follow the data migration with `trellis layout show`."));
     }
     Ok(())
 }

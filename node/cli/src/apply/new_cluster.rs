@@ -135,10 +135,7 @@ fn is_untouched(report: &BucketReport, block: PublicAccessBlock) -> bool {
     let bucket = &report.summary;
     is_empty(bucket)
         && report.counts.is_some_and(|counts| counts.items == 0)
-        && report
-            .settings
-            .iter()
-            .all(|name| name == "cors" || name == "public-access-block")
+        && report.settings.iter().all(|name| name == "cors" || name == "public-access-block")
         && PublicAccessBlock::NEW_BUCKET.includes(block)
         && report.redundancy != BucketRedundancy::Coded
         && report.bucket_keys.is_empty()

@@ -28,13 +28,11 @@ pub(super) fn review(
 }
 
 fn check_result(edits: &[FederationEdit], current: &CurrentFederation) -> Result<(), String> {
-    let mut providers: BTreeMap<&str, &ProviderSettings> = (current.providers.iter())
-        .map(|provider| (provider.name.as_str(), &provider.settings))
-        .collect();
+    let mut providers: BTreeMap<&str, &ProviderSettings> =
+        (current.providers.iter()).map(|provider| (provider.name.as_str(), &provider.settings)).collect();
     let previous_providers: Vec<&ProviderSettings> = providers.values().copied().collect();
-    let mut roles: BTreeMap<&str, RoleTrust<'_>> = (current.stored_roles.iter())
-        .map(|role| (role.name.as_str(), role.trust()))
-        .collect();
+    let mut roles: BTreeMap<&str, RoleTrust<'_>> =
+        (current.stored_roles.iter()).map(|role| (role.name.as_str(), role.trust())).collect();
     for edit in edits {
         if let FederationEdit::AddProvider(new) = edit {
             providers.insert(&new.name, &new.settings);
@@ -60,14 +58,9 @@ fn resulting_role<'a>(edit: &'a FederationEdit, current: &'a CurrentFederation) 
     match edit {
         FederationEdit::AddProvider(_) | FederationEdit::ChangeProvider(..) => None,
         FederationEdit::CreateRole(new)
-        | FederationEdit::ImportRole {
-            request: ImportedRole { role: new, .. },
-            ..
-        } => Some(RoleTrust {
-            name: &new.name,
-            trust_policy: &new.trust_policy,
-            operator: new.operator,
-        }),
+        | FederationEdit::ImportRole { request: ImportedRole { role: new, .. }, .. } => {
+            Some(RoleTrust { name: &new.name, trust_policy: &new.trust_policy, operator: new.operator })
+        }
         FederationEdit::ChangeRole(name, change, _) => {
             let stored = stored_role(name, current)?;
             Some(RoleTrust {

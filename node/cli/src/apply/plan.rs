@@ -110,10 +110,7 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
         if declared.role.is_empty() { "key" } else { "key or role" },
         declared.key.iter().map(|key| &key.name),
     )?;
-    check_unique(
-        "the access key ID",
-        declared.key.iter().filter_map(|key| key.id.as_ref()),
-    )?;
+    check_unique("the access key ID", declared.key.iter().filter_map(|key| key.id.as_ref()))?;
     check_unique("bucket", declared.bucket.iter().map(|bucket| &bucket.name))?;
     check_bucket_names(&declared.bucket, &current.buckets)?;
     let definitions = policies::plan_definitions(declared, &inputs.policies, &current.policies)?;
@@ -152,10 +149,7 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
             offline: None,
         }));
     }
-    let nodes = declared
-        .node
-        .iter()
-        .flat_map(|node| find_nodes(&layout.nodes, &node.name));
+    let nodes = declared.node.iter().flat_map(|node| find_nodes(&layout.nodes, &node.name));
     let nodes: Vec<&String> = nodes.map(|node| &node.id).collect();
     for node in &declared.node {
         steps.extend(node_step(node, layout)?);
@@ -169,13 +163,7 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
 fn check_bucket_names(declared: &[DeclaredBucket], existing: &[BucketSummary]) -> Result<(), PlanError> {
     let mut buckets: BTreeMap<&String, &String> = BTreeMap::new();
     for bucket in existing {
-        buckets.extend(
-            bucket
-                .aliases
-                .iter()
-                .chain([&bucket.name])
-                .map(|name| (name, &bucket.name)),
-        );
+        buckets.extend(bucket.aliases.iter().chain([&bucket.name]).map(|name| (name, &bucket.name)));
     }
     for bucket in declared {
         let names = || [&bucket.name].into_iter().chain(&bucket.aliases);
@@ -183,10 +171,7 @@ fn check_bucket_names(declared: &[DeclaredBucket], existing: &[BucketSummary]) -
         bucket_name(&bucket.name).map_err(rejected)?;
         for name in names() {
             alias_name(name).map_err(rejected)?;
-            if let Some(other) = buckets
-                .insert(name, &bucket.name)
-                .filter(|other| **other != bucket.name)
-            {
+            if let Some(other) = buckets.insert(name, &bucket.name).filter(|other| **other != bucket.name) {
                 let (name, bucket) = (name.clone(), other.clone());
                 return Err(PlanError::NameTaken { name, bucket });
             }
@@ -229,10 +214,7 @@ fn resolve_key(
             Ok(key.id.clone())
         }
         [] if is_declared => Ok(reference.to_owned()),
-        [] => Err(PlanError::NoKey {
-            key: reference.to_owned(),
-            bucket: bucket.to_owned(),
-        }),
+        [] => Err(PlanError::NoKey { key: reference.to_owned(), bucket: bucket.to_owned() }),
         _ => Err(PlanError::SeveralKeys(reference.to_owned())),
     }
 }
@@ -285,20 +267,10 @@ fn plan_bucket(
     let name = &bucket.name;
     let existing = current.buckets.iter().find(|found| found.name == *name);
     let key = |reference: &String| {
-        resolve_key(
-            reference,
-            name,
-            existing.map(|existing| existing.id.as_str()),
-            declared,
-            &current.keys,
-        )
+        resolve_key(reference, name, existing.map(|existing| existing.id.as_str()), declared, &current.keys)
     };
     let resolve_all = |reference: &Option<Vec<String>>| {
-        reference
-            .iter()
-            .flatten()
-            .map(key)
-            .collect::<Result<Vec<String>, PlanError>>()
+        reference.iter().flatten().map(key).collect::<Result<Vec<String>, PlanError>>()
     };
     let owner = resolve_key(&bucket.owner, name, None, declared, &current.keys)?;
     let (read, write) = (resolve_all(&bucket.read)?, resolve_all(&bucket.write)?);
@@ -322,12 +294,8 @@ fn plan_bucket(
             });
         }
     }
-    let writes = |key: &String| {
-        permissions
-            .iter()
-            .find(|permission| permission.key == *key)
-            .map(|permission| permission.writes)
-    };
+    let writes =
+        |key: &String| permissions.iter().find(|permission| permission.key == *key).map(|permission| permission.writes);
     for key in write.iter().filter(|key| **key != owner && writes(key) != Some(true)) {
         change(key, RightChange::AllowWrite);
     }
@@ -338,9 +306,8 @@ fn plan_bucket(
             Some(_) => {}
         }
     }
-    for permission in permissions
-        .iter()
-        .filter(|permission| !read.contains(&permission.key) && !write.contains(&permission.key))
+    for permission in
+        permissions.iter().filter(|permission| !read.contains(&permission.key) && !write.contains(&permission.key))
     {
         // A permission is revoked only if the file specifies the list that covers it.
         let covering_list = if permission.writes { &bucket.write } else { &bucket.read };
@@ -349,10 +316,7 @@ fn plan_bucket(
         }
     }
     if let Some(quota) = bucket.quota {
-        let quota = Quota {
-            objects: quota.objects,
-            bytes: quota.bytes,
-        };
+        let quota = Quota { objects: quota.objects, bytes: quota.bytes };
         if quota != existing.map(|existing| existing.quota).unwrap_or_default() {
             steps.push(Edit::SetQuota(name.clone(), quota));
         }
@@ -373,10 +337,7 @@ fn plan_bucket(
     }
     // Documents are set after versioning, because lifecycle rules delete objects permanently in a bucket without
     // versioning. They are set before `public = false`, which fails while a document makes the bucket public.
-    let planned = inputs
-        .documents
-        .get(name)
-        .map(|documents| documents::plan(bucket, documents, declared, current));
+    let planned = inputs.documents.get(name).map(|documents| documents::plan(bucket, documents, declared, current));
     let planned = planned.transpose().map_err(in_bucket)?;
     let (change, public_documents) = planned.map(|planned| (planned.change, planned.public_through)).unzip();
     steps.extend(change.flatten().map(|change| Edit::SetDocuments(name.clone(), change)));
@@ -408,10 +369,7 @@ fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Ed
         _ => return Err(PlanError::SeveralNodes(name.clone())),
     };
     // A witness needs a storage role, but no capacity.
-    let stores = layout
-        .roles
-        .iter()
-        .any(|role| role.id == node.id && role.role != Role::Gateway);
+    let stores = layout.roles.iter().any(|role| role.id == node.id && role.role != Role::Gateway);
     let needs_role = declared.witness == Some(true) && !stores;
     let role = match (declared.capacity, declared.gateway) {
         (Some(_), true) => return Err(PlanError::Gateway(name.clone())),
@@ -441,14 +399,7 @@ fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Ed
         declared.tags.clone().filter(|tags| *tags != existing.tags),
     );
     let changes = zone.is_some() || role.is_some() || tags.is_some();
-    Ok(changes.then(|| {
-        Edit::Stage(Change::Assign {
-            node: node.id.clone(),
-            zone,
-            role,
-            tags,
-        })
-    }))
+    Ok(changes.then(|| Edit::Stage(Change::Assign { node: node.id.clone(), zone, role, tags })))
 }
 
 impl Edit {

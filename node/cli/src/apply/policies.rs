@@ -195,12 +195,7 @@ pub(super) fn plan_definitions(
     }
     for group in &declared.group {
         check_name("group", &group.name).map_err(rejected)?;
-        check_policies(
-            &format!("group {}", group.name),
-            group.policies.as_ref(),
-            declared,
-            current,
-        )?;
+        check_policies(&format!("group {}", group.name), group.policies.as_ref(), declared, current)?;
         let existing = current.groups.iter().find(|other| other.name == group.name);
         let is_changed = |existing: &GroupReport| {
             (group.policies.as_ref()).is_some_and(|policies| !policies.iter().eq(&existing.policies))
@@ -272,9 +267,7 @@ fn resolve_parent(
             match current.keys.iter().filter(is_match).collect::<Vec<_>>()[..] {
                 [parent] => Some(parent),
                 [] => {
-                    return Err(invalid(
-                        "which does not exist; add a [[key]] for it, or correct the name",
-                    ));
+                    return Err(invalid("which does not exist; add a [[key]] for it, or correct the name"));
                 }
                 _ => return Err(PlanError::SeveralKeys(reference.to_owned())),
             }
@@ -285,9 +278,7 @@ fn resolve_parent(
         None => existing.is_some_and(|parent| current.policies.dependent_keys.contains(&parent.id)),
     };
     if is_dependent {
-        return Err(invalid(
-            "which is a role, a child key or inherits itself; use a group instead",
-        ));
+        return Err(invalid("which is a role, a child key or inherits itself; use a group instead"));
     }
     let declared_reference = declaration.map(|parent| parent.id.as_ref().unwrap_or(&parent.name));
     let parent = existing.map(|parent| &parent.id).or(declared_reference);
@@ -326,9 +317,7 @@ fn check_references(
     exists: impl Fn(&String) -> bool,
 ) -> Result<(), PlanError> {
     if names.is_some_and(|names| names.len() > ATTACHED_MAX) {
-        return Err(rejected(format!(
-            "{user}: a {kind} list can have at most {ATTACHED_MAX} entries"
-        )));
+        return Err(rejected(format!("{user}: a {kind} list can have at most {ATTACHED_MAX} entries")));
     }
     match names.into_iter().flatten().find(|name| !exists(name)) {
         Some(name) => Err(rejected(format!(
@@ -352,15 +341,11 @@ impl PolicyEdit {
                 node.post(&path, &NewPolicy { document }).await?
             }
             PolicyEdit::SetGroup { name, policies, .. } => {
-                let change = GroupChange {
-                    policies: Some(policies.clone()),
-                    ..GroupChange::default()
-                };
+                let change = GroupChange { policies: Some(policies.clone()), ..GroupChange::default() };
                 node.post(&format!("/v1/groups/{}", url_encode(name)), &change).await?
             }
             PolicyEdit::Attach { key, change, .. } => {
-                node.post(&format!("/v1/keys/{}/policies", url_encode(key)), change)
-                    .await?
+                node.post(&format!("/v1/keys/{}/policies", url_encode(key)), change).await?
             }
         };
         Ok(())
@@ -377,12 +362,7 @@ impl fmt::Display for PolicyEdit {
         match self {
             PolicyEdit::SetPolicy { name, is_new, .. } => write!(f, "{} policy {name}", sign(is_new)),
             PolicyEdit::SetGroup { name, policies, is_new } => {
-                write!(
-                    f,
-                    "{} group {name}: policies {}",
-                    sign(is_new),
-                    list(policies.iter().collect())
-                )
+                write!(f, "{} group {name}: policies {}", sign(is_new), list(policies.iter().collect()))
             }
             PolicyEdit::Attach { name, change, .. } => {
                 let parts = [
@@ -396,11 +376,7 @@ impl fmt::Display for PolicyEdit {
                     (change.limit.as_ref())
                         .map(|limit| if limit.is_empty() { "no limit" } else { "new limit" }.to_owned()),
                 ];
-                write!(
-                    f,
-                    "~ key {name}: {}",
-                    parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
-                )
+                write!(f, "~ key {name}: {}", parts.into_iter().flatten().collect::<Vec<_>>().join("; "))
             }
         }
     }

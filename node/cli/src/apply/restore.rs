@@ -65,19 +65,10 @@ impl Declaration {
             complete.set_role_id(name, id);
         }
         let omission = deleted_keys::omit(&mut complete, node, &target.profile.access_key).await?;
-        let declared = part_for(stage, complete.clone(), |bucket, setting| {
-            restore.covers_setting(bucket, setting)
-        });
+        let declared = part_for(stage, complete.clone(), |bucket, setting| restore.covers_setting(bucket, setting));
         let mut inputs = Inputs::read(&declared, file.parent().unwrap_or(Path::new("")))?;
         inputs.federation.is_restore = true;
-        Ok(Declaration {
-            stage,
-            snapshot_ms: restore.summary.time_ms,
-            complete,
-            declared,
-            inputs,
-            omission,
-        })
+        Ok(Declaration { stage, snapshot_ms: restore.summary.time_ms, complete, declared, inputs, omission })
     }
 
     /// Plans the edits. The absence of an erasure code must not prevent a restore, so the buckets then keep full copies.
@@ -128,13 +119,8 @@ impl Declaration {
             |name: &str| (self.complete.bucket.iter()).any(|bucket| bucket.name == name && bucket.public.is_none());
         let published = (current.buckets.iter())
             .filter(|bucket| bucket.public_through.contains(&PublicThrough::Permission) && was_private(&bucket.name));
-        let revocation = || NewRight {
-            key: EVERYONE.to_owned(),
-            change: RightChange::DenyAll,
-        };
-        published
-            .map(|bucket| Edit::ChangePermission(bucket.name.clone(), revocation()))
-            .collect()
+        let revocation = || NewRight { key: EVERYONE.to_owned(), change: RightChange::DenyAll };
+        published.map(|bucket| Edit::ChangePermission(bucket.name.clone(), revocation())).collect()
     }
 
     /// Prints the changes on standard error and, unless this is a dry run, makes them. A change that could undo a later
@@ -180,11 +166,7 @@ impl Declaration {
             steps.splice(..0, self.revocations(&current));
         }
         preparation.execute(node, target.dry_run).await?;
-        let mut executor = Executor {
-            node,
-            secrets: Path::new(SECRETS_FILE),
-            new_keys: Vec::new(),
-        };
+        let mut executor = Executor { node, secrets: Path::new(SECRETS_FILE), new_keys: Vec::new() };
         let has_coded_buckets = self.declared.bucket.iter().any(|bucket| bucket.redundancy.is_some());
         if has_coded_buckets && current.layout.coding.erasure_code.is_none() {
             note("warning: this cluster has no erasure code, so coded buckets are restored with full copies");
@@ -205,10 +187,7 @@ impl Declaration {
                 }
                 // The first call covers an interruption, and the second a session that has started in between.
                 end_sessions(&step, executor.node).await?;
-                executor
-                    .execute(&step)
-                    .await
-                    .map_err(|error| format!("{step}: {error}"))?;
+                executor.execute(&step).await.map_err(|error| format!("{step}: {error}"))?;
                 end_sessions(&step, executor.node).await?;
             }
             note(step);
@@ -256,13 +235,7 @@ fn part_for(stage: Stage, mut declared: DeclaredState, covers: impl Fn(&str, &st
 /// Ends the sessions of a role whose trust policy the step replaces, because they must not get the restored permissions.
 async fn end_sessions(step: &Edit, node: &mut Client) -> Result<(), Failure> {
     if let Edit::Federation(edit) = step
-        && let FederationEdit::ChangeRole(
-            name,
-            RoleChange {
-                trust_policy: Some(_), ..
-            },
-            _,
-        ) = &**edit
+        && let FederationEdit::ChangeRole(name, RoleChange { trust_policy: Some(_), .. }, _) = &**edit
     {
         let _: Role = node.post(&format!("{}/revoke", role::path(name)), &()).await?;
     }
@@ -275,10 +248,7 @@ fn weakens_block(step: &Edit, current: &CurrentState, journal: &Journal) -> bool
     let Edit::BlockPublicAccess(name, block) = step else {
         return false;
     };
-    let is_weaker = current
-        .blocks
-        .get(name)
-        .is_some_and(|existing| !block.includes(*existing));
+    let is_weaker = current.blocks.get(name).is_some_and(|existing| !block.includes(*existing));
     is_weaker && !journal.contains(Mark::Created(name))
 }
 

@@ -19,10 +19,7 @@ pub(super) fn plan(declared: &DeclaredState, current: &CurrentState, steps: &mut
     let changes_layout = !changes.is_empty() || steps.iter().any(|step| step.layout_change().is_some());
     changes.allow_zone_loss = declared.layout.allow_zone_loss && changes_layout;
     steps.extend((!changes.is_empty()).then_some(Edit::StageShares(changes)));
-    let code = declared
-        .layout
-        .erasure_code
-        .map_or(current.layout.coding.erasure_code, |choice| choice.0);
+    let code = declared.layout.erasure_code.map_or(current.layout.coding.erasure_code, |choice| choice.0);
     if let (Some(code), Some(factor)) = (code, declared.layout.replication_factor)
         && code.width() != factor
     {
@@ -33,9 +30,7 @@ pub(super) fn plan(declared: &DeclaredState, current: &CurrentState, steps: &mut
     }
     for bucket in &declared.bucket {
         let (name, was_coded) = (&bucket.name, current.coded_buckets.contains(&bucket.name));
-        let is_coded = bucket
-            .redundancy
-            .map_or(was_coded, |redundancy| redundancy == BucketRedundancy::Coded);
+        let is_coded = bucket.redundancy.map_or(was_coded, |redundancy| redundancy == BucketRedundancy::Coded);
         if is_coded && has_offline_reads(bucket, current) {
             return Err(rejected(format!(
                 "bucket {name}: a coded bucket cannot allow offline reads, because no site has its complete data; change \
@@ -81,9 +76,7 @@ pub(super) async fn preview(node: &mut Client, steps: &[Edit], current: &Current
                 if reclaimable.remove(name) {
                     request.together_with = std::mem::take(&mut reclaimable);
                 }
-                let response = node
-                    .post(&format!("/v1/buckets/{name}/redundancy/preview"), &request)
-                    .await;
+                let response = node.post(&format!("/v1/buckets/{name}/redundancy/preview"), &request).await;
                 let preview: RedundancyPreview = response.map_err(|error| format!("bucket {name}: {error}"))?;
                 preview.effects
             }
@@ -97,10 +90,7 @@ pub(super) async fn preview(node: &mut Client, steps: &[Edit], current: &Current
 
 fn layout_changes(declared: &DeclaredState, layout: &LayoutReport) -> Result<ShareChanges, PlanError> {
     let mut changes = ShareChanges {
-        erasure_code: declared
-            .layout
-            .erasure_code
-            .filter(|choice| choice.0 != layout.coding.erasure_code),
+        erasure_code: declared.layout.erasure_code.filter(|choice| choice.0 != layout.coding.erasure_code),
         ..ShareChanges::default()
     };
     for node in &declared.node {

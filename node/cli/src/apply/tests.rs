@@ -53,9 +53,7 @@ fn empty_cluster() -> CurrentState {
     let role = RoleReport {
         id: "0123456789".to_owned(),
         zone: "attic".to_owned(),
-        role: Role::Storage {
-            capacity_bytes: 1_000_000,
-        },
+        role: Role::Storage { capacity_bytes: 1_000_000 },
         tags: Vec::new(),
         partitions: 3,
         shares_synced: 6,
@@ -106,10 +104,7 @@ fn empty_cluster() -> CurrentState {
 }
 
 fn id(current: &CurrentState, id_or_name: &str) -> String {
-    let key = current
-        .keys
-        .iter()
-        .find(|key| key.id == id_or_name || key.name == id_or_name);
+    let key = current.keys.iter().find(|key| key.id == id_or_name || key.name == id_or_name);
     key.map_or_else(|| id_or_name.to_owned(), |key| key.id.clone())
 }
 
@@ -201,12 +196,7 @@ fn execute(current: &mut CurrentState, step: Edit) {
 
 fn permission_of(key: String, writes: bool) -> RightSummary {
     let name = String::new();
-    RightSummary {
-        key,
-        name,
-        writes,
-        deleted: false,
-    }
+    RightSummary { key, name, writes, deleted: false }
 }
 
 /// Plans and executes a file, checks that a second run changes nothing, and returns the diff.
@@ -214,11 +204,7 @@ fn apply(text: &str, current: &mut CurrentState) -> Vec<String> {
     let steps = plan(&parse(text), current).unwrap();
     let diff = steps.iter().map(ToString::to_string).collect();
     steps.into_iter().for_each(|step| execute(current, step));
-    assert_eq!(
-        plan(&parse(text), current),
-        Ok(Vec::new()),
-        "the second run has nothing to do"
-    );
+    assert_eq!(plan(&parse(text), current), Ok(Vec::new()), "the second run has nothing to do");
     diff
 }
 
@@ -250,13 +236,7 @@ fn settings_that_the_file_omits_are_unchanged() {
     assert!(current.buckets[0].is_public && current.buckets[0].rights == [permission_of("TK0".to_owned(), true)]);
     let readers = format!("{other}read = [\"TK0\"]\nwrite = []\npublic = false\n");
     let diff = apply(&readers, &mut current);
-    assert_eq!(
-        diff,
-        [
-            "- bucket photos: TK0 can only read",
-            "- bucket photos: everyone loses access"
-        ]
-    );
+    assert_eq!(diff, ["- bucket photos: TK0 can only read", "- bucket photos: everyone loses access"]);
     let private = format!("{other}read = []\nquota = {{}}\n");
     assert_eq!(
         apply(&private, &mut current),
@@ -274,19 +254,10 @@ fn unknown_and_ambiguous_names_are_rejected() {
     assert!(matches!(plan_error(&key.repeat(2), &current), PlanError::Duplicate(_)));
     apply(key, &mut current);
     let same_name = current.keys[0].clone();
-    current.keys.push(KeySummary {
-        id: "TWIN".to_owned(),
-        ..same_name
-    });
+    current.keys.push(KeySummary { id: "TWIN".to_owned(), ..same_name });
     assert_eq!(plan_error(bucket, &current), PlanError::SeveralKeys("anna".to_owned()));
-    assert_eq!(
-        plan_error("[[node]]\nname = \"cellar\"\n", &current),
-        PlanError::NoNode("cellar".to_owned())
-    );
-    assert_eq!(
-        plan(&parse("[[node]]\nname = \"attic-pc\"\n"), &current),
-        Ok(Vec::new())
-    );
+    assert_eq!(plan_error("[[node]]\nname = \"cellar\"\n", &current), PlanError::NoNode("cellar".to_owned()));
+    assert_eq!(plan(&parse("[[node]]\nname = \"attic-pc\"\n"), &current), Ok(Vec::new()));
     assert!(toml::from_str::<DeclaredState>("[[bucket]]\nname = \"a\"\nowner = \"b\"\nquota = 1\n").is_err());
 }
 
@@ -302,10 +273,7 @@ fn file_is_read_however_it_was_saved() {
         assert_eq!(DeclaredState::parse(&saved), Ok(parse(FILE)));
     }
     for (saved, cause) in [
-        (
-            FILE.chars().flat_map(|character| [character, '\0']).collect(),
-            "as UTF-8",
-        ),
+        (FILE.chars().flat_map(|character| [character, '\0']).collect(), "as UTF-8"),
         (FILE.replacen("= ", "=\u{a0}", 1), "U+00A0"),
         (FILE.replace("\"home\"", "“home”"), "typographic"),
         (FILE.replace("\"2TB\"", "2"), "such as 2TB"),
@@ -327,16 +295,10 @@ fn plan_rejects_names_that_the_admin_api_would_reject() {
         (bucket("other", "\"https://example.org\""), "not a valid bucket name"),
         (bucket("other", "\"photos\""), "already a name of bucket photos"),
         (bucket("www.example.org", ""), "already a name of bucket photos"),
-        (
-            bucket("one", "\"shared\"") + &bucket("two", "\"shared\""),
-            "already a name of bucket one",
-        ),
+        (bucket("one", "\"shared\"") + &bucket("two", "\"shared\""), "already a name of bucket one"),
         (bucket("other", "\"other\""), "twice"),
         (format!("[[key]]\nname = \"{}\"", "x".repeat(257)), "256 bytes"),
-        (
-            "[[node]]\nname = \"0123\"\n[[node]]\nname = \"attic-pc\"".to_owned(),
-            "twice",
-        ),
+        ("[[node]]\nname = \"0123\"\n[[node]]\nname = \"attic-pc\"".to_owned(), "twice"),
     ] {
         let error = plan(&parse(&text), &current).unwrap_err().to_string();
         assert!(error.contains(cause), "{text}: {error}");
@@ -358,22 +320,10 @@ fn key_that_a_bucket_owner_created_is_not_adopted() {
     let reader =
         |bucket: &str, key: &str| format!("[[bucket]]\nname = {bucket:?}\nowner = \"backups\"\nread = [{key:?}]\n");
     let planned = |text: &str| plan(&parse(text), &current).map(|steps| steps[0].to_string());
-    assert_eq!(
-        planned("[[key]]\nname = \"admin\"\noperator = true\n").unwrap(),
-        "+ key admin"
-    );
-    assert_eq!(
-        planned(&reader("photos", "admin")).unwrap(),
-        "+ bucket photos: CHILD can read"
-    );
-    assert!(matches!(
-        planned(&reader("other", "admin")),
-        Err(PlanError::NoKey { .. })
-    ));
-    assert!(matches!(
-        planned(&reader("other", "photos/admin")),
-        Err(PlanError::Rejected(_))
-    ));
+    assert_eq!(planned("[[key]]\nname = \"admin\"\noperator = true\n").unwrap(), "+ key admin");
+    assert_eq!(planned(&reader("photos", "admin")).unwrap(), "+ bucket photos: CHILD can read");
+    assert!(matches!(planned(&reader("other", "admin")), Err(PlanError::NoKey { .. })));
+    assert!(matches!(planned(&reader("other", "photos/admin")), Err(PlanError::Rejected(_))));
 }
 
 #[test]
@@ -420,38 +370,15 @@ fn impossible_versioning_settings_are_rejected_before_any_change() {
     for (current, settings, problem) in [
         (&locked, "object_lock = false", "cannot be disabled"),
         (&locked, "versioning = false", "requires versioning"),
-        (
-            &unlocked,
-            "object_lock = true\nversioning = false",
-            "requires versioning",
-        ),
-        (
-            &unlocked,
-            "default_retention = { mode = 'governance', days = 1 }",
-            "add `object_lock = true`",
-        ),
+        (&unlocked, "object_lock = true\nversioning = false", "requires versioning"),
+        (&unlocked, "default_retention = { mode = 'governance', days = 1 }", "add `object_lock = true`"),
         (&locked, "default_retention = { days = 1 }", "needs `mode"),
-        (
-            &locked,
-            "default_retention = { mode = 'governance' }",
-            "1 to 36500 days",
-        ),
-        (
-            &locked,
-            "default_retention = { mode = 'governance', years = 101 }",
-            "1 to 100 years",
-        ),
-        (
-            &locked,
-            "default_retention = { mode = 'governance', days = 1, years = 1 }",
-            "either",
-        ),
+        (&locked, "default_retention = { mode = 'governance' }", "1 to 36500 days"),
+        (&locked, "default_retention = { mode = 'governance', years = 101 }", "1 to 100 years"),
+        (&locked, "default_retention = { mode = 'governance', days = 1, years = 1 }", "either"),
     ] {
         let error = plan(&parse(&photos_with(settings)), current).unwrap_err().to_string();
-        assert!(
-            error.contains(problem) && error.contains("photos"),
-            "{settings}: {error}"
-        );
+        assert!(error.contains(problem) && error.contains("photos"), "{settings}: {error}");
     }
 }
 
@@ -472,10 +399,7 @@ fn bucket_becomes_coded_after_the_layout_and_returns_to_copies_before_it() {
     };
     assert!(diff("redundancy = 'coded'", &current).contains("has no erasure code"));
     let coded = "redundancy = 'coded'\n[layout]\nerasure_code = '2+1'";
-    assert_eq!(
-        diff(coded, &current),
-        "~ layout, erasure code 2+1;~ bucket photos: redundancy coded;"
-    );
+    assert_eq!(diff(coded, &current), "~ layout, erasure code 2+1;~ bucket photos: redundancy coded;");
     current.layout.coding.erasure_code = "2+1".parse().ok();
     current.coded_buckets.insert("photos".to_owned());
     assert_eq!(diff(&format!("{coded}\nallow_zone_loss = true"), &current), "");

@@ -33,9 +33,9 @@ pub(super) fn plan(declared: &DeclaredBucket, current: BucketVersioning) -> Resu
         }
         return Ok(match current.object_lock {
             None => Some(VersioningEdit::EnableLock(retention.unwrap_or_default())),
-            Some(current_lock) => retention
-                .filter(|declared_lock| *declared_lock != current_lock)
-                .map(VersioningEdit::Retention),
+            Some(current_lock) => {
+                retention.filter(|declared_lock| *declared_lock != current_lock).map(VersioningEdit::Retention)
+            }
         });
     }
     if retention.is_some_and(|lock| lock.default_retention.is_some()) {
@@ -43,10 +43,7 @@ pub(super) fn plan(declared: &DeclaredBucket, current: BucketVersioning) -> Resu
             "bucket {name} needs Object Lock for its `default_retention`; add `object_lock = true`, which cannot be undone"
         ));
     }
-    let status = match (
-        declared.versioning,
-        current.versioning == Some(VersioningStatus::Enabled),
-    ) {
+    let status = match (declared.versioning, current.versioning == Some(VersioningStatus::Enabled)) {
         (Some(true), false) => Some(VersioningStatus::Enabled),
         (Some(false), true) => Some(VersioningStatus::Suspended),
         _ => None,

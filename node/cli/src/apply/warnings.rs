@@ -35,11 +35,7 @@ pub(super) async fn print_disabled_keys(node: &mut Client, declared: &DeclaredSt
     let keys: Vec<KeyReport> = node.get("/v1/keys").await?;
     for KeyReport { key, .. } in keys.iter().filter(|report| report.disabled) {
         let is_match = |declared: &DeclaredKey| key.has_global_name(&declared.name) || key.id == declared.name;
-        if declared
-            .key
-            .iter()
-            .any(|declared| declared.disabled.is_none() && is_match(declared))
-        {
+        if declared.key.iter().any(|declared| declared.disabled.is_none() && is_match(declared)) {
             note(format!(
                 "warning: key {} is disabled, and stays so until you run `trellis key enable {}`",
                 key.name, key.id
@@ -59,13 +55,8 @@ pub(super) async fn print(
 ) -> CliResult {
     for bucket in &declared.bucket {
         let name = &bucket.name;
-        let declared_policy = inputs
-            .documents
-            .get(name)
-            .and_then(|documents| documents.get(&Kind::Policy));
-        let mut policy = declared_policy
-            .and_then(Option::as_ref)
-            .map(|policy| policy.text.clone());
+        let declared_policy = inputs.documents.get(name).and_then(|documents| documents.get(&Kind::Policy));
+        let mut policy = declared_policy.and_then(Option::as_ref).map(|policy| policy.text.clone());
         let mut is_versioned = bucket.versioning == Some(true) || bucket.object_lock == Some(true);
         let exists = current.buckets.iter().any(|existing| existing.name == *name);
         if exists && (policy.is_some() || is_versioned) {

@@ -53,9 +53,7 @@ pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
             let buckets: Vec<BucketSummary> = node.get("/v1/buckets").await?;
             for BucketSummary { name, .. } in buckets {
                 let documents: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
-                source
-                    .paused_buckets
-                    .extend(documents.lifecycle_paused.then(|| name.clone()));
+                source.paused_buckets.extend(documents.lifecycle_paused.then(|| name.clone()));
                 source.known_buckets.push(name);
             }
             let (files, omissions) = export_files(&mut node).await?;
@@ -65,9 +63,9 @@ pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
                 backup.note(&format!("In the configuration, {omission}."));
             }
         }
-        Err(reason) => backup.note(&format!(
-            "Access keys, policies and permissions are not included, because {reason}."
-        )),
+        Err(reason) => {
+            backup.note(&format!("Access keys, policies and permissions are not included, because {reason}."))
+        }
     }
     Ok(())
 }
@@ -89,10 +87,7 @@ pub(super) fn keys(files: &Configuration) -> Vec<ExportedKey> {
 pub(super) fn secrets(files: &Configuration) -> BTreeMap<String, String> {
     let secret = |key: &toml::Value| {
         let text = |name: &'static str| key.get(name)?.as_str();
-        Some((
-            text("id")?.to_owned(),
-            files.get(text("secret_file")?)?.trim().to_owned(),
-        ))
+        Some((text("id")?.to_owned(), files.get(text("secret_file")?)?.trim().to_owned()))
     };
     tables(files, "key").iter().filter_map(secret).collect()
 }
@@ -139,9 +134,7 @@ impl ConfigurationTarget<'_> {
             };
             Ok::<_, Failure>(restore.roles().iter().filter_map(new_id).flatten().collect())
         };
-        steps
-            .await
-            .map_err(|error| format!("cannot restore the access keys, policies and permissions: {error}"))
+        steps.await.map_err(|error| format!("cannot restore the access keys, policies and permissions: {error}"))
     }
 }
 
@@ -172,17 +165,11 @@ async fn plan_role_ids(restore: &Restore, node: &mut Client) -> Result<BTreeMap<
 /// Writes the files so that only their owner can read them.
 pub(super) fn write(files: &Configuration, directory: &Path) -> CliResult {
     for (name, text) in files {
-        if !Path::new(name)
-            .components()
-            .all(|component| matches!(component, Component::Normal(_)))
-        {
+        if !Path::new(name).components().all(|component| matches!(component, Component::Normal(_))) {
             return Err(format!("the configuration in the snapshot has the invalid file name {name:?}").into());
         }
         let path = directory.join(name);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(DIRECTORY_MODE)
-            .create(path.parent().unwrap_or(directory))?;
+        DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path.parent().unwrap_or(directory))?;
         secret_file::write(&path, text.as_bytes())?;
     }
     Ok(())

@@ -76,9 +76,7 @@ impl Create {
     pub(super) fn run(self) -> CliResult {
         // An invalid command line must exit before a run is recorded.
         self.repository.key_file();
-        let run = self
-            .record
-            .start(&self.source, destination_of(&self.repository.address));
+        let run = self.record.start(&self.source, destination_of(&self.repository.address));
         let earlier = run.recorded_damage();
         let report = block_on(self.create(&run, earlier)).and_then(|(mut outcome, subject)| {
             match &outcome.check {
@@ -86,9 +84,7 @@ impl Create {
                 Some(CheckOutcome::Error { error }) => run.record_check(&TaskResult::Failed(error.clone())),
                 None => {}
             }
-            print(self.transfer.json, &outcome, || {
-                format_outcome(&outcome, subject, earlier)
-            })?;
+            print(self.transfer.json, &outcome, || format_outcome(&outcome, subject, earlier))?;
             // The record requires that the run has accounted for every bucket.
             outcome.report.buckets.extend_from_slice(&self.exclude);
             Ok(outcome.report)
@@ -114,9 +110,7 @@ impl Create {
         if source.bucket.is_none()
             && let Err(error) = configuration::export(&backup, &mut source).await
         {
-            backup.fail(format!(
-                "cannot export the access keys, policies and permissions: {error}"
-            ));
+            backup.fail(format!("cannot export the access keys, policies and permissions: {error}"));
         }
         if source.bucket.is_none() && source.known_buckets.is_empty() {
             source.known_buckets = run.remote_buckets().await;
@@ -128,17 +122,12 @@ impl Create {
             let (sample, snapshot) = backup.check_and_create(&source, self.check_limit, earlier).await;
             (Some(sample), snapshot)
         };
-        let (sample, snapshot) = self
-            .transfer
-            .supervise(work, &|| backup.progress(), &|| backup.interrupt())
-            .await?;
+        let (sample, snapshot) = self.transfer.supervise(work, &|| backup.progress(), &|| backup.interrupt()).await?;
         let check = sample.and_then(|sample| match sample {
             Ok(report) => Some(CheckOutcome::Report(report)),
             // The check has ended for the same reason as the run, such as an interruption.
             Err(_) if snapshot.is_none() => None,
-            Err(error) => Some(CheckOutcome::Error {
-                error: error.to_string(),
-            }),
+            Err(error) => Some(CheckOutcome::Error { error: error.to_string() }),
         });
         let report = backup.report();
         // Only a node of the source knows the buckets that ListBuckets hides.
@@ -147,14 +136,7 @@ impl Create {
         } else {
             "backup"
         };
-        Ok((
-            Outcome {
-                snapshot,
-                check,
-                report,
-            },
-            subject,
-        ))
+        Ok((Outcome { snapshot, check, report }, subject))
     }
 }
 
@@ -186,17 +168,11 @@ fn format_check(check: &CheckOutcome, earlier: Damage) -> Vec<String> {
         CheckOutcome::Report(report) => report,
         CheckOutcome::Error { error } => return vec![format!("Warning: cannot check the repository: {error}")],
     };
-    let mut lines = vec![format!(
-        "Checked the repository, and read {}.",
-        bytes(report.bytes_read)
-    )];
+    let mut lines = vec![format!("Checked the repository, and read {}.", bytes(report.bytes_read))];
     lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
     let damage = report.damage();
     if report.is_newest_in_doubt(earlier) {
-        let cause = damage.map_or_else(
-            || ", according to an earlier check".to_owned(),
-            |damage| format!(": {damage}"),
-        );
+        let cause = damage.map_or_else(|| ", according to an earlier check".to_owned(), |damage| format!(": {damage}"));
         lines.push(format!(
             "Warning: the repository is damaged{cause}. The newest snapshot may be affected. Check the disk, and run `trellis \
              backup check --read-data 100`."

@@ -96,11 +96,7 @@ fn with_key(text: &str, id: &str, secret: &str) -> String {
     let replace = |line: &str| {
         let assignment = line.split_once('=').map_or("", |(start, _)| start.trim_end());
         let name = assignment.trim_start().trim_start_matches("export ").trim_start();
-        match VARIABLES
-            .iter()
-            .zip([id, secret])
-            .find(|(variable, _)| **variable == name)
-        {
+        match VARIABLES.iter().zip([id, secret]).find(|(variable, _)| **variable == name) {
             Some((_, value)) => format!("{assignment}={}\n", credentials::shell_word(value)),
             None => format!("{line}\n"),
         }

@@ -21,10 +21,7 @@ pub(super) struct Records {
 
 impl Records {
     pub(super) async fn read(node: &mut Client) -> Result<Records, Failure> {
-        Ok(Records {
-            backups: node.get("/v1/backups").await?,
-            nodes: node.get("/v1/nodes").await?,
-        })
+        Ok(Records { backups: node.get("/v1/backups").await?, nodes: node.get("/v1/nodes").await? })
     }
 
     fn this_node(&self) -> Option<&str> {
@@ -54,10 +51,7 @@ impl Records {
     /// The name under which a run with `--record STEM` is recorded.
     pub(super) fn name_for(&self, stem: &str, destination: &str) -> String {
         // A record without a destination is from 0.5.0 or from another tool. The first run that names it continues it.
-        let is_taken = |name: &str| {
-            self.get(name)
-                .is_some_and(|backup| name != stem || backup.destination.is_some())
-        };
+        let is_taken = |name: &str| self.get(name).is_some_and(|backup| name != stem || backup.destination.is_some());
         match self.find(stem, destination) {
             Some(backup) => backup.name.clone(),
             None => unused_name(stem, is_taken),
@@ -66,11 +60,7 @@ impl Records {
 
     /// The request that records the start of a run on this machine.
     pub(super) fn new_run(&self, destination: &str, max_age_s: Option<u64>) -> NewRun {
-        NewRun {
-            max_age_s,
-            destination: Some(destination.to_owned()),
-            node: self.this_node().map(str::to_owned),
-        }
+        NewRun { max_age_s, destination: Some(destination.to_owned()), node: self.this_node().map(str::to_owned) }
     }
 }
 
@@ -121,9 +111,7 @@ mod tests {
         };
         Records {
             backups: backups.iter().map(backup).collect(),
-            nodes: [("home", LinkState::ThisNode), ("office", LinkState::Lost)]
-                .map(node)
-                .into(),
+            nodes: [("home", LinkState::ThisNode), ("office", LinkState::Lost)].map(node).into(),
         }
     }
 

@@ -64,14 +64,7 @@ impl Init {
 
 /// Describes a repository and its key.
 pub(super) fn summary(address: &Address, report: &InitReport, key_file: &Path) -> String {
-    let state = if report.created {
-        "was created"
-    } else {
-        "already exists"
-    };
+    let state = if report.created { "was created" } else { "already exists" };
     let key = if report.key_created { "new key" } else { "key" };
-    format!(
-        "The repository {address} {state}. Its {key} is in {}.",
-        quoted(key_file)
-    )
+    format!("The repository {address} {state}. Its {key} is in {}.", quoted(key_file))
 }

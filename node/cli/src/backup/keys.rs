@@ -69,10 +69,7 @@ pub(super) async fn allow(node: &mut Client, id: &str, policy: &str, actions: &[
 
 /// Whether the cluster has a key with this ID and this secret.
 pub(super) async fn has_secret(node: &mut Client, id: &str, secret: &str) -> Result<bool, ClientError> {
-    let check = ImportCheck {
-        id: id.to_owned(),
-        secret: secret.to_owned(),
-    };
+    let check = ImportCheck { id: id.to_owned(), secret: secret.to_owned() };
     match node.post::<ImportState>("/v1/keys/import/check", &check).await {
         // The key was deleted, or no key can have these values.
         Err(ClientError::Refused(error)) if error.status < 500 => Ok(false),

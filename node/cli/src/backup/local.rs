@@ -41,19 +41,13 @@ impl NodeFiles {
         };
         match named_config.into_iter().chain(usual_configs).find(describes_node) {
             Some(config) => NodeFiles::next_to(&config),
-            None => NodeFiles {
-                config: None,
-                directory: data_dir,
-            },
+            None => NodeFiles { config: None, directory: data_dir },
         }
     }
 
     fn next_to(config: &Path) -> NodeFiles {
         let config = std::path::absolute(config).unwrap_or_else(|_| config.to_owned());
-        NodeFiles {
-            directory: config.parent().unwrap_or(&config).to_owned(),
-            config: Some(config),
-        }
+        NodeFiles { directory: config.parent().unwrap_or(&config).to_owned(), config: Some(config) }
     }
 
     pub(super) fn key_file(&self) -> PathBuf {

@@ -52,9 +52,7 @@ impl Ls {
         let (bucket, prefix) = scope.unzip();
         let selector = (!self.all).then(|| self.at.clone().unwrap_or(Selector::Newest));
         let repository = self.repository.open().await?;
-        let mut contents = repository
-            .contents(selector.as_ref(), bucket, prefix.unwrap_or_default())
-            .await?;
+        let mut contents = repository.contents(selector.as_ref(), bucket, prefix.unwrap_or_default()).await?;
         self.print_notes(&contents);
 
         // A listing can be larger than the memory, so each object is printed as soon as it is read.
@@ -100,11 +98,7 @@ impl Ls {
     fn print_notes(&self, contents: &Contents) {
         contents.notes.iter().for_each(note);
         if let Some(snapshot) = contents.snapshots.first().filter(|_| !self.all) {
-            note(format!(
-                "Using snapshot {} of {}.",
-                snapshot.id,
-                utc_time(snapshot.time_ms)
-            ));
+            note(format!("Using snapshot {} of {}.", snapshot.id, utc_time(snapshot.time_ms)));
             if snapshot.failures > 0 {
                 note("The snapshot is incomplete. --all also lists the objects that only other snapshots have.");
             }
@@ -121,10 +115,7 @@ impl Ls {
         }
         let name = escape_controls(&format!("{}/{}", object.bucket, object.key));
         let snapshot = object.snapshot.to_string();
-        self.write_row(
-            out,
-            [&utc_time(object.modified_ms), &bytes(object.size), &snapshot, &name],
-        )
+        self.write_row(out, [&utc_time(object.modified_ms), &bytes(object.size), &snapshot, &name])
     }
 
     fn write_row(&self, out: &mut impl Write, [modified, size, snapshot, name]: [&str; 4]) -> io::Result<()> {
@@ -158,9 +149,6 @@ mod tests {
 
     #[test]
     fn only_control_characters_are_escaped() {
-        assert_eq!(
-            escape_controls("Anna's \"caf\u{e9}\"\n\u{1b}[2J"),
-            "Anna's \"caf\u{e9}\"\\n\\u{1b}[2J"
-        );
+        assert_eq!(escape_controls("Anna's \"caf\u{e9}\"\n\u{1b}[2J"), "Anna's \"caf\u{e9}\"\\n\\u{1b}[2J");
     }
 }

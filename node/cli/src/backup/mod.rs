@@ -80,9 +80,7 @@ impl Backup {
             }),
             Backup::Forget { name, admin } => admin.with_node(async |mut node| {
                 node.delete(&format!("/v1/backups/{name}")).await?;
-                admin.print(&json!({ "name": name }), |_| {
-                    format!("Removed the record of the backup {name}.")
-                })
+                admin.print(&json!({ "name": name }), |_| format!("Removed the record of the backup {name}."))
             }),
         }
     }
@@ -95,22 +93,11 @@ fn format_list(backups: &[BackupReport]) -> String {
     let row = |backup: &BackupReport| {
         let absence = backup.failed_task().map_or("never", |_| "failed");
         let complete = backup.complete_as_of_ms.map_or_else(|| absence.to_owned(), utc_time);
-        let max_age = backup
-            .failed_task()
-            .map_or_else(|| format_duration(backup.max_age_s), |_| String::new());
+        let max_age = backup.failed_task().map_or_else(|| format_duration(backup.max_age_s), |_| String::new());
         let destination = backup.destination.clone().unwrap_or_default();
-        [
-            backup.name.clone(),
-            utc_time(backup.last_started_ms),
-            complete,
-            max_age,
-            destination,
-        ]
+        [backup.name.clone(), utc_time(backup.last_started_ms), complete, max_age, destination]
     };
-    table(
-        ["NAME", "LAST RUN", "LAST COMPLETE RUN", "MAX AGE", "DESTINATION"],
-        backups.iter().map(row),
-    )
+    table(["NAME", "LAST RUN", "LAST COMPLETE RUN", "MAX AGE", "DESTINATION"], backups.iter().map(row))
 }
 
 /// The JSON output of `create` and `restore`.

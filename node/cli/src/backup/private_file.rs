@@ -53,12 +53,7 @@ impl PrivateFile {
         let mut bytes = Vec::new();
         (&file).read_to_end(&mut bytes).map_err(unreadable)?;
         let text = trellis_text::decode(&bytes).map_err(|problem| format!("{}: {problem}", quoted(path)))?;
-        Ok(Some(PrivateFile {
-            path: path.to_owned(),
-            file,
-            owner: User::owner_of(&metadata),
-            text,
-        }))
+        Ok(Some(PrivateFile { path: path.to_owned(), file, owner: User::owner_of(&metadata), text }))
     }
 
     /// Makes the file accessible only to this user.

@@ -108,11 +108,7 @@ pub(super) fn destination_of(address: &Address) -> String {
     match address {
         Address::Directory(path) => {
             let absolute = std::path::absolute(path).unwrap_or_else(|_| path.clone());
-            resolve(&absolute)
-                .components()
-                .collect::<PathBuf>()
-                .display()
-                .to_string()
+            resolve(&absolute).components().collect::<PathBuf>().display().to_string()
         }
         Address::Bucket { .. } => address.to_string(),
     }
@@ -135,15 +131,8 @@ pub(super) async fn record_maintenance(
     if !is_same_cluster {
         return Err("no node of the source cluster is accessible from this machine".into());
     }
-    let source = Location {
-        profile: recording.profile,
-        bucket: None,
-    };
-    let arguments = RecordArgs {
-        record: None,
-        max_age: None,
-        admin_url: recording.admin_url,
-    };
+    let source = Location { profile: recording.profile, bucket: None };
+    let arguments = RecordArgs { record: None, max_age: None, admin_url: recording.admin_url };
     // After a schedule has ended, its name can be given to another destination.
     let records: Vec<BackupReport> = arguments.call(&source, "/v1/backups", None).await?;
     let mut named = records.iter().filter(|record| record.name == name);
@@ -169,9 +158,7 @@ pub(super) async fn record_by_destination(
     let destination = destination_of(address);
     for record in records.own().filter(|record| record.writes_to(&destination)) {
         let body = result.request(task, recorded_damage(&records.backups, &record.name));
-        let () = node
-            .post(&format!("/v1/backups/{}/maintenance", record.name), &body)
-            .await?;
+        let () = node.post(&format!("/v1/backups/{}/maintenance", record.name), &body).await?;
     }
     Ok(())
 }
@@ -179,9 +166,7 @@ pub(super) async fn record_by_destination(
 /// Warns if the recording of a failure has failed too.
 pub(super) fn warn_if_unrecorded(recording: CliResult) {
     if let Err(error) = recording {
-        note(format!(
-            "warning: `trellis status` will not report this failure: {error}"
-        ));
+        note(format!("warning: `trellis status` will not report this failure: {error}"));
     }
 }
 
@@ -200,10 +185,7 @@ impl Run<'_> {
         let Some(Ok(record)) = &self.record else {
             return Damage::None;
         };
-        let records = block_on(
-            self.arguments
-                .call::<Vec<BackupReport>>(self.source, "/v1/backups", None),
-        );
+        let records = block_on(self.arguments.call::<Vec<BackupReport>>(self.source, "/v1/backups", None));
         recorded_damage(&records.unwrap_or_default(), &record.name)
     }
 
@@ -212,9 +194,7 @@ impl Run<'_> {
         if self.arguments.admin_url.is_none() {
             return Vec::new();
         }
-        let buckets = self
-            .arguments
-            .call::<Vec<BucketSummary>>(self.source, "/v1/buckets", None);
+        let buckets = self.arguments.call::<Vec<BucketSummary>>(self.source, "/v1/buckets", None);
         let buckets = buckets.await.unwrap_or_default();
         buckets.into_iter().map(|bucket| bucket.name).collect()
     }
@@ -222,9 +202,7 @@ impl Run<'_> {
     /// Records the result of the check that is part of the run.
     pub(super) fn record_check(&self, result: &TaskResult<'_>) {
         if let Err(error) = self.record_result(MaintenanceTask::Check, result) {
-            note(format!(
-                "warning: `trellis status` will not report the result of the check: {error}"
-            ));
+            note(format!("warning: `trellis status` will not report the result of the check: {error}"));
         }
     }
 
@@ -247,9 +225,7 @@ impl Run<'_> {
     /// The cause of a failure can be the loss of the whole repository, which must not wait until the last complete run is old.
     pub(super) fn finish(&self, outcome: Result<Report, Failure>) -> CliResult {
         let gap = outcome.as_ref().ok().and_then(first_gap);
-        let result = outcome
-            .and_then(require_complete)
-            .and_then(|report| self.complete(&report));
+        let result = outcome.and_then(require_complete).and_then(|report| self.complete(&report));
         if let Err(error) = &result {
             let cause = gap.unwrap_or_else(|| error.to_string());
             warn_if_unrecorded(self.record_result(MaintenanceTask::Create, &TaskResult::Failed(cause)));
@@ -283,12 +259,7 @@ impl Run<'_> {
             let name = match record {
                 Ok(record) => record.name.clone(),
                 // The node may be running by now.
-                Err(_) => {
-                    self.arguments
-                        .send_start(self.source, stem, &self.destination)
-                        .await?
-                        .name
-                }
+                Err(_) => self.arguments.send_start(self.source, stem, &self.destination).await?.name,
             };
             self.arguments.send_result(self.source, &name, task, result).await
         })
@@ -317,12 +288,7 @@ impl RecordArgs {
         if let Some(Err(error)) = &record {
             note(format!("warning: cannot record the start of the run: {error}"));
         }
-        Run {
-            arguments: self,
-            source,
-            destination,
-            record,
-        }
+        Run { arguments: self, source, destination, record }
     }
 
     async fn send_start(&self, source: &Location, stem: &str, destination: &str) -> Result<BackupReport, Failure> {
@@ -357,11 +323,7 @@ impl RecordArgs {
         let buckets: Vec<BucketSummary> = self.call(source, "/v1/buckets", None).await?;
         let is_missing =
             |bucket: &BucketSummary| bucket.created_ms < started_ms && !report.buckets.contains(&bucket.name);
-        let missing: Vec<String> = buckets
-            .into_iter()
-            .filter(is_missing)
-            .map(|bucket| bucket.name)
-            .collect();
+        let missing: Vec<String> = buckets.into_iter().filter(is_missing).map(|bucket| bucket.name).collect();
         if missing.is_empty() {
             return Ok(());
         }
@@ -389,17 +351,12 @@ impl RecordArgs {
                 None => node.get(route).await?,
             });
         };
-        let (profile, url) = (
-            local::load_profile(&source.profile)?,
-            format!("{}{route}", url.trim_end_matches('/')),
-        );
+        let (profile, url) = (local::load_profile(&source.profile)?, format!("{}{route}", url.trim_end_matches('/')));
         let (method, body) = body.map_or(("GET", Vec::new()), |body| ("POST", body.to_string().into_bytes()));
         let (status, response) = send_signed(&Env::real(), &profile, method, &url, body).await?;
         if status != 200 {
             let error: Value = serde_json::from_slice(&response).unwrap_or_default();
-            let message = error["message"]
-                .as_str()
-                .unwrap_or("check that --admin-url names the admin port");
+            let message = error["message"].as_str().unwrap_or("check that --admin-url names the admin port");
             return Err(format!("{method} {url} returned {status}: {message}").into());
         }
         Ok(serde_json::from_slice(&response)?)

@@ -44,12 +44,7 @@ impl RepositoryArgs {
     }
 
     pub(super) fn destination(&self) -> Result<Destination, Failure> {
-        Ok(Destination::new(
-            &Env::real(),
-            &self.address,
-            self.profile()?.as_ref(),
-            Options::default(),
-        )?)
+        Ok(Destination::new(&Env::real(), &self.address, self.profile()?.as_ref(), Options::default())?)
     }
 
     /// Opens the repository for a transfer.
@@ -61,10 +56,7 @@ impl RepositoryArgs {
     /// Records the result of a prune or a check, if the backups are recorded.
     fn record(&self, task: MaintenanceTask, result: &TaskResult<'_>) {
         let recorded = block_on(async {
-            let options = Options {
-                retries: RECORD_RETRIES,
-                ..Options::default()
-            };
+            let options = Options { retries: RECORD_RETRIES, ..Options::default() };
             let destination = Destination::new(&Env::real(), &self.address, self.profile()?.as_ref(), options)?;
             // The next backup records a failure if the repository cannot be opened.
             let Ok(repository) = Repository::open(destination, Key::read(&self.key_file())?).await else {
@@ -95,12 +87,7 @@ impl RepositoryArgs {
                     return Ok(result?);
                 }
                 let progress = repository.progress();
-                display.show(&Step {
-                    done: progress.done,
-                    total: progress.total,
-                    unit: "files",
-                    ..Step::default()
-                });
+                display.show(&Step { done: progress.done, total: progress.total, unit: "files", ..Step::default() });
             }
         })
     }
@@ -122,27 +109,18 @@ pub(crate) struct Snapshots {
 
 impl Snapshots {
     pub(super) fn run(self) -> CliResult {
-        let list = self
-            .repository
-            .run(async |repository| repository.snapshots_with_damage().await)?;
+        let list = self.repository.run(async |repository| repository.snapshots_with_damage().await)?;
         print(self.json, &list, || match list.snapshots.is_empty() {
             true => "The repository has no snapshot to restore.".to_owned(),
             false => format_snapshots(&list.snapshots, &list.damaged),
         })?;
         if list.unfinished > 0 {
-            note(format!(
-                "{} in progress or interrupted.",
-                counted(list.unfinished, "run is", "runs are")
-            ));
+            note(format!("{} in progress or interrupted.", counted(list.unfinished, "run is", "runs are")));
         }
         for (id, cause) in &list.unreadable {
             note(format!("error: snapshot {id} is unreadable: {cause}"));
         }
-        if list.unreadable.is_empty() {
-            Ok(())
-        } else {
-            Err(Exit(1).into())
-        }
+        if list.unreadable.is_empty() { Ok(()) } else { Err(Exit(1).into()) }
     }
 }
 
@@ -164,10 +142,7 @@ fn format_snapshots(snapshots: &[Summary], damaged: &BTreeSet<RunId>) -> String 
             state.to_owned(),
         ]
     };
-    table(
-        ["ID", "TIME", "BUCKETS", "ENTRIES", "SIZE", "ADDED", "STATE"],
-        snapshots.iter().map(row),
-    )
+    table(["ID", "TIME", "BUCKETS", "ENTRIES", "SIZE", "ADDED", "STATE"], snapshots.iter().map(row))
 }
 
 /// Check the catalogues of all snapshots, and the sizes of their data files.
@@ -189,9 +164,7 @@ pub(crate) struct Check {
 
 impl Check {
     pub(super) fn run(self) -> CliResult {
-        let report = self
-            .repository
-            .run(async |repository| repository.check(self.read_data).await);
+        let report = self.repository.run(async |repository| repository.check(self.read_data).await);
         let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
         let result = match &report {
             Ok(report) => TaskResult::Checked(report),
@@ -204,20 +177,14 @@ impl Check {
     }
 
     fn format(&self, report: &CheckReport) -> String {
-        let (snapshots, files) = (
-            counted(report.snapshots, "snapshot", "snapshots"),
-            counted(report.files, "file", "files"),
-        );
-        let mut lines = vec![format!(
-            "Checked {snapshots} with {files}, and read {}.",
-            bytes(report.bytes_read)
-        )];
+        let (snapshots, files) =
+            (counted(report.snapshots, "snapshot", "snapshots"), counted(report.files, "file", "files"));
+        let mut lines = vec![format!("Checked {snapshots} with {files}, and read {}.", bytes(report.bytes_read))];
         lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
         for problem in &report.problems {
             let snapshots = problem.snapshots.iter().map(|id| format!("snapshot {id}"));
-            let affected: Vec<String> = snapshots
-                .chain(problem.buckets.iter().map(|name| format!("bucket {name}")))
-                .collect();
+            let affected: Vec<String> =
+                snapshots.chain(problem.buckets.iter().map(|name| format!("bucket {name}"))).collect();
             lines.push(format!("Problem: {}", problem.detail));
             lines.extend((!affected.is_empty()).then(|| format!("  affects {}", affected.join(", "))));
         }
@@ -233,9 +200,7 @@ impl Check {
 
 fn parse_percent(text: &str) -> Result<u8, &'static str> {
     let percent = text.strip_suffix('%').unwrap_or(text).parse::<u8>().ok();
-    percent
-        .filter(|percent| *percent <= 100)
-        .ok_or("expected a whole number from 0 to 100")
+    percent.filter(|percent| *percent <= 100).ok_or("expected a whole number from 0 to 100")
 }
 
 /// Delete old snapshots, and the files that no other snapshot uses.
@@ -268,13 +233,8 @@ pub(crate) struct Prune {
 
 impl Prune {
     pub(super) fn run(self) -> CliResult {
-        let retention = self.keep_daily.map(|daily| Retention {
-            daily,
-            monthly: self.keep_monthly,
-        });
-        let report = self
-            .repository
-            .run(async |repository| Box::pin(repository.prune(retention, self.dry_run)).await);
+        let retention = self.keep_daily.map(|daily| Retention { daily, monthly: self.keep_monthly });
+        let report = self.repository.run(async |repository| Box::pin(repository.prune(retention, self.dry_run)).await);
         let succeeded = report.as_ref().is_ok_and(|report| report.problems.is_empty());
         if !self.dry_run {
             let result = match report.as_ref().map(|report| report.problems.first()) {
@@ -290,19 +250,13 @@ impl Prune {
     }
 
     fn format(&self, report: &PruneReport) -> String {
-        let [deleted, kept] = if self.dry_run {
-            ["Would delete", "keep"]
-        } else {
-            ["Deleted", "kept"]
-        };
+        let [deleted, kept] = if self.dry_run { ["Would delete", "keep"] } else { ["Deleted", "kept"] };
         let [removed, remaining] =
             [&report.removed, &report.kept].map(|list| counted(list.len() as u64, "snapshot", "snapshots"));
         let (files, size) = (counted(report.files, "file", "files"), bytes(report.bytes));
         let mut lines =
             Vec::from_iter((!report.removed.is_empty()).then(|| format_snapshots(&report.removed, &report.damaged)));
-        lines.push(format!(
-            "{deleted} {removed} and {files} ({size}), and {kept} {remaining}."
-        ));
+        lines.push(format!("{deleted} {removed} and {files} ({size}), and {kept} {remaining}."));
         lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
         lines.extend(report.problems.iter().map(|problem| format!("Problem: {problem}")));
         lines.join("\n")

@@ -107,10 +107,7 @@ impl Restore {
         };
         // An object that replaces a newer one cannot get its old time back.
         options.accepted.insert(Loss::ModificationTimes);
-        let only = self
-            .only
-            .as_deref()
-            .map(|only| only.split_once('/').unwrap_or((only, "")));
+        let only = self.only.as_deref().map(|only| only.split_once('/').unwrap_or((only, "")));
         let scope = Scope {
             bucket: only.map(|(bucket, _)| bucket.to_owned()),
             prefix: only.unwrap_or_default().1.to_owned(),
@@ -121,11 +118,7 @@ impl Restore {
         let selector = self.at.as_ref().unwrap_or(&Selector::Newest);
         let mut restore = backup.select(selector, scope, log).await?;
         let unfinished = self.check_unfinished(&backup, &restore, selector).await?;
-        note(format!(
-            "Using snapshot {} of {}.",
-            restore.summary.id,
-            utc_time(restore.summary.time_ms)
-        ));
+        note(format!("Using snapshot {} of {}.", restore.summary.id, utc_time(restore.summary.time_ms)));
         if !self.transfer.json {
             restore.set_preview(|change| print_line(format_finding(change).trim_start()));
         }
@@ -149,8 +142,7 @@ impl Restore {
             match &self.target {
                 None => self.write_node(&backup, &mut restore, &is_interrupted).await,
                 Some(Target::Profile(name)) => {
-                    self.write_store(&backup, &mut restore, &local::load_profile(name)?)
-                        .await
+                    self.write_store(&backup, &mut restore, &local::load_profile(name)?).await
                 }
                 Some(Target::Directory(root)) => self.write_directory(&backup, &restore, root).await,
             }
@@ -159,17 +151,10 @@ impl Restore {
             is_interrupted.set(true);
             backup.interrupt();
         };
-        let result = self
-            .transfer
-            .supervise(Box::pin(work), &|| backup.progress(), &interrupt)
-            .await?;
+        let result = self.transfer.supervise(Box::pin(work), &|| backup.progress(), &interrupt).await?;
         unfinished.end(&backup, result.is_err());
         result?;
-        Ok(Outcome {
-            snapshot: Some(restore.summary),
-            check: None,
-            report: backup.report(),
-        })
+        Ok(Outcome { snapshot: Some(restore.summary), check: None, report: backup.report() })
     }
 
     async fn check_unfinished(
@@ -283,10 +268,7 @@ impl Restore {
         if self.includes_configuration(restore) {
             let path = root.join(CONFIGURATION_DIRECTORY);
             configuration::write(restore.configuration(), &path)?;
-            backup.note(&format!(
-                "The directory {} contains unencrypted secrets.",
-                quoted(&path)
-            ));
+            backup.note(&format!("The directory {} contains unencrypted secrets.", quoted(&path)));
         }
         restore.write_directory(root).await;
         if let Err(cause) = rustix::fs::syncfs(directory) {
@@ -309,10 +291,7 @@ fn parse_target(text: &str) -> Result<Target, String> {
 pub(super) fn parse_selector(text: &str) -> Result<Selector, String> {
     let unix_s = |time: OffsetDateTime| u64::try_from(time.unix_timestamp()).unwrap_or(0);
     let is_hex = |part: &str| part.len() >= 8 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-    if text
-        .split_once('-')
-        .is_some_and(|(number, suffix)| is_hex(number) && is_hex(suffix))
-    {
+    if text.split_once('-').is_some_and(|(number, suffix)| is_hex(number) && is_hex(suffix)) {
         return Ok(Selector::Id(text.to_ascii_lowercase()));
     } else if let Ok(ago_s) = seconds(text) {
         return Ok(Selector::Time(unix_s(OffsetDateTime::now_utc()).saturating_sub(ago_s)));

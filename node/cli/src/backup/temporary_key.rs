@@ -58,9 +58,7 @@ impl TemporaryKey {
         let scope_digest = hex(&digest(&SHA256, scope.as_bytes()).as_ref()[..SCOPE_BYTES]);
         let prefix = format!("{ID_PREFIX}{}", scope_digest.to_uppercase());
         let key = match find_earlier(node, &prefix, buckets).await? {
-            Some(KeyReport {
-                key, disabled: true, ..
-            }) => {
+            Some(KeyReport { key, disabled: true, .. }) => {
                 return Err(format!(
                     "the key of an earlier run of this restore is disabled; to continue, run `trellis key enable {}`",
                     key.id
@@ -69,11 +67,7 @@ impl TemporaryKey {
             }
             Some(KeyReport { key, .. }) => {
                 let KeySecret { id, secret, .. } = node.post(&format!("/v1/keys/{}/secret", key.id), &()).await?;
-                TemporaryKey {
-                    id,
-                    secret,
-                    is_resumed: true,
-                }
+                TemporaryKey { id, secret, is_resumed: true }
             }
             None => TemporaryKey::create(node, &prefix).await?,
         };
@@ -81,10 +75,7 @@ impl TemporaryKey {
         key.expire_after(node, LIFETIME_S).await?;
         keys::allow(node, &key.id, "restore", &["s3:*"]).await?;
         // Only an operator can keep the modification times.
-        let rights = NewKeyRights {
-            creates_buckets: None,
-            operator: Some(true),
-        };
+        let rights = NewKeyRights { creates_buckets: None, operator: Some(true) };
         let _: Value = node.post(&format!("/v1/keys/{}/rights", key.id), &rights).await?;
         Ok(key)
     }
@@ -93,11 +84,7 @@ impl TemporaryKey {
         let request = NewImportedKey {
             id: format!("{prefix}{}", random_hex::<RANDOM_BYTES>().to_uppercase()),
             secret: random_hex::<20>(),
-            key: NewKeyName {
-                name: NAME.to_owned(),
-                creates_buckets: false,
-                operator: false,
-            },
+            key: NewKeyName { name: NAME.to_owned(), creates_buckets: false, operator: false },
         };
         Ok(TemporaryKey {
             id: node.post("/v1/keys/import", &request).await?,

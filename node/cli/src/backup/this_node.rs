@@ -26,11 +26,7 @@ pub(super) async fn confirm(
     let this_node = status.nodes.iter().find(|node| node.id == status.id);
     let zone = this_node.filter(|node| !node.zone.is_empty());
     let zone = zone.map(|node| format!(" in zone {}", node.zone)).unwrap_or_default();
-    note(format!(
-        "The target is this node, {}{zone}, with its data in {}.",
-        short_id(&status.id),
-        status.data_dir
-    ));
+    note(format!("The target is this node, {}{zone}, with its data in {}.", short_id(&status.id), status.data_dir));
     if is_confirmed {
         return Ok(());
     }
@@ -96,9 +92,7 @@ pub(super) async fn create_buckets(backup: &Backup, restore: &Restore, journal: 
             name,
             owner,
             content_addressed: bucket.content_addressing.is_some(),
-            allow_delete: bucket
-                .content_addressing
-                .is_some_and(|addressing| addressing.allow_delete),
+            allow_delete: bucket.content_addressing.is_some_and(|addressing| addressing.allow_delete),
         };
         let created: Result<Value, _> = node.post("/v1/buckets", &request).await;
         created.map_err(|error| format!("cannot create the bucket {}: {error}", request.name))?;

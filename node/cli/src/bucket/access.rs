@@ -52,24 +52,13 @@ pub(super) fn section(report: &BucketAccess) -> String {
         lines.extend(permission.access.iter().map(line));
     }
     lines.sort();
-    lines.extend(
-        report
-            .public
-            .iter()
-            .map(|access| format!("everyone can {}", describe(access))),
-    );
+    lines.extend(report.public.iter().map(|access| format!("everyone can {}", describe(access))));
     if !report.operators.is_empty() {
-        lines.push(format!(
-            "operators can grant any access: {}",
-            report.operators.join(", ")
-        ));
+        lines.push(format!("operators can grant any access: {}", report.operators.join(", ")));
     }
     lines.extend(report.history_destroyers.as_deref().map(|names| match names {
         [] => "no key can destroy history".to_owned(),
-        names => format!(
-            "keys that can destroy history, unless it is locked: {}",
-            names.join(", ")
-        ),
+        names => format!("keys that can destroy history, unless it is locked: {}", names.join(", ")),
     }));
     let verb = if report.public_acls { "can" } else { "cannot" };
     lines.push(format!("objects {verb} be public through their own ACLs"));
@@ -94,11 +83,7 @@ fn warn_about_remaining(report: &BucketAccess, bucket: &str, key: &str, only_wri
     let name = permission.map_or(key, |permission| permission.name.as_str());
     let mut concerns_objects = report.search_timed_out;
     for (caller, access) in own.map(|access| (name, access)).chain(public) {
-        if !only_writes
-            || ["write", "delete", "manage"]
-                .iter()
-                .any(|operation| access.allows(operation))
-        {
+        if !only_writes || ["write", "delete", "manage"].iter().any(|operation| access.allows(operation)) {
             note(format!("warning: {caller} can still {}", describe(access)));
             concerns_objects |= access.is_through_objects();
         }
@@ -117,9 +102,7 @@ fn warn_about_remaining(report: &BucketAccess, bucket: &str, key: &str, only_wri
         ));
     }
     if report.operators.iter().any(|operator| operator == name) {
-        note(format!(
-            "warning: {name} has operator access, with which it can restore the grant"
-        ));
+        note(format!("warning: {name} has operator access, with which it can restore the grant"));
     }
 }
 

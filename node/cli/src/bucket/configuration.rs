@@ -30,10 +30,7 @@ pub(super) fn sections(configuration: &BucketConfiguration) -> String {
         (lifecycle, documents.lifecycle.as_deref().map(indent_xml)),
         ("Website", documents.website.as_deref().map(indent_xml)),
         ("CORS rules", documents.cors.as_deref().map(indent_xml)),
-        (
-            "Event notifications",
-            configuration.notification.as_deref().map(indent_xml),
-        ),
+        ("Event notifications", configuration.notification.as_deref().map(indent_xml)),
     ];
     let mut text = match short_settings.is_empty() {
         true => String::new(),

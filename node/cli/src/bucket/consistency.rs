@@ -61,14 +61,8 @@ struct Changes {
 fn mode() -> impl TypedValueParser<Value = ReadMode> {
     let modes = [
         (ReadMode::Linearizable, "Every read sees all acknowledged writes"),
-        (
-            ReadMode::Session,
-            "As bounded, and clients that send their session token see their own writes",
-        ),
-        (
-            ReadMode::Bounded,
-            "The nearest replica serves reads, within the staleness bound",
-        ),
+        (ReadMode::Session, "As bounded, and clients that send their session token see their own writes"),
+        (ReadMode::Bounded, "The nearest replica serves reads, within the staleness bound"),
     ];
     PossibleValuesParser::new(modes.map(|(mode, help)| PossibleValue::new(mode.name()).help(help)))
         .try_map(|name| name.parse::<ReadMode>())
@@ -78,12 +72,7 @@ fn mode() -> impl TypedValueParser<Value = ReadMode> {
 pub(crate) fn max_stale(text: &str) -> Result<u32, String> {
     let valid = u32::try_from(seconds(text)?).ok();
     let valid = valid.filter(|seconds| (1..=MAX_STALE_MAX_S).contains(seconds));
-    valid.ok_or_else(|| {
-        format!(
-            "the staleness bound must be between 1s and {}",
-            duration(MAX_STALE_MAX_S)
-        )
-    })
+    valid.ok_or_else(|| format!("the staleness bound must be between 1s and {}", duration(MAX_STALE_MAX_S)))
 }
 
 /// Parses the value of `--offline`: how long beyond the staleness bound a site without a quorum keeps serving reads.
@@ -193,9 +182,7 @@ fn consequences(consistency: &Consistency, addressing: Option<ContentAddressing>
     if consistency.offline_s > 0 && consistency.mode != ReadMode::Bounded {
         lines.push("The offline period applies only to requests that choose the mode bounded.".to_owned());
     }
-    lines.push(format!(
-        "A site without a quorum keeps serving {requests} local reads for up to {limit}."
-    ));
+    lines.push(format!("A site without a quorum keeps serving {requests} local reads for up to {limit}."));
     lines.push(format!("{revocation} can take that long to reach such a site."));
     lines
 }

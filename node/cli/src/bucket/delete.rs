@@ -44,26 +44,17 @@ impl Delete {
 
     async fn purge(&self, node: &mut Client, name: &str) -> CliResult {
         let bucket: BucketSummary = node.get(&format!("/v1/buckets/{name}")).await?;
-        if bucket
-            .content_addressing
-            .is_none_or(|addressing| addressing.allow_delete)
-        {
+        if bucket.content_addressing.is_none_or(|addressing| addressing.allow_delete) {
             return Err(not_purgeable_message(name).into());
         }
         if !self.yes {
-            note(format!(
-                "This permanently deletes bucket {} and all its objects.",
-                bucket.name
-            ));
+            note(format!("This permanently deletes bucket {} and all its objects.", bucket.name));
             if !confirmed("Continue?")? {
                 return Err("the purge was not confirmed; to run it without a prompt, add --yes".into());
             }
         }
         let path = format!("/v1/buckets/{name}/purge");
-        let mut request = PurgeRequest {
-            id: bucket.id,
-            cursor: None,
-        };
+        let mut request = PurgeRequest { id: bucket.id, cursor: None };
         let mut objects = 0;
         loop {
             let page: PurgePage = node.post(&path, &request).await.map_err(|error| {

@@ -35,10 +35,7 @@ impl Confirm {
                 let unchanged = json!({ "bucket": name, "resumed": false });
                 return (self.admin).print(&unchanged, |_| format!("bucket {name} has no paused lifecycle rules"));
             };
-            note(format!(
-                "The paused rules of bucket {name}:\n{}",
-                format_rules(&lifecycle)
-            ));
+            note(format!("The paused rules of bucket {name}:\n{}", format_rules(&lifecycle)));
             if !self.yes && !confirmed("Resume these rules? They can permanently delete objects.")? {
                 return Err("the rules stay paused; to resume them without a prompt, add --yes".into());
             }

@@ -197,15 +197,9 @@ impl List {
             admin.print(&buckets, |buckets| match buckets.as_slice() {
                 [] => "There are no buckets.".to_owned(),
                 buckets => {
-                    let row = |ListedBucket {
-                                   summary: bucket,
-                                   counts,
-                                   ..
-                               }: &ListedBucket| {
+                    let row = |ListedBucket { summary: bucket, counts, .. }: &ListedBucket| {
                         let created = utc_time(bucket.created_ms);
-                        let names = [std::slice::from_ref(&bucket.name), &bucket.aliases]
-                            .concat()
-                            .join(", ");
+                        let names = [std::slice::from_ref(&bucket.name), &bucket.aliases].concat().join(", ");
                         let [objects, versions, items] = usage::columns(bucket, *counts);
                         [
                             names,
@@ -218,16 +212,7 @@ impl List {
                             other_permissions(bucket),
                         ]
                     };
-                    let header = [
-                        "BUCKET",
-                        "OWNER",
-                        "CREATED",
-                        "OBJECTS",
-                        "NONCURRENT",
-                        "ITEMS",
-                        "SIZE",
-                        "OTHERS",
-                    ];
+                    let header = ["BUCKET", "OWNER", "CREATED", "OBJECTS", "NONCURRENT", "ITEMS", "SIZE", "OTHERS"];
                     table(header, buckets.iter().map(row))
                 }
             })
@@ -244,10 +229,7 @@ impl Show {
             warn_about_policy(&name, &bucket.policy_warnings);
             let configuration = node.get(&format!("{path}/configuration")).await?;
             let (sharding, nodes): (_, Vec<NodeStatus>) = match bucket.is_sharded {
-                true => (
-                    Some(node.get(&format!("{path}/shards")).await?),
-                    node.get("/v1/nodes").await?,
-                ),
+                true => (Some(node.get(&format!("{path}/shards")).await?), node.get("/v1/nodes").await?),
                 false => (None, Vec::new()),
             };
             let output = ShowOutput {
@@ -287,20 +269,10 @@ struct ShardOutput {
 }
 
 fn details(bucket: &BucketReport) -> String {
-    let BucketReport {
-        summary,
-        settings,
-        policy_keys,
-        ..
-    } = bucket;
-    let status = bucket
-        .versioning
-        .versioning
-        .map(|status| format!("versioning is {status}"));
-    let lock = bucket
-        .versioning
-        .object_lock
-        .map(|lock| format!("Object Lock is enabled, {}", versioning::retention(lock)));
+    let BucketReport { summary, settings, policy_keys, .. } = bucket;
+    let status = bucket.versioning.versioning.map(|status| format!("versioning is {status}"));
+    let lock =
+        bucket.versioning.object_lock.map(|lock| format!("Object Lock is enabled, {}", versioning::retention(lock)));
     let in_policy: Vec<&str> = policy_keys.iter().map(|key| key_label(&key.key, &key.name)).collect();
     let named_in_policy = match in_policy.as_slice() {
         [] => String::new(),
@@ -410,11 +382,9 @@ fn change_permission(
         }
         others.retain(|text| !text.is_empty());
         admin.print(&bucket, |bucket| match others.join(", ") {
-            others if others.is_empty() => format!(
-                "{} belongs to {}; no other key has a permission",
-                bucket.name,
-                owner(bucket)
-            ),
+            others if others.is_empty() => {
+                format!("{} belongs to {}; no other key has a permission", bucket.name, owner(bucket))
+            }
             others => format!("{} belongs to {}; others: {others}", bucket.name, owner(bucket)),
         })
     })
@@ -445,12 +415,7 @@ fn other_permissions(bucket: &BucketSummary) -> String {
 
 impl Alias {
     fn run(self) -> CliResult {
-        let Alias {
-            name,
-            alias,
-            remove,
-            admin,
-        } = self;
+        let Alias { name, alias, remove, admin } = self;
         admin.with_node(async |mut node| {
             let path = format!("/v1/buckets/{}/aliases", path_segment(&name)?);
             if remove {
@@ -466,11 +431,7 @@ impl Alias {
 /// Checks that a bucket name can be used in a URL path without encoding, as every valid name can.
 pub(super) fn path_segment(name: &str) -> Result<&str, BadName> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
-    if !name.is_empty() && name.bytes().all(is_plain) {
-        Ok(name)
-    } else {
-        Err(BadName(name.to_owned()))
-    }
+    if !name.is_empty() && name.bytes().all(is_plain) { Ok(name) } else { Err(BadName(name.to_owned())) }
 }
 
 /// A string that cannot be a bucket name.

@@ -43,9 +43,7 @@ struct Limit(Option<u64>);
 fn bytes(text: &str) -> Result<Limit, String> {
     match text {
         "none" => Ok(Limit(None)),
-        size => parse_bytes(size)
-            .map(|bytes| Limit(Some(bytes)))
-            .map_err(|error| error.to_string()),
+        size => parse_bytes(size).map(|bytes| Limit(Some(bytes))).map_err(|error| error.to_string()),
     }
 }
 
@@ -62,13 +60,7 @@ fn objects(text: &str) -> Result<Limit, String> {
 
 impl Quota {
     pub(super) fn run(self) -> CliResult {
-        let Quota {
-            name,
-            none,
-            bytes,
-            objects,
-            admin,
-        } = self;
+        let Quota { name, none, bytes, objects, admin } = self;
         admin.with_node(async |mut node| {
             let path = format!("/v1/buckets/{}", path_segment(&name)?);
             let mut bucket: BucketSummary = node.get(&path).await?;
@@ -88,9 +80,7 @@ impl Quota {
             if bucket.quota != Limits::default() {
                 access::warn_about_quota(&mut node, &name).await?;
             }
-            admin.print(&bucket, |bucket| {
-                format!("quota of {}: {}", bucket.name, format_quota(&bucket.quota))
-            })
+            admin.print(&bucket, |bucket| format!("quota of {}: {}", bucket.name, format_quota(&bucket.quota)))
         })
     }
 }

@@ -189,10 +189,7 @@ mod tests {
             ..report.shards[0].clone()
         });
         assert_eq!(outcome(&started, &report), Outcome::Finished);
-        report.moving = Some(ShardMove {
-            started_ms: 1,
-            ..started.clone()
-        });
+        report.moving = Some(ShardMove { started_ms: 1, ..started.clone() });
         assert_eq!(outcome(&started, &report), Outcome::Finished, "a later move is ignored");
     }
 }

@@ -33,9 +33,7 @@ pub(super) fn objects(bucket: &BucketSummary, counts: Option<ObjectCounts>) -> S
     let prefix = approximate(bucket);
     let Some(counts) = counts else {
         let total = bucket.usage.map(|usage| usage.objects);
-        return total.map_or_else(unknown, |total| {
-            format!("{prefix}{total}, including versions and K2V items")
-        });
+        return total.map_or_else(unknown, |total| format!("{prefix}{total}, including versions and K2V items"));
     };
     let others = [
         (counts.noncurrent_versions, "noncurrent version", "noncurrent versions"),
@@ -51,9 +49,7 @@ pub(super) fn objects(bucket: &BucketSummary, counts: Option<ObjectCounts>) -> S
 }
 
 pub(super) fn size(bucket: &BucketSummary) -> String {
-    let size = bucket
-        .usage
-        .map(|usage| format!("{}{}", approximate(bucket), bytes(usage.bytes)));
+    let size = bucket.usage.map(|usage| format!("{}{}", approximate(bucket), bytes(usage.bytes)));
     size.unwrap_or_else(unknown)
 }
 

@@ -35,20 +35,14 @@ pub(super) fn check(command: &[OsString], volume: Option<&Volume>) -> Result<Vec
     let is_new = volume.is_some_and(|volume| !volume.has_node());
     if service.has_command || is_new {
         let data = service.find_data(volume);
-        let mut replacements = service
-            .variables
-            .iter()
-            .filter_map(|(name, value)| replacement(name, value));
+        let mut replacements = service.variables.iter().filter_map(|(name, value)| replacement(name, value));
         if service.has_command || data.is_some() || replacements.any(|name| !is_set(name)) {
             return Err(service.changes(data.as_deref()));
         }
     }
     let warnings = service.variables.iter().map(|(name, value)| {
         let advice = replacement(name, value).map(|name| format!("; Trellis uses {name}"));
-        format!(
-            "{name} is a variable of MinIO, and has no effect{}",
-            advice.unwrap_or_default()
-        )
+        format!("{name} is a variable of MinIO, and has no effect{}", advice.unwrap_or_default())
     });
     Ok(warnings.collect())
 }
@@ -98,9 +92,7 @@ impl Service {
         directories.extend_from_slice(&self.drives);
         directories.extend(["/data", "/bitnami/minio/data"].map(PathBuf::from));
         directories.extend(entries(Path::new("/data")));
-        directories
-            .into_iter()
-            .find(|directory| directory.join(".minio.sys").exists())
+        directories.into_iter().find(|directory| directory.join(".minio.sys").exists())
     }
 
     /// The changes to the service's Compose file.
@@ -146,23 +138,15 @@ impl Service {
             text += &addition(ACCESS_KEY_ID, "minioadmin", "");
             text += &addition(SECRET_ACCESS_KEY, "...", "the secret that your clients use");
         }
-        for (name, address, default) in [
-            (S3_LISTEN, &self.s3_address, "9000"),
-            (ADMIN_LISTEN, &self.console_address, "9001"),
-        ] {
-            let mut numbers = address
-                .as_deref()
-                .unwrap_or_default()
-                .rsplit(|c: char| !c.is_ascii_digit());
+        for (name, address, default) in
+            [(S3_LISTEN, &self.s3_address, "9000"), (ADMIN_LISTEN, &self.console_address, "9001")]
+        {
+            let mut numbers = address.as_deref().unwrap_or_default().rsplit(|c: char| !c.is_ascii_digit());
             let port = numbers.find(|number| !number.is_empty()).unwrap_or(default);
             text += &addition(name, &format!("0.0.0.0:{port}"), "");
         }
         let buckets = default_buckets(|_| true).unwrap_or_else(|| "uploads".to_owned());
-        text += &addition(
-            BUCKETS,
-            &buckets,
-            "the buckets to create, instead of a service that runs mc mb",
-        );
+        text += &addition(BUCKETS, &buckets, "the buckets to create, instead of a service that runs mc mb");
         if let Some(public) = default_buckets(|policy| matches!(policy, "download" | "public")) {
             text += &addition(PUBLIC_BUCKETS, &public, "everyone can read them, but not write");
         }
@@ -206,9 +190,7 @@ fn addition(name: &str, value: &str, comment: &str) -> String {
 /// The buckets with a matching policy in `MINIO_DEFAULT_BUCKETS`, which is a list of `NAME` or `NAME:POLICY`.
 fn default_buckets(matches: fn(&str) -> bool) -> Option<String> {
     let list = variable("MINIO_DEFAULT_BUCKETS")?;
-    let buckets = list
-        .split([',', ';', ' '])
-        .map(|entry| entry.split_once(':').unwrap_or((entry, "")));
+    let buckets = list.split([',', ';', ' ']).map(|entry| entry.split_once(':').unwrap_or((entry, "")));
     let buckets = buckets.filter(|(name, policy)| !name.is_empty() && matches(policy));
     let names: Vec<&str> = buckets.map(|(name, _)| name).collect();
     (!names.is_empty()).then(|| names.join(","))

@@ -66,10 +66,7 @@ async fn start(command: &[OsString]) -> CliResult {
     let volume = volume.filter(|volume| server.config_path() == Some(volume.config.as_path()));
     let is_new = volume.as_ref().is_some_and(|volume| !volume.has_node());
     if let Some(volume) = &volume {
-        let Some(result) = signals
-            .run_until_signal(volume.prepare(&variables, &mut messages))
-            .await
-        else {
+        let Some(result) = signals.run_until_signal(volume.prepare(&variables, &mut messages)).await else {
             return Ok(());
         };
         result.inspect_err(|_| messages.print())?;
@@ -81,9 +78,7 @@ async fn start(command: &[OsString]) -> CliResult {
     setup.inviting_node = setup.inviting_node.filter(|_| !is_new);
     let result = serve(signals, reloads, file, path, setup).await;
     result.map_err(|error| {
-        let advice = error
-            .downcast_ref::<ServerError>()
-            .and_then(|error| advice_to_revert(error, &variables));
+        let advice = error.downcast_ref::<ServerError>().and_then(|error| advice_to_revert(error, &variables));
         advice.filter(|_| volume.is_some()).map_or(error, Failure::from)
     })
 }
@@ -157,9 +152,7 @@ fn variable(name: &str) -> Option<String> {
 /// Applies the address if the node has none, and returns the values that the status compares with the cluster.
 fn apply_setup_variables(variables: &Variables, config: &mut Config) -> Result<SetupVariables, Failure> {
     let links = &mut config.links;
-    let address = variables
-        .text(ADDRESS)?
-        .map(|host| with_port(host, links.listen.port()));
+    let address = variables.text(ADDRESS)?.map(|host| with_port(host, links.listen.port()));
     if links.advertise.is_none() {
         links.advertise = address.clone().filter(|address| is_address(address));
     }

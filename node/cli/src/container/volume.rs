@@ -42,11 +42,7 @@ impl Volume {
         let mut directory = std::path::absolute(&config)?;
         directory.pop();
         let data = std::path::absolute(variables.text(DATA_DIR)?.unwrap_or(DEFAULT_DATA))?;
-        Ok(Some(Volume {
-            config,
-            directory,
-            data,
-        }))
+        Ok(Some(Volume { config, directory, data }))
     }
 
     /// Whether an earlier start has set up a node. A bucket of MinIO can have the name of the row store.
@@ -93,9 +89,7 @@ impl Volume {
             if variables.is_set(JOIN) {
                 options.push("--yes".into());
                 parse::<Join>(&options)?.write_files(messages).await?;
-                messages
-                    .results
-                    .push(format!("joined the cluster with the invitation in {JOIN}"));
+                messages.results.push(format!("joined the cluster with the invitation in {JOIN}"));
                 return Ok(());
             }
         }
@@ -103,9 +97,7 @@ impl Volume {
         options.extend(["--machines=1", "--provisional"].map(OsString::from));
         let (_, key) = parse::<Up>(&options)?.write_files(messages)?;
         let config = self.config.display();
-        messages
-            .results
-            .push(format!("wrote {config}; the first access key is {key}"));
+        messages.results.push(format!("wrote {config}; the first access key is {key}"));
         Ok(())
     }
 
@@ -138,9 +130,7 @@ impl Volume {
             }
             fs::rename(file, &unused)?;
             let (file, unused) = (file.display(), unused.display());
-            messages.warnings.push(format!(
-                "renamed {file} to {unused}, because the volume contains no node"
-            ));
+            messages.warnings.push(format!("renamed {file} to {unused}, because the volume contains no node"));
         }
         Ok(())
     }
@@ -159,11 +149,7 @@ impl Volume {
             "--data".into(),
             self.data.clone().into(),
         ];
-        options.extend(
-            variables
-                .text(ADDRESS)?
-                .map(|address| OsString::from(format!("--address={address}"))),
-        );
+        options.extend(variables.text(ADDRESS)?.map(|address| OsString::from(format!("--address={address}"))));
         // A published port cannot reach the container's loopback interface.
         for (section, port) in [("s3", 3900), ("admin", 3904)] {
             if !variables.is_set(&format!("TRELLIS_{}_LISTEN", section.to_ascii_uppercase())) {
@@ -189,11 +175,9 @@ fn joins_as_witness(variables: &Variables) -> Result<bool, Failure> {
     match variables.text(WITNESS)?.map(str::to_ascii_lowercase).as_deref() {
         None | Some("false" | "0" | "no" | "off") => Ok(false),
         Some("true" | "1" | "yes" | "on") if variables.is_set(JOIN) => Ok(true),
-        Some("true" | "1" | "yes" | "on") => Err(invalid(
-            WITNESS,
-            format!("a witness cannot create a cluster; set {JOIN} to an invitation"),
-        )
-        .into()),
+        Some("true" | "1" | "yes" | "on") => {
+            Err(invalid(WITNESS, format!("a witness cannot create a cluster; set {JOIN} to an invitation")).into())
+        }
         Some(_) => Err(invalid(WITNESS, "expected true or false").into()),
     }
 }

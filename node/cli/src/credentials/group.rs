@@ -110,10 +110,7 @@ impl Group {
 impl Create {
     fn run(self) -> CliResult {
         let Create { name, policies, admin } = self;
-        let change = GroupChange {
-            policies: Some(policies.into_iter().collect()),
-            ..GroupChange::default()
-        };
+        let change = GroupChange { policies: Some(policies.into_iter().collect()), ..GroupChange::default() };
         admin.with_node(async |mut node| {
             let groups: Vec<GroupReport> = node.get("/v1/groups").await?;
             if groups.iter().any(|group| group.name == name) {
@@ -176,14 +173,8 @@ impl Members {
                 change_attachments(&mut node, key, &change).await?;
             }
             let group: GroupReport = node.get(&path).await?;
-            let (verb, preposition) = if is_member {
-                ("added", "to")
-            } else {
-                ("removed", "from")
-            };
-            admin.print(&group, |_| {
-                format!("{verb} {} {preposition} group {name}", keys.join(", "))
-            })
+            let (verb, preposition) = if is_member { ("added", "to") } else { ("removed", "from") };
+            admin.print(&group, |_| format!("{verb} {} {preposition} group {name}", keys.join(", ")))
         })
     }
 }

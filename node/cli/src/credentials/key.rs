@@ -270,17 +270,8 @@ impl Key {
 
 impl Create {
     fn run(self) -> CliResult {
-        let Create {
-            name,
-            no_buckets,
-            operator,
-            admin,
-        } = self;
-        let request = NewKeyName {
-            name,
-            creates_buckets: !no_buckets,
-            operator,
-        };
+        let Create { name, no_buckets, operator, admin } = self;
+        let request = NewKeyName { name, creates_buckets: !no_buckets, operator };
         admin.with_node(async |mut node| {
             let key: KeySecret = node.post("/v1/keys", &request).await?;
             print_secret(&admin, &key)
@@ -290,20 +281,11 @@ impl Create {
 
 impl Import {
     fn run(self) -> CliResult {
-        let Import {
-            id,
-            name,
-            no_buckets,
-            admin,
-        } = self;
+        let Import { id, name, no_buckets, admin } = self;
         let request = NewImportedKey {
             id,
             secret: read_line("Secret access key:", "secret")?,
-            key: NewKeyName {
-                name,
-                creates_buckets: !no_buckets,
-                operator: false,
-            },
+            key: NewKeyName { name, creates_buckets: !no_buckets, operator: false },
         };
         admin.with_node(async |mut node| {
             let id: String = node.post("/v1/keys/import", &request).await?;
@@ -340,16 +322,8 @@ impl List {
                             key.qualified_name.as_ref().unwrap_or(&key.name).clone() + suffix,
                         ]
                     };
-                    let header = [
-                        "ACCESS KEY",
-                        "CREATED",
-                        "EXPIRES",
-                        "CREATES BUCKETS",
-                        "OPERATOR",
-                        "LIMITS",
-                        "PARENT",
-                        "NAME",
-                    ];
+                    let header =
+                        ["ACCESS KEY", "CREATED", "EXPIRES", "CREATES BUCKETS", "OPERATOR", "LIMITS", "PARENT", "NAME"];
                     table(header, keys.iter().map(row))
                 }
             })
@@ -376,10 +350,7 @@ impl PermissionChange {
                     true => "is an operator",
                     false => "is not an operator",
                 };
-                let parts = [
-                    request.creates_buckets.map(|_| creates),
-                    request.operator.map(|_| operates),
-                ];
+                let parts = [request.creates_buckets.map(|_| creates), request.operator.map(|_| operates)];
                 let parts: Vec<&str> = parts.into_iter().flatten().collect();
                 format!("{} {}", key.id, parts.join(", and "))
             })
@@ -442,9 +413,7 @@ impl Limit {
         admin.with_node(async |mut node| {
             let path = format!("/v1/keys/{}/rate", url_encode(&id));
             let key: KeySummary = node.post(&path, &Rate { requests, bytes }).await?;
-            admin.print(&key, |key| {
-                format!("rate limit of {} on each node: {}", key.id, format_limits(&key.rate))
-            })
+            admin.print(&key, |key| format!("rate limit of {} on each node: {}", key.id, format_limits(&key.rate)))
         })
     }
 }
@@ -478,10 +447,7 @@ impl Delete {
 
 fn print_secret(admin: &AdminArgs, key: &KeySecret) -> CliResult {
     admin.print(key, |key| {
-        format!(
-            "access key  {}\nsecret      {}\n\nSave the secret now: it is not shown again.",
-            key.id, key.secret
-        )
+        format!("access key  {}\nsecret      {}\n\nSave the secret now: it is not shown again.", key.id, key.secret)
     })
 }
 

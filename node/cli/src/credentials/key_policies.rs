@@ -89,9 +89,7 @@ pub(crate) struct Restrict {
 }
 
 fn parse_fact(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text
-        .split_once('=')
-        .ok_or("expected KEY=VALUE, such as aws:SourceIp=192.0.2.7")?;
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as aws:SourceIp=192.0.2.7")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
@@ -105,25 +103,16 @@ impl Check {
         let request = AccessCheck {
             action: self.action,
             resource: self.resource,
-            context: context
-                .into_iter()
-                .map(|(key, values)| (key, values.join("\n")))
-                .collect(),
+            context: context.into_iter().map(|(key, values)| (key, values.join("\n"))).collect(),
         };
         admin.with_node(async |mut node| {
             let decision: AccessDecision = node.post(&check_path(&id), &request).await?;
             let verdict = if decision.allowed { "allowed" } else { "denied" };
             admin.print(&decision, |decision| format!("{verdict}: {}", decision.reason))?;
             for name in &decision.depends_on {
-                note(format!(
-                    "the decision can depend on {name}; set it with --context {name}=VALUE"
-                ));
+                note(format!("the decision can depend on {name}; set it with --context {name}=VALUE"));
             }
-            if decision.allowed {
-                Ok(())
-            } else {
-                Err(Exit(DENIED_EXIT_CODE).into())
-            }
+            if decision.allowed { Ok(()) } else { Err(Exit(DENIED_EXIT_CODE).into()) }
         })
     }
 }
@@ -155,10 +144,7 @@ impl Restrict {
         if let Ok(policy) = IdentityPolicy::parse(&limit) {
             print_warnings(policy.warnings());
         }
-        let change = AttachmentChange {
-            limit: Some(limit),
-            ..AttachmentChange::default()
-        };
+        let change = AttachmentChange { limit: Some(limit), ..AttachmentChange::default() };
         admin.with_node(async |mut node| {
             let attachments = change_attachments(&mut node, &id, &change).await?;
             admin.print(&attachments, |_| match none {
@@ -180,14 +166,8 @@ pub(super) async fn change_attachments(
     let KeyDetails { report, warnings, .. } = node.get(&path).await?;
     print_warnings(&warnings);
     if report.key.operator && !report.disabled {
-        let request = AccessCheck {
-            action: ADMIN_ACTION.to_owned(),
-            ..AccessCheck::default()
-        };
-        if let Ok(AccessDecision {
-            allowed: false, reason, ..
-        }) = node.post(&check_path(key), &request).await
-        {
+        let request = AccessCheck { action: ADMIN_ACTION.to_owned(), ..AccessCheck::default() };
+        if let Ok(AccessDecision { allowed: false, reason, .. }) = node.post(&check_path(key), &request).await {
             note(format!("warning: {key} is an operator, but {reason}"));
         }
     }
@@ -198,9 +178,7 @@ pub(super) async fn change_attachments(
 pub(super) async fn key_labels(node: &mut Client) -> Result<impl Fn(&[String]) -> Vec<String> + use<>, ClientError> {
     let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
     let named = keys.into_iter().filter(|key| !key.name.is_empty());
-    let names: BTreeMap<String, String> = named
-        .map(|key| (key.id, key.qualified_name.unwrap_or(key.name)))
-        .collect();
+    let names: BTreeMap<String, String> = named.map(|key| (key.id, key.qualified_name.unwrap_or(key.name))).collect();
     Ok(move |ids: &[String]| -> Vec<String> { ids.iter().map(|id| names.get(id).unwrap_or(id).clone()).collect() })
 }
 

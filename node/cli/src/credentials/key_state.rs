@@ -88,20 +88,15 @@ impl Enable {
         let Enable { id, admin } = self;
         admin.with_node(async |mut node| {
             let report: KeyReport = node.post(&format!("/v1/keys/{}/enable", url_encode(&id)), &()).await?;
-            admin.print(&report, |KeyReport { key, disabled, .. }| {
-                match (&key.parent, disabled) {
-                    (Some(parent), true) => {
-                        format!("{} stays disabled until its parent {parent} is enabled", label(key))
-                    }
-                    _ => format!("{} is enabled", label(key)),
+            admin.print(&report, |KeyReport { key, disabled, .. }| match (&key.parent, disabled) {
+                (Some(parent), true) => {
+                    format!("{} stays disabled until its parent {parent} is enabled", label(key))
                 }
+                _ => format!("{} is enabled", label(key)),
             })?;
             let keys: Vec<KeyReport> = node.get("/v1/keys").await?;
             let is_child = |other: &&KeyReport| other.key.parent.as_ref() == Some(&report.key.id);
-            let children = keys
-                .iter()
-                .filter(is_child)
-                .filter(|child| !child.disabled && !child.key.suspended);
+            let children = keys.iter().filter(is_child).filter(|child| !child.disabled && !child.key.suspended);
             note_keys("The keys that this key created for its buckets work again", children);
             Ok(())
         })
@@ -138,11 +133,7 @@ fn state(report: &KeyReport) -> String {
 fn details(details: &KeyDetails) -> String {
     let key = &details.report.key;
     let roles = [(key.operator, "operator"), (key.creates_buckets, "creates buckets")];
-    let roles: Vec<&str> = roles
-        .iter()
-        .filter(|(applies, _)| *applies)
-        .map(|(_, role)| *role)
-        .collect();
+    let roles: Vec<&str> = roles.iter().filter(|(applies, _)| *applies).map(|(_, role)| *role).collect();
     let creator = key.created_by.as_ref().map(|creator| format!(" by {creator}"));
     let buckets: Vec<String> = details.permissions.iter().map(describe_permission).collect();
     let describe_created = |report: &KeyReport| {
@@ -166,10 +157,7 @@ fn details(details: &KeyDetails) -> String {
         ("policies", policies.join(", ")),
         ("groups", details.report.groups.join(", ")),
         ("inherits", details.report.inherits_from.clone().unwrap_or_default()),
-        (
-            "policy limit",
-            details.limit.as_deref().unwrap_or_default().trim().to_owned(),
-        ),
+        ("policy limit", details.limit.as_deref().unwrap_or_default().trim().to_owned()),
         ("assumes", assumable.join("\n")),
         ("buckets", buckets.join("\n")),
         ("keys", created_keys.join("\n")),
@@ -183,16 +171,8 @@ fn describe_permission(permission: &KeyPermission) -> String {
         (permission.writes && !permission.owns, "write"),
         (permission.in_policy, "named in the policy"),
     ];
-    let parts: Vec<&str> = parts
-        .iter()
-        .filter(|(applies, _)| *applies)
-        .map(|(_, part)| *part)
-        .collect();
-    let grant = if parts.is_empty() {
-        "no grant".to_owned()
-    } else {
-        parts.join(", ")
-    };
+    let parts: Vec<&str> = parts.iter().filter(|(applies, _)| *applies).map(|(_, part)| *part).collect();
+    let grant = if parts.is_empty() { "no grant".to_owned() } else { parts.join(", ") };
     let mut lines = vec![format!("{}: {grant}", permission.bucket)];
     lines.extend(permission.access.iter().map(access::describe));
     lines.join("\n  can ")

@@ -140,14 +140,11 @@ impl Policy {
 
 impl Set {
     fn run(self) -> CliResult {
-        let request = NewPolicy {
-            document: read_policy(&self.file, self.from_minio)?,
-        };
+        let request = NewPolicy { document: read_policy(&self.file, self.from_minio)? };
         self.admin.with_node(async |mut node| {
             let policy: PolicyReport = node.post(&policy_path(&self.name)?, &request).await?;
             print_warnings(&policy.warnings);
-            self.admin
-                .print(&policy, |policy| format!("set policy {}", policy.name))
+            self.admin.print(&policy, |policy| format!("set policy {}", policy.name))
         })
     }
 }
@@ -169,12 +166,7 @@ impl List {
 
 impl Attachment {
     fn set(self, is_attached: bool) -> CliResult {
-        let Attachment {
-            name,
-            key,
-            group,
-            admin,
-        } = self;
+        let Attachment { name, key, group, admin } = self;
         let (attach, detach, verb) = match is_attached {
             true => (vec![name.clone()], Vec::new(), "is attached to"),
             false => (Vec::new(), vec![name.clone()], "is no longer attached to"),
@@ -189,11 +181,7 @@ impl Attachment {
                 if !is_attached && !node.get::<GroupReport>(&path).await?.policies.contains(&name) {
                     return Err(not_attached(&format!("the group {group}")).into());
                 }
-                let change = GroupChange {
-                    attach,
-                    detach,
-                    policies: None,
-                };
+                let change = GroupChange { attach, detach, policies: None };
                 let report: GroupReport = node.post(&path, &change).await?;
                 return admin.print(&report, |_| format!("policy {name} {verb} group {group}"));
             };
@@ -201,11 +189,7 @@ impl Attachment {
             if !is_attached && !node.get::<Attachments>(&path).await?.policies.contains(&name) {
                 return Err(not_attached(&format!("the key {key} directly")).into());
             }
-            let change = AttachmentChange {
-                attach,
-                detach,
-                ..AttachmentChange::default()
-            };
+            let change = AttachmentChange { attach, detach, ..AttachmentChange::default() };
             let attachments = change_attachments(&mut node, key, &change).await?;
             admin.print(&attachments, |_| format!("policy {name} {verb} {key}"))
         })
@@ -234,12 +218,7 @@ pub(super) fn read_policy(path: &Path, is_from_minio: bool) -> Result<String, St
 
 /// The policy in the output of `mc admin policy info` or `aws iam get-policy-version`; otherwise `text` itself.
 fn unwrap_export(text: String) -> String {
-    const LOCATIONS: [&str; 4] = [
-        "/Policy",
-        "/policyInfo/Policy",
-        "/PolicyVersion/Document",
-        "/PolicyDocument",
-    ];
+    const LOCATIONS: [&str; 4] = ["/Policy", "/policyInfo/Policy", "/PolicyVersion/Document", "/PolicyDocument"];
     let json: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
     let document = LOCATIONS.iter().find_map(|location| json.pointer(location));
     match document.filter(|document| document.is_object() && json.get("Statement").is_none()) {
@@ -266,11 +245,7 @@ pub(super) fn print_warnings(warnings: &[String]) {
 
 /// Joins names for a table cell.
 pub(super) fn list(names: &[String]) -> String {
-    if names.is_empty() {
-        "-".to_owned()
-    } else {
-        names.join(", ")
-    }
+    if names.is_empty() { "-".to_owned() } else { names.join(", ") }
 }
 
 fn policy_path(name: &str) -> Result<String, String> {
@@ -294,10 +269,7 @@ mod tests {
             assert_eq!(read_policy(file.path(), false).as_deref(), Ok(text));
         }
         std::fs::write(file.path(), utf16(text)).unwrap();
-        let expected = format!(
-            "{}: line 1 is not valid text; save the file as UTF-8",
-            file.path().display()
-        );
+        let expected = format!("{}: line 1 is not valid text; save the file as UTF-8", file.path().display());
         assert_eq!(read_policy(file.path(), false), Err(expected));
     }
 }

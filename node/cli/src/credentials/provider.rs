@@ -228,10 +228,7 @@ impl Add {
 
 impl Test {
     fn run(self) -> CliResult {
-        let request = TokenTest {
-            token: self.token_file.as_deref().map(read_text).transpose()?,
-            role: self.role,
-        };
+        let request = TokenTest { token: self.token_file.as_deref().map(read_text).transpose()?, role: self.role };
         let (path, admin) = (format!("{}/test", path(&self.name)), self.admin);
         admin.with_node(async |mut node| {
             let report: TokenTestReport = node.post(&path, &request).await?;
@@ -247,13 +244,7 @@ impl ProviderOptions {
             (!items.is_empty()).then(|| items.into_iter().filter(|item| !item.is_empty()).collect())
         };
         let file = |name: Option<String>, read: fn(&Path) -> Result<String, String>| {
-            let content = name.map(|name| {
-                if name.is_empty() {
-                    Ok(name)
-                } else {
-                    read(Path::new(&name))
-                }
-            });
+            let content = name.map(|name| if name.is_empty() { Ok(name) } else { read(Path::new(&name)) });
             content.transpose()
         };
         let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -316,10 +307,7 @@ impl Overlay {
 
     /// The request for a new provider with these values.
     pub(crate) fn new_provider(self, name: String, issuer: String) -> Result<NewProvider, String> {
-        let defaults = ProviderSettings {
-            issuer,
-            ..ProviderSettings::default()
-        };
+        let defaults = ProviderSettings { issuer, ..ProviderSettings::default() };
         Ok(self.change(defaults)?.with_name(name))
     }
 }
@@ -331,10 +319,7 @@ pub(crate) fn path(name: &str) -> String {
 
 /// Parses options of the form `VALUE=NAME`. A value can be an LDAP name, such as `cn=staff,dc=example`.
 fn mappings(options: &[String]) -> Option<Vec<(String, String)>> {
-    let parse = |text: &String| {
-        text.rsplit_once('=')
-            .map(|(value, name)| (value.to_owned(), name.to_owned()))
-    };
+    let parse = |text: &String| text.rsplit_once('=').map(|(value, name)| (value.to_owned(), name.to_owned()));
     options.iter().filter(|text| !text.is_empty()).map(parse).collect()
 }
 
@@ -394,12 +379,7 @@ fn list(providers: &[ProviderReport]) -> String {
     let row = |provider: &ProviderReport| {
         let audiences = provider.settings.audiences.iter().chain(&provider.settings.client_id);
         let audiences = audiences.cloned().collect::<Vec<_>>().join(", ");
-        [
-            provider.name.clone(),
-            provider.arn.clone(),
-            audiences,
-            key_origin(provider),
-        ]
+        [provider.name.clone(), provider.arn.clone(), audiences, key_origin(provider)]
     };
     table(["PROVIDER", "ARN", "AUDIENCES", "KEYS"], providers.iter().map(row))
 }
@@ -416,16 +396,10 @@ fn describe(provider: &ProviderReport) -> String {
     let settings = &provider.settings;
     let mappings = (settings.groups.iter())
         .map(|(value, groups)| format!("{}={value}: {}", settings.groups_claim(), groups.join(", ")));
-    let roles = settings
-        .roles
-        .iter()
-        .map(|(value, role)| format!("{}={value}: {role}", settings.groups_claim()));
+    let roles = settings.roles.iter().map(|(value, role)| format!("{}={value}: {role}", settings.groups_claim()));
     let roles: Vec<String> = roles.chain(settings.default_role.clone()).collect();
     let present = |items: &[(bool, &str)]| {
-        let names = items
-            .iter()
-            .filter(|(is_present, _)| *is_present)
-            .map(|(_, name)| *name);
+        let names = items.iter().filter(|(is_present, _)| *is_present).map(|(_, name)| *name);
         names.collect::<Vec<_>>().join(", ")
     };
     let stored = [
@@ -439,13 +413,7 @@ fn describe(provider: &ProviderReport) -> String {
         ("ARN", provider.arn.clone()),
         ("audiences", settings.audiences.join(", ")),
         ("keys", key_origin(provider)),
-        (
-            "key IDs",
-            provider
-                .key_ids
-                .join("\n")
-                .replace(|c: char| c.is_control() && c != '\n', "?"),
-        ),
+        ("key IDs", provider.key_ids.join("\n").replace(|c: char| c.is_control() && c != '\n', "?")),
         ("keys URL", settings.keys_url.clone().unwrap_or_default()),
         ("stored", present(&stored)),
         ("claims", settings.claims.join(", ")),
@@ -469,10 +437,7 @@ fn explain(report: &TokenTestReport) -> String {
             (true, false) => "The token is valid. To evaluate the trust policy of a role, add --role.",
             (false, _) => "The token is rejected.",
         };
-        let details = fields([
-            ("claims", format!("{:#}", json!(claims))),
-            ("groups", report.groups.join(", ")),
-        ]);
+        let details = fields([("claims", format!("{:#}", json!(claims))), ("groups", report.groups.join(", "))]);
         text = format!("{text}\n\n{details}\n\n{verdict}");
     }
     text

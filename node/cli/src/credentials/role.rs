@@ -195,11 +195,7 @@ impl RoleOptions {
         }
         let mut statements = Vec::new();
         if !self.trust_key.is_empty() {
-            let users: Vec<String> = self
-                .trust_key
-                .iter()
-                .map(|key| format!("arn:aws:iam:::user/{key}"))
-                .collect();
+            let users: Vec<String> = self.trust_key.iter().map(|key| format!("arn:aws:iam:::user/{key}")).collect();
             statements.push(json!({ "Effect": "Allow", "Principal": { "AWS": users }, "Action": "sts:AssumeRole" }));
         }
         if let Some(name) = &self.trust_provider {
@@ -303,10 +299,7 @@ fn list(roles: &[identity::Role]) -> String {
             permissions(role),
         ]
     };
-    table(
-        ["ROLE", "ARN", "MAX DURATION", "POLICIES", "GROUPS", "PERMISSIONS"],
-        roles.iter().map(row),
-    )
+    table(["ROLE", "ARN", "MAX DURATION", "POLICIES", "GROUPS", "PERMISSIONS"], roles.iter().map(row))
 }
 
 fn describe(role: &identity::Role) -> String {

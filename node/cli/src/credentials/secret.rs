@@ -106,9 +106,7 @@ impl List {
             let secrets: Vec<SecretSummary> = node.get("/v1/secrets").await?;
             admin.print(&secrets, |secrets| {
                 let row = |secret: &SecretSummary| {
-                    let created = secret
-                        .created_ms
-                        .map_or_else(|| "with the cluster".to_owned(), utc_time);
+                    let created = secret.created_ms.map_or_else(|| "with the cluster".to_owned(), utc_time);
                     let rotated = match secret.is_being_deleted {
                         true => "being deleted".to_owned(),
                         false => secret.rotated_ms.map_or_else(|| "never".to_owned(), utc_time),
@@ -145,11 +143,8 @@ impl Delete {
         let Delete { name, admin, .. } = self;
         admin.with_node(async |mut node| {
             note("checking for locked versions and stopping writes that use the key; this takes at least 10 seconds");
-            node.delete_within(DELETE_TIMEOUT, &format!("/v1/secrets/{}", url_encode(&name)))
-                .await?;
-            admin.print(&json!({ "deleted": name }), |_| {
-                format!("deleted encryption key {name}")
-            })
+            node.delete_within(DELETE_TIMEOUT, &format!("/v1/secrets/{}", url_encode(&name))).await?;
+            admin.print(&json!({ "deleted": name }), |_| format!("deleted encryption key {name}"))
         })
     }
 }

@@ -66,11 +66,7 @@ impl Token {
 
 impl Create {
     fn run(self) -> CliResult {
-        let request = NewToken {
-            name: self.name,
-            scope: self.scope,
-            valid_s: self.days * 86_400,
-        };
+        let request = NewToken { name: self.name, scope: self.scope, valid_s: self.days * 86_400 };
         let admin = self.admin;
         admin.with_node(async |mut node| {
             let token: TokenSecret = node.post("/v1/tokens", &request).await?;

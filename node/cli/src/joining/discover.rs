@@ -110,19 +110,10 @@ impl Discover {
         match &self.config {
             _ if keys.is_empty() => {}
             Some(path) => {
-                write_config(
-                    path,
-                    &read_config(path)?,
-                    cluster,
-                    &self.data,
-                    &Variables::from_environment(),
-                )?;
+                write_config(path, &read_config(path)?, cluster, &self.data, &Variables::from_environment())?;
                 tracing::info!(keys, file = %path.display(), "inherited the cluster's settings");
             }
-            None => tracing::info!(
-                keys,
-                "the cluster has custom settings, which this node's configuration needs too"
-            ),
+            None => tracing::info!(keys, "the cluster has custom settings, which this node's configuration needs too"),
         }
         Ok(())
     }
@@ -153,11 +144,7 @@ impl Discover {
         let listener = peer_listener::open(self.links, Some(&discovery.address)).await?;
         let result = signals.run_until_signal(discovery.run(listener)).await;
         let layout = result.ok_or("interrupted before a cluster was found")??;
-        audit::record(
-            &self.data,
-            "discover",
-            json!({ "peers": discovery.offer.plan.peers, "zone": self.zone }),
-        );
+        audit::record(&self.data, "discover", json!({ "peers": discovery.offer.plan.peers, "zone": self.zone }));
         if layout.nodes.iter().all(|node| node.id != data_dir.name()) {
             tracing::warn!(
                 id = %data_dir.name(),
@@ -177,18 +164,16 @@ impl Discover {
                 "{SECRET_VARIABLE} must be 64 hexadecimal digits: use the secret of the cluster or, only for a new \
                  cluster, generate one with `openssl rand -hex 32`"
             )),
-            (None, None) | (Some(_), Some(_)) => Err(format!(
-                "specify the cluster secret with either --cluster-secret-file or {SECRET_VARIABLE}"
-            )),
+            (None, None) | (Some(_), Some(_)) => {
+                Err(format!("specify the cluster secret with either --cluster-secret-file or {SECRET_VARIABLE}"))
+            }
         };
         Ok(secret?)
     }
 
     fn plan(&self) -> Result<Plan, BoxError> {
         let non_empty = self.peers.iter().filter(|peer| !peer.trim().is_empty());
-        let mut peers = non_empty
-            .map(|peer| self.normalize(peer))
-            .collect::<Result<Vec<_>, _>>()?;
+        let mut peers = non_empty.map(|peer| self.normalize(peer)).collect::<Result<Vec<_>, _>>()?;
         peers.sort();
         peers.dedup();
         if peers.is_empty() {
@@ -207,9 +192,9 @@ impl Discover {
         let address = with_port(text.trim(), self.links.port());
         match is_address(&address) && !address.contains('/') {
             true => Ok(address),
-            false => Err(format!(
-                "{text:?} is not an address; write HOST or HOST:PORT, such as garden.example.org:3901"
-            )),
+            false => {
+                Err(format!("{text:?} is not an address; write HOST or HOST:PORT, such as garden.example.org:3901"))
+            }
         }
     }
 }

@@ -45,10 +45,7 @@ pub(crate) fn mount_tables() -> [String; 2] {
 pub(crate) fn mounted_disk(dir: &Path, mounted: &str, fstab: &str) -> Result<PathBuf, String> {
     let (mount, expected) = (mount_point(mounted, dir), mount_point(fstab, dir));
     if !mount.starts_with(&expected) {
-        return Err(format!(
-            "{} is listed in /etc/fstab, but is not mounted. Mount it first",
-            expected.display()
-        ));
+        return Err(format!("{} is listed in /etc/fstab, but is not mounted. Mount it first", expected.display()));
     }
     Ok(mount)
 }
@@ -62,10 +59,7 @@ pub(crate) fn sections(dir: &Path, mount: &Path, writable: &Path) -> String {
             mount_unit(mount)
         );
     }
-    text += &format!(
-        "[Service]\nReadWritePaths=\"-{}\"\n",
-        escape(&writable.to_string_lossy())
-    );
+    text += &format!("[Service]\nReadWritePaths=\"-{}\"\n", escape(&writable.to_string_lossy()));
     if is_temporary(dir) {
         text += "PrivateTmp=no\n";
     }
@@ -101,13 +95,7 @@ fn mount_unit(mount: &Path) -> String {
         b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b':' | b'_' => char::from(byte).to_string(),
         _ => format!(r"\x{byte:02x}"),
     };
-    let name: String = mount
-        .to_string_lossy()
-        .bytes()
-        .skip(1)
-        .enumerate()
-        .map(escape)
-        .collect();
+    let name: String = mount.to_string_lossy().bytes().skip(1).enumerate().map(escape).collect();
     format!("{name}.mount")
 }
 
@@ -126,11 +114,7 @@ mod tests {
 
     #[test]
     fn service_waits_for_the_disk_and_may_write_to_its_mount_point() {
-        let expected = [
-            "Wants=mnt-big.mount",
-            "After=mnt-big.mount",
-            r#"ReadWritePaths="-/mnt/big""#,
-        ];
+        let expected = ["Wants=mnt-big.mount", "After=mnt-big.mount", r#"ReadWritePaths="-/mnt/big""#];
         assert_eq!(settings("/mnt/big/trellis").unwrap(), expected);
         assert_eq!(settings("/mnt/big").unwrap(), expected);
     }
@@ -139,10 +123,7 @@ mod tests {
     fn root_file_system_stays_read_only() {
         assert_eq!(settings("/mnt/bigger").unwrap(), [r#"ReadWritePaths="-/mnt/bigger""#]);
         assert_eq!(settings("/srv/a").unwrap(), [r#"ReadWritePaths="-/srv/a""#]);
-        assert_eq!(
-            settings("/tmp/a").unwrap(),
-            [r#"ReadWritePaths="-/tmp/a""#, "PrivateTmp=no"]
-        );
+        assert_eq!(settings("/tmp/a").unwrap(), [r#"ReadWritePaths="-/tmp/a""#, "PrivateTmp=no"]);
     }
 
     #[test]

@@ -22,10 +22,7 @@ pub(super) fn report(cluster: Option<&SharedSettings>, config: &Path, messages: 
     let config = Config::load(config)?;
     let keys = cluster.custom_keys();
     if !keys.is_empty() {
-        messages.results.push(format!(
-            "This node inherits the cluster's settings for {}.",
-            keys.join(", ")
-        ));
+        messages.results.push(format!("This node inherits the cluster's settings for {}.", keys.join(", ")));
     }
     let (own, theirs) = (SharedSettings::of(&config).summary(), cluster.summary());
     for difference in differences(&[("the inviting node", &theirs), ("this node", &own)]) {

@@ -37,16 +37,8 @@ pub(crate) struct Invite {
 
 impl Invite {
     pub(crate) fn run(self) -> CliResult {
-        let Invite {
-            machines,
-            hours,
-            address,
-            admin,
-        } = self;
-        let request = NewInvitation {
-            machines,
-            valid_s: hours * 3600,
-        };
+        let Invite { machines, hours, address, admin } = self;
+        let request = NewInvitation { machines, valid_s: hours * 3600 };
         admin.with_node(async |mut node| {
             let response: InvitationResponse = node.post("/v1/invitations", &request).await?;
             // The secret is not bound to an address: the key in the invitation authenticates the node.
@@ -54,17 +46,11 @@ impl Invite {
             if let Some(address) = &address {
                 invitation.address = with_port(address, reachability::port(&invitation.address));
             }
-            let response = InvitationResponse {
-                invitation: invitation.to_string(),
-            };
-            admin.print(&response, |response| {
-                format!("{}trellis join {} --zone ZONE", sudo(), response.invitation)
-            })?;
+            let response = InvitationResponse { invitation: invitation.to_string() };
+            admin.print(&response, |response| format!("{}trellis join {} --zone ZONE", sudo(), response.invitation))?;
             note(INVITATION_WARNING);
             let options = format!(" --machines {machines}");
-            reachability::invitation_note(&invitation.address, &options)
-                .into_iter()
-                .for_each(note);
+            reachability::invitation_note(&invitation.address, &options).into_iter().for_each(note);
             Ok(())
         })
     }

@@ -93,14 +93,7 @@ impl Join {
     /// Presents the invitation in `TRELLIS_JOIN`, and writes the files of the node.
     #[boxed(?Send)]
     pub(crate) async fn write_files(&self, messages: &mut Messages) -> Result<Admission, Box<dyn Error + Send + Sync>> {
-        let Join {
-            invitation: _,
-            zone,
-            replace,
-            witness,
-            yes,
-            machine,
-        } = self;
+        let Join { invitation: _, zone, replace, witness, yes, machine } = self;
         let (env, (installation, mut setup)) = (Env::real(), machine.installation()?);
         let invitation = invitation_from(&setup.variables)?;
         FirstStart::from_variables(&setup.variables)?.require_owner()?;
@@ -111,10 +104,8 @@ impl Join {
             newcomer.set_witness();
         }
         let identity = open_or_create_node(&env, &installation)?.identity;
-        let join_request = JoinRequest {
-            secret: trellis_s3api::object::hex(&invitation.secret),
-            newcomer: newcomer.clone(),
-        };
+        let join_request =
+            JoinRequest { secret: trellis_s3api::object::hex(&invitation.secret), newcomer: newcomer.clone() };
         let join_request = serde_json::to_vec(&join_request)?;
         let request = send_request(&env, &identity, invitation.host, &invitation.address, &join_request);
         let response = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
@@ -131,10 +122,7 @@ impl Join {
         let mut newcomers = welcome.newcomers.clone();
         newcomers.retain(|node| welcome.left == 0 && !node.zone.is_empty());
         let request = PendingJoin {
-            host: Hint {
-                name: welcome.host,
-                address: invitation.address.clone(),
-            },
+            host: Hint { name: welcome.host, address: invitation.address.clone() },
             layout_version: welcome.layout_version,
             goal: match replace {
                 Some(old) => JoinGoal::Replace {
@@ -152,44 +140,27 @@ impl Join {
         request.save(&installation.data)?;
         create_node(&installation, &setup, &welcome, secret.as_ref())
             .inspect_err(|_| drop(PendingJoin::remove(&installation.data)))?;
-        audit::record(
-            &installation.data,
-            "join",
-            json!({ "host": welcome.host, "zone": zone, "replace": replace }),
-        );
+        audit::record(&installation.data, "join", json!({ "host": welcome.host, "zone": zone, "replace": replace }));
         let kind = if *witness { "witness" } else { "machine" };
-        messages.results.push(format!(
-            "Like every node, this {kind} can read and delete everything in the cluster."
-        ));
+        messages.results.push(format!("Like every node, this {kind} can read and delete everything in the cluster."));
         inheritance::report(cluster_settings.as_ref(), &installation.config, messages)?;
-        Ok(Admission {
-            installation,
-            id: newcomer.id.to_string(),
-            machines_left: welcome.left,
-            request,
-        })
+        Ok(Admission { installation, id: newcomer.id.to_string(), machines_left: welcome.left, request })
     }
 
     pub(crate) fn run(self) -> CliResult {
         if !self.invitation.is_empty() {
             let runs_node = !self.machine.prepare && !self.machine.uses_service();
             if runs_node && is_shown_by_sudo(&self.invitation) {
-                return Err(
-                    "sudo would show the invitation to other users for as long as the node runs in the \
+                return Err("sudo would show the invitation to other users for as long as the node runs in the \
                             foreground; run the command without sudo, or in a root shell (`sudo -i`)"
-                        .into(),
-                );
+                    .into());
             }
             return restart_without_argument(&self.invitation);
         }
         let (runtime, mut messages) = (runtime()?, Messages::default());
         let _entered = runtime.enter();
-        let Admission {
-            installation,
-            id,
-            machines_left,
-            request,
-        } = runtime.block_on(self.write_files(&mut messages))?;
+        let Admission { installation, id, machines_left, request } =
+            runtime.block_on(self.write_files(&mut messages))?;
         messages.print();
         self.machine.run(&runtime, &installation, async |mut client| {
             wait_until(&mut client, |status| unconnected(request.host.name, status)).await?;
@@ -255,10 +226,7 @@ fn invitation_from(variables: &Variables) -> Result<Invitation, ConfigError> {
 /// A message if the node is not connected.
 fn unconnected(name: NodeName, status: &Status) -> Option<String> {
     let id = name.to_string();
-    let is_present = status
-        .nodes
-        .iter()
-        .any(|node| node.id == id && node.state == LinkState::Connected);
+    let is_present = status.nodes.iter().any(|node| node.id == id && node.state == LinkState::Connected);
     (!is_present).then(|| {
         format!(
             "node {} is not connected; check that it is running and that this machine can reach its peer port",

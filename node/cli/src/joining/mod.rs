@@ -113,20 +113,13 @@ impl MachineOptions {
             links,
             advertise: address.map(|address| with_port(&address, links.port())),
         };
-        if let Some(name) = variables
-            .any_for_node()
-            .filter(|_| self.uses_service() && !self.prepare)
-        {
+        if let Some(name) = variables.any_for_node().filter(|_| self.uses_service() && !self.prepare) {
             let problem = "the service `trellis` does not inherit this variable; move it to /etc/default/trellis, or add \
                            --foreground";
             return Err(invalid(name, problem).into());
         }
         let listeners = self.listen.others(&variables)?;
-        let setup = SetupOptions {
-            listeners,
-            variables,
-            ..SetupOptions::default()
-        };
+        let setup = SetupOptions { listeners, variables, ..SetupOptions::default() };
         Ok((installation, setup))
     }
 
@@ -167,9 +160,7 @@ impl MachineOptions {
             self.warn_about_unused_service();
         }
         let node_dir = open_or_create_node(env, installation)?;
-        let capacity = self
-            .capacity
-            .or_else(|| disk_size::total_bytes([installation.data.as_path()]));
+        let capacity = self.capacity.or_else(|| disk_size::total_bytes([installation.data.as_path()]));
         Ok(Newcomer {
             id: node_dir.name(),
             zone,

@@ -92,9 +92,7 @@ impl Proposal<'_> {
         let layout: LayoutReport = node.get("/v1/layout").await?;
         let has_role = |id: &String| layout.roles.iter().any(|role| role.id == *id);
         if !has_role(&self.id) {
-            return Err(self
-                .without_role("the join was cancelled; the node's log has the reason")
-                .into());
+            return Err(self.without_role("the join was cancelled; the node's log has the reason").into());
         }
         let replicas = match (&layout.coding.witness, layout.replication_factor) {
             (Some(_), 3) => "2 copies and a witness".to_owned(),
@@ -127,25 +125,17 @@ impl Proposal<'_> {
     fn commands(&self, JoinProgress { changes, shares, .. }: &JoinProgress) -> String {
         let (id, options, sudo) = (short_id(&self.id), options(self.data_dir), sudo());
         let command = |change: &Change| match change {
-            Change::Assign {
-                node,
-                zone: Some(zone),
-                role: Some(Role::Storage { capacity_bytes }),
-                ..
-            } => Some(format!(
-                "\n  {sudo}trellis layout assign {} --zone {} --capacity {capacity_bytes}{}{options}",
-                short_id(node),
-                quoted(Path::new(zone)),
-                if shares.witnesses.contains_key(node) {
-                    " --witness"
-                } else {
-                    ""
-                }
-            )),
-            Change::Replace { old, .. } => Some(format!(
-                "\n  {sudo}trellis node replace {} {id}{options}",
-                short_id(old)
-            )),
+            Change::Assign { node, zone: Some(zone), role: Some(Role::Storage { capacity_bytes }), .. } => {
+                Some(format!(
+                    "\n  {sudo}trellis layout assign {} --zone {} --capacity {capacity_bytes}{}{options}",
+                    short_id(node),
+                    quoted(Path::new(zone)),
+                    if shares.witnesses.contains_key(node) { " --witness" } else { "" }
+                ))
+            }
+            Change::Replace { old, .. } => {
+                Some(format!("\n  {sudo}trellis node replace {} {id}{options}", short_id(old)))
+            }
             Change::Assign { .. } | Change::Remove { .. } | Change::Config { .. } => None,
         };
         let staging: String = match (changes.as_slice(), &self.request.goal) {

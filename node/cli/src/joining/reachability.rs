@@ -58,9 +58,7 @@ pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
     let address = with_port(text, 1);
     let is_valid_host = match address.parse::<SocketAddr>() {
         Ok(address) => !address.ip().is_unspecified(),
-        Err(_) => host(&address)
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)),
+        Err(_) => host(&address).chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)),
     };
     match is_valid_host && is_address(&address) {
         true => Ok(text.to_owned()),
@@ -139,15 +137,9 @@ mod tests {
     fn addresses_and_names_are_classified_by_who_can_reach_them() {
         for (scope, hosts) in [
             (Scope::Machine, "127.0.0.1 [::1] localhost a.LOCALHOST"),
-            (
-                Scope::Network,
-                "192.168.1.10 10.0.0.1 172.16.0.1 100.64.0.1 [fd00::1] [::ffff:10.0.0.1]",
-            ),
+            (Scope::Network, "192.168.1.10 10.0.0.1 172.16.0.1 100.64.0.1 [fd00::1] [::ffff:10.0.0.1]"),
             (Scope::Network, "nas nas.local nas.lan. nas.home.arpa"),
-            (
-                Scope::Internet,
-                "203.0.113.7 [2001:db8::7] home.example.org local.example.org",
-            ),
+            (Scope::Internet, "203.0.113.7 [2001:db8::7] home.example.org local.example.org"),
         ] {
             for host in hosts.split(' ') {
                 assert_eq!(Scope::of(&format!("{host}:3901")), scope, "{host}");
@@ -157,27 +149,10 @@ mod tests {
 
     #[test]
     fn only_a_host_with_an_optional_port_is_a_valid_address() {
-        for valid in [
-            "a.example.org",
-            "a.example.org:4000",
-            "203.0.113.7",
-            "2001:db8::7",
-            "[2001:db8::7]",
-            "[::1]:1",
-        ] {
+        for valid in ["a.example.org", "a.example.org:4000", "203.0.113.7", "2001:db8::7", "[2001:db8::7]", "[::1]:1"] {
             assert_eq!(parse_address(valid).as_deref(), Ok(valid));
         }
-        for invalid in [
-            "",
-            ":3901",
-            "0.0.0.0",
-            "::",
-            "a:0",
-            "a:99999",
-            "a b",
-            "a@b",
-            "https://a.example.org",
-        ] {
+        for invalid in ["", ":3901", "0.0.0.0", "::", "a:0", "a:99999", "a b", "a@b", "https://a.example.org"] {
             assert!(parse_address(invalid).is_err(), "{invalid}");
         }
     }

@@ -128,9 +128,7 @@ pub(super) async fn start(installation: &Installation) -> Result<Client, String>
         match Client::connect(&installation.data).await {
             Ok(client) => return Ok(client),
             Err(error) if waited >= START_TIMEOUT => {
-                return Err(format!(
-                    "{error}. Check the service's log with `sudo journalctl -u {SERVICE}`"
-                ));
+                return Err(format!("{error}. Check the service's log with `sudo journalctl -u {SERVICE}`"));
             }
             Err(_) => {}
         }
@@ -148,10 +146,7 @@ pub(crate) struct User {
 
 impl User {
     pub(crate) fn owner_of(file: &fs::Metadata) -> Self {
-        User {
-            id: file.uid(),
-            group: file.gid(),
-        }
+        User { id: file.uid(), group: file.gid() }
     }
 
     pub(crate) fn of_unit(unit: &str) -> Result<Self, String> {
@@ -166,10 +161,7 @@ impl User {
 
     fn named(name: &str) -> Option<Self> {
         let number = |option: &str| run("id", &[option, name]).ok()?.parse::<u32>().ok();
-        Some(User {
-            id: number("-u")?,
-            group: number("-g")?,
-        })
+        Some(User { id: number("-u")?, group: number("-g")? })
     }
 
     /// Runs test(1) as this user, so that groups and ACLs apply. It fails if that is impossible.

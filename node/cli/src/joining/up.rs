@@ -67,9 +67,7 @@ impl Up {
         let address = peer_address(&installation, machines)?;
         let first_start = FirstStart::from_variables(&setup.variables)?;
         let node = machine.newcomer(&env, &installation, self.zone.clone())?;
-        let partitions = self
-            .partitions
-            .unwrap_or_else(|| partitions::recommended(machines as usize));
+        let partitions = self.partitions.unwrap_or_else(|| partitions::recommended(machines as usize));
         installation.check_variables(&setup, &node)?;
         let is_new = !has_run(&installation.data);
         if self.provisional && is_new {
@@ -99,19 +97,13 @@ impl Up {
         let (machine, machines) = (&self.machine, self.machines);
         machine.run(&runtime, &installation, async |mut client| {
             wait_until(&mut client, not_serving).await?;
-            print_line(format!(
-                "The node serves S3 at {}; its first access key is {key}.",
-                installation.endpoint()
-            ));
+            print_line(format!("The node serves S3 at {}; its first access key is {key}.", installation.endpoint()));
             let status: Status = client.get("/v1/status").await?;
             if let Some(console) = status.console {
                 print_line(format!("The console is at {console}. Sign in with that access key."));
             }
             if machines > 1 {
-                let request = NewInvitation {
-                    machines: machines - 1,
-                    valid_s: INVITATION_VALID_S,
-                };
+                let request = NewInvitation { machines: machines - 1, valid_s: INVITATION_VALID_S };
                 let response: InvitationResponse = client.post("/v1/invitations", &request).await?;
                 print_line(format!(
                     "\nWithin 24 hours, run this on {} more machine{}:\n\n  {}trellis join {} --zone ZONE\n\n\
@@ -127,11 +119,7 @@ impl Up {
                     note(format!("\n{text}"));
                 }
             }
-            print_line(format!(
-                "\nTo check the cluster, run: {}trellis status{}",
-                sudo(),
-                options(&installation.data)
-            ));
+            print_line(format!("\nTo check the cluster, run: {}trellis status{}", sudo(), options(&installation.data)));
             Ok(())
         })
     }

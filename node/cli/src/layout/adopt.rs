@@ -37,10 +37,7 @@ pub(crate) struct Adopt {
 
 impl Adopt {
     pub(super) fn run(self) -> CliResult {
-        let request = adopt::Adopt {
-            confirm: self.yes_lose_data,
-            allow_offline: self.allow_offline,
-        };
+        let request = adopt::Adopt { confirm: self.yes_lose_data, allow_offline: self.allow_offline };
         let admin = self.admin;
         admin.with_node(async |mut node| {
             let report: AdoptionReport = node.post("/v1/layout/adopt", &request).await?;
@@ -53,10 +50,9 @@ fn format_report(report: &AdoptionReport, request: &adopt::Adopt, options: &str)
     let list = |ids: &[String]| ids.iter().map(|id| short_id(id)).collect::<Vec<_>>().join(", ");
     let offline = match report.offline.is_empty() {
         true => String::new(),
-        false => format!(
-            "\n  - Requests fail until these nodes return or are declared lost: {}.",
-            list(&report.offline)
-        ),
+        false => {
+            format!("\n  - Requests fail until these nodes return or are declared lost: {}.", list(&report.offline))
+        }
     };
     let mut effects = format!("{EFFECTS}{offline}");
     for warning in &report.warnings {

@@ -15,11 +15,7 @@ type AssignedCapacity<'a> = (&'a str, u64);
 
 pub(super) fn staged_capacities(staged: &StagedReport) -> Vec<AssignedCapacity<'_>> {
     let capacity = |role| match role {
-        &NewRole::Assign {
-            ref id,
-            role: Role::Storage { capacity_bytes },
-            ..
-        } => Some((id.as_str(), capacity_bytes)),
+        &NewRole::Assign { ref id, role: Role::Storage { capacity_bytes }, .. } => Some((id.as_str(), capacity_bytes)),
         NewRole::Assign { .. } | NewRole::Remove { .. } => None,
     };
     staged.nodes.iter().filter_map(capacity).collect()
@@ -43,11 +39,7 @@ pub(super) async fn warn(node: &mut Client, capacities: &[AssignedCapacity<'_>])
     let Ok(status) = node.get::<Status>("/v1/status").await else {
         return;
     };
-    let directories = status
-        .storage
-        .block_dirs
-        .iter()
-        .map(|directory| Path::new(&directory.path));
+    let directories = status.storage.block_dirs.iter().map(|directory| Path::new(&directory.path));
     let capacity = capacities.iter().find(|(id, _)| *id == status.id);
     if let (Some((id, capacity_bytes)), Some(total)) = (capacity, total_bytes(directories))
         && let Some(warning) = excess(&format!("node {}", short_id(id)), *capacity_bytes, total)
@@ -69,20 +61,14 @@ pub(super) fn free_space_warnings(check: &DiskCheck) -> String {
             DiskContents::Data | DiskContents::Other => "data directory",
         };
         let (id, needed, free) = (disk.id.to_string(), bytes(disk.needed_bytes), bytes(disk.free_bytes));
-        text += &format!(
-            "\n{problem}: {} must copy {needed}, and has {free} free in its {directory}.",
-            short_id(&id)
-        );
+        text += &format!("\n{problem}: {} must copy {needed}, and has {free} free in its {directory}.", short_id(&id));
     }
     if check.overflows() {
         text +=
             "\nFull nodes reject uploads, and the migration waits for space. First delete data, or add disks or nodes.";
     }
     for id in &check.unknown {
-        text += &format!(
-            "\nNOT CHECKED: {} has not reported its disks.",
-            short_id(&id.to_string())
-        );
+        text += &format!("\nNOT CHECKED: {} has not reported its disks.", short_id(&id.to_string()));
     }
     if !text.is_empty() {
         text.push('\n');

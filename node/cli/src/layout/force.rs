@@ -81,11 +81,7 @@ impl Force {
     /// The command line that forces this layout, without `--version` and `--yes-lose-data`.
     fn command(&self) -> String {
         let lost: String = self.lost.iter().map(|node| format!(" --lost {node}")).collect();
-        let recent = if self.allow_recently_seen {
-            " --allow-recently-seen"
-        } else {
-            ""
-        };
+        let recent = if self.allow_recently_seen { " --allow-recently-seen" } else { "" };
         format!("trellis layout force{lost} --epoch {}{recent}", self.epoch)
     }
 }
@@ -116,33 +112,18 @@ fn format_result(report: &ForceReport, options: &str) -> String {
 }
 
 fn format_effects(report: &ForceReport) -> String {
-    let electors = format!(
-        "{} of {} storage nodes remain to vote on layouts.",
-        report.electors_left, report.electors
-    );
-    format!(
-        "{electors}\n{}{}",
-        format_forced(&report.forced, report.partitions),
-        format_losses(&report.losses)
-    )
+    let electors = format!("{} of {} storage nodes remain to vote on layouts.", report.electors_left, report.electors);
+    format!("{electors}\n{}{}", format_forced(&report.forced, report.partitions), format_losses(&report.losses))
 }
 
 /// Describes the losses of each bucket, worst first.
 fn format_losses(losses: &Losses) -> String {
     let mut buckets: Vec<&BucketLoss> = losses.buckets.iter().collect();
     buckets.sort_by_key(|bucket| Reverse((bucket.items.max(Some(bucket.objects)), bucket.lost_percent)));
-    let row = |bucket: &&BucketLoss| {
-        [
-            bucket.name.clone(),
-            format_bucket_loss(bucket, losses.complete_until_ms),
-        ]
-    };
+    let row = |bucket: &&BucketLoss| [bucket.name.clone(), format_bucket_loss(bucket, losses.complete_until_ms)];
     let mut lines = vec![format!("\n\n{}", names_and_keys(losses.names_and_keys))];
     if !buckets.is_empty() {
-        lines.push(table(
-            ["BUCKET", "OBJECTS"],
-            buckets.iter().take(BUCKETS_SHOWN).map(row),
-        ));
+        lines.push(table(["BUCKET", "OBJECTS"], buckets.iter().take(BUCKETS_SHOWN).map(row)));
     }
     if let more @ 1.. = buckets.len().saturating_sub(BUCKETS_SHOWN) {
         lines.push(format!(
@@ -153,9 +134,9 @@ fn format_losses(losses: &Losses) -> String {
     match losses.nameless_buckets {
         0 => {}
         1 => lines.push("1 bucket has also lost its name, so its remaining data cannot be read.".to_owned()),
-        count => lines.push(format!(
-            "{count} buckets have also lost their names, so their remaining data cannot be read."
-        )),
+        count => {
+            lines.push(format!("{count} buckets have also lost their names, so their remaining data cannot be read."))
+        }
     }
     lines.join("\n")
 }
@@ -274,10 +255,7 @@ mod tests {
             format_losses(&serde_json::from_value(losses).unwrap())
         };
         let verified = describe("newest-in-doubt", Some(86_400_000));
-        assert!(
-            verified.contains("stays readable as of 1970-01-02 00:00:00Z"),
-            "{verified}"
-        );
+        assert!(verified.contains("stays readable as of 1970-01-02 00:00:00Z"), "{verified}");
         for (objects, until_ms) in [("newest-in-doubt", None), ("unknown", Some(0)), ("some-lost", Some(0))] {
             let text = describe(objects, until_ms);
             assert!(!text.contains("readable"), "{text}");

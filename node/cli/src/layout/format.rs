@@ -17,11 +17,7 @@ pub(super) fn role(role: Role) -> String {
 
 /// Like [`role`], for a node that may be the witness.
 pub(super) fn role_or_witness(assigned: Role, is_witness: bool) -> String {
-    if is_witness {
-        "witness".to_owned()
-    } else {
-        role(assigned)
-    }
+    if is_witness { "witness".to_owned() } else { role(assigned) }
 }
 
 /// Formats the erasure code or the witness as a suffix for [`replication`].
@@ -35,9 +31,7 @@ pub(super) fn coding(coding: &CodingReport, replication_factor: u8) -> String {
 
 /// Formats the usable capacity with copies and, if there is a code, for coded data.
 pub(super) fn usable(usable_bytes: u64, coding: &CodingReport) -> String {
-    let coded = coding
-        .usable_bytes
-        .map(|coded| format!(" with copies (up to {} coded)", bytes(coded)));
+    let coded = coding.usable_bytes.map(|coded| format!(" with copies (up to {} coded)", bytes(coded)));
     format!("{} usable{}", bytes(usable_bytes), coded.unwrap_or_default())
 }
 
@@ -53,9 +47,7 @@ pub(crate) fn share_changes(changes: &ShareChanges) -> Vec<String> {
         false => format!("node {} is no longer a witness", short_id(id)),
     });
     let code = changes.erasure_code.map(|code| format!("erasure code {code}"));
-    let zone_loss = changes
-        .allow_zone_loss
-        .then(|| "accept the risk of losing a zone".to_owned());
+    let zone_loss = changes.allow_zone_loss.then(|| "accept the risk of losing a zone".to_owned());
     witnesses.chain(code).chain(zone_loss).collect()
 }
 
@@ -66,10 +58,7 @@ pub(super) fn replication(replication_factor: u8, redundancy: Redundancy) -> Str
         ZoneRedundancy::AtLeast(1) => "any zones".to_owned(),
         ZoneRedundancy::AtLeast(zones) => format!("at least {zones} zones"),
     };
-    format!(
-        "{}, in {zones}",
-        counted(u64::from(replication_factor), "replica", "replicas")
-    )
+    format!("{}, in {zones}", counted(u64::from(replication_factor), "replica", "replicas"))
 }
 
 /// Formats the desired replication factor as a suffix for [`replication`], if it is not reached, or is low by choice.

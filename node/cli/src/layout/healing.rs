@@ -18,9 +18,7 @@ pub(super) struct DurationOrOff(Option<u64>);
 pub(super) fn parse_duration_or_off(text: &str) -> Result<DurationOrOff, String> {
     match text {
         "off" => Ok(DurationOrOff(None)),
-        _ => seconds(text)
-            .map(|seconds| DurationOrOff(Some(seconds)))
-            .map_err(|error| format!("{error}, or off")),
+        _ => seconds(text).map(|seconds| DurationOrOff(Some(seconds))).map_err(|error| format!("{error}, or off")),
     }
 }
 
@@ -67,11 +65,7 @@ pub(super) fn set_period(admin: &AdminArgs, DurationOrOff(after_s): DurationOrOf
 
 fn confirmation(healing: &HealingReport) -> String {
     let warning = healing.warning.iter().map(|warning| format!("\nwarning: {warning}"));
-    format!(
-        "Automatic re-replication is {}.{}",
-        settings(healing),
-        warning.collect::<String>()
-    )
+    format!("Automatic re-replication is {}.{}", settings(healing), warning.collect::<String>())
 }
 
 fn settings(healing: &HealingReport) -> String {
@@ -103,10 +97,7 @@ fn describe(pending: &PendingHealing, names: &Names<'_>) -> String {
         HealingChange::Readmit => "readmitted",
     };
     match (&pending.blocked, pending.seconds_left) {
-        (Some(blocked), _) => format!(
-            "{node} cannot be {change} ({} guard): {}",
-            blocked.guard, blocked.reason
-        ),
+        (Some(blocked), _) => format!("{node} cannot be {change} ({} guard): {}", blocked.guard, blocked.reason),
         (None, 0) => format!("{node} is about to be {change}"),
         (None, left_s) => format!("{node} will be {change} in {}", format_duration(left_s)),
     }

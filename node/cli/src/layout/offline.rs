@@ -9,11 +9,7 @@ use crate::terminal::output::{counted, short_id};
 
 /// Explains that a missing quorum blocks the migration, and how to resolve that.
 pub(super) fn cannot_move(stuck: &Stuck) -> String {
-    let offline: Vec<String> = stuck
-        .offline
-        .iter()
-        .map(|name| short_id(&name.to_string()).to_owned())
-        .collect();
+    let offline: Vec<String> = stuck.offline.iter().map(|name| short_id(&name.to_string()).to_owned()).collect();
     format!(
         "CANNOT MIGRATE: {} of {} partitions have no quorum. Unreachable nodes: {}. Start them or, if they have \
          failed permanently, see docs/operate/disaster-recovery.md",
@@ -35,9 +31,8 @@ pub(super) fn left_out(offline: &[String], retained: Option<&str>) -> String {
             nodes.join(", ")
         ),
     };
-    let retained = retained.map_or(String::new(), |reason| {
-        format!("\nNOT LEFT OUT, although offline for too long. {reason}\n")
-    });
+    let retained =
+        retained.map_or(String::new(), |reason| format!("\nNOT LEFT OUT, although offline for too long. {reason}\n"));
     left_out + &retained
 }
 
@@ -55,12 +50,7 @@ pub(super) fn not_connected_warning(not_connected: &[String]) -> String {
 /// Lists the nodes that were left out and are online again.
 pub(super) fn returned_nodes(layout: &LayoutReport, options: &str) -> String {
     let is_back = |node: &&RoleReport| matches!(node.role, Role::Absent { .. }) && node.is_connected;
-    let returned: Vec<&str> = layout
-        .roles
-        .iter()
-        .filter(is_back)
-        .map(|node| short_id(&node.id))
-        .collect();
+    let returned: Vec<&str> = layout.roles.iter().filter(is_back).map(|node| short_id(&node.id)).collect();
     match (returned.as_slice(), layout.state) {
         ([], _) => String::new(),
         (nodes, LayoutState::Moving) => format!(
@@ -79,10 +69,7 @@ pub(super) fn returned_nodes(layout: &LayoutReport, options: &str) -> String {
 /// they have done so, the nodes that were removed from the layout hold the missing replicas.
 pub(super) fn waiting_for(offline: &[RoleReport], options: &str) -> String {
     let nodes: Vec<&str> = offline.iter().map(|role| short_id(&role.id)).collect();
-    let shares = offline
-        .iter()
-        .map(|role| role.shares - role.shares_synced)
-        .sum::<usize>();
+    let shares = offline.iter().map(|role| role.shares - role.shares_synced).sum::<usize>();
     format!(
         "Waiting for {}, which is unreachable and still has to sync {}. Keep removed nodes running. If it has failed \
          permanently, run: trellis node replace {first} NEW{options}",

@@ -37,16 +37,7 @@ pub(super) fn layout(layout: &LayoutReport, options: &str) -> String {
         }
     };
     let roles = table(
-        [
-            "NODE",
-            "ZONE",
-            "CAPACITY",
-            "PARTITIONS",
-            "USABLE",
-            "SYNCED",
-            "STATE",
-            "TAGS",
-        ],
+        ["NODE", "ZONE", "CAPACITY", "PARTITIONS", "USABLE", "SYNCED", "STATE", "TAGS"],
         layout.roles.iter().map(|role| role_row(role, layout)),
     );
     format!(
@@ -110,31 +101,19 @@ pub(super) fn migration_table(migrations: &[NodeMigration]) -> String {
             counted(node.partitions_left.div_ceil(2), "partition", "partitions"),
             amount(&missing),
             work.map_or_else(dash, |work| amount(&work.done)),
-            work.map_or_else(dash, |work| {
-                format!("{}/s, {} rows/s", bytes(work.bytes_per_s), work.rows_per_s)
-            }),
-            work.and_then(|work| work.seconds_left)
-                .map_or_else(dash, format_duration),
+            work.map_or_else(dash, |work| format!("{}/s, {} rows/s", bytes(work.bytes_per_s), work.rows_per_s)),
+            work.and_then(|work| work.seconds_left).map_or_else(dash, format_duration),
         ]
     };
-    let rows = table(
-        ["NODE", "REMAINING", "AT LEAST", "COPIED", "RATE", "TIME LEFT"],
-        migrations.iter().map(row),
-    );
-    format!(
-        "\n\nCopying:\n\n{rows}{}",
-        migrations.iter().filter_map(pause_reason).collect::<String>()
-    )
+    let rows = table(["NODE", "REMAINING", "AT LEAST", "COPIED", "RATE", "TIME LEFT"], migrations.iter().map(row));
+    format!("\n\nCopying:\n\n{rows}{}", migrations.iter().filter_map(pause_reason).collect::<String>())
 }
 
 /// The reason why a node's sync is paused, if it reports one.
 fn pause_reason(node: &NodeMigration) -> Option<String> {
     let work = node.work.as_ref()?;
     let paused = work.paused.as_ref()?;
-    let error = work
-        .last_error
-        .as_ref()
-        .map_or(String::new(), |error| format!(" ({})", error.what));
+    let error = work.last_error.as_ref().map_or(String::new(), |error| format!(" ({})", error.what));
     Some(format!("\n{} is paused: {paused}{error}", short_id(&node.id)))
 }
 
@@ -153,11 +132,7 @@ fn nodes_without_role(nodes: &[NodeStatus], options: &str) -> String {
         ]
     };
     let is_up = |node: &NodeStatus| matches!(node.state, LinkState::ThisNode | LinkState::Connected);
-    let first_with = |reason| {
-        unassigned
-            .iter()
-            .find(|node| node.no_role == Some(reason) && is_up(node))
-    };
+    let first_with = |reason| unassigned.iter().find(|node| node.no_role == Some(reason) && is_up(node));
     let next = first_with(NoRole::New).or_else(|| first_with(NoRole::Removed));
     let next = next.map_or_else(String::new, |next| {
         let id = short_id(&next.id);
@@ -186,12 +161,7 @@ pub(super) fn staged(staged: &StagedReport) -> String {
 /// One line for each staged change.
 pub(super) fn changes(staged: &StagedReport) -> String {
     let node = |node: &NewRole| match node {
-        NewRole::Assign {
-            id,
-            zone,
-            role: new,
-            tags,
-        } => format!(
+        NewRole::Assign { id, zone, role: new, tags } => format!(
             "  node {}: {} in zone {zone}{}\n",
             short_id(id),
             role_or_witness(*new, staged.shares.witnesses.get(id) == Some(&true)),
@@ -200,19 +170,13 @@ pub(super) fn changes(staged: &StagedReport) -> String {
         NewRole::Remove { id } => format!("  remove node {}\n", short_id(id)),
     };
     let nodes = staged.nodes.iter().map(node);
-    let factor = staged
-        .replication_factor
-        .map(|factor| format!("  replication factor {factor}\n"));
-    let zones = staged
-        .zone_redundancy
-        .map(|zones| format!("  zone redundancy {zones}\n"));
+    let factor = staged.replication_factor.map(|factor| format!("  replication factor {factor}\n"));
+    let zones = staged.zone_redundancy.map(|zones| format!("  zone redundancy {zones}\n"));
     let offline = staged.offline.map(|offline| match offline {
         OfflinePolicy::LeaveOut => "  leave out nodes that have been offline for too long\n".to_owned(),
         OfflinePolicy::Keep => "  wait for offline nodes\n".to_owned(),
     });
-    let shares = share_changes(&staged.shares)
-        .into_iter()
-        .map(|change| format!("  {change}\n"));
+    let shares = share_changes(&staged.shares).into_iter().map(|change| format!("  {change}\n"));
     nodes.chain(shares).chain(factor).chain(zones).chain(offline).collect()
 }
 
@@ -239,10 +203,7 @@ pub(crate) fn preview_table(preview: &Preview) -> String {
         ["NODE", "ZONE", "CAPACITY", "USABLE", "PARTITIONS", "CHANGE", "TO COPY"],
         preview.nodes.iter().map(|node| node_row(node, preview)),
     );
-    let zones = table(
-        ["ZONE", "CAPACITY", "CURRENT PARTITIONS", "NEW PARTITIONS"],
-        preview.zones.iter().map(zone_row),
-    );
+    let zones = table(["ZONE", "CAPACITY", "CURRENT PARTITIONS", "NEW PARTITIONS"], preview.zones.iter().map(zone_row));
     let version = preview.version;
     format!(
         "layout  {version}, if applied
@@ -273,10 +234,8 @@ moves   {moves}{deferred}{proof_warning}
         capacity = capacity_warnings(&preview.capacity_check),
         disk_space = free_space_warnings(&preview.disk_space),
         unused = unused_nodes_warning(preview),
-        partitions = preview
-            .partitions_warning
-            .as_ref()
-            .map_or_else(String::new, |text| format!("\nWARNING: {text}\n")),
+        partitions =
+            preview.partitions_warning.as_ref().map_or_else(String::new, |text| format!("\nWARNING: {text}\n")),
         left_out = left_out(&preview.left_out, preview.stays.as_deref()),
         warning = not_connected_warning(&preview.not_connected),
     )
@@ -392,12 +351,7 @@ fn fewer_zones_warning(zones: &[PreviewZone]) -> String {
 }
 
 fn zone_row(zone: &PreviewZone) -> [String; 4] {
-    [
-        zone.zone.clone(),
-        bytes(zone.capacity_bytes),
-        zone.before.to_string(),
-        zone.after.to_string(),
-    ]
+    [zone.zone.clone(), bytes(zone.capacity_bytes), zone.before.to_string(), zone.after.to_string()]
 }
 
 /// Formats all layouts and the progress of the migration.
@@ -417,11 +371,7 @@ pub(super) fn history(history: &History, layout: &LayoutReport, options: &str) -
                     None => "retired".to_owned(),
                 },
                 active if active == version.partitions => "active".to_owned(),
-                active => format!(
-                    "active for {} of {} partitions",
-                    active.div_ceil(2),
-                    version.partitions / 2
-                ),
+                active => format!("active for {} of {} partitions", active.div_ceil(2), version.partitions / 2),
             },
             percent(version.shares_synced as u64, version.shares as u64),
             version.nodes.to_string(),
@@ -429,10 +379,8 @@ pub(super) fn history(history: &History, layout: &LayoutReport, options: &str) -
             version.hash.get(..8).unwrap_or_default().to_owned(),
         ]
     };
-    let rows = table(
-        ["LAYOUT", "APPLIED", "STATE", "SYNCED", "NODES", "REPLICATION", "HASH"],
-        versions.iter().map(row),
-    );
+    let rows =
+        table(["LAYOUT", "APPLIED", "STATE", "SYNCED", "NODES", "REPLICATION", "HASH"], versions.iter().map(row));
     let forced_sections: String = versions.iter().filter_map(forced_section).collect();
     let migration = match layout.only_waits_for().as_deref() {
         Some([]) => "No migration is in progress.".to_owned(),
@@ -442,35 +390,23 @@ pub(super) fn history(history: &History, layout: &LayoutReport, options: &str) -
             Some(stuck) => format!("{}\n\n{}", migration_summary(versions), cannot_move(stuck)),
         },
     };
-    format!(
-        "{rows}{forced_sections}{}\n\n{migration}",
-        migration_table(&history.moving)
-    )
+    format!("{rows}{forced_sections}{}\n\n{migration}", migration_table(&history.moving))
 }
 
 /// Describes the possible losses, if this layout was forced.
 fn forced_section(version: &VersionReport) -> Option<String> {
     let forced = version.forced.as_ref()?;
     let text = force::format_forced(forced, version.partitions / 2);
-    Some(format!(
-        "\n\nLayout {} was forced, epoch {}. {text}",
-        version.version, forced.epoch
-    ))
+    Some(format!("\n\nLayout {} was forced, epoch {}. {text}", version.version, forced.epoch))
 }
 
 fn migration_summary(versions: &[VersionReport]) -> String {
     let active = versions.iter().filter(|version| version.partitions_active > 0).count();
-    let missing = versions
-        .first()
-        .map_or(0, |newest| newest.shares - newest.shares_synced);
+    let missing = versions.first().map_or(0, |newest| newest.shares - newest.shares_synced);
     match (active, missing) {
         (0 | 1, missing) => format!(
             "{} still being copied. Reads and writes no longer need the older layouts, but keep removed nodes running.",
-            counted(
-                missing.div_ceil(2) as u64,
-                "partition replica is",
-                "partition replicas are"
-            )
+            counted(missing.div_ceil(2) as u64, "partition replica is", "partition replicas are")
         ),
         _ => "Data is being migrated. A layout is retired once enough replicas of every partition are synced in a \
             newer layout."

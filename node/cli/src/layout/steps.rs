@@ -218,32 +218,18 @@ impl Config {
                 offline: self.offline,
             }));
         }
-        self.admin
-            .with_node(async |mut node| stage_requests(&self.admin, &mut node, &requests).await)
+        self.admin.with_node(async |mut node| stage_requests(&self.admin, &mut node, &requests).await)
     }
 }
 
 /// Replaces the node names in a change with IDs.
 async fn with_ids(node: &mut Client, change: Change) -> Result<Change, ClientError> {
     Ok(match change {
-        Change::Assign {
-            node: name,
-            zone,
-            role,
-            tags,
-        } => Change::Assign {
-            node: id_of(node, name).await?,
-            zone,
-            role,
-            tags,
-        },
-        Change::Remove { node: name } => Change::Remove {
-            node: id_of(node, name).await?,
-        },
-        Change::Replace { old, new } => Change::Replace {
-            old: id_of(node, old).await?,
-            new: id_of(node, new).await?,
-        },
+        Change::Assign { node: name, zone, role, tags } => {
+            Change::Assign { node: id_of(node, name).await?, zone, role, tags }
+        }
+        Change::Remove { node: name } => Change::Remove { node: id_of(node, name).await? },
+        Change::Replace { old, new } => Change::Replace { old: id_of(node, old).await?, new: id_of(node, new).await? },
         config @ Change::Config { .. } => config,
     })
 }
@@ -274,10 +260,7 @@ async fn stage_requests(admin: &AdminArgs, node: &mut Client, requests: &[Change
             return show::staged(staged);
         }
         let next_command = format!("trellis layout preview{}", admin.options());
-        format!(
-            "{}\nNothing has changed yet. Next: {next_command}",
-            show::staged(staged)
-        )
+        format!("{}\nNothing has changed yet. Next: {next_command}", show::staged(staged))
     })?;
     disks::warn(node, &disks::staged_capacities(&staged)).await;
     Ok(())
@@ -297,12 +280,7 @@ impl Preview {
 
 impl Apply {
     pub(super) fn run(self) -> CliResult {
-        let Apply {
-            version,
-            hash,
-            wait,
-            admin,
-        } = self;
+        let Apply { version, hash, wait, admin } = self;
         admin.with_node(async |mut node| {
             // If there is no preview, applying fails with a more specific message.
             let preview: Option<layout::Preview> = node.get("/v1/layout/preview").await.ok();
@@ -360,12 +338,7 @@ pub(crate) fn print_effects(admin: &AdminArgs, preview: &layout::Preview) {
     if admin.is_json() {
         preview.coding.notes.iter().for_each(note);
     } else {
-        let text = [
-            tolerance(&preview.tolerance),
-            coding_notes(&preview.coding),
-            replicas_warning(preview),
-        ]
-        .concat();
+        let text = [tolerance(&preview.tolerance), coding_notes(&preview.coding), replicas_warning(preview)].concat();
         print_line(text.trim_start());
     }
     if !preview.disk_space.low.is_empty() {

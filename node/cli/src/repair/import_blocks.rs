@@ -148,9 +148,7 @@ fn block_directories(directories: &[PathBuf], summary: &mut Summary) -> Result<V
                 false
             })
         };
-        let root = [directory.join("blocks"), directory.clone()]
-            .into_iter()
-            .find(has_blocks);
+        let root = [directory.join("blocks"), directory.clone()].into_iter().find(has_blocks);
         if root.is_none() && is_known {
             note(format!("warning: {} contains no blocks", directory.display()));
         }
@@ -209,9 +207,7 @@ fn list(roots: &[PathBuf], number: u64, summary: &mut Summary) -> Vec<BlockFile>
 /// The files in the `damaged` directories, by the subdirectory of their content. A misplaced file is intact under that name.
 fn list_quarantined(roots: &[PathBuf], summary: &mut Summary) -> BTreeMap<u64, Vec<BlockFile>> {
     let mut files: BTreeMap<u64, Vec<BlockFile>> = BTreeMap::new();
-    let paths = roots
-        .iter()
-        .flat_map(|root| entries(&root.join(QUARANTINE_DIR), summary));
+    let paths = roots.iter().flat_map(|root| entries(&root.join(QUARANTINE_DIR), summary));
     for path in Vec::from_iter(paths.filter(|path| !path.is_dir())) {
         let contents = read_contents(&path).inspect_err(|error| summary.skip(&path, error));
         for content in contents.into_iter().flatten() {

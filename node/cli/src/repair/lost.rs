@@ -78,12 +78,7 @@ fn format_unreadable(report: &LossReport, names: &Names<'_>) -> Option<String> {
     for group in &report.unreadable {
         lines.push(format!("Unreadable without {}:", holders(group, names)));
         let objects = &group.objects;
-        lines.extend(
-            objects
-                .objects
-                .iter()
-                .map(|object| format!("  {}", lost_object(object))),
-        );
+        lines.extend(objects.objects.iter().map(|object| format!("  {}", lost_object(object))));
         lines.extend((objects.more > 0).then(|| format!("  and about {} more", objects.more)));
     }
     let mut rows = report.corrupt.iter().filter(|row| !row.is_confirmed).peekable();
@@ -204,9 +199,7 @@ fn affected_parts(affected: &AffectedBucket) -> Vec<String> {
     let items = affected.affects_items.then(|| "K2V items".to_owned());
     let parts = affected.ranges.iter().map(affected_range).chain(items);
     let (bucket, layout) = (bucket(affected.bucket.as_deref()), affected.layout);
-    parts
-        .map(|part| format!("  {bucket}, layout {layout}: {part}"))
-        .collect()
+    parts.map(|part| format!("  {bucket}, layout {layout}: {part}")).collect()
 }
 
 fn affected_range(range: &AffectedRange) -> String {
@@ -256,10 +249,7 @@ fn lost_object(object: &LostObject) -> String {
         [part] => format!(", part {part}"),
         several => format!(", parts {}", several.join(", ")),
     };
-    let id = object
-        .upload_id
-        .as_ref()
-        .map_or_else(String::new, |id| format!(", upload id {id}"));
+    let id = object.upload_id.as_ref().map_or_else(String::new, |id| format!(", upload id {id}"));
     format!("{}{parts}{id}", object.describe(usize::MAX))
 }
 

@@ -36,10 +36,7 @@ pub(super) async fn run(admin: &AdminArgs, node: &mut Client, path: &str, worker
         && finished.last_error != before.last_error
         && let Some(error) = &finished.last_error
     {
-        note(format!(
-            "warning: {}. The node's log has any other errors of the scrub.",
-            error.what
-        ));
+        note(format!("warning: {}. The node's log has any other errors of the scrub.", error.what));
     }
     let failure = if finished.paused.is_some() {
         finished.paused.clone()

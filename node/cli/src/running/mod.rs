@@ -43,10 +43,7 @@ pub(super) struct Signals {
 impl Signals {
     /// Installs the handlers. From now on, these signals no longer terminate the process.
     pub(super) fn listen() -> io::Result<Self> {
-        Ok(Signals {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-        })
+        Ok(Signals { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
     }
 
     /// Waits for either signal.
@@ -82,8 +79,6 @@ impl Signals {
             () = stop => {}
             () = self.received() => tracing::warn!("exiting immediately; the node will recover at the next start"),
         }
-        store_error.map_or(Ok(()), |error| {
-            Err(format!("{error}. Check the disk, then start the node again").into())
-        })
+        store_error.map_or(Ok(()), |error| Err(format!("{error}. Check the disk, then start the node again").into()))
     }
 }

@@ -40,14 +40,7 @@ impl Server {
     pub(crate) fn run(self) -> CliResult {
         let (config, path) = self.load()?;
         runtime()?.block_on(async {
-            serve(
-                Signals::listen()?,
-                Reloads::listen()?,
-                config,
-                path,
-                SetupVariables::default(),
-            )
-            .await
+            serve(Signals::listen()?, Reloads::listen()?, config, path, SetupVariables::default()).await
         })
     }
 

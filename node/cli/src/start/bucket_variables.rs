@@ -206,10 +206,7 @@ fn origins(variables: &Variables) -> Result<String, ConfigError> {
         return Ok(String::new());
     };
     if !variables.is_set(BUCKETS) && !variables.is_set(PUBLIC_BUCKETS) {
-        return Err(invalid(
-            CORS_ORIGINS,
-            format!("applies to no bucket; list the buckets in {BUCKETS}"),
-        ));
+        return Err(invalid(CORS_ORIGINS, format!("applies to no bucket; list the buckets in {BUCKETS}")));
     }
     let is_host = |host: &str| !host.is_empty() && !host.contains(['/', ' ', ';']);
     let is_origin = |origin: &str| origin == "*" || origin.split_once("://").is_some_and(|(_, host)| is_host(host));

@@ -13,10 +13,8 @@ const NAMES: [&str; 5] = ["localhost", "*.localhost", "*.s3.localhost", "127.0.0
 
 /// Returns the certificate files in the data directory, and generates them at the first start.
 pub(super) fn certificate(data_dir: &Path) -> Result<CertificateFiles, DevError> {
-    let files = CertificateFiles {
-        certificate: data_dir.join("tls-certificate.pem"),
-        key: data_dir.join("tls-key.pem"),
-    };
+    let files =
+        CertificateFiles { certificate: data_dir.join("tls-certificate.pem"), key: data_dir.join("tls-key.pem") };
     if !files.certificate.exists() {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = CertificateParams::new(NAMES.map(str::to_owned).to_vec())?.self_signed(&key)?;

@@ -187,9 +187,8 @@ impl DevCluster {
         };
         // Many clients reject a wildcard certificate directly below a top-level domain.
         let domain = if options.tls { "s3.localhost" } else { "localhost" };
-        let website_url = websites
-            .as_ref()
-            .map(|listener| format!("{scheme}://BUCKET.{domain}:{}", local_address(listener).port()));
+        let website_url =
+            websites.as_ref().map(|listener| format!("{scheme}://BUCKET.{domain}:{}", local_address(listener).port()));
         let (peer_listeners, s3_listeners) = listen_all(options.s3, data_dirs.len()).await?;
         let admin = listen_for_admin(options).await?;
         let k2v = listen_for_k2v(options.s3, options.k2v, data_dirs.len()).await?;
@@ -221,9 +220,7 @@ impl DevCluster {
                     s3: Port::new(s3, certificates.clone()),
                     https: None,
                     k2v: Some(Port::new(k2v, certificates.clone())),
-                    websites: websites
-                        .take()
-                        .map(|listener| Port::new(listener, certificates.clone())),
+                    websites: websites.take().map(|listener| Port::new(listener, certificates.clone())),
                     admin: admin.take(),
                     domain: None,
                     certificates: certificates.clone(),
@@ -247,9 +244,7 @@ impl DevCluster {
         if !cluster.credentials.exists() {
             cluster.space.clone()?;
         }
-        cluster
-            .become_ready(env, options, &first_start, &settings.front.region, authority.as_deref())
-            .await?;
+        cluster.become_ready(env, options, &first_start, &settings.front.region, authority.as_deref()).await?;
         Ok(cluster)
     }
 
@@ -286,9 +281,7 @@ impl DevCluster {
         authority: Option<&Path>,
     ) -> Result<(), DevError> {
         for node in &self.nodes {
-            let connected = env
-                .timeout(CONNECT_TIMEOUT, node.admin_context().until_connected())
-                .await;
+            let connected = env.timeout(CONNECT_TIMEOUT, node.admin_context().until_connected()).await;
             connected.map_err(|_| DevError::NotConnected)?;
         }
         let (store, mut deferred) = (self.nodes[0].store().clone(), Deferred::default());
@@ -302,10 +295,7 @@ impl DevCluster {
         env.spawner.spawn("first-start", Box::pin(finish));
         credentials::write(&self.credentials, &key, &self.endpoints[0], region, authority)?;
         // Scripts wait for the S3 endpoints, so they are written last.
-        for (file, urls) in [
-            (K2V_ENDPOINTS_FILE, &self.k2v_endpoints),
-            (ENDPOINTS_FILE, &self.endpoints),
-        ] {
+        for (file, urls) in [(K2V_ENDPOINTS_FILE, &self.k2v_endpoints), (ENDPOINTS_FILE, &self.endpoints)] {
             secret_file::write_public(&options.data.join(file), &format!("{}\n", urls.join("\n")))?;
         }
         self.nodes.iter().for_each(Node::mark_ready);
@@ -322,15 +312,8 @@ impl DevCluster {
                 return Ok(key);
             }
         }
-        let key = store
-            .access_keys
-            .create_key("dev", FIRST_KEY_RIGHTS, Provenance::default())
-            .await?;
-        audit::automatic(
-            "trellis dev",
-            "create the first access key",
-            json!({ "id": key.id.as_str() }),
-        );
+        let key = store.access_keys.create_key("dev", FIRST_KEY_RIGHTS, Provenance::default()).await?;
+        audit::automatic("trellis dev", "create the first access key", json!({ "id": key.id.as_str() }));
         Ok(key)
     }
 }
@@ -341,10 +324,7 @@ fn open_data_dirs(env: &Env, options: &DevOptions) -> Result<Vec<NodeDirectory>,
     let nodes = options.nodes.or(existing).unwrap_or(1);
     if let Some(existing) = existing.filter(|existing| *existing != nodes) {
         let directory = options.data.clone();
-        return Err(DevError::Nodes {
-            directory,
-            found: existing,
-        });
+        return Err(DevError::Nodes { directory, found: existing });
     }
     let open = |number: u16| NodeDirectory::open_or_create(&options.data.join(format!("node-{number}")), env);
     let data_dirs: Result<Vec<NodeDirectory>, NodeDirectoryError> = (1..=nodes).map(open).collect();
@@ -386,10 +366,7 @@ fn partition_count(root: &Path, requested: Option<u32>, nodes: usize) -> Result<
     };
     if requested.is_some_and(|requested| requested != existing) {
         let directory = root.to_owned();
-        return Err(DevError::Partitions {
-            directory,
-            found: existing,
-        });
+        return Err(DevError::Partitions { directory, found: existing });
     }
     Ok(existing)
 }
@@ -469,11 +446,7 @@ async fn listen_all(s3: SocketAddr, nodes: usize) -> Result<(Vec<TcpListener>, V
     let (mut peer_listeners, mut s3_listeners) = (Vec::new(), Vec::new());
     for index in 0..nodes {
         // Port 0 gives each node an ephemeral port.
-        let port = if first == 0 {
-            0
-        } else {
-            first.checked_add(index).ok_or_else(ports_error)?
-        };
+        let port = if first == 0 { 0 } else { first.checked_add(index).ok_or_else(ports_error)? };
         s3_listeners.push(listen(SocketAddr::new(s3.ip(), port), "S3").await?);
         peer_listeners.push(listen(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0), "peer connections").await?);
     }

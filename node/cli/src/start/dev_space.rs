@@ -40,10 +40,7 @@ pub(crate) fn rows_config(directory: &Path) -> RowsConfig {
             segment_bytes: SMALL_DISK_SEGMENT_BYTES,
             ..RowsConfig::default()
         },
-        false => RowsConfig {
-            min_free_bytes: RESERVE_BYTES,
-            ..RowsConfig::default()
-        },
+        false => RowsConfig { min_free_bytes: RESERVE_BYTES, ..RowsConfig::default() },
     }
 }
 
@@ -54,11 +51,7 @@ pub(super) fn check(directory: &Path, config: &RowsConfig) -> Result<(), DiskFul
     if free_bytes >= needed_bytes {
         return Ok(());
     }
-    Err(DiskFull {
-        directory: directory.to_owned(),
-        free_bytes,
-        needed_bytes,
-    })
+    Err(DiskFull { directory: directory.to_owned(), free_bytes, needed_bytes })
 }
 
 /// The file system that holds `directory`, or will hold it once it is created.

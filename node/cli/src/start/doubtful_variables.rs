@@ -24,11 +24,7 @@ pub(super) fn check_files(
     path: &Path,
     first_key: Option<&NewKey>,
 ) -> Result<Vec<String>, ConfigError> {
-    let error = |key: &str, problem: String| ConfigError::Value {
-        path: path.to_owned(),
-        key: key.to_owned(),
-        problem,
-    };
+    let error = |key: &str, problem: String| ConfigError::Value { path: path.to_owned(), key: key.to_owned(), problem };
     let mut errors = Vec::new();
     // Dropping the comment would give an existing cluster another operator key.
     let has_comment = |key: &NewKey| [" #", "\t#"].iter().any(|start| key.id.as_str().contains(start));
@@ -41,17 +37,10 @@ pub(super) fn check_files(
         );
         errors.push(error("first_access_key_file", problem));
     }
-    for file in config
-        .webhook
-        .iter()
-        .filter_map(|webhook| webhook.authorization_file.as_ref())
-    {
+    for file in config.webhook.iter().filter_map(|webhook| webhook.authorization_file.as_ref()) {
         // A file that cannot be read is reported when the node starts the webhook.
         if matches!(secret_file::read_text(file), Ok(Some(text)) if text.trim().is_empty()) {
-            let problem = format!(
-                "{} is empty; write the token to it, or remove the setting",
-                file.display()
-            );
+            let problem = format!("{} is empty; write the token to it, or remove the setting", file.display());
             errors.push(error("webhook.authorization_file", problem));
         }
     }

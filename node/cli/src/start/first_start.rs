@@ -31,10 +31,7 @@ const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 const REPORT_RETRY_DELAY: Duration = Duration::from_secs(5);
 const KEY_NAME: &str = "first";
 /// The permissions of a cluster's first access key.
-pub(super) const FIRST_KEY_RIGHTS: KeyRights = KeyRights {
-    creates_buckets: true,
-    operator: true,
-};
+pub(super) const FIRST_KEY_RIGHTS: KeyRights = KeyRights { creates_buckets: true, operator: true };
 /// The kind of the entries (small replicated records) that list the created buckets, so that a restart does not
 /// recreate a deleted bucket.
 const CREATED_BUCKETS: &str = "first-bucket";
@@ -183,21 +180,15 @@ impl FirstStart {
         // the key exists.
         deferred.new_key = Some(key.id.clone());
         let name = unused_key_name(store).await?;
-        let outcome = store
-            .access_keys
-            .import_key(&name, key, FIRST_KEY_RIGHTS, Provenance::default(), Arrival::Local)
-            .await;
+        let outcome =
+            store.access_keys.import_key(&name, key, FIRST_KEY_RIGHTS, Provenance::default(), Arrival::Local).await;
         if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &outcome {
             tracing::warn!(%reason, "neither the first access key nor its buckets are created");
             deferred.new_key = None;
             return Ok(false);
         }
         if outcome? == ImportOutcome::Created {
-            let actor = if self.is_key_from_variables {
-                ACCESS_KEY_ID
-            } else {
-                "first_access_key_file"
-            };
+            let actor = if self.is_key_from_variables { ACCESS_KEY_ID } else { "first_access_key_file" };
             audit::automatic(actor, "create the first access key", json!({ "id": key.id.as_str() }));
         }
         Ok(true)
@@ -238,9 +229,7 @@ impl FirstStart {
             let is_new_key = deferred.new_key.as_ref() == Some(owner);
             observations.push(self.transfer_buckets(&applier, is_new_key).await?);
         }
-        self.bucket_variables
-            .apply(&applier, &self.buckets, &mut observations)
-            .await?;
+        self.bucket_variables.apply(&applier, &self.buckets, &mut observations).await?;
         for observation in observations {
             deferred.record(store, observation).await;
         }
@@ -255,43 +244,26 @@ impl FirstStart {
         // The record repeats an interrupted transfer. A cluster that has just been upgraded has no record yet.
         let has_changed = self.is_key_from_variables && (is_new_key || matches!(verdict, Verdict::Changed(_)));
         for name in &self.buckets {
-            let Some(bucket) = store
-                .buckets
-                .bucket_uncached(name)
-                .await?
-                .filter(|bucket| bucket.owner != *owner)
+            let Some(bucket) = store.buckets.bucket_uncached(name).await?.filter(|bucket| bucket.owner != *owner)
             else {
                 continue;
             };
             let previous = bucket.owner;
             let was_first_key = verdict == Verdict::Changed(previous.0.clone())
-                || store
-                    .access_keys
-                    .key_uncached(&previous)
-                    .await?
-                    .is_some_and(|key| is_first_key_name(&key.name));
+                || store.access_keys.key_uncached(&previous).await?.is_some_and(|key| is_first_key_name(&key.name));
             if has_changed && was_first_key {
                 // A transfer would suspend the keys that the previous owner has created for this bucket.
-                let keys = store
-                    .access_keys
-                    .list_keys()
-                    .await
-                    .map_err(|error| StoreError::Internal(error.to_string()))?;
+                let keys =
+                    store.access_keys.list_keys().await.map_err(|error| StoreError::Internal(error.to_string()))?;
                 let mut children = keys.iter().filter(|key| key.parent.as_ref() == Some(&previous.0));
                 let (change, action) = match children.any(|key| key.bucket.as_deref() == Some(bucket.name.as_str())) {
                     true => (RightChange::AllowWrite, "grant access to a bucket"),
                     false => (RightChange::Own, "transfer a bucket"),
                 };
-                store
-                    .buckets
-                    .change_permission(name, owner, change)
-                    .await
-                    .map_err(|error| match error {
-                        RightsError::Store(error) => error,
-                        RightsError::IsOwner(_) | RightsError::EverybodyReads => {
-                            StoreError::Internal(error.to_string())
-                        }
-                    })?;
+                store.buckets.change_permission(name, owner, change).await.map_err(|error| match error {
+                    RightsError::Store(error) => error,
+                    RightsError::IsOwner(_) | RightsError::EverybodyReads => StoreError::Internal(error.to_string()),
+                })?;
                 let details = json!({ "bucket": name.as_str(), "key": owner.as_str() });
                 audit::automatic(ACCESS_KEY_ID, action, details);
             } else if bucket.grants.iter().all(|grant| grant.key != *owner) {
@@ -357,10 +329,7 @@ async fn apply_secret(
     match (has_secret, is_change) {
         (true, _) => {}
         (false, true) => {
-            let result = store
-                .access_keys
-                .import_secret(key.id.as_str(), &key.secret, Arrival::Local)
-                .await;
+            let result = store.access_keys.import_secret(key.id.as_str(), &key.secret, Arrival::Local).await;
             if let Err(KeyError::Store(StoreError::InvalidRequest(reason))) = &result {
                 tracing::warn!(%reason, "the new value of {SECRET_ACCESS_KEY} was ignored");
                 return Ok(());
@@ -375,11 +344,7 @@ async fn apply_secret(
              node, or before an upgrade; the variable takes effect when you give it a new value"
         ),
     }
-    let observation = if is_change {
-        observation.into_change()
-    } else {
-        observation
-    };
+    let observation = if is_change { observation.into_change() } else { observation };
     deferred.record(store, observation).await;
     Ok(())
 }
@@ -387,9 +352,7 @@ async fn apply_secret(
 /// Records that a bucket of the variables has been created.
 async fn record_bucket(store: &ClusterStore, bucket: &BucketName) -> Result<(), StoreError> {
     let record = Some(Blob::from(&[][..]));
-    store
-        .change_entry(CREATED_BUCKETS, bucket.as_str(), None, record)
-        .await?;
+    store.change_entry(CREATED_BUCKETS, bucket.as_str(), None, record).await?;
     Ok(())
 }
 

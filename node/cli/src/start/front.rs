@@ -43,10 +43,7 @@ fn with_traffic_history(
         traffic.record(context.now_ms(), &RequestMetrics { status, ..request });
         record_metrics(request);
     };
-    S3ServerConfig {
-        served: Arc::new(on_request),
-        ..config.clone()
-    }
+    S3ServerConfig { served: Arc::new(on_request), ..config.clone() }
 }
 
 /// Whether a response is the negative result of a check that the console makes: whether an object exists or is public,
@@ -54,11 +51,7 @@ fn with_traffic_history(
 fn is_console_check(request: &RequestMetrics) -> bool {
     matches!(
         (request.operation, request.status),
-        ("HeadObject", 403 | 404)
-            | (
-                "GetBucketEncryption" | "GetObjectLockConfiguration" | "GetObjectRetention",
-                404
-            )
+        ("HeadObject", 403 | 404) | ("GetBucketEncryption" | "GetObjectLockConfiguration" | "GetObjectRetention", 404)
     )
 }
 
@@ -107,11 +100,7 @@ pub struct Ports {
 impl Ports {
     /// The settings for a client on this machine.
     pub(crate) fn endpoints(&self, region: &str) -> Endpoints {
-        Endpoints {
-            s3: plain_url(&self.s3),
-            k2v: self.k2v.as_ref().map(plain_url),
-            region: region.to_owned(),
-        }
+        Endpoints { s3: plain_url(&self.s3), k2v: self.k2v.as_ref().map(plain_url), region: region.to_owned() }
     }
 
     /// The URL of a bucket's website, with `{bucket}` in place of its name. `None` if websites are not served.
@@ -189,10 +178,7 @@ impl ServerTask {
 }
 
 /// Serves clients until the node stops.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the S3 server uses real sockets and never runs in a simulation"
-)]
+#[expect(clippy::disallowed_methods, reason = "the S3 server uses real sockets and never runs in a simulation")]
 pub(crate) fn open(
     store: ClusterStore,
     config: S3ServerConfig,

@@ -101,9 +101,7 @@ impl KeychainFile {
             let slot = SecretWrapping::new(&secret.0).wrap(&*self.env.random, PURPOSE, &text);
             slot[..].to_vec()
         };
-        let usable = history
-            .secrets()
-            .skip_while(|secret| secret.0 != *self.configured.bytes());
+        let usable = history.secrets().skip_while(|secret| secret.0 != *self.configured.bytes());
         let content = encode(&usable.map(seal).collect::<Vec<_>>());
         for name in [COPY_FILE, FILE] {
             secret_file::write(&self.data_dir.join(name), &content)?;
@@ -119,9 +117,7 @@ impl KeychainFile {
 impl RunningFile {
     fn write(&self, state: &KeychainState) -> Result<(), SaveError> {
         let RunningFile(file, rows) = self;
-        let rows = rows
-            .upgrade()
-            .ok_or_else(|| SaveError("the node has stopped".to_owned()))?;
+        let rows = rows.upgrade().ok_or_else(|| SaveError("the node has stopped".to_owned()))?;
         // A binary that predates this format would ignore the keychain, and admit revoked nodes.
         if state.history().is_rotated() {
             let entered = rows.enter_format(SINCE_SECRET_ROTATION);

@@ -30,10 +30,7 @@ pub(super) fn run(file: &KeychainFile, rows: &Arc<DiskRows>, replica: &Replica) 
         return Ok(());
     }
     let to_error = |problem: String| {
-        keychain_error(
-            &file.data_dir,
-            &format!("it cannot be rebuilt from {EARLIER_SECRETS}: {problem}"),
-        )
+        keychain_error(&file.data_dir, &format!("it cannot be rebuilt from {EARLIER_SECRETS}: {problem}"))
     };
     let mut secrets = provided_secrets().map_err(to_error)?;
     let configured = Secret(*file.configured.bytes());

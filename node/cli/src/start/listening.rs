@@ -10,11 +10,7 @@ use crate::start::node::StartError;
 /// Listens on an address. `purpose` appears in the error message.
 pub async fn listen(address: SocketAddr, purpose: &'static str) -> Result<TcpListener, StartError> {
     let listener = TcpListener::bind(address).await;
-    listener.map_err(|source| StartError::Listen {
-        address,
-        purpose,
-        source,
-    })
+    listener.map_err(|source| StartError::Listen { address, purpose, source })
 }
 
 /// The next step after a failure to listen.

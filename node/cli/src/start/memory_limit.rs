@@ -53,12 +53,7 @@ mod tests {
             ("0::/\n", "memory.max", "max\n", false),
             ("0::/a/b\n", "a/memory.max", "134217728\n", true),
             ("0::/a/b\n", "a/c/memory.max", "134217728\n", false),
-            (
-                "5:cpu:/\n4:memory:/docker/1\n0::/\n",
-                "memory/memory.limit_in_bytes",
-                "134217728\n",
-                true,
-            ),
+            ("5:cpu:/\n4:memory:/docker/1\n0::/\n", "memory/memory.limit_in_bytes", "134217728\n", true),
         ] {
             let root = tempfile::tempdir().unwrap();
             let file = root.path().join(file);

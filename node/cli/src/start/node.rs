@@ -199,11 +199,7 @@ impl Node {
             rows: rows.clone(),
             opened: open_report,
             blocks: blocks.clone(),
-            peer_logs: Arc::new(
-                PeerLogs::load(data_dir.peers())
-                    .map_err(NodeDirectoryError::from)?
-                    .into(),
-            ),
+            peer_logs: Arc::new(PeerLogs::load(data_dir.peers()).map_err(NodeDirectoryError::from)?.into()),
             limits: settings.limits,
         };
         let builder = NodeBuilder::open(env, parts)?;
@@ -283,19 +279,12 @@ impl Node {
         for (name, worker) in node.workers(Arc::new(|_| {})) {
             spawn_worker(env, name, &stop, worker);
         }
-        spawn_worker(
-            env,
-            "probes",
-            &stop,
-            disks.clone().probe_on_request(coordinator.clone()),
-        );
+        spawn_worker(env, "probes", &stop, disks.clone().probe_on_request(coordinator.clone()));
         spawn_worker(env, "disks", &stop, disks.run());
         let removal_log = admin::log_removal(env.clone(), peer_trust.clone(), coordinator.layouts().clone(), name);
         spawn_worker(env, "removal", &stop, removal_log);
         let needed_peers = needed_by_layouts(coordinator.layouts().clone());
-        let discovering = membership
-            .clone()
-            .run(mesh.clone(), status_interval, needed_peers, discovery_callback(node));
+        let discovering = membership.clone().run(mesh.clone(), status_interval, needed_peers, discovery_callback(node));
         spawn_worker(env, "membership", &stop, discovering);
         let withdrawal = membership.clone().yield_to_real_node(mesh.clone(), peer_trust.clone());
         spawn_worker(env, "withdrawal", &stop, withdrawal);
@@ -322,9 +311,7 @@ impl Node {
             data_dir: storage_dir.path().to_owned(),
             min_free_bytes: settings.rows.min_free_bytes,
             console: ports.admin.as_ref().map(|admin| admin.url.clone()),
-            s3: settings
-                .public_url
-                .unwrap_or_else(|| ports.https.as_ref().unwrap_or(&ports.s3).url()),
+            s3: settings.public_url.unwrap_or_else(|| ports.https.as_ref().unwrap_or(&ports.s3).url()),
             endpoints: ports.endpoints(settings.front.reported_region()),
             website_url: ports.website_url(),
             certificates: ports.certificates.clone(),
@@ -343,17 +330,7 @@ impl Node {
         settings.front.webhooks = settings.webhooks.iter().map(|webhook| webhook.name.clone()).collect();
         let front = front::configure(settings.front, env, &context, request_metrics);
         let server = front::open(store, front, &context, ports, stop.child_token());
-        Ok(Node {
-            context,
-            mesh,
-            rows,
-            server,
-            stop: stop.drop_guard(),
-            admin,
-            trace,
-            _watch: watch,
-            data_dir,
-        })
+        Ok(Node { context, mesh, rows, server, stop: stop.drop_guard(), admin, trace, _watch: watch, data_dir })
     }
 
     /// The node's object store.
@@ -385,12 +362,7 @@ impl Node {
         drop(self.admin);
         self.mesh.close().await;
         let (rows, trace) = (self.rows, self.trace);
-        let clock = self
-            .context
-            .coordinator()
-            .replica
-            .peer_trust()
-            .map(|trust| trust.clock().clone());
+        let clock = self.context.coordinator().replica.peer_trust().map(|trust| trust.clock().clone());
         let close = move || {
             clock.iter().for_each(|clock| clock.record_at_shutdown(rows.as_ref()));
             let closed = rows.close();
@@ -414,10 +386,7 @@ impl Node {
 fn start_trace(env: &Env, node: NodeId, settings: Option<&TraceSettings>) -> Result<Option<TraceFiles>, StartError> {
     let Some(settings) = settings else { return Ok(None) };
     let files = TraceFiles::start(node, env.random_u64(), settings);
-    files.map(Some).map_err(|source| StartError::Trace {
-        directory: settings.directory.clone(),
-        source,
-    })
+    files.map(Some).map_err(|source| StartError::Trace { directory: settings.directory.clone(), source })
 }
 
 /// Runs a background task until the node stops.
@@ -468,8 +437,5 @@ fn watch_block_directories(blocks: &BlockFiles, coordinator: &Arc<Coordinator>) 
 }
 
 fn row_store_directories(data_dir: &NodeDirectory) -> MeasuredDirectories {
-    MeasuredDirectories {
-        log: data_dir.log(),
-        index: data_dir.rows().join("index"),
-    }
+    MeasuredDirectories { log: data_dir.log(), index: data_dir.rows().join("index") }
 }

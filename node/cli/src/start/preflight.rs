@@ -84,19 +84,13 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
         // been created with such capacities as relative weights, and rejects nodes whose initial layout differs.
         match initial_layout.nodes.iter().any(|node| node.id == name) {
             true => return Err(error.into()),
-            false => warnings.push(format!(
-                "{error}. Keep this value only if the cluster was created with it"
-            )),
+            false => warnings.push(format!("{error}. Keep this value only if the cluster was created with it")),
         }
     }
     check_rows(data_dir).map_err(StartError::from)?;
     let block_dirs = &config.block_dirs;
     check_block_dirs(data_dir, name.disk, block_dirs).map_err(|error| StartError::from(OpenError::from(error)))?;
-    for path in block_dirs
-        .iter()
-        .map(|directory| &directory.path)
-        .filter(|path| path.exists())
-    {
+    for path in block_dirs.iter().map(|directory| &directory.path).filter(|path| path.exists()) {
         match check_access(path, Access::WRITE_OK) {
             Err(Errno::ROFS) => warnings.push(format!(
                 "the block directory {} is mounted read-only: its blocks remain readable, and new data is written to \
@@ -108,9 +102,7 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
         check_access(path, Access::READ_OK).map_err(io_error(path))?;
     }
     for webhook in &config.webhook {
-        webhook
-            .open()
-            .map_err(|error| StartError::from(EventsError::from(error)))?;
+        webhook.open().map_err(|error| StartError::from(EventsError::from(error)))?;
     }
     let certificates = web::load(&config.certificate)?;
     let now = WallTime::from_seconds((wall_us / 1_000_000).cast_signed());
@@ -118,15 +110,7 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
         warnings.extend(certificates.warnings(now));
         warnings.extend(config.website.tls_warning(certificates));
     }
-    Ok(PreflightReport {
-        certificates,
-        warnings,
-        cluster_secret,
-        first_key,
-        layout,
-        name,
-        beginning: layout_state,
-    })
+    Ok(PreflightReport { certificates, warnings, cluster_secret, first_key, layout, name, beginning: layout_state })
 }
 
 /// Checks the row store of a stopped node for corruption, and returns a warning if it read only a part. A starting node
@@ -195,9 +179,7 @@ fn ownership_warning(config: &Config) -> Option<String> {
         let entries = entries.filter(|entry| !is_system_dir(&entry.file_name().to_string_lossy()));
         entries.map(|entry| entry.path())
     };
-    let files = secrets
-        .chain(entries_of(data_dir.clone()))
-        .chain(entries_of(data_dir.join("rows")));
+    let files = secrets.chain(entries_of(data_dir.clone())).chain(entries_of(data_dir.join("rows")));
     let mut foreign = files.filter(|file| stat(file).is_ok_and(|metadata| metadata.st_uid != owner));
     let file = foreign.next()?;
     let (file, data_dir) = (file.display(), data_dir.display());

@@ -38,11 +38,7 @@ pub(crate) struct Provisional {
 impl Provisional {
     /// Marks the cluster of a new data directory as provisional.
     pub(crate) fn create(env: &Env, data_dir: &Path) -> Result<(), SecretFileError> {
-        let provisional = Provisional {
-            file: data_dir.join(FILE),
-            created_s: now_s(env),
-            peer: None,
-        };
+        let provisional = Provisional { file: data_dir.join(FILE), created_s: now_s(env), peer: None };
         provisional.save()
     }
 
@@ -80,11 +76,7 @@ impl Provisional {
                 connection.is_some_and(|connection| self.is_evidence(connection, now_s(&env)))
                     && mesh.status().is_empty()
             };
-            let Some(connection) = connections
-                .wait_for(is_evidence)
-                .await
-                .ok()
-                .and_then(|connection| *connection)
+            let Some(connection) = connections.wait_for(is_evidence).await.ok().and_then(|connection| *connection)
             else {
                 return;
             };

@@ -55,12 +55,7 @@ impl<'a> ReplacedKeys<'a> {
             None => keys_in_histories(store, node, key).await?,
         };
         replaced.remove(key.id.as_str());
-        let keys = ReplacedKeys {
-            store,
-            node,
-            key,
-            replaced,
-        };
+        let keys = ReplacedKeys { store, node, key, replaced };
         match keys.save(keys.replaced.clone()).await {
             // A restart must not need free disk space. The next start retries, and the histories name the key until then.
             Err(error) if keys.replaced.is_empty() => tracing::debug!(%error, "cannot record the first access key"),
@@ -102,11 +97,7 @@ impl<'a> ReplacedKeys<'a> {
                 return Ok(());
             }
             let expected = entry.map(|entry| entry.written_by);
-            if self
-                .store
-                .change_entry(KIND, self.node, expected, Some(text.clone()))
-                .await?
-            {
+            if self.store.change_entry(KIND, self.node, expected, Some(text.clone())).await? {
                 return Ok(());
             }
         }
@@ -129,15 +120,8 @@ async fn discard_secret<'a>(
     // named somebody else's key by mistake.
     if has_nodes_secret || (!was_discarded && is_first_key(store, id).await?) {
         store.access_keys.discard_secret(id).await?;
-        audit::automatic(
-            ACCESS_KEY_ID,
-            "discard the secret of the previous first access key",
-            json!({ "id": id }),
-        );
-        tracing::info!(
-            id,
-            "{ACCESS_KEY_ID} has changed, so the secret of the previous key is invalid"
-        );
+        audit::automatic(ACCESS_KEY_ID, "discard the secret of the previous first access key", json!({ "id": id }));
+        tracing::info!(id, "{ACCESS_KEY_ID} has changed, so the secret of the previous key is invalid");
     } else if !was_discarded {
         return Ok(());
     }

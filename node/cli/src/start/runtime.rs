@@ -26,10 +26,7 @@ pub(crate) fn runtime() -> io::Result<Runtime> {
 pub(super) fn downloads() -> Option<Handle> {
     static DOWNLOADS: LazyLock<Option<Runtime>> = LazyLock::new(|| {
         let lower_priority = || _ = nice(DOWNLOADS_NICE_INCREMENT);
-        let built = builder()
-            .thread_name("downloads")
-            .on_thread_start(lower_priority)
-            .build();
+        let built = builder().thread_name("downloads").on_thread_start(lower_priority).build();
         let warn = |error: &io::Error| tracing::warn!(%error, "cannot start the download threads; downloads will share threads with other requests");
         built.inspect_err(warn).ok()
     });

@@ -60,13 +60,7 @@ pub(super) async fn run(env: &Env, config: &Config, path: &Path) -> Option<()> {
     if !state.history().is_rotated() || !has_recorded_secret(state.history(), recorded) {
         return None;
     }
-    let file = KeychainFile {
-        env: env.clone(),
-        data_dir: config.data_dir.clone(),
-        configured,
-    };
+    let file = KeychainFile { env: env.clone(), data_dir: config.data_dir.clone(), configured };
     let written = file.write(&state);
-    written
-        .inspect_err(|error| tracing::error!(%error, "cannot store the cluster secrets that a peer has sent"))
-        .ok()
+    written.inspect_err(|error| tracing::error!(%error, "cannot store the cluster secrets that a peer has sent")).ok()
 }

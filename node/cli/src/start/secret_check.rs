@@ -160,11 +160,7 @@ impl UnrecordedSecret {
     }
 
     fn wrong_secret_error(&self, cause: String) -> NodeDirectoryError {
-        NodeDirectoryError::OtherSecret {
-            directory: self.data_dir.clone(),
-            fingerprint: hex(&self.fingerprint),
-            cause,
-        }
+        NodeDirectoryError::OtherSecret { directory: self.data_dir.clone(), fingerprint: hex(&self.fingerprint), cause }
     }
 }
 
@@ -184,18 +180,12 @@ mod tests {
         let (data_dir, file) = (directory.path(), directory.path().join(FILE));
         start(data_dir, 2, 0, 0).unwrap();
         start(data_dir, 3, 1, 1).unwrap();
-        assert!(matches!(
-            start(data_dir, 4, 0, 2),
-            Err(NodeDirectoryError::OtherSecret { .. })
-        ));
+        assert!(matches!(start(data_dir, 4, 0, 2), Err(NodeDirectoryError::OtherSecret { .. })));
         assert!(!file.exists());
 
         start(data_dir, 1, 2, 0).unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap(), "37724e5fe84bcdd2\n");
-        assert!(matches!(
-            start(data_dir, 2, 0, 0),
-            Err(NodeDirectoryError::OtherSecret { .. })
-        ));
+        assert!(matches!(start(data_dir, 2, 0, 0), Err(NodeDirectoryError::OtherSecret { .. })));
         start(data_dir, 1, 0, 0).unwrap();
     }
 

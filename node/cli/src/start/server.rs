@@ -120,15 +120,7 @@ async fn try_start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
     report.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let first_start = FirstStart::of(config, path)?;
     let data_dir = NodeDirectory::open(&config.data_dir).map_err(StartError::from)?;
-    let Listeners {
-        s3,
-        https,
-        websites,
-        k2v,
-        link,
-        metrics,
-        admin,
-    } = Listeners::open(config).await?;
+    let Listeners { s3, https, websites, k2v, link, metrics, admin } = Listeners::open(config).await?;
     if report.beginning == FirstLayoutState::Corrected {
         let corrected = data_dir.correct_first_layout(&report.layout.hash(), env, config.storage.clone());
         corrected.map_err(StartError::from)?;
@@ -181,9 +173,7 @@ async fn try_start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
     tracing::info!(s3 = %config.s3.listen, links = %peer_address, "listening");
     match first_start.key {
         None => node.mark_ready(),
-        Some(_) => env
-            .spawner
-            .spawn("first-key", run_first_start(env, &node, report.name, first_start)),
+        Some(_) => env.spawner.spawn("first-key", run_first_start(env, &node, report.name, first_start)),
     }
     Ok(node)
 }

@@ -83,13 +83,8 @@ impl Observation {
         value: String,
     ) -> Result<(Observation, Verdict), StoreError> {
         let history = store.entry(KIND, &subject).await?.as_ref().map(History::of);
-        let mut observation = Observation {
-            digest: digest(store, &value),
-            node: digest(store, node),
-            subject,
-            value,
-            is_change: false,
-        };
+        let mut observation =
+            Observation { digest: digest(store, &value), node: digest(store, node), subject, value, is_change: false };
         let verdict = observation.verdict(history);
         observation.is_change = matches!(verdict, Verdict::Changed(_));
         Ok((observation, verdict))
@@ -97,10 +92,7 @@ impl Observation {
 
     /// The same observation, for a value that takes effect whatever the verdict was.
     pub(super) fn into_change(self) -> Observation {
-        Observation {
-            is_change: true,
-            ..self
-        }
+        Observation { is_change: true, ..self }
     }
 
     fn verdict(&self, history: Option<History>) -> Verdict {
@@ -130,10 +122,7 @@ impl Observation {
             };
             let text = serde_json::to_vec(&next).map_err(|error| StoreError::Internal(error.to_string()))?;
             let expected = entry.map(|entry| entry.written_by);
-            if store
-                .change_entry(KIND, &self.subject, expected, Some(Blob::from(&text[..])))
-                .await?
-            {
+            if store.change_entry(KIND, &self.subject, expected, Some(Blob::from(&text[..]))).await? {
                 return Ok(());
             }
         }
@@ -190,11 +179,7 @@ mod tests {
     fn each_change_of_a_variable_takes_effect_once() {
         for (scenario, starts, expected) in [
             ("restarts", "1a 1a 1a", ""),
-            (
-                "a rolling restart, during which a node crashes",
-                "1a 2a 3a 1b 2a 2b 3b",
-                "1b",
-            ),
+            ("a rolling restart, during which a node crashes", "1a 2a 3a 1b 2a 2b 3b", "1b"),
             ("a rollback", "1a 2a 1b 2b 2a 1a", "1b 2a"),
             ("a rollback halfway through", "1a 2a 1b 1a 2a", "1b 1a"),
             ("a node that is one change behind", "1a 2a 1b 1c 2b 2c", "1b 1c"),

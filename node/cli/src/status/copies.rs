@@ -28,10 +28,7 @@ pub(super) fn copies(status: &Status, names: &Names<'_>, options: &str) -> Strin
     let (left, total) = (time_left("; ", copies.seconds_left), copies.layout_partitions());
     let below = copies.count_partitions(|_| true);
     if copies.is_nothing_known_to_be_missing() {
-        let is_starting = copies
-            .lacks
-            .iter()
-            .any(|entry| entry.exact_reason() == Reason::Starting);
+        let is_starting = copies.lacks.iter().any(|entry| entry.exact_reason() == Reason::Starting);
         let verified = total.saturating_sub(below);
         return match is_starting {
             true => format!("starting: {verified} of {total} partitions verified{left}{repairs}"),
@@ -42,27 +39,14 @@ pub(super) fn copies(status: &Status, names: &Names<'_>, options: &str) -> Strin
         };
     }
     // Omit an entry whose only cause is that its node cannot reach nodes which are already reported as offline.
-    let is_offline = |id: &String| {
-        copies
-            .lacks
-            .iter()
-            .any(|entry| entry.id == *id && entry.why == Reason::Offline)
-    };
+    let is_offline = |id: &String| copies.lacks.iter().any(|entry| entry.id == *id && entry.why == Reason::Offline);
     let is_due_to_offline_nodes =
         |entry: &&NodeMissingData| !entry.cannot_reach.is_empty() && entry.cannot_reach.iter().all(is_offline);
     let entries = copies.lacks.iter().filter(|entry| !is_due_to_offline_nodes(entry));
-    let entries: String = entries
-        .map(|entry| format_missing_data(entry, status, names, options))
-        .collect();
-    let lost = status
-        .lost
-        .as_ref()
-        .map_or_else(String::new, |lost| format_lost_objects(lost, options));
+    let entries: String = entries.map(|entry| format_missing_data(entry, status, names, options)).collect();
+    let lost = status.lost.as_ref().map_or_else(String::new, |lost| format_lost_objects(lost, options));
     let missing = copies.count_partitions(|partition| {
-        let mut reasons = partition
-            .replicas
-            .iter()
-            .map(|replica| replica.reason.unwrap_or(replica.why));
+        let mut reasons = partition.replicas.iter().map(|replica| replica.reason.unwrap_or(replica.why));
         !reasons.all(Reason::is_only_unverified)
     });
     let unverified = match below.saturating_sub(missing) {
@@ -80,17 +64,13 @@ pub(super) fn copies(status: &Status, names: &Names<'_>, options: &str) -> Strin
 }
 
 fn time_left(separator: &str, seconds: Option<u64>) -> String {
-    seconds.map_or_else(String::new, |seconds| {
-        format!("{separator}about {} left", format_duration(seconds))
-    })
+    seconds.map_or_else(String::new, |seconds| format!("{separator}about {} left", format_duration(seconds)))
 }
 
 /// The repairs since the nodes started.
 fn repairs_line(copies: &CopiesStatus) -> String {
     let reports = || copies.nodes.iter().map(|node| &node.evidence);
-    let repaired: u64 = reports()
-        .map(|report| report.repaired.blocks + report.repaired.rows)
-        .sum();
+    let repaired: u64 = reports().map(|report| report.repaired.blocks + report.repaired.rows).sum();
     let corrupt: u64 = reports().map(|report| report.damaged_blocks).sum();
     match (repaired, corrupt) {
         (0, 0) => String::new(),
@@ -180,11 +160,8 @@ fn format_missing_data(entry: &NodeMissingData, status: &Status, names: &Names<'
 
 /// The objects with lost blocks, and the next step.
 fn format_lost_objects(lost: &LostObjects, options: &str) -> String {
-    let objects: String = lost
-        .objects
-        .iter()
-        .map(|object| format!("\n           {}", object.describe(KEY_CHARS)))
-        .collect();
+    let objects: String =
+        lost.objects.iter().map(|object| format!("\n           {}", object.describe(KEY_CHARS))).collect();
     let (objects, hint) = match (objects.is_empty(), lost.more) {
         // A node that does not reply in time names no object.
         (true, 0) => {
@@ -193,10 +170,7 @@ fn format_lost_objects(lost: &LostObjects, options: &str) -> String {
                  (trellis repair lost{options} searches again)"
             );
         }
-        (_, 0) => (
-            objects,
-            format!("trellis repair lost{options} lists the affected versions and parts"),
-        ),
+        (_, 0) => (objects, format!("trellis repair lost{options} lists the affected versions and parts")),
         (_, more) => (
             format!("{objects}\n           and {more} more"),
             format!("trellis repair lost{options} lists all, with the affected versions"),
@@ -233,9 +207,8 @@ fn offline_advice(entry: &NodeMissingData, status: &Status, options: &str) -> St
     if let Some((setting, remedy)) = remedy {
         return format!("it has a different {setting}; {remedy}, and restart it");
     }
-    let since = entry.offline_seconds.map_or(String::new(), |seconds| {
-        format!(" {}", absence(seconds, status.uptime_seconds))
-    });
+    let since =
+        entry.offline_seconds.map_or(String::new(), |seconds| format!(" {}", absence(seconds, status.uptime_seconds)));
     let start = format!("it has not responded{since}; start it or check its network");
     match entry.is_long_offline {
         false => start,
@@ -279,23 +252,9 @@ mod tests {
         assert_eq!(read(entry.clone()).exact_reason(), Reason::DiskFull);
         entry["reason"] = "a word of later versions".into();
         assert_eq!(read(entry).exact_reason(), Reason::Comparing);
-        let first_release_names = [
-            "away",
-            "old-copy",
-            "lost",
-            "behind",
-            "syncing",
-            "disk-away",
-            "comparing",
-            "outdated",
-        ];
-        for reason in [
-            Reason::DiskFull,
-            Reason::Failing,
-            Reason::Clock,
-            Reason::Missed,
-            Reason::Starting,
-        ] {
+        let first_release_names =
+            ["away", "old-copy", "lost", "behind", "syncing", "disk-away", "comparing", "outdated"];
+        for reason in [Reason::DiskFull, Reason::Failing, Reason::Clock, Reason::Missed, Reason::Starting] {
             let name = serde_json::to_value(reason.for_first_release()).unwrap();
             assert!(first_release_names.contains(&name.as_str().unwrap()), "{name}");
         }
@@ -343,14 +302,8 @@ mod tests {
     fn replacement_is_suggested_only_after_a_long_absence() {
         let nodes = ["this-node", "lost", "connected"].map(|state| node(&state[..1], state, None));
         let recent = output(&nodes, &[missing_entry("away", Some(7), false)]);
-        assert!(
-            recent.contains("has not responded for 7 s; start it") && !recent.contains("replace"),
-            "{recent}"
-        );
-        assert!(
-            recent.contains("3 of 4 partitions") && recent.contains("b, 3 partitions"),
-            "{recent}"
-        );
+        assert!(recent.contains("has not responded for 7 s; start it") && !recent.contains("replace"), "{recent}");
+        assert!(recent.contains("3 of 4 partitions") && recent.contains("b, 3 partitions"), "{recent}");
         let long_absence = output(&nodes, &[missing_entry("away", Some(7_200), true)]);
         assert!(
             long_absence.contains("start it") && long_absence.contains("trellis join LINE --replace b"),
@@ -361,21 +314,14 @@ mod tests {
     #[test]
     fn wrong_secret_or_isolation_does_not_suggest_replacement() {
         let offline = [missing_entry("away", Some(7_200), true)];
-        let mismatched_nodes = [
-            node("a", "this-node", None),
-            node("b", "failing", Some("cluster-secret")),
-            node("c", "connected", None),
-        ];
+        let mismatched_nodes =
+            [node("a", "this-node", None), node("b", "failing", Some("cluster-secret")), node("c", "connected", None)];
         let mismatch_output = output(&mismatched_nodes, &offline);
         assert!(
             mismatch_output.contains("a different cluster secret") && !mismatch_output.contains("replace"),
             "{mismatch_output}"
         );
-        let isolated_nodes = [
-            node("a", "this-node", None),
-            node("b", "lost", None),
-            node("c", "failing", None),
-        ];
+        let isolated_nodes = [node("a", "this-node", None), node("b", "lost", None), node("c", "failing", None)];
         let isolated_output = output(&isolated_nodes, &offline);
         assert!(
             isolated_output.contains("cannot reach any other node") && !isolated_output.contains("replace"),

@@ -9,10 +9,7 @@ use crate::terminal::output::{amount, bytes, table};
 /// One row for each disk, and one for each node that reports no disks.
 pub(super) fn table_of(nodes: &[NodeDisks], names: &Names<'_>) -> String {
     let rows = nodes.iter().flat_map(|node| rows(node, names.name(&node.id)));
-    table(
-        ["NODE", "DIRECTORY", "SIZE", "FREE", "STATE", "WAITING FOR SPACE"],
-        rows,
-    )
+    table(["NODE", "DIRECTORY", "SIZE", "FREE", "STATE", "WAITING FOR SPACE"], rows)
 }
 
 fn rows(node: &NodeDisks, name: &str) -> Vec<[String; 6]> {
@@ -22,14 +19,7 @@ fn rows(node: &NodeDisks, name: &str) -> Vec<[String; 6]> {
         DiskReportState::NoResponse => Some("NO RESPONSE"),
     };
     if let Some(reason) = no_report {
-        return vec![[
-            name.to_owned(),
-            dash(),
-            dash(),
-            dash(),
-            reason.to_owned(),
-            waiting(node),
-        ]];
+        return vec![[name.to_owned(), dash(), dash(), dash(), reason.to_owned(), waiting(node)]];
     }
     let size = |size: Option<u64>| size.map_or_else(dash, bytes);
     let row = |(index, disk): (usize, &DiskReport)| {

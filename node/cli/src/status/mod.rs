@@ -94,30 +94,13 @@ fn to_text(status: &admin::Status, options: &str) -> String {
         None => "without a role".to_owned(),
     };
     let route = |node: &NodeStatus| relays::route(&status.relayed_links, &status.id, &node.id, &names);
-    let rows = status
-        .nodes
-        .iter()
-        .map(|node| node_row(node, route(node), &status.links));
+    let rows = status.nodes.iter().map(|node| node_row(node, route(node), &status.links));
     let nodes = table(
-        [
-            "NODE",
-            "ZONE",
-            "HOST",
-            "ADDRESS",
-            "STATE",
-            "LATENCY",
-            "LAST SEEN",
-            "DISCONNECTS",
-            "SENDING",
-            "RECEIVING",
-        ],
+        ["NODE", "ZONE", "HOST", "ADDRESS", "STATE", "LATENCY", "LAST SEEN", "DISCONNECTS", "SENDING", "RECEIVING"],
         rows,
     );
-    let problems: String = status
-        .nodes
-        .iter()
-        .filter_map(|node| problem(node, &status.nodes, &names, options))
-        .collect();
+    let problems: String =
+        status.nodes.iter().filter_map(|node| problem(node, &status.nodes, &names, options)).collect();
     format!(
         "node     {id} {zone}, trellis {version}, up {uptime}{next_step}
 data     {directory}
@@ -264,10 +247,7 @@ fn migration_summary(layout: &LayoutStatus, names: &Names<'_>, options: &str) ->
 }
 
 fn background_limit(bytes_per_s: u64) -> String {
-    format!(
-        "\nlimit    this node sends at most {} of background traffic to other zones",
-        bit_rate(bytes_per_s)
-    )
+    format!("\nlimit    this node sends at most {} of background traffic to other zones", bit_rate(bytes_per_s))
 }
 
 fn node_row(node: &NodeStatus, route: Option<String>, links: &[LinkStatus]) -> [String; 10] {
@@ -309,10 +289,7 @@ fn problem(node: &NodeStatus, nodes: &[NodeStatus], names: &Names<'_>, options: 
         return Some(format!("\n{conflict}"));
     }
     let (id, problem) = (short_id(&node.id), node.problem.as_ref()?);
-    let is_unneeded = matches!(
-        node.no_role,
-        Some(NoRole::New | NoRole::Removed | NoRole::Kept | NoRole::Lost)
-    );
+    let is_unneeded = matches!(node.no_role, Some(NoRole::New | NoRole::Removed | NoRole::Kept | NoRole::Lost));
     let next_step = match is_unneeded && node.differs.is_none() {
         true => format!("; if it has been removed permanently, run: trellis node forget {id}{options}"),
         false => String::new(),
@@ -327,14 +304,9 @@ fn without_role(node: &NodeStatus, status: &admin::Status, options: &str) -> Opt
     };
     let next_step = match *staged_on == status.id {
         true => format!("run: trellis layout apply{options}"),
-        false => format!(
-            "run `trellis layout apply` on node {}",
-            Names::of(&status.nodes).with_id(staged_on)
-        ),
+        false => format!("run `trellis layout apply` on node {}", Names::of(&status.nodes).with_id(staged_on)),
     };
-    Some(format!(
-        "has a role that is staged but not applied; to apply it, {next_step}"
-    ))
+    Some(format!("has a role that is staged but not applied; to apply it, {next_step}"))
 }
 
 #[cfg(test)]
@@ -344,10 +316,7 @@ mod tests {
     #[test]
     fn layout_is_shown_as_migrating_until_all_data_is_copied() {
         let output = |transition| {
-            let layout = LayoutStatus {
-                transition,
-                ..LayoutStatus::default()
-            };
+            let layout = LayoutStatus { transition, ..LayoutStatus::default() };
             migration_summary(&layout, &Names::of(&[]), "")
         };
         let nodes = vec!["0123abcd".to_owned()];

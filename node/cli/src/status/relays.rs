@@ -33,10 +33,7 @@ pub(super) fn lines(links: &[RelayedLinkStatus], names: &Names<'_>) -> String {
 pub(super) fn route(links: &[RelayedLinkStatus], own_id: &String, peer: &String, names: &Names<'_>) -> Option<String> {
     let is_between =
         |link: &&RelayedLinkStatus| own_id != peer && link.nodes.contains(own_id) && link.nodes.contains(peer);
-    Some(format!(
-        "via {}",
-        list(&links.iter().find(is_between)?.relays, ", ", names)
-    ))
+    Some(format!("via {}", list(&links.iter().find(is_between)?.relays, ", ", names)))
 }
 
 fn list(ids: &[String], separator: &str, names: &Names<'_>) -> String {

@@ -75,15 +75,9 @@ pub(super) fn reclaimable_space(storage: &StorageStatus) -> String {
         None => String::new(),
     };
     let reasons = [
-        (
-            space.upload_timeout_bytes,
-            "the upload timeout, because it was written recently",
-        ),
+        (space.upload_timeout_bytes, "the upload timeout, because it was written recently"),
         (space.grace_bytes, "the grace period for downloads"),
-        (
-            space.quorum_bytes,
-            "a quorum, which takes longer while nodes are offline",
-        ),
+        (space.quorum_bytes, "a quorum, which takes longer while nodes are offline"),
     ];
     let reasons = reasons.map(|(size, reason)| match size {
         0 => String::new(),
@@ -148,10 +142,7 @@ mod tests {
         };
         let soon = output(Some(45));
         assert!(soon.contains("new data will be accepted in about 45 s"), "{soon}");
-        assert!(
-            soon.ends_with("is waiting for the grace period for downloads"),
-            "{soon}"
-        );
+        assert!(soon.ends_with("is waiting for the grace period for downloads"), "{soon}");
         assert!(output(None).contains("that is not enough for new data"));
     }
 }

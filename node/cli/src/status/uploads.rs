@@ -27,19 +27,9 @@ mod tests {
 
     #[test]
     fn incomplete_uploads_are_summarised_in_one_line() {
-        let none = UploadsStatus {
-            unfinished: 0,
-            bytes: 0,
-            oldest_seconds: None,
-            seen_seconds_ago: 61,
-        };
+        let none = UploadsStatus { unfinished: 0, bytes: 0, oldest_seconds: None, seen_seconds_ago: 61 };
         assert_eq!(uploads(Some(&none)), "none incomplete (counted 1 min 1 s ago)");
-        let several = UploadsStatus {
-            unfinished: 3,
-            bytes: 3 << 30,
-            oldest_seconds: Some(5 * 86_400),
-            ..none
-        };
+        let several = UploadsStatus { unfinished: 3, bytes: 3 << 30, oldest_seconds: Some(5 * 86_400), ..none };
         assert_eq!(
             uploads(Some(&several)),
             "3 incomplete, using 3.0 GiB; the oldest was initiated 5 d 0 h ago (counted 1 min 1 s ago)"

@@ -18,19 +18,13 @@ fn webhook(status: &WebhookStatus) -> String {
         (count, None) => format!("{} queued", events(count)),
     }];
     if status.full_buckets > 0 {
-        parts.push(format!(
-            "QUEUE FULL: new events of {} are lost",
-            buckets(status.full_buckets)
-        ));
+        parts.push(format!("QUEUE FULL: new events of {} are lost", buckets(status.full_buckets)));
     }
     if status.lost > 0 {
         parts.push(format!("{} lost since the node started", events(status.lost)));
     }
     if status.dropped > 0 {
-        parts.push(format!(
-            "{} dropped by an operator or as corrupt",
-            events(status.dropped)
-        ));
+        parts.push(format!("{} dropped by an operator or as corrupt", events(status.dropped)));
     }
     let failure = match (&status.problem, status.failing_since_ms) {
         (Some(problem), Some(since_ms)) => {
@@ -54,15 +48,8 @@ mod tests {
 
     #[test]
     fn status_shows_queued_events_and_the_failing_bucket() {
-        let idle = WebhookStatus {
-            name: "audit".to_owned(),
-            queue_max: 3,
-            ..WebhookStatus::default()
-        };
-        assert_eq!(
-            webhooks(std::slice::from_ref(&idle)),
-            "\nwebhook  audit: no events queued"
-        );
+        let idle = WebhookStatus { name: "audit".to_owned(), queue_max: 3, ..WebhookStatus::default() };
+        assert_eq!(webhooks(std::slice::from_ref(&idle)), "\nwebhook  audit: no events queued");
         let failing = WebhookStatus {
             waiting: 3,
             waiting_since_ms: Some(1_000),

@@ -8,9 +8,7 @@ use crate::terminal::output::{bytes, format_duration, percent};
 
 /// One line for each busy worker, with its progress and the time left.
 pub(super) fn work(nodes: &[NodeWork], names: &Names<'_>) -> String {
-    let lines = nodes
-        .iter()
-        .flat_map(|node| node.work.iter().map(|work| line(names.name(&node.id), work)));
+    let lines = nodes.iter().flat_map(|node| node.work.iter().map(|work| line(names.name(&node.id), work)));
     let mut heading = "work     ";
     let mut text = String::new();
     for line in lines {
@@ -64,15 +62,8 @@ mod tests {
             bytes_per_s: 2048,
             seconds_left: 90,
         };
-        let later = WorkProgress {
-            worker: "mowing".to_owned(),
-            bytes_per_s: 0,
-            ..scrub.clone()
-        };
-        let nodes = [NodeWork {
-            id: "a".to_owned(),
-            work: vec![scrub, later],
-        }];
+        let later = WorkProgress { worker: "mowing".to_owned(), bytes_per_s: 0, ..scrub.clone() };
+        let nodes = [NodeWork { id: "a".to_owned(), work: vec![scrub, later] }];
         let expected = "\nwork     a: scrub 25% (10 of 40 blocks), 2.0 KiB/s, about 1 min 30 s left\
                         \n         a: mowing 25% (10 of 40 blocks), about 1 min 30 s left";
         assert_eq!(work(&nodes, &Names::of(&[])), expected);

@@ -75,9 +75,7 @@ impl AdminArgs {
     /// installed node.
     fn has_installed_node(&self, data_dir: &Path) -> bool {
         let is_explicit = self.data.is_some()
-            || [DATA_VARIABLE, DATA_DIR, CONFIG_VARIABLE]
-                .into_iter()
-                .any(|name| path_variable(name).is_some());
+            || [DATA_VARIABLE, DATA_DIR, CONFIG_VARIABLE].into_iter().any(|name| path_variable(name).is_some());
         let is_dev_default = !is_explicit && default_data().is_ok_and(|data| data == data_dir);
         is_dev_default && self.config.is_none() && Path::new(SYSTEM_CONFIG).exists()
     }
@@ -87,18 +85,18 @@ impl AdminArgs {
         Ok(match (&self.data, &self.config) {
             (Some(data), _) => data.clone(),
             (None, Some(config)) => data_dir_of(config)?,
-            (None, None) => match (
-                path_variable(DATA_VARIABLE).or_else(|| path_variable(DATA_DIR)),
-                path_variable(CONFIG_VARIABLE),
-            ) {
-                (Some(data), _) => data,
-                (None, Some(config)) => data_dir_of(&config)?,
-                (None, None) => match default_data() {
-                    Ok(data) if data.exists() => data,
-                    _ if Path::new(SYSTEM_CONFIG).exists() => data_dir_of(Path::new(SYSTEM_CONFIG))?,
-                    not_created_yet => not_created_yet?,
-                },
-            },
+            (None, None) => {
+                match (path_variable(DATA_VARIABLE).or_else(|| path_variable(DATA_DIR)), path_variable(CONFIG_VARIABLE))
+                {
+                    (Some(data), _) => data,
+                    (None, Some(config)) => data_dir_of(&config)?,
+                    (None, None) => match default_data() {
+                        Ok(data) if data.exists() => data,
+                        _ if Path::new(SYSTEM_CONFIG).exists() => data_dir_of(Path::new(SYSTEM_CONFIG))?,
+                        not_created_yet => not_created_yet?,
+                    },
+                }
+            }
         })
     }
 
@@ -163,10 +161,7 @@ pub(crate) fn config_file(argument: Option<&OsStr>) -> Option<&Path> {
 
 /// Exits as `clap` does when an argument is missing.
 pub(crate) fn exit_with_usage_error(message: &str) -> ! {
-    exit_with(clap::Error::raw(
-        ErrorKind::MissingRequiredArgument,
-        format!("{message}\n"),
-    ))
+    exit_with(clap::Error::raw(ErrorKind::MissingRequiredArgument, format!("{message}\n")))
 }
 
 /// Parses a duration such as `90m`, `1h30m` or `1w` into seconds.
@@ -176,11 +171,7 @@ pub(crate) fn seconds(text: &str) -> Result<u64, String> {
 
 /// The default data directory: `trellis-dev` in the user's XDG data directory.
 pub(crate) fn default_data() -> Result<PathBuf, NoHome> {
-    let variable = |name| {
-        std::env::var_os(name)
-            .filter(|value| !value.is_empty())
-            .map(PathBuf::from)
-    };
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     // The XDG specification requires relative paths to be ignored.
     let data = variable("XDG_DATA_HOME").filter(|path| path.is_absolute());
     let data = data.or_else(|| Some(variable("HOME")?.join(".local/share")));

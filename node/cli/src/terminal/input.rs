@@ -29,9 +29,7 @@ fn only_line(bytes: &[u8], noun: &str) -> Result<String, String> {
     if line.is_empty() {
         Err(format!("standard input contains no {noun}"))
     } else if line.contains(['\r', '\n']) {
-        Err(format!(
-            "the {noun} contains a line break; if it was wrapped, join its parts, and run the command again"
-        ))
+        Err(format!("the {noun} contains a line break; if it was wrapped, join its parts, and run the command again"))
     } else {
         Ok(line.to_owned())
     }
@@ -70,12 +68,9 @@ mod tests {
 
     #[test]
     fn wrapped_or_undecodable_value_is_rejected() {
-        for (text, cause) in [
-            ("ab\ncd\n", "line break"),
-            ("ab\rcd", "line break"),
-            (" \n", "no secret"),
-            ("a\0b\0", "as UTF-8"),
-        ] {
+        for (text, cause) in
+            [("ab\ncd\n", "line break"), ("ab\rcd", "line break"), (" \n", "no secret"), ("a\0b\0", "as UTF-8")]
+        {
             let error = only_line(text.as_bytes(), "secret").unwrap_err();
             assert!(error.contains(cause), "{text:?}: {error}");
         }

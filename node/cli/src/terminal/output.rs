@@ -63,12 +63,8 @@ impl Messages {
     }
 
     pub(crate) fn log(&self) {
-        self.results
-            .iter()
-            .for_each(|text| tracing::info!(target: "trellis_node::start", "{text}"));
-        self.warnings
-            .iter()
-            .for_each(|text| tracing::warn!(target: "trellis_node::start", "{text}"));
+        self.results.iter().for_each(|text| tracing::info!(target: "trellis_node::start", "{text}"));
+        self.warnings.iter().for_each(|text| tracing::warn!(target: "trellis_node::start", "{text}"));
     }
 }
 
@@ -144,9 +140,8 @@ pub(crate) fn bit_rate(bytes_per_s: u64) -> String {
 pub(crate) fn amount(amount: &Amount) -> String {
     let counted = [(amount.rows, "row"), (amount.blocks, "block")];
     let counted = counted.iter().filter(|(count, _)| *count > 0);
-    let counted: Vec<String> = counted
-        .map(|(count, noun)| format!("{count} {noun}{}", if *count == 1 { "" } else { "s" }))
-        .collect();
+    let counted: Vec<String> =
+        counted.map(|(count, noun)| format!("{count} {noun}{}", if *count == 1 { "" } else { "s" })).collect();
     match (counted.is_empty(), amount.bytes) {
         (true, 0) => "nothing".to_owned(),
         // The amount can be the difference between two replicas that have the same number of rows, but rows of

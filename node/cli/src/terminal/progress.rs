@@ -47,11 +47,7 @@ impl Progress {
             true => Sink::Terminal,
             false => Sink::Log,
         };
-        Progress {
-            sink,
-            width: 0,
-            updates: 0,
-        }
+        Progress { sink, width: 0, updates: 0 }
     }
 
     /// Updates the display. Write errors are ignored.
@@ -91,14 +87,7 @@ impl Drop for Progress {
 }
 
 fn line(step: &Step<'_>) -> String {
-    let Step {
-        done,
-        total,
-        unit,
-        copied,
-        bytes_per_s,
-        seconds_left,
-    } = *step;
+    let Step { done, total, unit, copied, bytes_per_s, seconds_left } = *step;
     let mut line = match total {
         0 => format!("{done} {unit}"),
         total => {
@@ -135,17 +124,9 @@ mod tests {
         };
         let expected = "[######..................] 3 of 12 partitions, 2.0 KiB, 1.0 KiB/s, about 1 min 1 s left";
         assert_eq!(line(&step), expected);
-        let unknown = Step {
-            done: 7,
-            unit: "blocks",
-            ..Step::default()
-        };
+        let unknown = Step { done: 7, unit: "blocks", ..Step::default() };
         assert_eq!(line(&unknown), "7 blocks");
-        let overshoot = Step {
-            done: 9,
-            total: 8,
-            ..step
-        };
+        let overshoot = Step { done: 9, total: 8, ..step };
         assert!(
             line(&overshoot).starts_with("[########################] 9 of 8"),
             "progress can exceed an outdated total"

@@ -107,10 +107,9 @@ impl Wait {
                 format_duration(output.seconds),
                 short_id(id)
             ),
-            false if copies.partitions_below == 0 => format!(
-                "timed out after {}: data is migrating, or a node cannot vote",
-                format_duration(output.seconds)
-            ),
+            false if copies.partitions_below == 0 => {
+                format!("timed out after {}: data is migrating, or a node cannot vote", format_duration(output.seconds))
+            }
             false => format!(
                 "timed out after {}: {} of {} partitions are not in sync",
                 format_duration(output.seconds),
@@ -121,10 +120,7 @@ impl Wait {
         if full {
             return Ok(());
         }
-        note(format!(
-            "`trellis status{}` shows what is missing, and why",
-            self.admin.options()
-        ));
+        note(format!("`trellis status{}` shows what is missing, and why", self.admin.options()));
         Err(Exit(EXIT_TIMEOUT).into())
     }
 }
@@ -132,9 +128,7 @@ impl Wait {
 fn step(status: &Status) -> Step<'static> {
     let copies = &status.copies;
     Step {
-        done: copies
-            .layout_partitions()
-            .saturating_sub(copies.count_partitions(|_| true)),
+        done: copies.layout_partitions().saturating_sub(copies.count_partitions(|_| true)),
         total: copies.layout_partitions(),
         unit: "partitions",
         copied: Amount::default(),

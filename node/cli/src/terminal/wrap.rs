@@ -71,12 +71,7 @@ mod tests {
     fn prose_is_wrapped_and_styles_have_no_width() {
         assert_wraps(
             "\x1b[1merror:\x1b[0m this node's disk is full, and so is the other one\n\nshort",
-            &[
-                "\x1b[1merror:\x1b[0m this node's disk is full, and so",
-                "is the other one",
-                "",
-                "short",
-            ],
+            &["\x1b[1merror:\x1b[0m this node's disk is full, and so", "is the other one", "", "short"],
         );
     }
 

@@ -26,10 +26,7 @@ pub(super) async fn add(
 ) -> Result<(), ClientError> {
     let (bucket, name) = (&listed.summary, &listed.summary.name);
     let Some(owner) = references.get(&bucket.owner) else {
-        description.omit(format!(
-            "bucket {name} is omitted, because its owner {} does not exist",
-            bucket.owner
-        ));
+        description.omit(format!("bucket {name} is omitted, because its owner {} does not exist", bucket.owner));
         return Ok(());
     };
     let versioning: BucketVersioning = node.get(&format!("/v1/buckets/{name}")).await?;
@@ -53,13 +50,7 @@ pub(super) async fn add(
     readers.sort_unstable();
     writers.sort_unstable();
     table.set("read", readers).set("write", writers);
-    table.set(
-        "public",
-        bucket
-            .public_through
-            .contains(&PublicThrough::Permission)
-            .then_some(true),
-    );
+    table.set("public", bucket.public_through.contains(&PublicThrough::Permission).then_some(true));
     // Even an absent block is stated, because a new bucket would otherwise get the default one.
     let block = match configuration.public_access_block.len() {
         0 => json!(false),
@@ -68,15 +59,9 @@ pub(super) async fn add(
     };
     table.set("block_public_access", block);
     table.set("aliases", (!bucket.aliases.is_empty()).then(|| bucket.aliases.clone()));
-    let (objects, bytes) = (
-        bucket.quota.objects,
-        bucket.quota.bytes.map(|bytes| format!("{bytes}B")),
-    );
+    let (objects, bytes) = (bucket.quota.objects, bucket.quota.bytes.map(|bytes| format!("{bytes}B")));
     let has_quota = objects.is_some() || bytes.is_some();
-    table.set(
-        "quota",
-        has_quota.then(|| json!({ "objects": objects, "bytes": bytes })),
-    );
+    table.set("quota", has_quota.then(|| json!({ "objects": objects, "bytes": bytes })));
     set_versioning(&mut table, bucket, versioning);
     if listed.redundancy == BucketRedundancy::Coded {
         // Without a code, the bucket has full copies, and another cluster would reject the setting.
@@ -91,28 +76,20 @@ pub(super) async fn add(
     let policy = documents.policy.as_ref().and_then(|policy| {
         let (text, stale_names) = principals::without_stale(policy, bucket, &stored.policy_keys, keys);
         for stale_name in stale_names {
-            omit(format!(
-                "the principal {stale_name} is omitted from the policy, because that key no longer exists"
-            ));
+            omit(format!("the principal {stale_name} is omitted from the policy, because that key no longer exists"));
         }
         text
     });
     table.set("policy", policy).set("cors", documents.cors.clone());
     table.set("website", documents.website.clone());
     // Applying the rules would resume them.
-    table.set(
-        "lifecycle",
-        documents.lifecycle.clone().filter(|_| !stored.lifecycle_paused),
-    );
+    table.set("lifecycle", documents.lifecycle.clone().filter(|_| !stored.lifecycle_paused));
     if stored.lifecycle_paused {
         omit("the lifecycle rules are omitted, because they are paused after a forced layout".to_owned());
     }
     let settings = other_settings(&configuration);
     if !settings.is_empty() {
-        omit(format!(
-            "`trellis mirror` copies these settings, which are omitted: {}",
-            settings.join(", ")
-        ));
+        omit(format!("`trellis mirror` copies these settings, which are omitted: {}", settings.join(", ")));
     }
     description.add(table);
     Ok(())
@@ -120,16 +97,12 @@ pub(super) async fn add(
 
 fn set_versioning(table: &mut Table, bucket: &BucketSummary, state: BucketVersioning) {
     if let Some(addressing) = bucket.content_addressing {
-        table
-            .set("content_addressed", true)
-            .set("allow_delete", addressing.allow_delete);
+        table.set("content_addressed", true).set("allow_delete", addressing.allow_delete);
         return;
     }
     table.set("versioning", state.versioning == Some(VersioningStatus::Enabled));
     if let Some(lock) = state.object_lock {
-        table
-            .set("object_lock", true)
-            .set("default_retention", json!(lock.default_retention));
+        table.set("object_lock", true).set("default_retention", json!(lock.default_retention));
     }
 }
 
@@ -151,16 +124,10 @@ fn consistency(modes: &Consistency) -> Value {
 fn other_settings(configuration: &BucketConfiguration) -> Vec<&'static str> {
     let settings = [
         ("ACL", !configuration.acl.is_empty()),
-        (
-            "default encryption",
-            configuration.encryption.is_some() || configuration.blocks_customer_keys,
-        ),
+        ("default encryption", configuration.encryption.is_some() || configuration.blocks_customer_keys),
         ("event notifications", configuration.notification.is_some()),
         ("object ownership", configuration.ownership.is_some()),
         ("tags", !configuration.tags.is_empty()),
     ];
-    settings
-        .into_iter()
-        .filter_map(|(name, is_set)| is_set.then_some(name))
-        .collect()
+    settings.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)).collect()
 }

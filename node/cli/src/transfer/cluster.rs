@@ -51,18 +51,13 @@ pub(super) async fn describe(
         true => report.key.name.clone(),
         false => report.key.id.clone(),
     };
-    let references: References = keys
-        .iter()
-        .map(|report| (report.key.id.clone(), reference(report)))
-        .collect();
+    let references: References = keys.iter().map(|report| (report.key.id.clone(), reference(report))).collect();
 
     identity::add_policies_and_groups(node, &mut description).await?;
     identity::add_providers(node, secrets.as_ref(), &mut description).await?;
     identity::add_roles(node, &keys, &mut description).await?;
     for report in keys.iter().filter(|report| !report.role) {
-        let secret = secrets
-            .as_ref()
-            .and_then(|secrets| secret_of(&report.key.id, secrets, &mut description));
+        let secret = secrets.as_ref().and_then(|secrets| secret_of(&report.key.id, secrets, &mut description));
         let mut table = key_table(report, secret, &buckets);
         identity::set_attachments(node, &report.key.id, &mut table).await?;
         description.add(table);
@@ -110,18 +105,12 @@ fn secret_of<'s>(id: &str, secrets: &'s ExportedCredentials, description: &mut D
 fn key_table(report: &KeyReport, secret: Option<&str>, buckets: &[BucketSummary]) -> Table {
     let (key, home) = (&report.key, home_bucket(&report.key, buckets));
     // The name of a key whose bucket was deleted must not become a global name that policies refer to.
-    let name = key
-        .qualified_name
-        .as_ref()
-        .filter(|_| home.is_none())
-        .unwrap_or(&key.name);
+    let name = key.qualified_name.as_ref().filter(|_| home.is_none()).unwrap_or(&key.name);
     let mut table = Table::key(name, &key.id, secret);
     table.set("bucket", home.map(|bucket| bucket.name.as_str()));
     if key.parent.is_none() {
         table.set("independent", home.map(|_| true));
-        table
-            .set("create_buckets", key.creates_buckets)
-            .set("operator", key.operator);
+        table.set("create_buckets", key.creates_buckets).set("operator", key.operator);
     }
     identity::set_state(report, &mut table);
     table
@@ -155,9 +144,7 @@ fn add_layout(layout: &LayoutReport, description: &mut Description) {
 async fn list_cluster_omissions(node: &mut Client, description: &mut Description) -> Result<(), ClientError> {
     let tokens: Vec<TokenSummary> = node.get("/v1/tokens").await?;
     for TokenSummary { name, .. } in tokens {
-        description.omit(format!(
-            "token {name} is omitted; use `trellis token create` in another cluster"
-        ));
+        description.omit(format!("token {name} is omitted; use `trellis token create` in another cluster"));
     }
     let destinations: Vec<DestinationReport> = node.get("/v1/notifications").await?;
     for DestinationReport { name, .. } in destinations {

@@ -54,11 +54,7 @@ pub(super) struct Summary {
 
 impl Table {
     pub(super) fn new(header: &'static str) -> Table {
-        Table {
-            header,
-            fields: Vec::new(),
-            secrets: Vec::new(),
-        }
+        Table { header, fields: Vec::new(), secrets: Vec::new() }
     }
 
     /// Adds a field, unless its value is null.
@@ -99,8 +95,7 @@ impl Description {
     /// Records something that the file does not reproduce.
     pub(super) fn omit(&mut self, omission: impl Into<String>) {
         // Names from other stores must not end a comment or control the terminal.
-        self.omissions
-            .push(omission.into().replace(char::is_control, "\u{fffd}"));
+        self.omissions.push(omission.into().replace(char::is_control, "\u{fffd}"));
     }
 
     pub(super) fn omissions(&self) -> &[String] {
@@ -117,10 +112,7 @@ impl Description {
             let fields = table.fields.iter();
             lines.extend(fields.map(|(field, value)| format!("{field} = {}", toml_value(value))));
             for SecretField { field, file_name, .. } in &table.secrets {
-                lines.push(format!(
-                    "{field} = {}",
-                    toml_string(&format!("{directory}/{file_name}"))
-                ));
+                lines.push(format!("{field} = {}", toml_string(&format!("{directory}/{file_name}"))));
             }
         }
         lines.join("\n") + "\n"
@@ -137,10 +129,7 @@ impl Description {
         let directory = file.with_extension("secrets");
         let directory_name = directory.file_name().and_then(|name| name.to_str());
         let Some(directory_name) = directory_name.filter(|_| directory != file) else {
-            return Err(format!(
-                "cannot write {}; choose a name like cluster.toml",
-                quoted(file)
-            ));
+            return Err(format!("cannot write {}; choose a name like cluster.toml", quoted(file)));
         };
         check_replaceable(file)?;
         let secrets: Vec<&SecretField> = self.tables.iter().flat_map(|table| &table.secrets).collect();
@@ -168,10 +157,7 @@ impl Description {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (keys, buckets) = (
-            counted(self.keys, "key", "keys"),
-            counted(self.buckets, "bucket", "buckets"),
-        );
+        let (keys, buckets) = (counted(self.keys, "key", "keys"), counted(self.buckets, "bucket", "buckets"));
         let policies = counted(self.policies, "policy", "policies");
         write!(f, "Wrote {keys}, {buckets} and {policies} to {}.", quoted(&self.file))?;
         match &self.secrets {
@@ -189,10 +175,7 @@ fn check_replaceable(file: &Path) -> Result<(), String> {
     let is_generated = metadata.is_file() && std::fs::read(file).is_ok_and(|text| text.starts_with(HEADER.as_bytes()));
     match is_generated {
         true => Ok(()),
-        false => Err(format!(
-            "{} exists and is not a readable export or import; choose another name",
-            quoted(file)
-        )),
+        false => Err(format!("{} exists and is not a readable export or import; choose another name", quoted(file))),
     }
 }
 
@@ -258,18 +241,7 @@ mod tests {
 
     #[test]
     fn any_text_survives_as_a_value_a_field_name_and_a_comment() {
-        for text in [
-            "",
-            "a\"b",
-            "\"'''",
-            "\"'",
-            "'\"",
-            "\n\"",
-            "\"\r\n",
-            "\\\"\t",
-            "\u{7f}\u{0}ü",
-            "a\n[[key]]",
-        ] {
+        for text in ["", "a\"b", "\"'''", "\"'", "'\"", "\n\"", "\"\r\n", "\\\"\t", "\u{7f}\u{0}ü", "a\n[[key]]"] {
             let (mut description, mut table) = (Description::default(), Table::new("[layout]"));
             let value = json!({ text: [text, 1, true, {}] });
             table.set("value", value.clone()).set("absent", Value::Null);
@@ -289,10 +261,7 @@ mod tests {
         for _ in 0..2 {
             assert!(description.write(&path("a.toml")).is_ok());
         }
-        assert_eq!(
-            ["a.toml", "a.secrets", "a.secrets/%2E%2Ea"].map(mode),
-            [0o600, 0o700, 0o600]
-        );
+        assert_eq!(["a.toml", "a.secrets", "a.secrets/%2E%2Ea"].map(mode), [0o600, 0o700, 0o600]);
         assert!(!std::fs::read_to_string(path("a.toml")).unwrap().contains("hidden"));
 
         std::fs::write(path("mine.toml"), "[[key]]").unwrap();

@@ -40,10 +40,7 @@ pub(super) async fn add_providers(
     description: &mut Description,
 ) -> Result<(), ClientError> {
     for provider in node.get::<Vec<Value>>("/v1/providers").await? {
-        let (name, mut table) = (
-            provider["name"].as_str().unwrap_or_default(),
-            Table::new("[[provider]]"),
-        );
+        let (name, mut table) = (provider["name"].as_str().unwrap_or_default(), Table::new("[[provider]]"));
         table.set("name", name);
         // The file has the settings under the same names.
         for (field, value) in provider["settings"].as_object().into_iter().flatten() {
@@ -53,24 +50,15 @@ pub(super) async fn add_providers(
             };
         }
         for (field, kind, values) in [
-            (
-                "client_secret_file",
-                "client_secret",
-                secrets.map(|secrets| &secrets.client_secrets),
-            ),
-            (
-                "bearer_token_file",
-                "bearer_token",
-                secrets.map(|secrets| &secrets.bearer_tokens),
-            ),
+            ("client_secret_file", "client_secret", secrets.map(|secrets| &secrets.client_secrets)),
+            ("bearer_token_file", "bearer_token", secrets.map(|secrets| &secrets.bearer_tokens)),
         ] {
             match values.and_then(|values| values.get(name)) {
                 // The ID of a key has no space, so this name is unique.
                 Some(secret) => table.set_secret(field, &format!("{name} {kind}"), secret),
                 None if provider[format!("has_{kind}")] == true => {
-                    description.omit(format!(
-                        "provider {name}: `{field}` is omitted; export with --secrets, or add it"
-                    ));
+                    description
+                        .omit(format!("provider {name}: `{field}` is omitted; export with --secrets, or add it"));
                 }
                 None => {}
             }
@@ -95,9 +83,7 @@ pub(super) async fn add_roles(
         table.set("id", role.id.as_str());
         table.set("trust_policy", trust_policy(role, keys, description));
         table.set("max_duration_s", role.max_duration_s);
-        table
-            .set("create_buckets", report.key.creates_buckets)
-            .set("operator", report.key.operator);
+        table.set("create_buckets", report.key.creates_buckets).set("operator", report.key.operator);
         set_state(report, &mut table);
         set_attachments(node, &report.key.id, &mut table).await?;
         description.add(table);
@@ -108,12 +94,7 @@ pub(super) async fn add_roles(
 /// The trust policy without the keys that were deleted since it was set.
 fn trust_policy(role: &Role, keys: &[KeyReport], description: &mut Description) -> String {
     let is_stale = |(_, id): &(&String, &String)| keys.iter().all(|report| report.key.id != **id);
-    let names: BTreeSet<String> = role
-        .trusted_keys
-        .iter()
-        .filter(is_stale)
-        .map(|(name, _)| name.clone())
-        .collect();
+    let names: BTreeSet<String> = role.trusted_keys.iter().filter(is_stale).map(|(name, _)| name.clone()).collect();
     if names.is_empty() {
         return role.trust_policy.clone();
     }

@@ -71,10 +71,7 @@ struct Export {
 
 pub(super) fn describe(archive: &Path, root_user: Option<&str>) -> Result<Description, String> {
     let error = |problem: String| {
-        format!(
-            "cannot read {}: {problem}; create the file with `mc admin cluster iam export`",
-            archive.display()
-        )
+        format!("cannot read {}: {problem}; create the file with `mc admin cluster iam export`", archive.display())
     };
     let files = unzip(archive).map_err(|problem| error(problem.to_string()))?;
     Ok(Export::parse(files).map_err(error)?.convert(root_user))
@@ -109,9 +106,7 @@ fn unzip(path: &Path) -> Result<Files, Box<dyn Error>> {
 
 /// Removes a file and parses it. Every export has all files, and a missing one might have restricted a user.
 fn take<T: DeserializeOwned>(files: &mut Files, name: &str) -> Result<BTreeMap<String, T>, String> {
-    let bytes = files
-        .remove(name)
-        .ok_or_else(|| format!("it has no iam-assets/{name}"))?;
+    let bytes = files.remove(name).ok_or_else(|| format!("it has no iam-assets/{name}"))?;
     // The parser's message can quote a secret.
     let entries: Option<_> = serde_json::from_slice(&bytes)
         .map_err(|error| format!("{name} has unexpected content at column {}", error.column()))?;
@@ -206,15 +201,10 @@ impl Export {
         self.add_service_accounts(root_user, &mut description);
 
         let users = self.user_mappings.keys().filter(|name| !self.users.contains_key(*name));
-        let groups = self
-            .group_mappings
-            .keys()
-            .filter(|name| !self.groups.contains_key(*name));
+        let groups = self.group_mappings.keys().filter(|name| !self.groups.contains_key(*name));
         let external = users.chain(groups).map(|name| format!("the policies of {name} are"));
         for subject in external.chain(self.other_files.iter().map(|name| format!("the file {name} is"))) {
-            description.omit(format!(
-                "{subject} omitted; users of an identity provider need a role in Trellis"
-            ));
+            description.omit(format!("{subject} omitted; users of an identity provider need a role in Trellis"));
         }
         description
     }
@@ -263,10 +253,7 @@ impl Export {
             };
             // MinIO writes the Unix epoch, or the zero time of Go, for an account that never expires.
             let is_set = |time: &&str| !time.starts_with("1970-01-01") && !time.starts_with("0001-");
-            table.set(
-                "expires",
-                account.expiration.as_deref().filter(is_set).unwrap_or("never"),
-            );
+            table.set("expires", account.expiration.as_deref().filter(is_set).unwrap_or("never"));
             table.set("limit", account.limit(id, description));
             description.add(table);
         }
@@ -284,9 +271,8 @@ impl ServiceAccount {
             description.omit(format!("the policy of service account {id}: {loss}"));
         }
         if conversion.document.is_none() {
-            description.omit(format!(
-                "service account {id} has no access, because its policy allows nothing in Trellis"
-            ));
+            description
+                .omit(format!("service account {id} has no access, because its policy allows nothing in Trellis"));
         }
         Some(conversion.document.unwrap_or_else(|| DENY_ALL.to_owned()))
     }
@@ -300,23 +286,15 @@ mod tests {
 
     fn files(service_accounts: &Value) -> Files {
         let files = [
-            (
-                POLICIES,
-                json!({ "all": serde_json::from_str::<Value>(ALLOW_ALL).unwrap() }),
-            ),
-            (
-                USERS,
-                json!({ "anna": { "secretKey": " hidden secret", "status": "unknown" } }),
-            ),
+            (POLICIES, json!({ "all": serde_json::from_str::<Value>(ALLOW_ALL).unwrap() })),
+            (USERS, json!({ "anna": { "secretKey": " hidden secret", "status": "unknown" } })),
             ("groups.json", json!({})),
             ("svcaccts.json", service_accounts.clone()),
             ("user_mappings.json", json!({ "anna": { "policy": "deleted, all" } })),
             ("group_mappings.json", json!(null)),
             ("stsuser_mappings.json", json!({ "cn=bob": { "policy": "all" } })),
         ];
-        files
-            .map(|(name, value)| (name.to_owned(), value.to_string().into_bytes()))
-            .into()
+        files.map(|(name, value)| (name.to_owned(), value.to_string().into_bytes())).into()
     }
 
     #[test]
@@ -331,12 +309,7 @@ mod tests {
         assert!(user["disabled"] == true && user["generate_secret"] == true && user["policies"] == json!(["all"]));
         assert_eq!(account["limit"], DENY_ALL);
         let report = description.omissions().join("\n");
-        for subject in [
-            "key anna gets a new secret",
-            "account ldap",
-            "account no-policy",
-            "stsuser_mappings",
-        ] {
+        for subject in ["key anna gets a new secret", "account ldap", "account no-policy", "stsuser_mappings"] {
             assert!(report.contains(subject) && !report.contains("hidden"), "{report}");
         }
     }

@@ -30,10 +30,7 @@ const ALSO_DENIED: &[(&str, &[&str])] = &[
     ("s3:PutObjectTagging", &["s3:PutObjectVersionTagging"]),
     ("s3:DeleteObjectTagging", &["s3:DeleteObjectVersionTagging"]),
     // In MinIO, only the bucket policy can publish objects.
-    (
-        "s3:PutBucketPolicy",
-        &["s3:PutBucketAcl", "s3:PutObjectAcl", "s3:PutObjectVersionAcl"],
-    ),
+    ("s3:PutBucketPolicy", &["s3:PutBucketAcl", "s3:PutObjectAcl", "s3:PutObjectVersionAcl"]),
 ];
 
 #[derive(Default)]
@@ -64,9 +61,7 @@ pub(super) fn convert(policy: &Value) -> Conversion {
             Some(document)
         }
         Err(problem) => {
-            conversion
-                .losses
-                .push(format!("it is replaced by one that denies everything: {problem}"));
+            conversion.losses.push(format!("it is replaced by one that denies everything: {problem}"));
             Some(DENY_ALL.to_owned())
         }
     };
@@ -76,15 +71,9 @@ pub(super) fn convert(policy: &Value) -> Conversion {
 /// The policy of a service account with its user in place of the variables that MinIO resolves to that user.
 pub(super) fn for_user(policy: &Value, user: &str) -> Value {
     match policy {
-        Value::String(text) => text
-            .replace("${aws:username}", user)
-            .replace("${aws:userid}", user)
-            .into(),
+        Value::String(text) => text.replace("${aws:username}", user).replace("${aws:userid}", user).into(),
         Value::Array(items) => items.iter().map(|item| for_user(item, user)).collect(),
-        Value::Object(fields) => fields
-            .iter()
-            .map(|(name, value)| (name.clone(), for_user(value, user)))
-            .collect(),
+        Value::Object(fields) => fields.iter().map(|(name, value)| (name.clone(), for_user(value, user))).collect(),
         Value::Null | Value::Bool(_) | Value::Number(_) => policy.clone(),
     }
 }
@@ -104,11 +93,7 @@ fn convert_statement(statement: Value, lose: &mut dyn FnMut(String)) -> Option<V
     // MinIO accepts duplicate and empty IDs.
     fields.remove("Sid");
     for (field, value) in &mut fields {
-        let mut names: Vec<String> = elements(value)
-            .iter()
-            .filter_map(Value::as_str)
-            .map(str::to_owned)
-            .collect();
+        let mut names: Vec<String> = elements(value).iter().filter_map(Value::as_str).map(str::to_owned).collect();
         match (field.as_str(), is_allow) {
             ("Action", true) => withhold_bucket_creation(&mut names, lose),
             ("Action", false) => add_denied_actions(&mut names),
@@ -160,10 +145,7 @@ fn withhold_bucket_creation(actions: &mut Vec<String>, lose: &mut dyn FnMut(Stri
 fn deny_publishing(statement: &Value) -> Option<Value> {
     let lists = |field: &str, action: &str| {
         let patterns = elements(&statement[field]);
-        patterns
-            .iter()
-            .filter_map(Value::as_str)
-            .any(|pattern| matches(pattern, action))
+        patterns.iter().filter_map(Value::as_str).any(|pattern| matches(pattern, action))
     };
     let allows = |action: &str| match statement["NotAction"].is_null() {
         true => lists("Action", action),
@@ -172,11 +154,7 @@ fn deny_publishing(statement: &Value) -> Option<Value> {
     if statement["Effect"] != "Allow" || !ACL_ACTIONS.into_iter().any(allows) {
         return None;
     }
-    let field = if statement["NotResource"].is_null() {
-        "Resource"
-    } else {
-        "NotResource"
-    };
+    let field = if statement["NotResource"].is_null() { "Resource" } else { "NotResource" };
     let mut resources = elements(&statement[field]);
     if allows("s3:PutBucketPolicy") {
         let is_part_of_bucket = |resource: &str| {
@@ -215,9 +193,7 @@ fn matches(pattern: &str, action: &str) -> bool {
         lengths = match (expected, lengths.first()) {
             (b'*', Some(&shortest)) => (shortest..=action.len()).collect(),
             _ => {
-                let continued = lengths
-                    .iter()
-                    .filter(|length| action.as_bytes().get(**length).is_some_and(is_next));
+                let continued = lengths.iter().filter(|length| action.as_bytes().get(**length).is_some_and(is_next));
                 continued.map(|length| length + 1).collect()
             }
         };
@@ -237,32 +213,21 @@ mod tests {
             statement["Condition"] = condition.clone();
         }
         let Conversion { document, losses, .. } = convert(&json!({ "Statement": [statement] }));
-        let document: Value = document
-            .map(|text| serde_json::from_str(&text).unwrap())
-            .unwrap_or_default();
+        let document: Value = document.map(|text| serde_json::from_str(&text).unwrap()).unwrap_or_default();
         (document["Statement"][0].clone(), losses.len())
     }
 
     #[test]
     fn deny_also_covers_versions_and_the_bucket() {
         let (statement, losses) = convert_one("Deny", "s3:Del*Object", "photos/*", &Value::Null);
-        assert_eq!(
-            (&statement["Action"], losses),
-            (&json!(["s3:Del*Object", "s3:DeleteObjectVersion"]), 0)
-        );
-        assert_eq!(
-            statement["Resource"],
-            json!(["arn:aws:s3:::photos/*", "arn:aws:s3:::photos"])
-        );
+        assert_eq!((&statement["Action"], losses), (&json!(["s3:Del*Object", "s3:DeleteObjectVersion"]), 0));
+        assert_eq!(statement["Resource"], json!(["arn:aws:s3:::photos/*", "arn:aws:s3:::photos"]));
     }
 
     #[test]
     fn deny_also_covers_keys_with_a_leading_slash() {
         let (statement, _) = convert_one("Deny", "s3:GetObject", "photos/a*", &Value::Null);
-        assert_eq!(
-            statement["Resource"],
-            json!(["arn:aws:s3:::photos//a*", "arn:aws:s3:::photos/a*"])
-        );
+        assert_eq!(statement["Resource"], json!(["arn:aws:s3:::photos//a*", "arn:aws:s3:::photos/a*"]));
     }
 
     #[test]
@@ -287,11 +252,7 @@ mod tests {
             ("s3:*", "photos/*", 1),
             ("s3:PutObject", "photos/anna/*", 1),
         ] {
-            assert_eq!(
-                statements("Action", action, resource).len(),
-                count,
-                "{action} {resource}"
-            );
+            assert_eq!(statements("Action", action, resource).len(), count, "{action} {resource}");
         }
         let exceptions = &statements("NotAction", "s3:DeleteObject", "*")[0]["NotAction"];
         assert!(elements(exceptions).contains(&CREATE_BUCKET.into()));
@@ -300,10 +261,7 @@ mod tests {
     #[test]
     fn unsupported_condition_removes_an_allow_and_widens_a_deny() {
         let condition = json!({ "StringEquals": { "svc:DurationSeconds": ["1"] } });
-        assert_eq!(
-            convert_one("Allow", "s3:PutObject", "photos/a*", &condition),
-            (Value::Null, 1)
-        );
+        assert_eq!(convert_one("Allow", "s3:PutObject", "photos/a*", &condition), (Value::Null, 1));
         let (statement, losses) = convert_one("Deny", "s3:PutObject", "photos/a*", &condition);
         assert!(statement["Action"] == json!(["s3:PutObject"]) && statement["Condition"].is_null() && losses == 1);
     }

@@ -125,19 +125,10 @@ Example:
 impl Import {
     pub(super) fn run(self) -> CliResult {
         match self {
-            Import::Minio {
-                archive,
-                file,
-                root_user,
-            } => finish_import(&minio::describe(&archive, root_user.as_deref())?, &file, None),
-            Import::Garage {
-                url,
-                file,
-                token_file,
-                owner,
-                source_key,
-                ca_file,
-            } => {
+            Import::Minio { archive, file, root_user } => {
+                finish_import(&minio::describe(&archive, root_user.as_deref())?, &file, None)
+            }
+            Import::Garage { url, file, token_file, owner, source_key, ca_file } => {
                 let inventory = garage::read(&url, &token_file, ca_file.as_deref())?;
                 let (description, advice) = inventory.describe(&owner, source_key.as_deref())?;
                 finish_import(&description, &file, Some(&advice))

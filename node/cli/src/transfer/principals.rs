@@ -20,16 +20,12 @@ pub(super) fn without_stale(
 ) -> (Option<String>, BTreeSet<String>) {
     // PutBucketPolicy keeps a byte order mark, with which `trellis apply` would take the text for a file name.
     let policy = policy.trim_start_matches('\u{feff}');
-    let parsed = bucket_name(&bucket.name)
-        .ok()
-        .and_then(|name| Kind::Policy.parse(&name, policy).ok());
+    let parsed = bucket_name(&bucket.name).ok().and_then(|name| Kind::Policy.parse(&name, policy).ok());
     let mut names = parsed.map(|document| document.principals).unwrap_or_default();
     names.retain(|name| {
         let has_name =
             |key: &KeySummary| key.id == *name || key.has_global_name(name) || key.has_name_in(&bucket.id, name);
-        !keys
-            .iter()
-            .any(|report| has_name(&report.key) && policy_keys.contains(&report.key.id))
+        !keys.iter().any(|report| has_name(&report.key) && policy_keys.contains(&report.key.id))
     });
     match serde_json::from_str(policy) {
         Ok(document) if !names.is_empty() => (remove(document, &names).map(|document| document.to_string()), names),

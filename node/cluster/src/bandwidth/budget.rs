@@ -25,26 +25,16 @@ pub struct Budget {
 impl Budget {
     /// Reserves `bytes` at the monotonic time `now`. Returns the number of bytes that the transfer must wait for.
     pub fn reserve(&mut self, bytes: u64, size: TransferSize, bytes_per_s: u64, now: Duration) -> u64 {
-        let covered_bytes = now
-            .saturating_sub(self.updated)
-            .as_micros()
-            .saturating_mul(bytes_per_s.into())
-            / 1_000_000;
+        let covered_bytes = now.saturating_sub(self.updated).as_micros().saturating_mul(bytes_per_s.into()) / 1_000_000;
         let covered_bytes = u64::try_from(covered_bytes).unwrap_or(u64::MAX);
-        let (all_backlog, small_backlog) = (
-            self.all_bytes.saturating_sub(covered_bytes),
-            self.small_bytes.saturating_sub(covered_bytes),
-        );
+        let (all_backlog, small_backlog) =
+            (self.all_bytes.saturating_sub(covered_bytes), self.small_bytes.saturating_sub(covered_bytes));
         (self.all_bytes, self.small_bytes, self.updated) = (all_backlog.saturating_add(bytes), small_backlog, now);
         match size {
             TransferSize::Large => all_backlog,
             TransferSize::Small => {
                 // While blocks are waiting, small transfers get half of the limit.
-                let cost = if all_backlog > small_backlog {
-                    bytes.saturating_mul(2)
-                } else {
-                    bytes
-                };
+                let cost = if all_backlog > small_backlog { bytes.saturating_mul(2) } else { bytes };
                 self.small_bytes = small_backlog.saturating_add(cost);
                 small_backlog
             }

@@ -72,11 +72,7 @@ impl LimitsCache {
         read: impl Fn() -> F,
     ) {
         let mut demand = self.demand.notified();
-        *self.state.lock() = State {
-            limits: Arc::new(initial),
-            refreshed_at: None,
-            has_refresher: true,
-        };
+        *self.state.lock() = State { limits: Arc::new(initial), refreshed_at: None, has_refresher: true };
         loop {
             demand.await;
             let limits = read().await;

@@ -88,10 +88,7 @@ impl BlockStore {
             space: SpaceTracker::default(),
             recorder: OnceLock::new(),
         };
-        BlockStore {
-            env,
-            inner: Arc::new(inner),
-        }
+        BlockStore { env, inner: Arc::new(inner) }
     }
 
     /// Records all further decisions in a trace.

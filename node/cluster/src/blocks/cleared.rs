@@ -52,9 +52,7 @@ impl ClearedVersions {
             (*partition, current.max(version))
         };
         let raised: Vec<_> = partitions.iter().map(raise).collect();
-        let changes = raised
-            .iter()
-            .map(|(partition, version)| (key_of(*partition), Change::Put(encode(version))));
+        let changes = raised.iter().map(|(partition, version)| (key_of(*partition), Change::Put(encode(version))));
         let position = self.rows.apply_within(changes.collect(), SpaceClass::Upkeep)?;
         versions.extend(raised);
         Ok(position)

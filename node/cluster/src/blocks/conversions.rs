@@ -59,15 +59,9 @@ impl ConversionQueue {
         if self.get(&key).await?.is_some() == is_queued {
             return Ok(Position::default());
         }
-        let change = if is_queued {
-            Change::Put(Bytes::new())
-        } else {
-            Change::Remove
-        };
+        let change = if is_queued { Change::Put(Bytes::new()) } else { Change::Remove };
         let position = self.apply(key, change, class).await?;
-        self.change_length(partition, |length| {
-            length.saturating_add_signed(if is_queued { 1 } else { -1 })
-        });
+        self.change_length(partition, |length| length.saturating_add_signed(if is_queued { 1 } else { -1 }));
         Ok(position)
     }
 
@@ -98,9 +92,7 @@ impl ConversionQueue {
         let previous = after.as_ref().map_or(&[][..], |block| &block.0);
         let (from, to) = (key(partition, &[previous, &[0]].concat()), end_of(&key(partition, &[])));
         let counted = self.length(partition);
-        let keys = read(&*self.rows, || self.rows.keys(&from, &to, PAGE_BLOCKS))
-            .await?
-            .value;
+        let keys = read(&*self.rows, || self.rows.keys(&from, &to, PAGE_BLOCKS)).await?.value;
         if after.is_none() && keys.is_empty() {
             // An entry is counted only after it has been written, so a concurrent addition is not subtracted.
             self.change_length(partition, |length| length.saturating_sub(counted));
@@ -110,10 +102,7 @@ impl ConversionQueue {
     }
 
     pub(crate) async fn baseline(&self, partition: Partition) -> Result<Option<Baseline>, CellsError> {
-        Ok(self
-            .get(&key(partition, &[]))
-            .await?
-            .and_then(|value| decode(&value).ok()))
+        Ok(self.get(&key(partition, &[])).await?.and_then(|value| decode(&value).ok()))
     }
 
     pub(crate) async fn set_baseline(
@@ -122,9 +111,7 @@ impl ConversionQueue {
         baseline: Option<Baseline>,
     ) -> Result<(), CellsError> {
         let change = baseline.map_or(Change::Remove, |baseline| Change::Put(encode(&baseline)));
-        self.apply(key(partition, &[]), change, SpaceClass::Upkeep)
-            .await
-            .map(drop)
+        self.apply(key(partition, &[]), change, SpaceClass::Upkeep).await.map(drop)
     }
 
     /// A corrupt row counts as empty, which is a valid entry and an invalid baseline.

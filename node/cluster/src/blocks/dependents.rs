@@ -52,12 +52,7 @@ pub(crate) struct Dependent {
 
 impl Dependent {
     pub(crate) fn of_reference(partition: Partition, reference: &BlockReference) -> Self {
-        Dependent {
-            version: reference.version,
-            table: REFERENCE,
-            partition,
-            key: reference.block.0.to_vec(),
-        }
+        Dependent { version: reference.version, table: REFERENCE, partition, key: reference.block.0.to_vec() }
     }
 
     pub(crate) fn of_row(partition: Partition, key: &[u8], cell: &Cell<Row>) -> Option<Self> {
@@ -67,12 +62,7 @@ impl Dependent {
             Some(NeededBy::Upload(upload)) => VersionId(upload.uploaded_object()?.1.0),
             None => row.attempt_log()?.object,
         };
-        Some(Dependent {
-            version,
-            table: *key.first()?,
-            partition,
-            key: key.to_vec(),
-        })
+        Some(Dependent { version, table: *key.first()?, partition, key: key.to_vec() })
     }
 
     /// The common prefix of the index keys of a version's dependents in one table.
@@ -82,9 +72,7 @@ impl Dependent {
 
     pub(crate) fn index_key(&self) -> Bytes {
         let prefix = Self::prefix(self.version, self.table);
-        [&prefix[..], &self.partition.0.to_be_bytes(), &self.key]
-            .concat()
-            .into()
+        [&prefix[..], &self.partition.0.to_be_bytes(), &self.key].concat().into()
     }
 
     /// The inverse of [`Self::index_key`].
@@ -154,11 +142,7 @@ pub(crate) fn stage_change(partition: Partition, key: &[u8], before: &Cell<Row>,
     if let Some(old) = live(before).filter(|old| !key.starts_with(b"c") && !is_plain_inline(old)) {
         let dropped = named_versions(old).filter(|version| !names(after, *version));
         let ended = live(after).and_then(|new| ended_uploads(key, old, new));
-        batch.extend(
-            dropped
-                .chain(ended)
-                .map(|version| flag(record_key(DROPPED, &version.0))),
-        );
+        batch.extend(dropped.chain(ended).map(|version| flag(record_key(DROPPED, &version.0))));
     }
 }
 
@@ -171,10 +155,7 @@ pub(crate) fn names(cell: &Cell<Row>, version: VersionId) -> bool {
 }
 
 fn is_plain_inline(row: &Row) -> bool {
-    row.version().is_none()
-        && row
-            .object()
-            .is_some_and(|object| matches!(object.body, Body::Inline(_)))
+    row.version().is_none() && row.object().is_some_and(|object| matches!(object.body, Body::Inline(_)))
 }
 
 /// The versions for which [`RefersToBlocks::names`] is true.

@@ -50,10 +50,7 @@ enum Step {
 impl Listing {
     /// Starts a listing at the monotonic time `now`, with windows of about `window_files` files.
     pub fn new(partitions: &[Partition], window_files: usize, now: Duration) -> Self {
-        let empty = ListedPartition {
-            started: now,
-            ..ListedPartition::default()
-        };
+        let empty = ListedPartition { started: now, ..ListedPartition::default() };
         Listing {
             results: partitions.iter().map(|partition| (*partition, empty)).collect(),
             window_files,

@@ -99,10 +99,7 @@ impl References {
         reference: &BlockReference,
         class: SpaceClass,
     ) -> Result<Position, CellsError> {
-        let (key, mark) = (
-            reference_key(partition, reference),
-            mark_key(partition, reference.block),
-        );
+        let (key, mark) = (reference_key(partition, reference), mark_key(partition, reference.block));
         let mut batch: Batch = vec![(key.clone(), Change::Put(encode(reference)))];
         Dependent::of_reference(partition, reference).stage_addition(&mut batch);
         if self.exists(&mark)? {
@@ -146,11 +143,7 @@ impl References {
     /// The reference that an entry of the index points to.
     pub(crate) fn get(&self, entry: &Dependent) -> Result<Option<BlockReference>, CellsError> {
         let key = [&entry.key[..], &entry.version.0].concat();
-        let stored = self.rows.get(&physical(
-            BLOCK_REFERENCES,
-            PartitionEpoch::of_blocks(entry.partition),
-            &key,
-        ))?;
+        let stored = self.rows.get(&physical(BLOCK_REFERENCES, PartitionEpoch::of_blocks(entry.partition), &key))?;
         Ok(stored.value.as_deref().map(decode).transpose()?)
     }
 
@@ -218,10 +211,7 @@ impl References {
         let end = end_of(&physical(BLOCK_REFERENCES, epoch, &[]));
         let rows = self.rows.scan(&start, &end, limit)?;
         let references: Result<Vec<BlockReference>, _> = rows.value.iter().map(|(_, row)| decode(row)).collect();
-        Ok(Versioned {
-            value: references?,
-            written_at: rows.written_at,
-        })
+        Ok(Versioned { value: references?, written_at: rows.written_at })
     }
 
     /// The totals of a partition's references, and the log position that must be durable before they are reported.
@@ -229,10 +219,7 @@ impl References {
     pub fn sum(&self, partition: Partition) -> Option<Versioned<ReferenceTotals>> {
         let trees = self.trees.lock(partition);
         let running_total = trees.get(&partition)?.total()?;
-        Some(Versioned {
-            value: running_total.value.clone(),
-            written_at: running_total.written_at,
-        })
+        Some(Versioned { value: running_total.value.clone(), written_at: running_total.written_at })
     }
 
     /// Reads the next page of a partition's references, to build its tree or to verify it.
@@ -293,10 +280,7 @@ impl References {
             (true, Some(mark)) => ReferenceState::Marked(decode(&mark)?),
             (true, None) => ReferenceState::Unknown,
         };
-        Ok(Versioned {
-            value,
-            written_at: references.written_at.max(mark.written_at),
-        })
+        Ok(Versioned { value, written_at: references.written_at.max(mark.written_at) })
     }
 
     /// Whether the block whose copy or fragment has this name is referenced, marked, retained or stranded, even by a
@@ -343,11 +327,7 @@ impl References {
         self.page(table, from, limit, |key, value| {
             let name = key.get(PREFIX_BYTES..)?.try_into().ok()?;
             let mark = decode(value).ok()?;
-            Some(MarkedBlock {
-                partition: partition_of(key)?,
-                block: BlockName(name),
-                mark,
-            })
+            Some(MarkedBlock { partition: partition_of(key)?, block: BlockName(name), mark })
         })
     }
 
@@ -399,15 +379,9 @@ pub fn reference_key(partition: Partition, reference: &BlockReference) -> Bytes 
 
 /// The inverse of [`reference_key`]; `None` for the keys of other tables.
 pub(crate) fn referenced_by(physical_key: &[u8]) -> Option<(Partition, BlockName, VersionId)> {
-    let rest = physical_key
-        .get(PREFIX_BYTES..)
-        .filter(|_| physical_key[0] == BLOCK_REFERENCES)?;
+    let rest = physical_key.get(PREFIX_BYTES..).filter(|_| physical_key[0] == BLOCK_REFERENCES)?;
     let (block, version) = rest.split_first_chunk::<NAME_BYTES>()?;
-    Some((
-        partition_of(physical_key)?,
-        BlockName(*block),
-        VersionId(version.try_into().ok()?),
-    ))
+    Some((partition_of(physical_key)?, BlockName(*block), VersionId(version.try_into().ok()?)))
 }
 
 pub fn mark_key(partition: Partition, block: BlockName) -> Bytes {

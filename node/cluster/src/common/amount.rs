@@ -19,11 +19,7 @@ pub struct Amount {
 
 /// The size of a partition on one node.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(
-    feature = "schema",
-    derive(schemars::JsonSchema),
-    schemars(rename = "PartitionCount")
-)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "PartitionCount"))]
 pub struct Count {
     /// The data that was counted, plus the data that was copied to the node since. Later client writes are not
     /// included.
@@ -39,20 +35,12 @@ impl Amount {
     /// The amount of one row.
     pub fn row(key: &[u8], accepted: &Accepted<Row>) -> Self {
         let inline_bytes = accepted.content.live().map_or(0, Row::inline_bytes);
-        Amount {
-            rows: 1,
-            blocks: 0,
-            bytes: inline_bytes.saturating_add(key.len() as u64),
-        }
+        Amount { rows: 1, blocks: 0, bytes: inline_bytes.saturating_add(key.len() as u64) }
     }
 
     /// The amount of one block.
     pub fn block(bytes: u64) -> Self {
-        Amount {
-            rows: 0,
-            blocks: 1,
-            bytes,
-        }
+        Amount { rows: 0, blocks: 1, bytes }
     }
 
     /// The saturating sum of each field.

@@ -74,12 +74,7 @@ impl DiskQueue {
             Ok(permit) => Some(permit),
             Err(_) => (self.env.timeout(self.timeout, self.slots.acquire()).await.ok()).and_then(Result::ok),
         };
-        let slot = Slot {
-            queue: self,
-            acquired_at: self.now(),
-            is_page,
-            _permit: permit.ok_or(Overloaded)?,
-        };
+        let slot = Slot { queue: self, acquired_at: self.now(), is_page, _permit: permit.ok_or(Overloaded)? };
         self.times.lock().advanced_at = slot.acquired_at;
         Ok(slot)
     }
@@ -104,10 +99,8 @@ impl DiskQueue {
     fn enqueue(&self) -> Result<QueueEntry<'_>, Overloaded> {
         let (now, times) = (self.now(), self.times.lock());
         // A stalled disk releases no slot, which the average does not show.
-        let (hold, length) = (
-            times.mean_hold.max(now.saturating_sub(times.advanced_at)),
-            self.length.load(Ordering::Relaxed),
-        );
+        let (hold, length) =
+            (times.mean_hold.max(now.saturating_sub(times.advanced_at)), self.length.load(Ordering::Relaxed));
         if length >= QUEUE_MIN && hold * length / self.slot_count > self.timeout / 2 {
             return Err(Overloaded);
         }

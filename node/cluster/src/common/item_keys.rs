@@ -52,10 +52,7 @@ pub fn names_in(key: &[u8]) -> (String, String) {
 /// The name that follows a prefix of this length: the partition key after a bucket, or the sort key after a partition
 /// prefix.
 pub fn name_after(prefix_bytes: usize, key: &[u8]) -> String {
-    let (name, _) = key
-        .get(prefix_bytes..)
-        .and_then(split_terminated_key)
-        .unwrap_or_default();
+    let (name, _) = key.get(prefix_bytes..).and_then(split_terminated_key).unwrap_or_default();
     String::from_utf8(name).unwrap_or_default()
 }
 
@@ -66,9 +63,7 @@ pub fn placement_of(key: &[u8]) -> Placement {
 
 /// Splits an item's key into its partition key and the encoded sort key that follows it.
 fn split(key: &[u8]) -> (RowKey, &[u8]) {
-    key.get(BUCKET_BYTES..)
-        .and_then(split_terminated_key)
-        .unwrap_or_default()
+    key.get(BUCKET_BYTES..).and_then(split_terminated_key).unwrap_or_default()
 }
 
 /// The smallest key above all keys with this prefix.
@@ -103,12 +98,7 @@ impl ItemRange {
         };
         let to = high.into_iter().fold(prefix_end(&prefix), Ord::min);
         let from = low.into_iter().fold(prefix, Ord::max);
-        ItemRange {
-            to: to.max(from.clone()),
-            from,
-            parent,
-            reverse: range.reverse,
-        }
+        ItemRange { to: to.max(from.clone()), from, parent, reverse: range.reverse }
     }
 
     /// Whether the key is in the range.

@@ -18,9 +18,7 @@ impl Default for KeyLocks {
 impl KeyLocks {
     pub fn new() -> Self {
         const STRIPES: usize = 1024;
-        KeyLocks {
-            stripes: (0..STRIPES).map(|_| Mutex::new(())).collect(),
-        }
+        KeyLocks { stripes: (0..STRIPES).map(|_| Mutex::new(())).collect() }
     }
 
     /// Locks a key until the guard is dropped.

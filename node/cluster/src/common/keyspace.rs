@@ -58,19 +58,13 @@ pub struct PartitionEpoch {
 impl PartitionEpoch {
     /// The epoch that an admitted request addresses.
     pub fn of(admitted: &Admitted) -> Self {
-        PartitionEpoch {
-            partition: admitted.partition(),
-            entered: admitted.entered(),
-        }
+        PartitionEpoch { partition: admitted.partition(), entered: admitted.entered() }
     }
 
     /// The fixed epoch of block references. They need no real epoch, because old references are harmless and blocks are
     /// identified by their hashes.
     pub fn of_blocks(partition: Partition) -> Self {
-        PartitionEpoch {
-            partition,
-            entered: LayoutVersion(1),
-        }
+        PartitionEpoch { partition, entered: LayoutVersion(1) }
     }
 }
 
@@ -105,10 +99,5 @@ pub(crate) const SCRUB: &[u8] = &[trellis_env::tags::table::SCRUB];
 
 /// A value as an unconditional write stores it: without a base.
 pub(crate) fn unconditional<V>(ballot: Stamp, op: OpId, content: Content<V>) -> Accepted<V> {
-    Accepted {
-        ballot,
-        op,
-        base: None,
-        content,
-    }
+    Accepted { ballot, op, base: None, content }
 }

@@ -184,10 +184,7 @@ impl Limits {
 
     /// The periods for which data outlives its version.
     pub fn grace_periods(&self) -> GracePeriods {
-        GracePeriods {
-            normal_ms: self.gc_grace_ms,
-            low_space_ms: self.gc_grace_full_ms,
-        }
+        GracePeriods { normal_ms: self.gc_grace_ms, low_space_ms: self.gc_grace_full_ms }
     }
 
     /// The periods after which an idle upload is aborted; `None` if it never is.
@@ -203,29 +200,14 @@ impl Limits {
     pub fn check(&self) -> Result<(), LimitError> {
         let check_range = |name, value, min, max| match value {
             value if (min..=max).contains(&value) => Ok(()),
-            value => Err(LimitError {
-                name,
-                value,
-                least: min,
-                most: max,
-            }),
+            value => Err(LimitError { name, value, least: min, most: max }),
         };
         check_range("inline_max_bytes", self.inline_max_bytes, 0, 512 << 10)?;
         check_range("block_bytes", self.block_bytes, 64 << 10, BLOCK_MAX_BYTES)?;
         check_range("upload_window_blocks", self.upload_window_blocks, 1, 1024)?;
         check_range("download_window_blocks", self.download_window_blocks, 1, 1024)?;
-        check_range(
-            "blocks_in_flight_bytes",
-            self.blocks_in_flight_bytes,
-            self.small_block_bytes(),
-            usize::MAX,
-        )?;
-        check_range(
-            "tombstone_age_s",
-            self.tombstone_age(),
-            self.tombstone_age_min(),
-            TOMBSTONE_AGE_MAX_S,
-        )?;
+        check_range("blocks_in_flight_bytes", self.blocks_in_flight_bytes, self.small_block_bytes(), usize::MAX)?;
+        check_range("tombstone_age_s", self.tombstone_age(), self.tombstone_age_min(), TOMBSTONE_AGE_MAX_S)?;
         check_range("scan_max_rows", self.scan_max_rows, 1, 100_000)?;
         check_range("scan_max_bytes", self.scan_max_bytes, 1, 768 << 10)
     }
@@ -244,10 +226,7 @@ impl Limits {
 
     /// The periods that determine how long the marker of a range poll is valid.
     pub(crate) fn marker_lifetime(&self) -> MarkerLifetime {
-        MarkerLifetime {
-            tombstone_age_ms: self.tombstone_age_s.saturating_mul(1000),
-            skew_ms: self.clock_skew_max_ms,
-        }
+        MarkerLifetime { tombstone_age_ms: self.tombstone_age_s.saturating_mul(1000), skew_ms: self.clock_skew_max_ms }
     }
 
     fn tombstone_age(&self) -> usize {
@@ -257,10 +236,7 @@ impl Limits {
     /// The minimum tombstone age in seconds. Replicas reject stamps that are older than the tombstones they have
     /// purged. With a lower age, each write from a node with a slow clock would therefore need another round trip.
     fn tombstone_age_min(&self) -> usize {
-        let min_s = self
-            .clock_skew_max_ms
-            .saturating_mul(TOMBSTONE_AGE_SKEWS)
-            .div_ceil(1000);
+        let min_s = self.clock_skew_max_ms.saturating_mul(TOMBSTONE_AGE_SKEWS).div_ceil(1000);
         usize::try_from(min_s).unwrap_or(usize::MAX)
     }
 }

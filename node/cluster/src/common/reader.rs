@@ -58,11 +58,7 @@ impl RowReader {
         limit: usize,
         mut work: impl FnMut(usize) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut request = Request {
-            attempts: Attempts::default(),
-            limit,
-            slot: None,
-        };
+        let mut request = Request { attempts: Attempts::default(), limit, slot: None };
         loop {
             if let Some(result) = request.attempts.run(|| work(request.limit)) {
                 return result;
@@ -76,12 +72,7 @@ impl RowReader {
         Box::pin(async move {
             let started = match &request.slot {
                 Some(slot) => slot.acquired_at,
-                None => {
-                    request
-                        .slot
-                        .insert(self.queue.acquire(request.limit > 0).await?)
-                        .acquired_at
-                }
+                None => request.slot.insert(self.queue.acquire(request.limit > 0).await?).acquired_at,
             };
             let can_shorten = request.limit > PAGE_MIN_ROWS;
             let mut batch = 2_usize;

@@ -31,10 +31,7 @@ pub fn describe(key: Option<&[u8]>, bucket_name: Option<&str>) -> String {
     match (upload, table) {
         (Some((object, _)), _) => format!("a multipart upload of {}", path(&object)),
         (None, b'a') => format!("an annotation in bucket {bucket}"),
-        (None, b'b') => format!(
-            "the settings of bucket {}",
-            bucket_name.map_or_else(|| hex(rest), str::to_owned)
-        ),
+        (None, b'b') => format!("the settings of bucket {}", bucket_name.map_or_else(|| hex(rest), str::to_owned)),
         (None, b'f') => format!("the fence of shard {}", hex(rest)),
         (None, b'g') => format!("the gate of bucket {}", hex(rest)),
         (None, b'n') => format!("the bucket name {}", printable(rest)),

@@ -9,10 +9,7 @@
 //!
 //! Scan steps and changes both hold the lock of their partition (`PartitionLocks`).
 
-#![expect(
-    clippy::disallowed_types,
-    reason = "a poisoned lock shows that its totals must be reset"
-)]
+#![expect(clippy::disallowed_types, reason = "a poisoned lock shows that its totals must be reset")]
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -52,11 +49,7 @@ pub enum ScanProgress {
 
 impl<T> Default for RunningTotal<T> {
     fn default() -> Self {
-        RunningTotal {
-            total: None,
-            scan: None,
-            written_at: Position::default(),
-        }
+        RunningTotal { total: None, scan: None, written_at: Position::default() }
     }
 }
 
@@ -90,25 +83,15 @@ impl<T> RunningTotal<T> {
             self.scan = Some(PartialScan { next, total });
             return ScanProgress::More;
         }
-        let is_same = self
-            .total
-            .as_ref()
-            .is_none_or(|running_total| is_equal(running_total, &total));
+        let is_same = self.total.as_ref().is_none_or(|running_total| is_equal(running_total, &total));
         self.total = Some(total);
-        if is_same {
-            ScanProgress::Finished
-        } else {
-            ScanProgress::Mismatch
-        }
+        if is_same { ScanProgress::Finished } else { ScanProgress::Mismatch }
     }
 
     /// The total of all entries, with the log position that must be durable before it is reported. `None` until the
     /// first scan has finished.
     pub(crate) fn total(&self) -> Option<Versioned<&T>> {
-        Some(Versioned {
-            value: self.total.as_ref()?,
-            written_at: self.written_at,
-        })
+        Some(Versioned { value: self.total.as_ref()?, written_at: self.written_at })
     }
 
     /// The running total and the partial total of the scan, if they exist.
@@ -141,10 +124,7 @@ pub(crate) type ExclusiveGuard<'a, T> = PartitionGuard<RwLockWriteGuard<'a, T>>;
 
 impl<G> PartitionGuard<G> {
     fn new(guard: G) -> Self {
-        PartitionGuard {
-            guard,
-            _held: HeldLock::default(),
-        }
+        PartitionGuard { guard, _held: HeldLock::default() }
     }
 }
 

@@ -91,11 +91,7 @@ impl NodeLimit {
 
 /// The zone of a node in the newest layout that includes it.
 fn zone_of(snapshot: &LayoutSnapshot, node: NodeId) -> Option<&str> {
-    let member = snapshot
-        .peer
-        .knowledge
-        .newest_first()
-        .find_map(|layout| layout.member(node))?;
+    let member = snapshot.peer.knowledge.newest_first().find_map(|layout| layout.member(node))?;
     Some(&member.zone)
 }
 
@@ -182,10 +178,7 @@ impl Coordinator {
             let request = BandwidthRequest::Configured;
             let reply: Option<Option<u64>> = self.calls.query(sender, BANDWIDTH, &request, TIMEOUT).await;
             // Until the sender has reported a limit, this node's limit applies to it.
-            *cached = (
-                reply.unwrap_or(cached.0.or(own_limit)),
-                self.env.clock.monotonic() + CONFIGURED_TTL,
-            );
+            *cached = (reply.unwrap_or(cached.0.or(own_limit)), self.env.clock.monotonic() + CONFIGURED_TTL);
         }
         cached.0
     }

@@ -44,10 +44,7 @@ impl BlockFailure {
 
     /// The fault to report of two. Overload takes precedence, because a retry can succeed.
     pub(super) fn main_cause(first: Option<StorageFault>, second: Option<StorageFault>) -> Option<StorageFault> {
-        second
-            .filter(|fault| *fault == StorageFault::Overloaded)
-            .or(first)
-            .or(second)
+        second.filter(|fault| *fault == StorageFault::Overloaded).or(first).or(second)
     }
 
     /// Whether a replica has rejected the request because too many are waiting for its disk.

@@ -116,11 +116,7 @@ impl Coordinator {
     pub async fn deadline_extension_us(&self, row: &Address) -> u64 {
         let local_bound = self.replica.serve_read(|| Ok(self.local_bound(row))).await;
         let local_us = deadline_extension_us::<NodeRules>(self.latest_us(), local_bound.unwrap_or_default().time);
-        match local_us > 0
-            || self
-                .last_future_ballot
-                .was_within(PROBE_PERIOD, self.env.clock.monotonic())
-        {
+        match local_us > 0 || self.last_future_ballot.was_within(PROBE_PERIOD, self.env.clock.monotonic()) {
             true => self.probe_extension_us(row).await.max(local_us),
             false => 0,
         }
@@ -133,8 +129,7 @@ impl Coordinator {
         };
         let epoch = self.replica.epoch(self.place_at(row).partition);
         let watermark = epoch.and_then(|epoch| self.replica.cells().watermark(epoch).ok()?.value);
-        cell.promised
-            .max(cell.ballot_or_watermark(watermark.unwrap_or_default()))
+        cell.promised.max(cell.ballot_or_watermark(watermark.unwrap_or_default()))
     }
 
     /// Like [`Self::deadline_extension_us`], but always queries a quorum. A request to prepare the zero ballot changes
@@ -145,10 +140,7 @@ impl Coordinator {
         let probe = || Call::Row {
             key: row.key.clone(),
             gate: None,
-            request: Request::Prepare {
-                ballot: Stamp::ZERO,
-                purpose: Purpose::Settle,
-            },
+            request: Request::Prepare { ballot: Stamp::ZERO, purpose: Purpose::Settle },
         };
         let bound_in = |call_reply: CallReply| {
             let CallReply::Row { reply, .. } = call_reply else {
@@ -163,9 +155,7 @@ impl Coordinator {
         let is_quorum = |replies: &Replies<u64>| place.sets.has_quorum(|node| replies.contains_key(&node));
         let calls = place.sets.members().into_iter().map(|node| (node, probe()));
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
-        let bounds = self
-            .poll(&place, Lane::Control, calls, timeout, bound_in, is_quorum)
-            .await;
+        let bounds = self.poll(&place, Lane::Control, calls, timeout, bound_in, is_quorum).await;
         deadline_extension_us::<NodeRules>(self.latest_us(), bounds.into_values().max().unwrap_or(0))
     }
 }

@@ -43,25 +43,15 @@ impl Coordinator {
         if self.calls.is_excluded() || !self.is_connected(node) {
             return None;
         }
-        let call = HandoverCall {
-            partition: place.partition,
-            view: place.view,
-            newest: place.newest,
-            request,
-        };
+        let call = HandoverCall { partition: place.partition, view: place.view, newest: place.newest, request };
         let (reply, body) = if node == self.me() {
             self.replica.may_serve_here().await.then_some(())?;
             self.replica.serve_handover(call, body).await
         } else {
-            let message = Message {
-                body,
-                ..tagged(HANDOVER, &call)
-            };
+            let message = Message { body, ..tagged(HANDOVER, &call) };
             self.pace_background_to(node, message.size_bytes() as u64).await;
             let pending_reply = self.calls.call_remote(node, Lane::Bulk, place.partition, message);
-            let reply = self
-                .calls
-                .transfer(node, Lane::Bulk, self.block_timeout(), pending_reply);
+            let reply = self.calls.transfer(node, Lane::Bulk, self.block_timeout(), pending_reply);
             reply.await?
         };
         self.pace_background(node, body.len() as u64).await;
@@ -78,10 +68,7 @@ impl Coordinator {
         for node in self.former_owners(place.partition) {
             let request = HandoverRequest::Fetch(content.clone());
             if let Some(bytes) = self.call_handover(node, place, request, Bytes::new()).await {
-                return self
-                    .replica
-                    .restore_content(place.sync_context(), &content, &bytes)
-                    .await;
+                return self.replica.restore_content(place.sync_context(), &content, &bytes).await;
             }
         }
         Ok(false)

@@ -25,17 +25,9 @@ impl Coordinator {
     #[boxed]
     pub async fn guess_row<'a>(&'a self, address: &'a Address) -> Option<Accepted<Row>> {
         let place = self.place_at(address);
-        let call = Call::Row {
-            key: address.key.clone(),
-            gate: None,
-            request: Request::Read(Fetch::Metadata),
-        };
+        let call = Call::Row { key: address.key.clone(), gate: None, request: Request::Read(Fetch::Metadata) };
         let reply = self.call_nearby(&place, call).await?;
-        let CallReply::Row {
-            reply: Reply::Row { accepted },
-            ..
-        } = reply
-        else {
+        let CallReply::Row { reply: Reply::Row { accepted }, .. } = reply else {
             return None;
         };
         accepted
@@ -52,10 +44,7 @@ impl Coordinator {
         let has_next_shard = shard_end.is_some();
         span.to = shard_end.unwrap_or(span.to);
         let page = V::page(self.call_nearby(&place, V::call(&span)).await?)?;
-        let live_rows = page
-            .rows
-            .into_iter()
-            .filter(|(_, row)| row.content.live().is_some_and(&is_listed));
+        let live_rows = page.rows.into_iter().filter(|(_, row)| row.content.live().is_some_and(&is_listed));
         let mut keys: Vec<RowKey> = live_rows.map(|(key, _)| key).collect();
         if let Some(bucket) = place.sharded_bucket() {
             keys.iter_mut().for_each(|key| relocate(key, bucket));

@@ -241,14 +241,9 @@ impl Coordinator {
     pub fn observe<V>(&self, reply: &Reply<V>) {
         let stamp = match reply {
             Reply::Nack { seen: stamp } => Some(*stamp),
-            Reply::Row {
-                accepted: Some(accepted),
-                ..
+            Reply::Row { accepted: Some(accepted), .. } | Reply::Promise { accepted: Some(accepted), .. } => {
+                Some(accepted.ballot)
             }
-            | Reply::Promise {
-                accepted: Some(accepted),
-                ..
-            } => Some(accepted.ballot),
             Reply::Row { accepted: None, .. } | Reply::Promise { accepted: None, .. } => None,
             Reply::Accept | Reply::Gated | Reply::TooFarAhead => None,
         };

@@ -58,11 +58,7 @@ impl Coordinator {
             // Without a disk, a repair also lists the objects that need it, which depends on the other nodes.
             events.set_rejects_blocks(!accepts_blocks && has_all_disks);
             let current = [accepts_rows, accepts_blocks, has_all_disks];
-            if current
-                .iter()
-                .zip(previous)
-                .any(|(is_usable, was_usable)| *is_usable && !was_usable)
-            {
+            if current.iter().zip(previous).any(|(is_usable, was_usable)| *is_usable && !was_usable) {
                 events.record_improvement();
             }
             previous = current;
@@ -78,9 +74,6 @@ impl Coordinator {
         let mut nodes = self.calls.newest_members();
         nodes.retain(|node| *node != self.me() && self.is_connected(*node));
         let notify = |node| self.call_share(node, &place, BlockName::default(), ShareRequest::Improved, Bytes::new());
-        _ = (self
-            .env
-            .timeout(NOTIFICATION_TIMEOUT, join_all(nodes.into_iter().map(notify))))
-        .await;
+        _ = (self.env.timeout(NOTIFICATION_TIMEOUT, join_all(nodes.into_iter().map(notify)))).await;
     }
 }

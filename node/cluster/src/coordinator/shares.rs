@@ -85,12 +85,8 @@ impl Coordinator {
         if let Some((storage, _)) = cache.get(&bucket) {
             return *storage;
         }
-        let found = self
-            .read_row(&Target::of(Address::bucket(bucket)), Fetch::Metadata)
-            .await;
-        let storage = found.map_or(Storage::Unknown, |found| {
-            found.live().map_or(Storage::Deleted, storage_in)
-        });
+        let found = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Metadata).await;
+        let storage = found.map_or(Storage::Unknown, |found| found.live().map_or(Storage::Deleted, storage_in));
         cache.insert(bucket, (storage, clock.monotonic() + SETTING_TTL));
         storage
     }
@@ -113,22 +109,13 @@ impl Coordinator {
         request: ShareRequest,
         body: Bytes,
     ) -> Boxed<'static, ReplyWithBody> {
-        let call = ShareCall {
-            partition: place.partition,
-            view: place.view,
-            newest: place.newest,
-            block,
-            request,
-        };
+        let call = ShareCall { partition: place.partition, view: place.view, newest: place.newest, block, request };
         let failure = (CallReply::Failed, Bytes::new());
         if self.calls.is_excluded() {
             return Box::pin(std::future::ready(failure));
         }
         if node != self.me() {
-            let message = Message {
-                body,
-                ..tagged(SHARES, &call)
-            };
+            let message = Message { body, ..tagged(SHARES, &call) };
             return self.calls.call_remote(node, Lane::Bulk, place.partition, message);
         }
         let replica = self.replica.clone();
@@ -153,10 +140,7 @@ impl Coordinator {
         block: BlockName,
     ) -> Option<Option<BlockState>> {
         let call = self.call_share(node, place, block, ShareRequest::Inspect, Bytes::new());
-        let (reply, body) = self
-            .calls
-            .transfer(node, Lane::Bulk, self.block_timeout(), call)
-            .await?;
+        let (reply, body) = self.calls.transfer(node, Lane::Bulk, self.block_timeout(), call).await?;
         Some(decode(&body).ok().filter(|_| reply == CallReply::Stored))
     }
 }

@@ -44,13 +44,7 @@ impl Coordinator {
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         let members = place.sets.members().into_iter();
         let checks = members.filter(|node| suspects.contains(node)).map(|node| async move {
-            let call = self.call_share(
-                node,
-                place,
-                BlockName::default(),
-                ShareRequest::CheckSpace,
-                Bytes::new(),
-            );
+            let call = self.call_share(node, place, BlockName::default(), ShareRequest::CheckSpace, Bytes::new());
             let is_full =
                 self.is_connected(node) && matches!(self.env.timeout(timeout, call).await, Ok((CallReply::Full, _)));
             if !is_full {

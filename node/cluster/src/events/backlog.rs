@@ -50,12 +50,7 @@ pub(super) struct Failure {
 
 impl Backlog {
     pub(super) fn new(queue_max: u64) -> Self {
-        Backlog {
-            queue_max,
-            total: 0,
-            buckets: BTreeMap::new(),
-            unassigned: Vec::new(),
-        }
+        Backlog { queue_max, total: 0, buckets: BTreeMap::new(), unassigned: Vec::new() }
     }
 
     /// Whether another event of this bucket may be queued.

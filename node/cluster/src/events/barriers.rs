@@ -64,10 +64,7 @@ struct Silence {
 
 impl<'a> Barriers<'a> {
     pub(super) fn new(peers: &'a Peers) -> Self {
-        Barriers {
-            peers,
-            barriers: BTreeMap::new(),
-        }
+        Barriers { peers, barriers: BTreeMap::new() }
     }
 
     /// The events of the batch that may be delivered now. Those of one key must be sent in the returned order.
@@ -108,11 +105,7 @@ impl<'a> Barriers<'a> {
         let now_ms = queue.env.clock.wall_us() / 1000;
         let querying = by_node.into_iter().map(|(node, (keys, queries))| {
             let (nodes, in_batch) = (&peers.nodes, &in_batch);
-            let should_skip = peers
-                .silent
-                .lock()
-                .get(&node)
-                .is_some_and(|silence| silence.should_skip(now_ms));
+            let should_skip = peers.silent.lock().get(&node).is_some_and(|silence| silence.should_skip(now_ms));
             async move {
                 let outcome = match (node == me, should_skip) {
                     (true, _) => QueryOutcome::Replies(queue.serve_queries(&queries, in_batch)),
@@ -136,10 +129,7 @@ impl<'a> Barriers<'a> {
 
 impl Peers {
     pub(super) fn new(nodes: Arc<dyn Nodes>) -> Self {
-        Peers {
-            nodes,
-            silent: Mutex::default(),
-        }
+        Peers { nodes, silent: Mutex::default() }
     }
 
     /// Converts the outcome of a query into replies. Returns no replies while delivery must keep waiting for the node.
@@ -152,10 +142,7 @@ impl Peers {
             QueryOutcome::Skipped => vec![OrderReply::Clear; query_count],
             QueryOutcome::Replies(_) | QueryOutcome::NoReply => {
                 let mut silent = self.silent.lock();
-                let silence = silent.entry(node).or_insert(Silence {
-                    since_ms: now_ms,
-                    queried_ms: now_ms,
-                });
+                let silence = silent.entry(node).or_insert(Silence { since_ms: now_ms, queried_ms: now_ms });
                 silence.queried_ms = now_ms;
                 match silence.is_long(now_ms) {
                     true => vec![OrderReply::Clear; query_count],

@@ -86,10 +86,7 @@ impl WebhookConfig {
             "check the host and port, and percent-encode special characters in the user name and password";
         let url: Uri = self.url.parse().map_err(|_| invalid(encoding_hint))?;
         let is_http = matches!(url.scheme_str(), Some("http" | "https"));
-        let Some(authority) = url
-            .authority()
-            .filter(|authority| is_http && !authority.host().is_empty())
-        else {
+        let Some(authority) = url.authority().filter(|authority| is_http && !authority.host().is_empty()) else {
             return Err(invalid("it must start with http:// or https:// and a host"));
         };
         let (credentials, address) = split_credentials(authority.as_str());
@@ -106,10 +103,7 @@ impl WebhookConfig {
 
     /// Validates the configuration and loads the credentials.
     pub fn open(&self) -> Result<Webhook, BadWebhook> {
-        let error_for = |problem: String| BadWebhook {
-            name: self.name.clone(),
-            problem,
-        };
+        let error_for = |problem: String| BadWebhook { name: self.name.clone(), problem };
         let url = self.check().map_err(error_for)?;
         let authorization = match &self.authorization_file {
             None => basic_authorization(&url),

@@ -38,9 +38,7 @@ impl Queue {
             has_lost_events: outbox.has_loss_within(LOSS_REPORTED_MS + LOSS_RECORD_INTERVAL_MS, now_ms),
             keeps_failing: outbox.keeps_failing(),
         });
-        faults
-            .filter(|fault| fault.has_lost_events || fault.keeps_failing)
-            .collect()
+        faults.filter(|fault| fault.has_lost_events || fault.keeps_failing).collect()
     }
 
     /// Counts an event for which the queue has no capacity. The time is persisted, because the remedy for a failing webhook
@@ -53,11 +51,7 @@ impl Queue {
         }
         outbox.last_loss_ms.store(now_ms, Ordering::Relaxed);
         let webhook = outbox.webhook.name.as_str();
-        tracing::error!(
-            webhook,
-            bucket,
-            "event queue is full; discarding new events of the bucket"
-        );
+        tracing::error!(webhook, bucket, "event queue is full; discarding new events of the bucket");
         // Every release reads the last eight bytes of a key in this table as the number of an event.
         let key = [&[EVENTS, LOST][..], webhook.as_bytes(), &[0; 8]].concat();
         let batch = vec![(key.into(), RowChange::Put(json(&now_ms)))];
@@ -78,9 +72,7 @@ impl Outbox {
 
     fn keeps_failing(&self) -> bool {
         let backlog = self.backlog();
-        let mut failures = backlog
-            .buckets()
-            .filter_map(|(_, bucket)| bucket.failed_attempts.as_ref());
+        let mut failures = backlog.buckets().filter_map(|(_, bucket)| bucket.failed_attempts.as_ref());
         failures.any(|times| times.end.saturating_sub(times.start) >= FAILING_MIN)
     }
 

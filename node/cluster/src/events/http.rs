@@ -33,11 +33,7 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(env: Env, webhook: &Webhook) -> Self {
-        Connection {
-            env,
-            webhook: webhook.clone(),
-            client: None,
-        }
+        Connection { env, webhook: webhook.clone(), client: None }
     }
 
     /// Posts a message. Returns the reason if the webhook did not accept it.
@@ -55,11 +51,7 @@ impl Connection {
         // Only the status decides. The body is read so that the connection can be reused.
         let body = Limited::new(response.into_body(), RESPONSE_MAX_BYTES).collect();
         let _ = env.timeout(BODY_TIMEOUT, body).await;
-        if status.is_success() {
-            Ok(())
-        } else {
-            Err(format!("the webhook returned {status}"))
-        }
+        if status.is_success() { Ok(()) } else { Err(format!("the webhook returned {status}")) }
     }
 
     async fn send(&mut self, message: Bytes) -> Result<Response<Incoming>, Failure> {

@@ -25,12 +25,7 @@ pub struct EventQuery {
 
 impl EventQuery {
     pub(super) fn of(webhook: &str, event: &Event, order_query: OrderQuery) -> Self {
-        EventQuery {
-            webhook: webhook.to_owned(),
-            bucket: event.bucket.clone(),
-            key: event.key.clone(),
-            order_query,
-        }
+        EventQuery { webhook: webhook.to_owned(), bucket: event.bucket.clone(), key: event.key.clone(), order_query }
     }
 }
 
@@ -43,10 +38,7 @@ pub(super) struct ChangePosition {
 
 impl ChangePosition {
     pub(super) fn of(event: &Event) -> Self {
-        ChangePosition {
-            row: row_hash(&event.bucket, &event.key),
-            stamp: commit_stamp(event),
-        }
+        ChangePosition { row: row_hash(&event.bucket, &event.key), stamp: commit_stamp(event) }
     }
 }
 
@@ -70,14 +62,12 @@ impl PendingIndex {
 
     /// Adds an event that is queued for a webhook.
     pub(super) fn add_queued(&mut self, webhook: &str, position: ChangePosition, number: u64) {
-        self.queued
-            .insert((position.row, webhook.to_owned(), position.stamp, number));
+        self.queued.insert((position.row, webhook.to_owned(), position.stamp, number));
     }
 
     /// Removes an event that was delivered or dropped.
     pub(super) fn remove_queued(&mut self, webhook: &str, position: ChangePosition, number: u64) {
-        self.queued
-            .remove(&(position.row, webhook.to_owned(), position.stamp, number));
+        self.queued.remove(&(position.row, webhook.to_owned(), position.stamp, number));
     }
 
     /// The number of changes whose outcome is unknown, and of queued events.
@@ -92,9 +82,7 @@ impl PendingIndex {
         let unresolved = self.unresolved.range((row, 0)..=(row, u64::MAX)).next();
         let unresolved = unresolved.map(|(_, number)| PendingChange::Unsettled(*number));
         let position = |stamp| (row, query.webhook.clone(), stamp, 0);
-        let mut older = self
-            .queued
-            .range(position(Stamp::ZERO)..position(query.order_query.made));
+        let mut older = self.queued.range(position(Stamp::ZERO)..position(query.order_query.made));
         let queued = older.find(|(.., number)| !in_batch.contains(number));
         let queued = queued.map(|(_, _, stamp, _)| PendingChange::Made(*stamp));
         serve_query::<NodeRules>(query.order_query, last_number, unresolved.into_iter().chain(queued))

@@ -136,9 +136,7 @@ impl Queue {
                 if value == CORRUPT_VALUE {
                     tracing::error!("dropped a corrupt event");
                     // If the disk is full, the next start retries the removal.
-                    _ = queue
-                        .rows
-                        .apply_within(vec![(key.clone(), RowChange::Remove)], SpaceClass::Upkeep);
+                    _ = queue.rows.apply_within(vec![(key.clone(), RowChange::Remove)], SpaceClass::Upkeep);
                     continue;
                 }
                 let number = number_of(key);
@@ -175,16 +173,10 @@ impl Queue {
         }
         queue.stranded = unconfigured + unreadable;
         if unconfigured > 0 {
-            tracing::warn!(
-                events = unconfigured,
-                "events are queued for webhooks that are not in the configuration"
-            );
+            tracing::warn!(events = unconfigured, "events are queued for webhooks that are not in the configuration");
         }
         if unreadable > 0 {
-            tracing::warn!(
-                events = unreadable,
-                "skipped queued events that this version cannot read"
-            );
+            tracing::warn!(events = unreadable, "skipped queued events that this version cannot read");
         }
         Ok(queue)
     }
@@ -268,10 +260,7 @@ impl Queue {
                 let Some(outbox) = self.outboxes.get(&recipient.target) else {
                     continue;
                 };
-                let event = Event {
-                    sequencer: sequencer.clone(),
-                    ..intent.change.event.clone()
-                };
+                let event = Event { sequencer: sequencer.clone(), ..intent.change.event.clone() };
                 let stored = StoredEvent {
                     event,
                     rule: recipient.rule,
@@ -298,10 +287,7 @@ impl Queue {
     /// Reports for each query whether an older change is pending here, ignoring the events with numbers in `in_batch`.
     pub(super) fn serve_queries(&self, queries: &[EventQuery], in_batch: &BTreeSet<u64>) -> Vec<OrderReply> {
         let (last_number, pending) = (self.last_number.load(Ordering::Relaxed), self.pending());
-        queries
-            .iter()
-            .map(|query| pending.serve_query(query, last_number, in_batch))
-            .collect()
+        queries.iter().map(|query| pending.serve_query(query, last_number, in_batch)).collect()
     }
 
     /// Serves the queries of another node.
@@ -372,10 +358,7 @@ impl Outbox {
 
     /// Adds an event that is in the row store under `key` to the in-memory indexes.
     fn index(&self, pending: &mut PendingIndex, key: Bytes, event: &Event) {
-        let entry = Entry {
-            position: ChangePosition::of(event),
-            time_ms: event.time_ms,
-        };
+        let entry = Entry { position: ChangePosition::of(event), time_ms: event.time_ms };
         pending.add_queued(&self.webhook.name, entry.position, number_of(&key));
         self.backlog().insert(&event.bucket, key, entry);
         self.enqueued.notify_one();
@@ -383,9 +366,7 @@ impl Outbox {
 
     pub(super) fn contains(&self, bucket: &str, key: &Bytes) -> bool {
         let backlog = self.backlog();
-        backlog
-            .get(bucket)
-            .is_some_and(|bucket| bucket.events.contains_key(key))
+        backlog.get(bucket).is_some_and(|bucket| bucket.events.contains_key(key))
     }
 
     /// Records the outcome of a delivery attempt, and logs when a bucket starts or stops failing.
@@ -421,8 +402,7 @@ impl Outbox {
 impl StoredEvent {
     /// The body of the request to the webhook.
     pub(super) fn message(&self, region: &str) -> String {
-        self.event
-            .message(&self.rule, region, self.metadata.as_ref(), self.version.as_ref())
+        self.event.message(&self.rule, region, self.metadata.as_ref(), self.version.as_ref())
     }
 }
 
@@ -464,9 +444,7 @@ impl Drop for ChangeGuard {
 }
 
 pub(super) fn json(value: &impl Serialize) -> Bytes {
-    serde_json::to_vec(value)
-        .expect("events have only strings as keys")
-        .into()
+    serde_json::to_vec(value).expect("events have only strings as keys").into()
 }
 
 fn intent_key(number: u64) -> Bytes {
@@ -476,9 +454,7 @@ fn intent_key(number: u64) -> Bytes {
 /// The keys of one webhook sort in the order in which the changes were made.
 fn queued_key(name: &str, commit_stamp: Stamp, number: u64) -> Bytes {
     let position = [commit_stamp.time, commit_stamp.by.0, number].map(u64::to_be_bytes);
-    [&[EVENTS, WAITING][..], name.as_bytes(), &[0], position.as_flattened()]
-        .concat()
-        .into()
+    [&[EVENTS, WAITING][..], name.as_bytes(), &[0], position.as_flattened()].concat().into()
 }
 
 pub(super) fn number_of(key: &[u8]) -> u64 {

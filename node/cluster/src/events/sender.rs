@@ -84,12 +84,7 @@ enum Attempt {
 impl Sender {
     /// Creates a sender for this queue. Messages contain `region`.
     pub fn new(queue: Arc<Queue>, region: String, nodes: Arc<dyn Nodes>, progress: Arc<dyn Progress>) -> Self {
-        Sender {
-            queue,
-            region,
-            nodes,
-            progress,
-        }
+        Sender { queue, region, nodes, progress }
     }
 
     /// Runs until the node stops.
@@ -160,9 +155,7 @@ impl Delivery<'_> {
             Ok(batch) => batch,
             Err(error) => return Attempt::Failed(format!("cannot read the event queue: {error}")),
         };
-        let ready = barriers
-            .ready_events(self.queue, &self.outbox.webhook.name, batch)
-            .await;
+        let ready = barriers.ready_events(self.queue, &self.outbox.webhook.name, batch).await;
         if ready.is_empty() {
             return Attempt::Blocked;
         }

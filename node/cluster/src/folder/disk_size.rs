@@ -16,10 +16,7 @@ pub fn total_bytes<'a>(directories: impl IntoIterator<Item = &'a Path>) -> Optio
     let mut disks = BTreeMap::new();
     for directory in directories {
         let stats = statvfs(directory).ok()?;
-        disks.insert(
-            stat(directory).ok()?.st_dev,
-            stats.f_blocks.saturating_mul(stats.f_frsize),
-        );
+        disks.insert(stat(directory).ok()?.st_dev, stats.f_blocks.saturating_mul(stats.f_frsize));
     }
     Some(disks.into_values().fold(0, u64::saturating_add)).filter(|bytes| *bytes > 0)
 }

@@ -38,16 +38,8 @@ pub const ROWS_DIRECTORY: &str = "rows";
 const MINIO_MARKER: &str = ".minio.sys";
 /// The entries that may exist in a directory before it is initialised, apart from system directories: the block
 /// directory, on which a disk may already be mounted, and the leftovers of an interrupted initialisation.
-const UNINITIALISED_ENTRIES: [&str; 8] = [
-    DEFAULT_BLOCK_DIR,
-    "lock",
-    "format",
-    "format.new",
-    DISK_FILE,
-    "disk-id.new",
-    IDENTITY_FILE,
-    "node.new",
-];
+const UNINITIALISED_ENTRIES: [&str; 8] =
+    [DEFAULT_BLOCK_DIR, "lock", "format", "format.new", DISK_FILE, "disk-id.new", IDENTITY_FILE, "node.new"];
 /// Only the node's user has access, because the directory can contain unencrypted objects.
 pub const DIRECTORY_MODE: u32 = 0o700;
 
@@ -178,11 +170,7 @@ impl NodeDirectory {
         let not_initialised = || NodeDirectoryError::NotInitialised(path.to_owned());
         let disk = read_disk_id(path)?.ok_or_else(not_initialised)?;
         let identity = Identity::load(&path.join(IDENTITY_FILE))?.ok_or_else(not_initialised)?;
-        let node = NodeDirectory {
-            directory,
-            identity,
-            disk,
-        };
+        let node = NodeDirectory { directory, identity, disk };
         Ok(node)
     }
 
@@ -203,20 +191,13 @@ impl NodeDirectory {
             None => create_disk_id(path, env)?,
         };
         let identity = Identity::load_or_create(&path.join(IDENTITY_FILE))?;
-        let node = NodeDirectory {
-            directory,
-            identity,
-            disk,
-        };
+        let node = NodeDirectory { directory, identity, disk };
         Ok(node)
     }
 
     /// The node's ID.
     pub fn name(&self) -> NodeName {
-        NodeName {
-            key: self.identity.peer_id(),
-            disk: self.disk,
-        }
+        NodeName { key: self.identity.peer_id(), disk: self.disk }
     }
 
     /// Records that the node has a row store, so that [`check_rows`] can detect its loss.
@@ -261,10 +242,7 @@ impl NodeName {
 
     /// The node ID of a member of a layout.
     pub fn of(member: &Member) -> Self {
-        NodeName {
-            key: PeerId(member.key),
-            disk: member.disk,
-        }
+        NodeName { key: PeerId(member.key), disk: member.disk }
     }
 
     /// The short ID that the protocols use.
@@ -278,10 +256,7 @@ pub fn read_name(path: &Path) -> Result<NodeName, NodeDirectoryError> {
     let disk = read_disk_id(path)?;
     let identity = Identity::load(&path.join(IDENTITY_FILE))?;
     match disk.zip(identity) {
-        Some((disk, identity)) => Ok(NodeName {
-            key: identity.peer_id(),
-            disk,
-        }),
+        Some((disk, identity)) => Ok(NodeName { key: identity.peer_id(), disk }),
         None => Err(missing_node_error(path)),
     }
 }
@@ -302,10 +277,7 @@ pub fn check_rows(directory: &Path) -> Result<(), NodeDirectoryError> {
         Err(_) => false,
     };
     match is_empty && directory.join(ROWS_MARKER_FILE).exists() {
-        true => Err(NodeDirectoryError::RowsGone {
-            directory: directory.to_owned(),
-            rows: log,
-        }),
+        true => Err(NodeDirectoryError::RowsGone { directory: directory.to_owned(), rows: log }),
         false => Ok(()),
     }
 }
@@ -335,10 +307,7 @@ pub fn check_no_node(directory: &Path) -> Result<(), NodeDirectoryError> {
 
 fn check_not_minio(directory: &Path) -> Result<(), NodeDirectoryError> {
     match directory.join(MINIO_MARKER).exists() {
-        true => Err(NodeDirectoryError::Occupied {
-            directory: directory.to_owned(),
-            found: MINIO_MARKER.to_owned(),
-        }),
+        true => Err(NodeDirectoryError::Occupied { directory: directory.to_owned(), found: MINIO_MARKER.to_owned() }),
         false => Ok(()),
     }
 }
@@ -364,10 +333,7 @@ fn missing_node_error(path: &Path) -> NodeDirectoryError {
     }
     match find_other_file(path) {
         Ok(None) => NodeDirectoryError::NotInitialised(directory),
-        Ok(Some(file_name)) => NodeDirectoryError::Occupied {
-            directory,
-            found: file_name,
-        },
+        Ok(Some(file_name)) => NodeDirectoryError::Occupied { directory, found: file_name },
         Err(error) => secret_file::io_error(path)(error).into(),
     }
 }

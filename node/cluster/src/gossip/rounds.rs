@@ -50,9 +50,7 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
             Round::Active | Round::Idle => Audience::Sample,
             Round::Skipped => Audience::Nobody,
         };
-        failed = calls
-            .exchange_with(select(&coordinator, peers, audience, &failed))
-            .await;
+        failed = calls.exchange_with(select(&coordinator, peers, audience, &failed)).await;
         let delay = match is_large {
             true => fanout::until_tick(env.clock.monotonic(), interval),
             false => interval,
@@ -61,9 +59,7 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
         if env.timeout(delay, changes.changed()).await.is_ok() {
             rounds.changed();
             let is_urgent = !is_large || layouts.now().newest() != last_pushed;
-            env.clock
-                .sleep(if is_urgent { BATCH_DELAY } else { BATCH_DELAY_LARGE })
-                .await;
+            env.clock.sleep(if is_urgent { BATCH_DELAY } else { BATCH_DELAY_LARGE }).await;
         }
     }
 }

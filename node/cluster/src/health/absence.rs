@@ -19,8 +19,5 @@ pub fn absent_nodes(coordinator: &Coordinator) -> BTreeMap<NodeId, Absence> {
 /// The nodes that have been unreachable for `limits.absent_after_s`, so that new layouts do not wait for them.
 pub fn long_absent_nodes(coordinator: &Coordinator) -> BTreeSet<NodeId> {
     let absent = absent_nodes(coordinator).into_iter();
-    absent
-        .filter(|(_, absence)| absence.is_long)
-        .map(|(node, _)| node)
-        .collect_tree()
+    absent.filter(|(_, absence)| absence.is_long).map(|(node, _)| node).collect_tree()
 }

@@ -50,9 +50,7 @@ fn limits_address() -> Address {
 
 /// Reads the limits from a quorum.
 async fn read_limits(coordinator: &Coordinator) -> Option<BandwidthLimits> {
-    let limits_row = coordinator
-        .read_row(&Target::of(limits_address()), Fetch::Metadata)
-        .await;
+    let limits_row = coordinator.read_row(&Target::of(limits_address()), Fetch::Metadata).await;
     parse(limits_row.ok()?.into_live())
 }
 
@@ -71,10 +69,7 @@ pub async fn uplink_reports(coordinator: &Coordinator, nodes: Vec<NodeId>) -> Ve
             return Some(coordinator.replica.bandwidth.report());
         }
         let request = BandwidthRequest::Report;
-        coordinator
-            .calls
-            .query::<UplinkReport>(node, BANDWIDTH, &request, REPLY_TIMEOUT)
-            .await
+        coordinator.calls.query::<UplinkReport>(node, BANDWIDTH, &request, REPLY_TIMEOUT).await
     };
     join_all(nodes.into_iter().map(query)).await
 }

@@ -37,10 +37,7 @@ pub async fn census(coordinator: &Coordinator, mut partitions: Vec<Partition>) -
     let counted = counting.buffer_unordered(CONCURRENT_COUNTS).for_each(|()| ready(()));
     let _ = coordinator.env.timeout(CENSUS_TIMEOUT, counted).await;
     let report = assess_redundancy(coordinator).await;
-    let counted_partitions = report
-        .nodes
-        .values()
-        .flat_map(|node_report| node_report.held.keys().copied());
+    let counted_partitions = report.nodes.values().flat_map(|node_report| node_report.held.keys().copied());
     let counted_partitions: BTreeSet<Partition> = counted_partitions.collect_tree();
     let largest_count = |partition| Some((partition, largest_count(&report, partition)?));
     counted_partitions.into_iter().filter_map(largest_count).collect_tree()
@@ -52,19 +49,12 @@ async fn request_count(coordinator: &Coordinator, partition: Partition) {
     let members = place.sets.members().into_iter();
     let requests = members.map(|node| (node, Call::Digest(DigestScope::ALL_ROWS)));
     let is_counted = |reply| matches!(reply, CallReply::Digest { .. }).then_some(());
-    coordinator
-        .poll(&place, Lane::Bulk, requests, PARTITION_TIMEOUT, is_counted, |replies| {
-            !replies.is_empty()
-        })
-        .await;
+    coordinator.poll(&place, Lane::Bulk, requests, PARTITION_TIMEOUT, is_counted, |replies| !replies.is_empty()).await;
 }
 
 /// The largest count of a partition on any node, with the time of the latest count.
 fn largest_count(report: &Redundancy, partition: Partition) -> Option<Count> {
-    let counts = report
-        .nodes
-        .values()
-        .filter_map(|node_report| node_report.held.get(&partition));
+    let counts = report.nodes.values().filter_map(|node_report| node_report.held.get(&partition));
     counts.copied().reduce(|left, right| Count {
         amount: Amount::max(left.amount, right.amount),
         at_us: left.at_us.max(right.at_us),

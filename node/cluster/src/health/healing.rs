@@ -46,12 +46,7 @@ impl<'a> Timekeeper<'a> {
         let record = replica.cells().rows.get(TIMERS_KEY).ok().and_then(|row| row.value);
         let stored: Timers = record.and_then(|bytes| decode(&bytes).ok()).unwrap_or_default();
         *replica.repairs().healing.timers() = Timers::restore::<NodeRules>(&stored);
-        Timekeeper {
-            coordinator,
-            stored,
-            sampled_at: coordinator.env.clock.monotonic(),
-            elapsed_max,
-        }
+        Timekeeper { coordinator, stored, sampled_at: coordinator.env.clock.monotonic(), elapsed_max }
     }
 
     /// Samples the node's connections. `period_ms` is `None` while healing is off, which discards the timers, and zero
@@ -98,16 +93,11 @@ fn as_ms(duration: Duration) -> u64 {
 pub fn connected_members(replica: &Replica) -> BTreeSet<NodeId> {
     let (snapshot, network) = (replica.layouts().now(), replica.network.get().and_then(Weak::upgrade));
     let is_connected = |member: &&Member| {
-        let round_trip = network
-            .as_ref()
-            .and_then(|network| network.round_trip(PeerId(member.key)));
+        let round_trip = network.as_ref().and_then(|network| network.round_trip(PeerId(member.key)));
         round_trip.is_some()
     };
     let connected = snapshot.members().filter(is_connected);
-    connected
-        .map(|member| member.id)
-        .chain([snapshot.peer.me])
-        .collect_tree()
+    connected.map(|member| member.id).chain([snapshot.peer.me]).collect_tree()
 }
 
 /// Queries all connected members. The caller adds the settings and the revoked nodes.
@@ -118,17 +108,13 @@ pub async fn collect_evidence(coordinator: &Coordinator) -> Evidence {
     let mut evidence = Evidence {
         knowledge: knowledge.clone(),
         announcements: snapshot.announcements().clone(),
-        elected_ms: versions
-            .filter_map(|version| Some((version, snapshot.dates(version).decided_ms?)))
-            .collect_tree(),
+        elected_ms: versions.filter_map(|version| Some((version, snapshot.dates(version).decided_ms?))).collect_tree(),
         ..Evidence::default()
     };
     let nodes = connected_members(&coordinator.replica).into_iter();
     let queries = nodes.map(|node| async move { (node, query(coordinator, node).await) });
     for (node, observation) in join_all(queries).await {
-        evidence
-            .observations
-            .extend(observation.map(|observation| (node, observation)));
+        evidence.observations.extend(observation.map(|observation| (node, observation)));
     }
     evidence.due_us = coordinator.due_us();
     evidence
@@ -138,10 +124,7 @@ async fn query(coordinator: &Coordinator, node: NodeId) -> Option<Observation> {
     if node == coordinator.me() {
         return Some(observe(&coordinator.replica).await);
     }
-    let reply = coordinator
-        .calls
-        .send_once(node, encode_status(&Inquiry::Healing))
-        .await?;
+    let reply = coordinator.calls.send_once(node, encode_status(&Inquiry::Healing)).await?;
     serde_json::from_slice(&reply.body).ok()
 }
 
@@ -173,10 +156,7 @@ async fn observe(replica: &Replica) -> Observation {
         is_reconciling: state.is_reconciling.load(Ordering::Relaxed),
         row_disk: space(DiskContents::Data).filter(|_| disks.iter().all(is_healthy)),
         block_disks: space(DiskContents::Blocks),
-        partition_bytes: sizes
-            .into_iter()
-            .map(|(partition, count)| (partition, count.amount.bytes))
-            .collect_tree(),
+        partition_bytes: sizes.into_iter().map(|(partition, count)| (partition, count.amount.bytes)).collect_tree(),
     }
 }
 

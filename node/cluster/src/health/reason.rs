@@ -17,11 +17,7 @@ use crate::layouts::LayoutSnapshot;
 
 /// The reason why the replicas on a node are not known to be in sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(
-    feature = "schema",
-    derive(schemars::JsonSchema),
-    schemars(rename = "UnsyncedReason")
-)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "UnsyncedReason"))]
 #[serde(rename_all = "kebab-case")]
 pub enum Reason {
     /// The node does not respond.

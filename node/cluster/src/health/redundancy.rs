@@ -107,9 +107,7 @@ impl Missing {
 impl Redundancy {
     /// The total amount of missing data.
     pub fn missing(&self) -> Missing {
-        self.lacks
-            .iter()
-            .fold(Missing::default(), |sum, entry| sum.plus(entry.missing))
+        self.lacks.iter().fold(Missing::default(), |sum, entry| sum.plus(entry.missing))
     }
 
     /// The time since which every node that replied has scrubbed all its blocks, in microseconds since the Unix epoch.
@@ -185,10 +183,7 @@ async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
         // If the node's first comparison finished between the two responses, the report is outdated and would suggest
         // that the comparison found a difference. It is therefore requested again.
         if let (Some(first), Ok(ConditionReply::Condition(condition))) = (&report, &condition)
-            && first
-                .doubtful
-                .iter()
-                .any(|partition| !condition.uncompared.contains(partition))
+            && first.doubtful.iter().any(|partition| !condition.uncompared.contains(partition))
         {
             report = request_report().await.or(report);
         }
@@ -205,11 +200,7 @@ async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
         reports.conditions.insert(node, condition);
     }
     // A node with a newer layout may have dropped partitions that this node's layout assigns to it.
-    if let Some((newer_node, _)) = reports
-        .nodes
-        .iter()
-        .find(|(_, report)| report.layout > snapshot.newest())
-    {
+    if let Some((newer_node, _)) = reports.nodes.iter().find(|(_, report)| report.layout > snapshot.newest()) {
         coordinator.calls.exchange(*newer_node).await;
     }
     let snapshot = coordinator.layouts().now();
@@ -228,16 +219,10 @@ async fn assess(coordinator: &Coordinator, is_brief: bool) -> Redundancy {
 /// Combines the reports of all nodes.
 pub fn combine_reports(snapshot: &LayoutSnapshot, mut reports: NodeReports) -> Redundancy {
     let Some(newest) = snapshot.newest_layout() else {
-        return Redundancy {
-            nodes: reports.nodes,
-            conditions: reports.conditions,
-            ..Redundancy::default()
-        };
+        return Redundancy { nodes: reports.nodes, conditions: reports.conditions, ..Redundancy::default() };
     };
-    let affected: Vec<UnderReplicated> = newest
-        .partitions()
-        .filter_map(|partition| under_replicated(snapshot, newest, partition, &reports))
-        .collect();
+    let affected: Vec<UnderReplicated> =
+        newest.partitions().filter_map(|partition| under_replicated(snapshot, newest, partition, &reports)).collect();
     let mut groups = group_by_node(&affected, &reports.nodes);
     estimate_from_bytes(&mut groups, &mut reports.conditions);
     withhold_partial_estimates(&mut groups, &mut reports);
@@ -299,38 +284,21 @@ pub fn estimate_missing(
 ) -> Missing {
     if reason == Reason::Lost {
         let lost = nodes.get(&node).and_then(|report| report.lost.get(&partition));
-        let blocks = Amount {
-            blocks: lost.copied().unwrap_or_default(),
-            ..Amount::default()
-        };
-        return Missing {
-            at_least: blocks,
-            at_most: blocks,
-            uncounted: 0,
-        };
+        let blocks = Amount { blocks: lost.copied().unwrap_or_default(), ..Amount::default() };
+        return Missing { at_least: blocks, at_most: blocks, uncounted: 0 };
     }
     let layout = snapshot.newest_layout();
     let with_shares = layout.filter(|layout| layout.is_block_partition(partition) && layout.has_shares());
     let witness = with_shares.and_then(Layout::witness);
-    let others = || {
-        nodes
-            .iter()
-            .filter(|(other, _)| **other != node && Some(**other) != witness)
-    };
+    let others = || nodes.iter().filter(|(other, _)| **other != node && Some(**other) != witness);
     let other_counts = || others().filter_map(|(_, report)| report.held.get(&partition));
     let Some(mut at_most) = other_counts().map(|count| count.amount).reduce(Amount::max) else {
-        return Missing {
-            uncounted: 1,
-            ..Missing::default()
-        };
+        return Missing { uncounted: 1, ..Missing::default() };
     };
     // Writes after the node's count have usually reached it too, so later counts would overstate the difference.
     let largest_until = |at_us| {
         let earlier_counts = other_counts().filter(|count| count.at_us <= at_us);
-        earlier_counts
-            .map(|count| count.amount)
-            .reduce(Amount::max)
-            .unwrap_or_default()
+        earlier_counts.map(|count| count.amount).reduce(Amount::max).unwrap_or_default()
     };
     let own_count = nodes.get(&node).and_then(|report| report.held.get(&partition));
     if let (Reason::Outdated, Some(own_count)) = (reason, own_count) {
@@ -369,11 +337,7 @@ pub fn estimate_missing(
         // One replica can have fragments while another still has copies, so only the numbers of blocks are comparable.
         at_least.bytes = at_most.bytes.checked_div(at_most.blocks).unwrap_or(0) * at_least.blocks;
     }
-    Missing {
-        at_least,
-        at_most,
-        uncounted: 0,
-    }
+    Missing { at_least, at_most, uncounted: 0 }
 }
 
 /// Groups the replicas that are not in sync by node and reason.
@@ -389,9 +353,7 @@ pub fn group_by_node(affected: &[UnderReplicated], nodes: &BTreeMap<NodeId, Repl
         partitions,
         why: reason,
         missing,
-        left_s: nodes
-            .get(&node)
-            .and_then(|report| estimate_seconds_left(report, reason)),
+        left_s: nodes.get(&node).and_then(|report| estimate_seconds_left(report, reason)),
     };
     groups.into_iter().map(entry).collect()
 }

@@ -13,10 +13,8 @@ use crate::common::amount::Amount;
 use crate::common::job::Job;
 
 /// The workers that copy data, and the reasons for missing data that each of them resolves.
-const COPIERS: [(Job, &[Reason]); 2] = [
-    (Job::Migration, &[Reason::Syncing]),
-    (Job::Comparison, &[Reason::Missed, Reason::Comparing, Reason::Starting]),
-];
+const COPIERS: [(Job, &[Reason]); 2] =
+    [(Job::Migration, &[Reason::Syncing]), (Job::Comparison, &[Reason::Missed, Reason::Comparing, Reason::Starting])];
 
 /// Replaces the estimates of the nodes that are copying blocks.
 pub fn estimate_from_bytes(groups: &mut [MissingCopies], conditions: &mut BTreeMap<NodeId, ConditionReply>) {

@@ -29,10 +29,7 @@ pub struct NodeHistory {
 impl NodeHistory {
     /// The history of this node.
     pub fn of(replica: &Replica) -> Self {
-        NodeHistory {
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            samples: replica.traffic.samples(),
-        }
+        NodeHistory { version: env!("CARGO_PKG_VERSION").to_owned(), samples: replica.traffic.samples() }
     }
 }
 
@@ -53,10 +50,7 @@ impl Calls {
 /// Queries the other nodes of the newest layout concurrently. A history is `None` if the node does not reply.
 pub async fn traffic_of_peers(coordinator: &Coordinator) -> Vec<(Member, Option<NodeHistory>)> {
     let snapshot = coordinator.layouts().now();
-    let peers = snapshot
-        .members()
-        .filter(|member| member.id != snapshot.peer.me)
-        .cloned();
+    let peers = snapshot.members().filter(|member| member.id != snapshot.peer.me).cloned();
     let queries = peers.map(|member| async move {
         let query = coordinator.calls.traffic_at(member.id);
         let reply = coordinator.env.timeout(REPLY_TIMEOUT, query).await;

@@ -12,9 +12,6 @@ pub fn worker_reports(coordinator: &Coordinator) -> Vec<WorkerReport> {
     let is_due = !repairs.due.is_empty();
     let is_starting =
         |report: &&mut WorkerReport| is_due && report.worker == Job::Comparison && report.state == WorkerState::Idle;
-    reports
-        .iter_mut()
-        .filter(is_starting)
-        .for_each(|report| report.state = WorkerState::Working);
+    reports.iter_mut().filter(is_starting).for_each(|report| report.state = WorkerState::Working);
     reports
 }

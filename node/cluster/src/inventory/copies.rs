@@ -184,9 +184,7 @@ impl Copies {
     pub(crate) fn lost_blocks(&self) -> BTreeMap<Partition, u64> {
         let (lost, unreadable) = (self.lost(), self.unreadable.lock());
         let entries = lost.iter().chain(unreadable.iter());
-        entries
-            .map(|(partition, lost)| (*partition, lost.blocks()))
-            .collect_tree()
+        entries.map(|(partition, lost)| (*partition, lost.blocks())).collect_tree()
     }
 
     /// Passes the records of the blocks that only `holders` may have to `read`, in a stable order. Without holders, those
@@ -203,11 +201,7 @@ impl Copies {
     /// Whether one of these versions has a block that is lost or unavailable.
     pub(crate) fn misses_any(&self, versions: &[VersionId]) -> bool {
         let versions = BTreeSet::from_iter(versions);
-        let includes = |blocks: &LostBlocks| {
-            blocks
-                .references()
-                .any(|reference| versions.contains(&reference.version))
-        };
+        let includes = |blocks: &LostBlocks| blocks.references().any(|reference| versions.contains(&reference.version));
         let is_lost = self.lost().values().any(includes);
         let is_unreadable = self.unreadable.lock().values().any(includes);
         is_lost || is_unreadable || self.unavailable().values().flat_map(BTreeMap::values).any(includes)
@@ -224,9 +218,7 @@ impl Copies {
         self.unavailable().retain(|partition, _| assigned.contains(partition));
         self.sizes.lock().retain(|partition, _| assigned.contains(partition));
         self.lost().retain(|partition, _| assigned.contains(partition));
-        self.unreadable
-            .lock()
-            .retain(|partition, _| assigned.contains(partition));
+        self.unreadable.lock().retain(|partition, _| assigned.contains(partition));
         self.compared.lock().retain(|partition, _| assigned.contains(partition));
     }
 }

@@ -65,8 +65,7 @@ impl Unrepaired {
     pub(crate) fn lost_after(&self, after: Option<&LostKey>, limit: usize) -> LostRows {
         let (lost, from) = (self.lost.lock(), after.map_or(Bound::Unbounded, Bound::Excluded));
         let page = lost.range::<LostKey, _>((from, Bound::Unbounded)).take(limit);
-        page.map(|(key, is_confirmed)| (key.clone(), *is_confirmed))
-            .collect_tree()
+        page.map(|(key, is_confirmed)| (key.clone(), *is_confirmed)).collect_tree()
     }
 
     fn locked(&self) -> MutexGuard<'_, (CorruptRows, BTreeSet<Partition>)> {

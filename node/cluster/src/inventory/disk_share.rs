@@ -63,10 +63,7 @@ pub(crate) struct TimedRead<'a> {
 impl Default for DiskShare {
     fn default() -> Self {
         DiskShare {
-            usage: Mutex::new(Usage {
-                percent: DISK_PERCENT_DEFAULT.into(),
-                ..Usage::default()
-            }),
+            usage: Mutex::new(Usage { percent: DISK_PERCENT_DEFAULT.into(), ..Usage::default() }),
             slots: Semaphore::new(CONCURRENT_STEPS),
         }
     }
@@ -102,21 +99,13 @@ impl DiskShare {
 
     fn start_step<'a>(&'a self, env: &'a Env, slot: Option<SemaphorePermit<'a>>) -> DiskPermit<'a> {
         self.usage_now(env).steps += 1;
-        DiskPermit {
-            share: self,
-            env,
-            _slot: slot,
-        }
+        DiskPermit { share: self, env, _slot: slot }
     }
 
     /// Measures a read for another node. The request does not show whether it is background work.
     pub(crate) fn time_read<'a>(&'a self, env: &'a Env) -> TimedRead<'a> {
         self.usage().reads += 1;
-        TimedRead {
-            share: self,
-            env,
-            started: env.clock.monotonic(),
-        }
+        TimedRead { share: self, env, started: env.clock.monotonic() }
     }
 
     /// The mean time of the reads that [`Self::time_read`] has measured.

@@ -75,11 +75,7 @@ impl Due {
             .map(|(partition, rank)| (*partition, *rank))?;
         table.waiting.remove(&partition);
         table.in_progress.insert(partition);
-        Some(CheckGuard {
-            due: self,
-            partition,
-            priority,
-        })
+        Some(CheckGuard { due: self, partition, priority })
     }
 
     /// Takes a partition for a routine check, unless it is waiting or being checked. A partition that becomes due
@@ -87,18 +83,12 @@ impl Due {
     pub fn claim(&self, partition: Partition) -> Option<CheckGuard<'_>> {
         let mut table = self.table();
         let is_free = !table.waiting.contains_key(&partition) && table.in_progress.insert(partition);
-        is_free.then(|| CheckGuard {
-            due: self,
-            partition,
-            priority: Priority::Routine,
-        })
+        is_free.then(|| CheckGuard { due: self, partition, priority: Priority::Routine })
     }
 
     /// Removes all waiting partitions except these.
     pub fn retain(&self, partitions: &[Partition]) {
-        self.table()
-            .waiting
-            .retain(|partition, _| partitions.contains(partition));
+        self.table().waiting.retain(|partition, _| partitions.contains(partition));
     }
 
     /// The number of waiting partitions.

@@ -68,12 +68,7 @@ impl Misses {
             // This node's own record has the more precise reason.
             let existing = table.missed.get(&(node, partition)).filter(|_| is_forwarded);
             let reason = existing.map_or(reason, |existing| existing.reason);
-            let missed = MissRecord {
-                reason,
-                recorded: table.next(),
-                notified: None,
-                is_forwarded,
-            };
+            let missed = MissRecord { reason, recorded: table.next(), notified: None, is_forwarded };
             table.missed.insert((node, partition), missed);
         }
         self.added.notify_one();
@@ -95,10 +90,7 @@ impl Misses {
     pub(crate) fn unforwarded(&self, node: NodeId) -> Vec<Partition> {
         let table = self.table();
         let is_due = |missed: &MissRecord| missed.notified.is_none() && !missed.is_forwarded;
-        let due = table
-            .missed
-            .iter()
-            .filter(|((record_node, _), missed)| *record_node == node && is_due(missed));
+        let due = table.missed.iter().filter(|((record_node, _), missed)| *record_node == node && is_due(missed));
         due.map(|((_, partition), _)| *partition).collect()
     }
 
@@ -116,13 +108,8 @@ impl Misses {
     pub(crate) fn record_notification(&self, node: NodeId, until: u64) {
         let mut table = self.table();
         let now = table.next();
-        let node_records = table
-            .missed
-            .iter_mut()
-            .filter(|((record_node, _), _)| *record_node == node);
-        node_records
-            .filter(|(_, missed)| missed.recorded <= until)
-            .for_each(|(_, missed)| missed.notified = Some(now));
+        let node_records = table.missed.iter_mut().filter(|((record_node, _), _)| *record_node == node);
+        node_records.filter(|(_, missed)| missed.recorded <= until).for_each(|(_, missed)| missed.notified = Some(now));
     }
 
     /// Advances the logical clock. A report that is requested after this call reflects all earlier notifications.
@@ -134,9 +121,7 @@ impl Misses {
     /// `requested`.
     pub(crate) fn on_report(&self, node: NodeId, requested: u64, report: &ReplicaReport) {
         let is_in_sync = |partition: &Partition| {
-            ![&report.unsynced, &report.doubtful]
-                .iter()
-                .any(|partitions| partitions.contains(partition))
+            ![&report.unsynced, &report.doubtful].iter().any(|partitions| partitions.contains(partition))
         };
         self.table().missed.retain(|(record_node, partition), missed| {
             let has_compared = missed.notified.is_some_and(|notified| notified < requested);

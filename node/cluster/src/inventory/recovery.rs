@@ -50,12 +50,7 @@ impl RecoveryProgress {
     pub fn begin(&self, stage: RecoveryStage, total: usize) {
         let mut report = self.lock();
         let error = report.take().and_then(|report| report.error);
-        *report = Some(RecoveryReport {
-            stage,
-            done: 0,
-            total,
-            error,
-        });
+        *report = Some(RecoveryReport { stage, done: 0, total, error });
     }
 
     pub fn step(&self) {
@@ -87,16 +82,10 @@ impl fmt::Display for RecoveryReport {
         let (state, steps) = match self.stage {
             RecoveryStage::Survey => (PAUSED, "partitions read"),
             RecoveryStage::Buckets => (PAUSED, "buckets reconciled"),
-            RecoveryStage::Audit => (
-                "`trellis repair lost` is incomplete",
-                "partitions checked for lost data",
-            ),
+            RecoveryStage::Audit => ("`trellis repair lost` is incomplete", "partitions checked for lost data"),
         };
         let (done, total) = (self.done, self.total);
-        write!(
-            f,
-            "recovering from a forced layout; {state} ({done} of {total} {steps})"
-        )?;
+        write!(f, "recovering from a forced layout; {state} ({done} of {total} {steps})")?;
         match &self.error {
             Some(error) => write!(f, "; retrying after an error: {error}"),
             None => Ok(()),

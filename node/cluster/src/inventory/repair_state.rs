@@ -219,11 +219,7 @@ impl RepairState {
                 .or_else(|| self.next_round_s(env))
                 // No comparison repairs a row that has stayed corrupt.
                 .filter(|_| self.corrupt.get().count == 0),
-            complete_until_us: if in_sync_until_us == u64::MAX {
-                0
-            } else {
-                in_sync_until_us
-            },
+            complete_until_us: if in_sync_until_us == u64::MAX { 0 } else { in_sync_until_us },
             repaired: self.repaired.total(),
             damaged_blocks: self.damaged.load(Ordering::Relaxed),
             scrubbed_us: (scrubbed_us > 0).then_some(scrubbed_us),
@@ -246,9 +242,7 @@ impl RepairState {
 pub fn assigned_partitions(snapshot: &LayoutSnapshot) -> Vec<Partition> {
     let (me, newest) = (snapshot.peer.me, snapshot.newest_layout());
     let partitions = newest.into_iter().flat_map(|newest| newest.partitions());
-    partitions
-        .filter(|partition| newest.is_some_and(|newest| newest.holds(me, *partition)))
-        .collect()
+    partitions.filter(|partition| newest.is_some_and(|newest| newest.holds(me, *partition))).collect()
 }
 
 /// The partitions that the oldest active layout assigns to this node, and the newest one does not.

@@ -153,13 +153,7 @@ impl Attempt {
             // New work would fail too.
             Cause::LocalDisks | Cause::Offline(_) => (observed_delay, observed_delay),
         };
-        Backoff {
-            cause,
-            circumstances: self.circumstances,
-            since,
-            due_at: now + delay,
-            earliest: now + shortest_delay,
-        }
+        Backoff { cause, circumstances: self.circumstances, since, due_at: now + delay, earliest: now + shortest_delay }
     }
 }
 

@@ -51,9 +51,7 @@ impl Sample {
             if count > 0 && rank <= weight {
                 let upper = FIRST_BOUND_US << bucket;
                 let lower = if bucket == 0 { 0 } else { upper / 2 };
-                return Some(Duration::from_micros(
-                    lower + (upper - lower) * (rank * 1000 / weight) / 1000,
-                ));
+                return Some(Duration::from_micros(lower + (upper - lower) * (rank * 1000 / weight) / 1000));
             }
             rank -= weight;
         }
@@ -96,10 +94,7 @@ impl TrafficHistory {
     /// The samples that have requests, by interval number. On an idle node, they can be older than an hour.
     pub fn samples(&self) -> Vec<(u64, Sample)> {
         let ring = self.ring();
-        ring.iter()
-            .filter(|(_, sample)| sample.requests() > 0)
-            .cloned()
-            .collect()
+        ring.iter().filter(|(_, sample)| sample.requests() > 0).cloned().collect()
     }
 
     fn ring(&self) -> MutexGuard<'_, Vec<(u64, Sample)>> {

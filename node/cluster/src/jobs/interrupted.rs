@@ -55,10 +55,7 @@ pub enum Interrupted {
 impl Interrupted {
     /// Whether the view has changed. During a copy, this node's own replica detects that first.
     pub(super) fn is_view_change(&self) -> bool {
-        matches!(
-            self,
-            Interrupted::ViewChanged | Interrupted::Refused(ReplicaError::StaleView(Refusal::Stale(_)))
-        )
+        matches!(self, Interrupted::ViewChanged | Interrupted::Refused(ReplicaError::StaleView(Refusal::Stale(_))))
     }
 
     /// The cause, unless an immediate retry can overcome it.

@@ -32,23 +32,13 @@ pub struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     pub fn new(coordinator: &'a Coordinator) -> Self {
-        Runner {
-            coordinator,
-            paused_like: None,
-            changes: None,
-            retries: 0,
-            attempt: None,
-            backoff: None,
-        }
+        Runner { coordinator, paused_like: None, changes: None, retries: 0, attempt: None, backoff: None }
     }
 
     /// A runner that starts no round while `job` may not remove data, and lists the job as paused meanwhile.
     pub fn removing(coordinator: &'a Coordinator, job: Job) -> Self {
         let paused_like = Some(job);
-        Runner {
-            paused_like,
-            ..Runner::new(coordinator)
-        }
+        Runner { paused_like, ..Runner::new(coordinator) }
     }
 
     /// Makes a change end every wait.

@@ -31,13 +31,7 @@ pub(super) fn retired(peer: &Peer, dates: &BTreeMap<LayoutVersion, Dates>, now_m
     let dated = retired_versions.filter_map(|version| {
         let old_dates = dates.get(&version).copied().unwrap_or_default();
         let retired_ms = Some(now_ms);
-        old_dates.retired_ms.is_none().then_some((
-            version,
-            Dates {
-                retired_ms,
-                ..old_dates
-            },
-        ))
+        old_dates.retired_ms.is_none().then_some((version, Dates { retired_ms, ..old_dates }))
     });
     dated.collect()
 }

@@ -21,19 +21,12 @@ impl Digests {
     /// Computes the digests in a cluster that has this many partitions, of rows and blocks together.
     pub fn of(synced: &AnnouncementSet, partitions: usize) -> Self {
         let mut hasher = DefaultHasher::new();
-        let mut digests = Digests {
-            total: 0,
-            ranges: vec![0; RANGES],
-            partitions_per_range: partitions.div_ceil(RANGES).max(1),
-        };
+        let mut digests =
+            Digests { total: 0, ranges: vec![0; RANGES], partitions_per_range: partitions.div_ceil(RANGES).max(1) };
         for announcement in synced.announcements() {
             announcement.hash(&mut hasher);
             let range = digests.range_of(&announcement);
-            let fields = [
-                announcement.partition.0.into(),
-                announcement.node.0,
-                announcement.version.0,
-            ];
+            let fields = [announcement.partition.0.into(), announcement.node.0, announcement.version.0];
             digests.ranges[range] = fields.into_iter().fold(digests.ranges[range], mix);
         }
         digests.total = hasher.finish();
@@ -43,9 +36,7 @@ impl Digests {
     /// Whether a peer's digest of the announcement's range is known and differs.
     pub fn differs(&self, peer_digests: &[u64], announcement: &Announcement) -> bool {
         let range = self.range_of(announcement);
-        peer_digests
-            .get(range)
-            .is_some_and(|digest| *digest != self.ranges[range])
+        peer_digests.get(range).is_some_and(|digest| *digest != self.ranges[range])
     }
 
     fn range_of(&self, announcement: &Announcement) -> usize {

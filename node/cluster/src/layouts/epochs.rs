@@ -36,11 +36,9 @@ pub enum Fenced {
 impl fmt::Display for Fenced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Fenced::Lost(version, epoch) => write!(
-                f,
-                "this node was declared lost when layout {} was forced (epoch {})",
-                version.0, epoch.0
-            )?,
+            Fenced::Lost(version, epoch) => {
+                write!(f, "this node was declared lost when layout {} was forced (epoch {})", version.0, epoch.0)?
+            }
             Fenced::Overruled(Overruled { version, ours, theirs }) => write!(
                 f,
                 "layout {} was forced elsewhere with epoch {}, but this node follows a different layout {0} with \

@@ -15,9 +15,7 @@ pub(super) fn oldest_key(partition: Partition) -> Bytes {
 }
 
 pub(super) fn synced_key(partition: Partition, node: NodeId) -> Bytes {
-    [SYNCED, &partition.0.to_be_bytes(), &node.0.to_be_bytes()]
-        .concat()
-        .into()
+    [SYNCED, &partition.0.to_be_bytes(), &node.0.to_be_bytes()].concat().into()
 }
 
 pub(super) fn dates_key(version: LayoutVersion) -> Bytes {

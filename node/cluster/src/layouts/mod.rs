@@ -154,8 +154,7 @@ impl LayoutSnapshot {
     /// The digests of all sync announcements.
     pub fn digests(&self) -> &Digests {
         let row_partitions = self.peer.knowledge.newest().map_or(0, |newest| newest.assignment.len());
-        self.digests
-            .get_or_init(|| Digests::of(&self.announcements, 2 * row_partitions))
+        self.digests.get_or_init(|| Digests::of(&self.announcements, 2 * row_partitions))
     }
 
     /// The number of peers that a member of the newest layout has in it.
@@ -166,11 +165,7 @@ impl LayoutSnapshot {
 
     /// The version of the newest layout.
     pub fn newest(&self) -> LayoutVersion {
-        self.peer
-            .knowledge
-            .newest()
-            .map(|layout| layout.version)
-            .unwrap_or_default()
+        self.peer.knowledge.newest().map(|layout| layout.version).unwrap_or_default()
     }
 
     /// Logs a layout that is not optimal. It is used anyway, because all nodes must follow the elected layout.
@@ -225,15 +220,9 @@ impl LayoutSnapshot {
     /// The batch that persists a change.
     fn to_batch(&self, delta: &LayoutDelta) -> Batch {
         let (synced, raised) = (delta.heard.iter(), delta.raised.iter());
-        let contents = self
-            .learned(delta)
-            .map(|layout| (contents_key(layout.version), encode(layout)));
-        let synced = synced.map(|announced| {
-            (
-                synced_key(announced.partition, announced.node),
-                encode(&announced.version),
-            )
-        });
+        let contents = self.learned(delta).map(|layout| (contents_key(layout.version), encode(layout)));
+        let synced =
+            synced.map(|announced| (synced_key(announced.partition, announced.node), encode(&announced.version)));
         let raised = raised.map(|(partition, lo)| (oldest_key(*partition), encode(lo)));
         let records = contents.chain(synced).chain(raised);
         records.map(|(key, value)| (key, Change::Put(value))).collect()
@@ -337,10 +326,7 @@ impl Layouts {
     /// because the next contact with a peer reports it again.
     pub(crate) fn overrule(&self, overruled: Overruled) {
         let _writing = self.lock();
-        let snapshot = LayoutSnapshot {
-            overruled: Some(overruled),
-            ..LayoutSnapshot::clone(&self.now())
-        };
+        let snapshot = LayoutSnapshot { overruled: Some(overruled), ..LayoutSnapshot::clone(&self.now()) };
         *self.current.write() = Arc::new(snapshot);
     }
 
@@ -356,10 +342,7 @@ impl Layouts {
     pub fn record_announcements(&self, announced: &[Announcement]) -> Result<(), LayoutsError> {
         // During transitions, each node receives thousands of mostly known announcements many times per second.
         let current = self.now();
-        if !announced
-            .iter()
-            .any(|announced| current.announcements.is_new(&current.peer.knowledge, announced))
-        {
+        if !announced.iter().any(|announced| current.announcements.is_new(&current.peer.knowledge, announced)) {
             return Ok(());
         }
         let update = |previous: &LayoutSnapshot| {
@@ -436,11 +419,7 @@ impl Layouts {
         snapshot.written_at = self.rows.apply_within(batch, SpaceClass::Upkeep)?;
         if let Some(recorder) = self.recorder.get() {
             let written_at = snapshot.written_at.0;
-            recorder.record(&Record::Layouts(LayoutsStep {
-                told: update,
-                news: delta,
-                written_at,
-            }));
+            recorder.record(&Record::Layouts(LayoutsStep { told: update, news: delta, written_at }));
         }
         *self.current.write() = Arc::new(snapshot);
         self.changes.changed();

@@ -80,11 +80,7 @@ impl RecoveryState {
         let usage_scan = stored.and_then(|bytes| decode(&bytes).ok()).unwrap_or_default();
         RecoveryState {
             layouts,
-            state: Mutex::new(State {
-                record,
-                usage_scan,
-                ..State::default()
-            }),
+            state: Mutex::new(State { record, usage_scan, ..State::default() }),
             changes: Signal::default(),
         }
     }
@@ -119,10 +115,7 @@ impl RecoveryState {
     /// Whether a fact from a bucket's row may still be used that was cached when [`Self::metadata_lost`] returned
     /// `cached_at`.
     pub fn trusts_cache(&self, cached_at: LayoutVersion) -> bool {
-        let recovery = Recovery {
-            forced: self.metadata_lost(),
-            ..Recovery::default()
-        };
+        let recovery = Recovery { forced: self.metadata_lost(), ..Recovery::default() };
         recovery.trusts_cache::<NodeRules>(cached_at)
     }
 

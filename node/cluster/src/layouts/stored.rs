@@ -72,14 +72,9 @@ pub(super) fn load(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSn
 pub(super) fn store_first(rows: &dyn Rows, peer: Peer) -> Result<LayoutSnapshot, LayoutsError> {
     enter_format_for(rows, peer.knowledge.newest_first())?;
     let contents = peer.knowledge.since(LayoutVersion::default());
-    let batch: Batch = contents
-        .map(|layout| (contents_key(layout.version), Change::Put(encode(layout))))
-        .collect();
+    let batch: Batch = contents.map(|layout| (contents_key(layout.version), Change::Put(encode(layout)))).collect();
     let written_at = rows.apply_within(batch, SpaceClass::Upkeep)?;
-    Ok(LayoutSnapshot {
-        written_at,
-        ..LayoutSnapshot::begin(peer)
-    })
+    Ok(LayoutSnapshot { written_at, ..LayoutSnapshot::begin(peer) })
 }
 
 fn scan_table(rows: &dyn Rows, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, RowsError> {

@@ -67,7 +67,5 @@ pub(crate) fn active_layouts(snapshot: &LayoutSnapshot) -> impl Iterator<Item = 
         view.lo.0..=view.hi.0
     });
     let active: BTreeSet<u64> = active.collect_tree();
-    active
-        .into_iter()
-        .filter_map(|version| knowledge.layout(LayoutVersion(version)))
+    active.into_iter().filter_map(|version| knowledge.layout(LayoutVersion(version)))
 }

@@ -45,10 +45,7 @@ fn micros(duration: Duration) -> u64 {
 }
 
 fn now(env: &Env) -> Now {
-    Now {
-        monotonic_us: micros(env.clock.monotonic()),
-        wall_us: env.clock.wall_us(),
-    }
+    Now { monotonic_us: micros(env.clock.monotonic()), wall_us: env.clock.wall_us() }
 }
 
 impl CheckedClock {
@@ -209,10 +206,7 @@ async fn keep_record(env: Env, clock: Weak<CheckedClock>, rows: Weak<dyn Rows>) 
         let state = (rows.durable_so_far(), env.clock.wall_us() / IDLE_PERIOD_US);
         // The grace period after a jump counts running time, of which a crash must not lose much.
         let has_jumped = matches!(clock.dates().trust, Trust::Jumped { .. } | Trust::StartedBehind { .. });
-        if let Some(record) = clock
-            .current_record()
-            .filter(|_| has_jumped || checked_at != Some(state))
-        {
+        if let Some(record) = clock.current_record().filter(|_| has_jumped || checked_at != Some(state)) {
             checked_at = (!has_jumped).then_some(state);
             if load(rows.as_ref()).is_none_or(|stored| record.supersedes(&stored))
                 && let Err(error) = store(rows.as_ref(), &record).await

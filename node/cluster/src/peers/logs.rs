@@ -84,13 +84,7 @@ impl PeerLogs {
         let duplicate_commit = match std::fs::read_to_string(&copy_file) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
             // The existence of the file proves the duplicate, whatever its content.
-            result => Some(
-                result
-                    .map_err(secret_file::io_error(&copy_file))?
-                    .trim()
-                    .parse()
-                    .unwrap_or(0),
-            ),
+            result => Some(result.map_err(secret_file::io_error(&copy_file))?.trim().parse().unwrap_or(0)),
         };
         let peers: Option<BTreeMap<PeerId, Position>> = text.lines().map(parse_line).collect();
         let malformed = || {
@@ -126,10 +120,7 @@ impl PeerLogs {
 
     /// The path and content of the record of a duplicate, if it has changed.
     pub fn take_unsaved_duplicate(&mut self) -> Option<(PathBuf, String)> {
-        let (file, commit) = (
-            self.file.as_ref()?,
-            self.duplicate_commit.filter(|_| self.is_duplicate_unsaved)?,
-        );
+        let (file, commit) = (self.file.as_ref()?, self.duplicate_commit.filter(|_| self.is_duplicate_unsaved)?);
         self.is_duplicate_unsaved = false;
         Some((file.with_file_name(COPY_FILE), format!("{commit}\n")))
     }
@@ -151,10 +142,7 @@ impl PeerLogs {
 
     /// Checks a greeting. Returns the commit that the sender is missing, or else records its position.
     pub fn check_greeting(&mut self, from: PeerId, greeting: &Greeting) -> Option<u64> {
-        let reported = Position {
-            incarnation: greeting.life,
-            commits: greeting.commits,
-        };
+        let reported = Position { incarnation: greeting.life, commits: greeting.commits };
         let recorded = self.position_of(from);
         let position = match updated_position(recorded, reported, greeting.opened_at) {
             Ok(position) => position,
@@ -176,10 +164,7 @@ pub fn parse_line(line: &str) -> Option<(PeerId, Position)> {
     let peer = words.next()?.parse().ok()?;
     let incarnation = u64::from_str_radix(words.next()?, 16).ok()?;
     let commits = words.next()?.parse().ok()?;
-    words
-        .next()
-        .is_none()
-        .then_some((peer, Position { incarnation, commits }))
+    words.next().is_none().then_some((peer, Position { incarnation, commits }))
 }
 
 /// Periodically persists changes, until the record is dropped.

@@ -58,10 +58,7 @@ impl Cause {
 impl Refusal {
     pub(super) fn new(cause: Cause, text: &str) -> Self {
         let text = text.into();
-        Refusal {
-            recorded_commits: BTreeMap::new(),
-            reason: Some(Reason { text, cause }),
-        }
+        Refusal { recorded_commits: BTreeMap::new(), reason: Some(Reason { text, cause }) }
     }
 
     /// The refusal of a node whose earlier incarnation found that a duplicate had reported this commit.
@@ -119,10 +116,7 @@ impl Refusal {
             false => (Cause::OlderCopy, older_copy_message(peer, missing)),
         };
         let text: Arc<str> = text.into();
-        self.reason = Some(Reason {
-            text: text.clone(),
-            cause,
-        });
+        self.reason = Some(Reason { text: text.clone(), cause });
         Some(text)
     }
 }

@@ -44,12 +44,7 @@ impl StoredReports {
         let file = sibling.with_file_name(FILE);
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let current = parse(&text).unwrap_or_default();
-        StoredReports {
-            on_disk: current.sealed.clone(),
-            saved: Some(current.clone()),
-            current,
-            file: Some(file),
-        }
+        StoredReports { on_disk: current.sealed.clone(), saved: Some(current.clone()), current, file: Some(file) }
     }
 
     /// The last [adoption](trellis_spec::layout::Forced::adoption) that this node has applied, or zero.
@@ -78,16 +73,11 @@ impl StoredReports {
 
     /// Whether a later start may find a sealed report of this incarnation.
     pub(super) fn may_be_sealed(&self, peer: PeerId, incarnation: u64) -> bool {
-        [&self.current.sealed, &self.on_disk]
-            .iter()
-            .any(|reports| reports.contains_key(&(peer, incarnation)))
+        [&self.current.sealed, &self.on_disk].iter().any(|reports| reports.contains_key(&(peer, incarnation)))
     }
 
     fn start_save(&mut self) -> Option<(PathBuf, Contents)> {
-        let file = self
-            .file
-            .clone()
-            .filter(|_| self.saved.as_ref() != Some(&self.current))?;
+        let file = self.file.clone().filter(|_| self.saved.as_ref() != Some(&self.current))?;
         self.saved = None;
         self.on_disk.extend(&self.current.sealed);
         Some((file, self.current.clone()))
@@ -105,10 +95,7 @@ pub(super) async fn save(logs: &Mutex<PeerLogs>) {
             let reports = &mut logs.lock().reports;
             (reports.on_disk, reports.saved) = (contents.sealed.clone(), Some(contents));
         }
-        written => tracing::warn!(
-            ?written,
-            "cannot persist the positions that this node has reported; retrying"
-        ),
+        written => tracing::warn!(?written, "cannot persist the positions that this node has reported; retrying"),
     }
 }
 

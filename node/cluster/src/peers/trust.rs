@@ -148,21 +148,12 @@ impl TrustState {
 
 impl PeerTrust {
     fn begin(env: Env, start: IncarnationState, incarnation: u64, limits: &Limits) -> Arc<Self> {
-        let IncarnationState {
-            opened_at,
-            peers,
-            peer_logs,
-        } = start;
+        let IncarnationState { opened_at, peers, peer_logs } = start;
         let refusal = acceptance::recorded_refusal(&peer_logs.lock());
         if let Some(explanation) = refusal.explanation() {
             tracing::error!("{explanation}");
         }
-        let mut state = TrustState {
-            incarnation,
-            opened_at,
-            refusal,
-            ..TrustState::default()
-        };
+        let mut state = TrustState { incarnation, opened_at, refusal, ..TrustState::default() };
         let skew_max_us = limits.clock_skew_max_ms.saturating_mul(1000);
         let clock = CheckedClock::new(env.clone(), skew_max_us, peers.clone());
         state.depend_on(vec![peers]);
@@ -305,9 +296,7 @@ impl PeerTrust {
         let greeting_reply = GreetingReply {
             missing,
             wall_us: self.observe_clock(),
-            is_serving: self
-                .last_served
-                .was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic()),
+            is_serving: self.last_served.was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic()),
         };
         Some(message_of(&greeting_reply))
     }
@@ -320,10 +309,8 @@ impl PeerTrust {
         // This background call must not keep the network alive.
         drop(network);
         let result = self.env.timeout(REPLY_TIMEOUT, pending_reply).await;
-        let greeting_reply: Option<GreetingReply> = result
-            .ok()
-            .and_then(Result::ok)
-            .and_then(|reply| decode(&reply.head).ok());
+        let greeting_reply: Option<GreetingReply> =
+            result.ok().and_then(Result::ok).and_then(|reply| decode(&reply.head).ok());
         let wall_us = greeting_reply.as_ref().map(|greeting_reply| greeting_reply.wall_us);
         self.clock.on_reply(peer, sent_at, wall_us);
         // A peer with a wrong clock is greeted again soon, so that this node notices a correction even if the peer
@@ -331,10 +318,7 @@ impl PeerTrust {
         if wall_us.is_some_and(|wall_us| wall_us.abs_diff(self.env.clock.wall_us()) > self.skew_max_us) {
             self.greet_soon(peer);
         }
-        if greeting_reply
-            .as_ref()
-            .is_some_and(|greeting_reply| greeting_reply.is_serving)
-        {
+        if greeting_reply.as_ref().is_some_and(|greeting_reply| greeting_reply.is_serving) {
             self.last_peer_served.set(self.env.clock.monotonic());
         }
         match greeting_reply?.missing {

@@ -70,9 +70,7 @@ impl Replica {
         match self.admit(context) {
             Ok(admitted) => {
                 let _slot = self.block_queue.acquire(false).await?;
-                Ok(self
-                    .block_reply(admitted.partition(), name, self.fetch_timed(name).await)
-                    .await)
+                Ok(self.block_reply(admitted.partition(), name, self.fetch_timed(name).await).await)
             }
             // A former owner keeps its blocks until the new ones are synced, and their hashes make it a safe source.
             Err(rejection) if rejection.is_not_owner() => {
@@ -100,9 +98,7 @@ impl Replica {
             return Ok((CallReply::Block, data));
         }
         let _slot = self.block_queue.acquire(false).await?;
-        Ok(self
-            .block_reply(partition, name, self.block_store.fetch_within(name, within).await)
-            .await)
+        Ok(self.block_reply(partition, name, self.block_store.fetch_within(name, within).await).await)
     }
 
     /// Whether recent block reads were as slow as those of a hard disk, on which concurrent reads only add seeks.

@@ -28,20 +28,13 @@ pub(crate) enum ChangesRequest {
     /// Not sent. It reserves variant 0, because the encoding depends on the order of the variants.
     Count,
     /// Requests `Option<Fingerprints>`, which is `None` if their digest is the expected one.
-    Fingerprints {
-        view: View,
-        newest: LayoutMark,
-        partitions: Vec<Partition>,
-        expected: Digest,
-    },
+    Fingerprints { view: View, newest: LayoutMark, partitions: Vec<Partition>, expected: Digest },
 }
 
 /// The digest of the encoding of a value.
 pub(crate) fn digest_of(value: &impl Serialize) -> Digest {
     let mut digest = Digest::default();
-    let hash = blake2b_simd::Params::new()
-        .hash_length(digest.0.len())
-        .hash(&encode(value));
+    let hash = blake2b_simd::Params::new().hash_length(digest.0.len()).hash(&encode(value));
     digest.0.copy_from_slice(hash.as_bytes());
     digest
 }
@@ -51,17 +44,9 @@ impl Replica {
     pub(super) async fn serve_changes(&self, message: &Message) -> Option<Message> {
         Some(match untagged::<ChangesRequest>(CHANGES, message)? {
             ChangesRequest::Count => return None,
-            ChangesRequest::Fingerprints {
-                view,
-                newest,
-                partitions,
-                expected,
-            } => {
+            ChangesRequest::Fingerprints { view, newest, partitions, expected } => {
                 let fingerprints = self.fingerprints(view, newest, &partitions).await;
-                tagged(
-                    CHANGES,
-                    &Some(fingerprints).filter(|local| digest_of(local) != expected),
-                )
+                tagged(CHANGES, &Some(fingerprints).filter(|local| digest_of(local) != expected))
             }
         })
     }
@@ -74,11 +59,7 @@ impl Replica {
             for partition in step {
                 let context = RequestContext::of_sync(*partition, view, newest);
                 let fingerprint_and_position = self.read(|| self.fingerprint(context)).await;
-                position = position.max(
-                    fingerprint_and_position
-                        .map(|(_, written_at)| written_at)
-                        .unwrap_or_default(),
-                );
+                position = position.max(fingerprint_and_position.map(|(_, written_at)| written_at).unwrap_or_default());
                 fingerprints.push(fingerprint_and_position.map(|(fingerprint, _)| fingerprint));
             }
             self.sleep(BETWEEN_STEPS).await;
@@ -92,9 +73,7 @@ impl Replica {
     /// The fingerprint of a partition, and the log position that it depends on. Errors are left to the full comparison,
     /// which reports them.
     fn fingerprint(&self, context: RequestContext) -> Option<(Digest, Position)> {
-        let tree = Digests { replica: self }
-            .cached_tree_of_rows(context, DigestScope::ALL_ROWS)
-            .ok()??;
+        let tree = Digests { replica: self }.cached_tree_of_rows(context, DigestScope::ALL_ROWS).ok()??;
         let items = self.items().item_vector(context).ok()??;
         let fingerprint = digest_of(&(tree.value.root(), items.value));
         Some((fingerprint, tree.written_at.max(items.written_at)))

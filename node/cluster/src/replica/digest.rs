@@ -35,9 +35,7 @@ use crate::common::running_total::ScanProgress;
 pub(crate) const BETWEEN_STEPS: Duration = Duration::from_millis(1);
 
 /// The scope that covers only the references of a partition of blocks, and so needs no check of its files.
-pub(crate) const REFERENCES_ONLY: DigestScope = DigestScope::Values {
-    tombstones_since_us: u64::MAX,
-};
+pub(crate) const REFERENCES_ONLY: DigestScope = DigestScope::Values { tombstones_since_us: u64::MAX };
 
 /// Computes and serves the digest trees of a replica's partitions.
 pub struct Digests<'a> {
@@ -49,10 +47,7 @@ impl Digests<'_> {
     pub async fn digest(&self, context: RequestContext, scope: DigestScope) -> Result<CallReply, ReplicaError> {
         let tree = self.tree(context, scope).await?;
         // Read the watermark after the rows, so that it covers the tombstones that were purged from them.
-        let watermark = self
-            .replica
-            .cells()
-            .watermark(PartitionEpoch::of(&self.replica.admit(context)?))?;
+        let watermark = self.replica.cells().watermark(PartitionEpoch::of(&self.replica.admit(context)?))?;
         self.replica.durable(watermark.written_at).await?;
         Ok(CallReply::Digest {
             root: self.replica.repairs().sent_trees.insert(context.partition, tree),
@@ -65,9 +60,7 @@ impl Digests<'_> {
         self.replica.admit(context)?;
         // The tree's content was already durable when its root was reported.
         self.replica.durable(Position::default()).await?;
-        Ok(CallReply::Leaves(
-            self.replica.repairs().sent_trees.get(context.partition, root),
-        ))
+        Ok(CallReply::Leaves(self.replica.repairs().sent_trees.get(context.partition, root)))
     }
 
     /// The tree of a partition under a view.
@@ -82,10 +75,7 @@ impl Digests<'_> {
             return Ok(references.tree);
         }
         // Check the blocks after the references, so that every block in the tree is either present or reported missing.
-        let missing = self
-            .missing_blocks(context.partition, &references)
-            .await?
-            .ok_or(ReplicaError::ScanRunning)?;
+        let missing = self.missing_blocks(context.partition, &references).await?.ok_or(ReplicaError::ScanRunning)?;
         self.replica.admit(context)?;
         let mut tree = references.tree;
         tree.salt_leaves(&missing, self.replica.layouts().now().peer.me);

@@ -55,36 +55,18 @@ impl RequestContext {
             newest: envelope.newest,
             fence: None,
             is_offer: false,
-            purpose: if envelope.call.needs_watermark() {
-                Purpose::Service
-            } else {
-                Purpose::Transfer
-            },
+            purpose: if envelope.call.needs_watermark() { Purpose::Service } else { Purpose::Transfer },
         }
     }
 
     /// The context of a read of rows, or of data that is derived from them, such as bucket usage.
     pub(crate) fn of_reader(partition: Partition, view: View, newest: LayoutMark) -> Self {
-        RequestContext {
-            partition,
-            view,
-            newest,
-            purpose: Purpose::Service,
-            fence: None,
-            is_offer: false,
-        }
+        RequestContext { partition, view, newest, purpose: Purpose::Service, fence: None, is_offer: false }
     }
 
     /// The context of this node's own sync.
     pub(crate) fn of_sync(partition: Partition, view: View, newest: LayoutMark) -> Self {
-        RequestContext {
-            partition,
-            view,
-            newest,
-            purpose: Purpose::Transfer,
-            fence: None,
-            is_offer: false,
-        }
+        RequestContext { partition, view, newest, purpose: Purpose::Transfer, fence: None, is_offer: false }
     }
 
     /// The context in which the replica stores a gate or a fence that the request carries.
@@ -284,12 +266,7 @@ impl Replica {
             ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_) => return,
         };
         if let Some(recorder) = self.recorder().filter(|recorder| recorder.is_traced(key)) {
-            recorder.record(&Record::Refused(RefusedStep {
-                partition,
-                key: key.to_vec(),
-                shown: input,
-                said: reason,
-            }));
+            recorder.record(&Record::Refused(RefusedStep { partition, key: key.to_vec(), shown: input, said: reason }));
         }
     }
 
@@ -334,11 +311,9 @@ impl Replica {
             ReplicaError::OtherLayouts => CallReply::Failed,
             // The peer retries later.
             ReplicaError::ScanRunning | ReplicaError::Declined | ReplicaError::Overloaded(_) => CallReply::Failed,
-            ReplicaError::Resharded(fence) => CallReply::Resharded {
-                bucket: fence.bucket,
-                shard: fence.shard,
-                version: fence.version,
-            },
+            ReplicaError::Resharded(fence) => {
+                CallReply::Resharded { bucket: fence.bucket, shard: fence.shard, version: fence.version }
+            }
             ReplicaError::Unstored(..) | ReplicaError::NoSpace => CallReply::Full,
             rejection @ (ReplicaError::Cells(_) | ReplicaError::Layouts(_) | ReplicaError::BlockStore(_))
                 if rejection.is_full() =>

@@ -138,8 +138,7 @@ impl Replica {
         drop((timer, slot));
         if error.is_some() || !verified.versions.is_empty() && verified.pieces.is_empty() {
             // This schedules the repair, as after a read that has failed.
-            self.block_reply(context.partition, name, error.map_or(Ok(None), Err))
-                .await;
+            self.block_reply(context.partition, name, error.map_or(Ok(None), Err)).await;
         }
         // A node that has left the partition meanwhile is no evidence.
         self.admit(context)?;

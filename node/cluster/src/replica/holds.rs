@@ -173,11 +173,7 @@ impl HeldKeys {
             let (mut state, _) = self.lock();
             change(&mut state);
             self.update_flags(&state);
-            let State {
-                holds,
-                reservations,
-                delayed,
-            } = &mut *state;
+            let State { holds, reservations, delayed } = &mut *state;
             let is_unblocked = |request: &mut DelayedRequest| match request.ticket {
                 Some(ticket) => holds.blocked_until::<NodeRules>(&request.key, ticket).is_none(),
                 None => (reservations.blocked_until::<NodeRules>(&request.key, request.ballot)).is_none(),
@@ -211,12 +207,7 @@ impl State {
     fn delay(&mut self, key: &[u8], ticket: Option<Ticket>, ballot: Stamp) -> oneshot::Receiver<()> {
         let (resume, resumed) = oneshot::channel();
         self.delayed.retain(|request| !request.resume.is_closed());
-        self.delayed.push(DelayedRequest {
-            key: key.to_vec(),
-            ticket,
-            ballot,
-            resume,
-        });
+        self.delayed.push(DelayedRequest { key: key.to_vec(), ticket, ballot, resume });
         resumed
     }
 }

@@ -150,11 +150,7 @@ impl Replica {
             block_queue: DiskQueue::new(env.clone(), blocks.disk_count(), block_deadline),
             block_store: BlockStore::new(env.clone(), layouts.clone(), rows.clone(), blocks),
             held_keys: HeldKeys::new(env.clone(), &limits),
-            reader: RowReader::new(
-                env.clone(),
-                rows.clone(),
-                Duration::from_millis(limits.request_deadline_ms),
-            ),
+            reader: RowReader::new(env.clone(), rows.clone(), Duration::from_millis(limits.request_deadline_ms)),
             env,
             layouts,
             cells: Cells::new(rows, Periods::of_age(limits.tombstone_age_us())).with_counters(has_counters),
@@ -191,10 +187,7 @@ impl Replica {
     /// Enables peer trust: the replica then serves only peers that trust this node.
     pub fn with_peer_trust(self, peer_trust: Arc<PeerTrust>) -> Self {
         peer_trust.clock().persist_in(&self.cells.rows);
-        Replica {
-            peer_trust: Some(peer_trust),
-            ..self
-        }
+        Replica { peer_trust: Some(peer_trust), ..self }
     }
 
     /// Sets the recorder that traces this replica and its node's coordinator.
@@ -208,18 +201,12 @@ impl Replica {
 
     /// Lets peers query this queue of events.
     pub fn with_events(self, events: Arc<Queue>) -> Self {
-        Replica {
-            events: Some(events),
-            ..self
-        }
+        Replica { events: Some(events), ..self }
     }
 
     /// Lets the replica report the state of the node's disks.
     pub fn with_disks(self, disks: DiskProbe) -> Self {
-        Replica {
-            disks: Some(disks),
-            ..self
-        }
+        Replica { disks: Some(disks), ..self }
     }
 
     /// The trace recorder, if tracing is enabled.
@@ -231,11 +218,7 @@ impl Replica {
     fn record_replacement(&self, PartitionEpoch { partition, entered }: PartitionEpoch, key: &[u8]) {
         if let Some(recorder) = self.recorder().filter(|recorder| recorder.is_traced(key)) {
             let key = key.to_vec();
-            recorder.record(&Record::Copied {
-                partition,
-                entered,
-                key,
-            });
+            recorder.record(&Record::Copied { partition, entered, key });
         }
     }
 
@@ -367,10 +350,7 @@ impl Replica {
         let header = header.as_deref();
         // The shard header carries the sender's version of the shard map. For a request about one row or key, the
         // replica's step checks it; for other requests, it is checked here.
-        let is_step = matches!(
-            call,
-            Call::Row { .. } | Call::Key { .. } | Call::Local(local::Request::Read { .. })
-        );
+        let is_step = matches!(call, Call::Row { .. } | Call::Key { .. } | Call::Local(local::Request::Read { .. }));
         if let Some(header) = header.filter(|_| !is_step) {
             context = match Box::pin(self.shards().enter_shard(context, header)).await {
                 Ok(context) => context,
@@ -393,12 +373,12 @@ impl Replica {
             Call::Key { key, gate, request } => {
                 Box::pin(self.versions().serve_key(context, header, &key, gate, &request)).await
             }
-            Call::ListCurrent(range) => Box::pin(self.versions().list_current(context, &range))
-                .await
-                .map(CallReply::Current),
-            Call::ListCurrentHeads(range) => Box::pin(self.versions().list_current(context, &range))
-                .await
-                .map(CallReply::CurrentHeads),
+            Call::ListCurrent(range) => {
+                Box::pin(self.versions().list_current(context, &range)).await.map(CallReply::Current)
+            }
+            Call::ListCurrentHeads(range) => {
+                Box::pin(self.versions().list_current(context, &range)).await.map(CallReply::CurrentHeads)
+            }
             Call::ListVersions { range, below } => {
                 Box::pin(self.versions().list_versions(context, &range, below)).await
             }
@@ -464,27 +444,14 @@ impl Replica {
     /// The state of the gate in the row `key`. The gate is open if there is no key or no such row.
     pub fn gate(&self, epoch: PartitionEpoch, key: Option<&[u8]>) -> Result<Versioned<GateState>, CellsError> {
         let Some(key) = key else {
-            return Ok(Versioned {
-                value: GateState::default(),
-                written_at: Position::default(),
-            });
+            return Ok(Versioned { value: GateState::default(), written_at: Position::default() });
         };
         let cell = self.cells.load(epoch, key, Fetch::Metadata)?;
         let ballot = cell.value.ballot();
-        let row = cell
-            .value
-            .accepted
-            .as_ref()
-            .and_then(|accepted| accepted.content.live());
+        let row = cell.value.accepted.as_ref().and_then(|accepted| accepted.content.live());
         let gate = row.and_then(Row::gate).copied();
-        let value = GateState {
-            gate: gate.unwrap_or(Gate::Open),
-            ballot,
-        };
-        Ok(Versioned {
-            value,
-            written_at: cell.written_at,
-        })
+        let value = GateState { gate: gate.unwrap_or(Gate::Open), ballot };
+        Ok(Versioned { value, written_at: cell.written_at })
     }
 
     /// Limits the number of rows or references that a peer requests for one page.

@@ -15,17 +15,13 @@ impl Replica {
     /// This node's partitions of rows.
     pub fn partitions_of_rows(&self) -> Vec<Partition> {
         let partitions = self.partitions().into_iter();
-        partitions
-            .filter(|partition| !self.is_block_partition(*partition))
-            .collect()
+        partitions.filter(|partition| !self.is_block_partition(*partition)).collect()
     }
 
     /// This node's partitions of blocks.
     pub(crate) fn partitions_of_blocks(&self) -> Vec<Partition> {
         let partitions = self.partitions().into_iter();
-        partitions
-            .filter(|partition| self.is_block_partition(*partition))
-            .collect()
+        partitions.filter(|partition| self.is_block_partition(*partition)).collect()
     }
 
     /// Whether a partition holds blocks rather than rows.

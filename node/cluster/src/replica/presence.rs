@@ -86,9 +86,7 @@ impl Replica {
         if partitions.is_empty() {
             return;
         }
-        let removals = partitions
-            .iter()
-            .map(|partition| (scan_key(*partition), Change::Remove));
+        let removals = partitions.iter().map(|partition| (scan_key(*partition), Change::Remove));
         if let Err(error) = self.cells().rows.apply_within(removals.collect(), SpaceClass::Upkeep) {
             tracing::warn!(%error, "cannot remove the stored results of checks of block files");
         }
@@ -186,13 +184,9 @@ impl Digests<'_> {
         if !is_resumed {
             self.start_scan(partition, references, &mut scan).await?;
         }
-        self.sample_listed_blocks(partition, references.count, &mut scan.progress)
-            .await?;
+        self.sample_listed_blocks(partition, references.count, &mut scan.progress).await?;
         let is_listed = scan.progress.listed.is_some();
-        let restored = scan
-            .progress
-            .restored
-            .map(|restored| (restored.changed, restored.totals));
+        let restored = scan.progress.restored.map(|restored| (restored.changed, restored.totals));
         let earlier = restored.or(scan.progress.listed.map(|listed| (listed.unlisted, listed.totals())));
         let extent = match earlier {
             Some((leaves, _)) => (!leaves.is_empty()).then_some(Extent::Leaves(leaves)),
@@ -254,9 +248,8 @@ impl Digests<'_> {
         let _lock = self.replica.scan_locks.step.lock().await;
         let _permit = self.replica.disk_permit().await;
         let started = clock.monotonic();
-        let (references, next) = block_store
-            .local_references(partition, progress.after, STEP_REFERENCES, extent)
-            .await?;
+        let (references, next) =
+            block_store.local_references(partition, progress.after, STEP_REFERENCES, extent).await?;
         progress.cost += clock.monotonic().saturating_sub(started);
         let mut last_block = progress.after.map(|(block, _)| block);
         for local in &references {
@@ -287,14 +280,8 @@ impl Digests<'_> {
         };
         let stored = decode::<StoredScan>(&row).ok().filter(is_valid);
         let mut restored = stored.map(|stored| RestoredScan {
-            changed: Leaf::all()
-                .filter(|leaf| stored.tree.leaf(*leaf) != references.leaf(*leaf))
-                .collect(),
-            totals: ScanTotals {
-                references: stored.references,
-                blocks: stored.blocks,
-                bytes: stored.bytes,
-            },
+            changed: Leaf::all().filter(|leaf| stored.tree.leaf(*leaf) != references.leaf(*leaf)).collect(),
+            totals: ScanTotals { references: stored.references, blocks: stored.blocks, bytes: stored.bytes },
             cost: stored.cost,
             age: Duration::from_micros(now_us - stored.started_us),
             validity: Duration::from_micros(stored.valid_until_us - now_us),
@@ -347,10 +334,7 @@ impl Digests<'_> {
         let (scans, rows) = (&self.replica.repairs().disk_scans, &self.replica.cells().rows);
         let mut tree = references.clone();
         tree.salt_leaves(missing, self.replica.layouts().now().peer.me);
-        let update = StoredUpdate {
-            root: tree.root(),
-            at: self.replica.env.clock.monotonic(),
-        };
+        let update = StoredUpdate { root: tree.root(), at: self.replica.env.clock.monotonic() };
         if !scans.start_update(partition, update) {
             return;
         }
@@ -376,19 +360,13 @@ impl Digests<'_> {
 
     /// Schedules a scan of all partitions of blocks, because a block of this one has disappeared.
     fn report_disappearance(&self, partition: Partition) {
-        tracing::warn!(
-            ?partition,
-            "a stored block has disappeared; comparing all block partitions"
-        );
+        tracing::warn!(?partition, "a stored block has disappeared; comparing all block partitions");
         self.replica.report_block_loss(&self.replica.partitions_of_blocks());
     }
 
     fn record_block_size(&self, partition: Partition, started: Count, (blocks, bytes): (u64, u64)) {
         let amount = Amount { rows: 0, blocks, bytes };
-        self.replica
-            .repairs()
-            .copies
-            .record_size(partition, Count { amount, ..started });
+        self.replica.repairs().copies.record_size(partition, Count { amount, ..started });
     }
 
     /// Spot-checks blocks that were present. If one has disappeared, a whole directory may have, so all block
@@ -423,10 +401,7 @@ impl Digests<'_> {
     /// The first block of a partition, if its data is missing. Read errors are left to anti-entropy repair.
     #[boxed]
     async fn first_without_data(&self, partition: Partition) -> Option<BlockName> {
-        let first = self
-            .replica
-            .block_store()
-            .local_references(partition, None, 1, &Extent::Everything);
+        let first = self.replica.block_store().local_references(partition, None, 1, &Extent::Everything);
         let (references, _) = first.await.ok()?;
         let without_data = references.iter().find(|local| local.bytes().is_none());
         without_data.map(|local| local.reference.block)

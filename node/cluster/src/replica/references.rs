@@ -44,10 +44,7 @@ impl Replica {
             result => result?,
         };
         let references = references.into_iter().map(LocalReference::into_pulled).collect();
-        Ok(CallReply::References {
-            found: references,
-            next,
-        })
+        Ok(CallReply::References { found: references, next })
     }
 
     /// At most `limit` references of an extent that follow `after`, and the position at which to continue. Each
@@ -66,10 +63,7 @@ impl Replica {
             let step_limit = step.min(limit - references.len());
             let started = self.env.clock.monotonic();
             let permit = self.repairs.disk_share.immediate_permit(&self.env);
-            let (page, next) = self
-                .block_store
-                .local_references(partition, after, step_limit, extent)
-                .await?;
+            let (page, next) = self.block_store.local_references(partition, after, step_limit, extent).await?;
             drop(permit);
             references.extend(page);
             after = next;

@@ -65,10 +65,7 @@ impl StoreFrom {
     async fn fetch(&self, replica: &Arc<Replica>, name: BlockName) -> Option<Block> {
         let network = replica.network.get()?.upgrade()?;
         let calls = Calls::new(replica.env.clone(), &replica.limits, replica.clone(), network.clone());
-        let envelope = Envelope {
-            call: Call::FetchBlock(name),
-            ..self.envelope.clone()
-        };
+        let envelope = Envelope { call: Call::FetchBlock(name), ..self.envelope.clone() };
         let (head, body) = (encode(&envelope), Bytes::new());
         let call = network.call(calls.peer_of(self.source)?, Lane::Bulk, Message { head, body });
         let timeout = Duration::from_millis(replica.limits.block_deadline_ms);

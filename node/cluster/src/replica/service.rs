@@ -68,20 +68,14 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, message: Message) -> M
         Some((&SHARES, request)) => match decode(request) {
             Ok(call) => {
                 let (reply, body) = replica.serve_share_call(call, message.body).await;
-                Message {
-                    body,
-                    ..message_of(&reply)
-                }
+                Message { body, ..message_of(&reply) }
             }
             Err(error) => reject_malformed(from, &error),
         },
         Some((&HANDOVER, request)) => match decode(request) {
             Ok(call) => {
                 let (reply, body) = replica.serve_handover(call, message.body).await;
-                Message {
-                    body,
-                    ..message_of(&reply)
-                }
+                Message { body, ..message_of(&reply) }
             }
             Err(error) => reject_malformed(from, &error),
         },
@@ -110,9 +104,7 @@ async fn serve_peer(replica: &Arc<Replica>, from: PeerId, message: Message) -> M
                 Ok(decoded) => decoded,
                 Err(error) => return reject_malformed(from, &error),
             };
-            let (reply, body) = replica
-                .serve_holding(call, Payload::Received(message.body), holder)
-                .await;
+            let (reply, body) = replica.serve_holding(call, Payload::Received(message.body), holder).await;
             let head = encode(&reply);
             Message { head, body }
         }

@@ -44,11 +44,7 @@ pub(crate) enum ShareRequest {
     /// Returns the file of a fragment.
     FetchFile(Fragment),
     /// Returns a range of a fragment.
-    FetchRange {
-        block_bytes: u32,
-        fragment: Fragment,
-        within: Range<u32>,
-    },
+    FetchRange { block_bytes: u32, fragment: Fragment, within: Range<u32> },
     /// Returns the [`BlockState`](crate::blocks::block_store::BlockState).
     Inspect,
     /// Persists the share for these references, and returns the hashes of all fragments.
@@ -132,9 +128,7 @@ impl Replica {
             admit()?;
             self.durable(Position::default()).await?;
             let timeout = Duration::from_millis(self.limits.block_deadline_ms) * CHANGE_TIMEOUTS;
-            Ok::<_, ReplicaError>(AdmittedChange {
-                _disk: self.disk_permit_within(timeout).await,
-            })
+            Ok::<_, ReplicaError>(AdmittedChange { _disk: self.disk_permit_within(timeout).await })
         };
         let result = match call.request {
             ShareRequest::FetchFile(fragment) => {
@@ -144,11 +138,7 @@ impl Replica {
                 let file = store.fetch_fragment(name, fragment).await;
                 return Ok(self.block_reply(call.partition, name, file).await);
             }
-            ShareRequest::FetchRange {
-                block_bytes,
-                fragment,
-                within,
-            } => {
+            ShareRequest::FetchRange { block_bytes, fragment, within } => {
                 admit_read()?;
                 // Most of a coded download arrives this way. A larger range would occupy this thread for too long.
                 if within.len() <= self.limits.small_block_bytes()
@@ -175,10 +165,7 @@ impl Replica {
             }
             ShareRequest::Trim(Trim { listed, settings }) => {
                 let admitted = admit_change.await?;
-                store
-                    .trim(&admitted, name, call.view, listed, settings)
-                    .await?
-                    .then(Bytes::new)
+                store.trim(&admitted, name, call.view, listed, settings).await?.then(Bytes::new)
             }
             ShareRequest::Undo => {
                 let admitted = admit_change.await?;
@@ -205,8 +192,6 @@ impl Replica {
                 Some(Bytes::new())
             }
         };
-        result
-            .map(|body| (CallReply::Stored, body))
-            .ok_or(ReplicaError::Declined)
+        result.map(|body| (CallReply::Stored, body)).ok_or(ReplicaError::Declined)
     }
 }

@@ -46,12 +46,7 @@ pub(super) struct Responses {
 impl<'a> ShardClient<'a> {
     pub fn new(coordinator: &'a Coordinator, map: &'a ShardMap) -> Self {
         let (fences, forced) = (&[], coordinator.recovery.now().forced);
-        ShardClient {
-            coordinator,
-            map,
-            fences,
-            forced,
-        }
+        ShardClient { coordinator, map, fences, forced }
     }
 
     /// A client that addresses shards under their *frozen* fences, which reject all clients, during a rebuild of the
@@ -86,12 +81,7 @@ impl<'a> ShardClient<'a> {
     /// The size of a shard's rows. It is the median, because a replica may be missing rows or still have departed ones.
     pub async fn size(self, shard: ShardId) -> Result<u64, ClusterError> {
         let mut sizes = Vec::new();
-        for response in self
-            .send(shard, None, Request::Size(shard))
-            .await?
-            .by_node
-            .into_values()
-        {
+        for response in self.send(shard, None, Request::Size(shard)).await?.by_node.into_values() {
             if let Response::Size(size) = response {
                 sizes.push(size);
             }
@@ -119,11 +109,7 @@ impl<'a> ShardClient<'a> {
         replicas.sort_by(|(_, left), (_, right)| right.cmp(left));
         let place = coordinator.place_shard(shard, Spread::Majorities);
         for (node, _) in replicas {
-            let request = Request::Cut {
-                shard,
-                keys: self.map.span(index),
-                upper_permille,
-            };
+            let request = Request::Cut { shard, keys: self.map.span(index), upper_permille };
             let call = coordinator.call_member(&place, node, Lane::Bulk, Call::Move(request));
             let reply = tokio::select! {
                 biased;

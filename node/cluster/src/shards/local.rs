@@ -51,7 +51,5 @@ pub fn requested_moves(coordinator: &Coordinator) -> Changes {
 /// The epochs of the rows that this node serves.
 pub(crate) fn epochs(coordinator: &Coordinator) -> Vec<PartitionEpoch> {
     let partitions = coordinator.replica.partitions_of_rows().into_iter();
-    partitions
-        .filter_map(|partition| coordinator.replica.epoch(partition))
-        .collect()
+    partitions.filter_map(|partition| coordinator.replica.epoch(partition)).collect()
 }

@@ -67,9 +67,7 @@ fn new_shard(bucket: BucketId, era: u64, keys: &KeySpan) -> ShardId {
 fn before_forces(coordinator: &Coordinator) -> Option<Stamp> {
     let (snapshot, reconciled) = (coordinator.layouts().now(), coordinator.recovery.now().reconciled);
     let layouts = snapshot.peer.knowledge.newest_first();
-    let first = layouts
-        .filter(|layout| layout.forced.is_some() && layout.version > reconciled)
-        .last()?;
+    let first = layouts.filter(|layout| layout.forced.is_some() && layout.version > reconciled).last()?;
     let decided_ms = snapshot.dates(first.version).decided_ms?;
     let earliest_ms = decided_ms.saturating_sub(coordinator.limits.clock_skew_max_ms);
     Some(Stamp::new(earliest_ms.saturating_mul(1000), 0))

@@ -45,10 +45,7 @@ impl Survey {
         let partitions: Vec<Partition> = newest.into_iter().flat_map(Layout::row_partitions).collect();
         let progress = &coordinator.replica.repairs().recovery;
         progress.begin(RecoveryStage::Survey, partitions.len());
-        let reads: Vec<_> = partitions
-            .into_iter()
-            .map(|partition| read_partition(coordinator, partition))
-            .collect();
+        let reads: Vec<_> = partitions.into_iter().map(|partition| read_partition(coordinator, partition)).collect();
         let mut reads = stream::iter(reads).buffer_unordered(CONCURRENT_PARTITIONS);
         let mut survey = Survey::default();
         while let Some(rows) = reads.next().await {
@@ -100,12 +97,7 @@ async fn read_partition(
     while let Some(from) = next.take() {
         let place = coordinator.place_of(partition, Spread::Majorities);
         let members = place.sets.members();
-        let scan = Call::Scan {
-            from: from.clone(),
-            to: END_KEY.to_vec(),
-            limit,
-            gate: None,
-        };
+        let scan = Call::Scan { from: from.clone(), to: END_KEY.to_vec(), limit, gate: None };
         let requests: Vec<_> = members.iter().map(|node| (*node, scan.clone())).collect();
         let page_in = |response| {
             let CallReply::Scanned(page) = response else {
@@ -117,10 +109,7 @@ async fn read_partition(
             |pages: &Replies<Scanned<RowKey, Row>>| place.sets.has_quorum(|node| pages.contains_key(&node));
         let is_complete = |pages: &Replies<Scanned<RowKey, Row>>| {
             let absent = coordinator.replica.unreachable(|node| members.contains(&node));
-            has_quorum(pages)
-                && members
-                    .iter()
-                    .all(|node| pages.contains_key(node) || absent.contains(node))
+            has_quorum(pages) && members.iter().all(|node| pages.contains_key(node) || absent.contains(node))
         };
         let polled = coordinator.poll(&place, Lane::Bulk, requests.into_iter(), timeout, page_in, is_complete);
         let pages = polled.await;
@@ -136,11 +125,7 @@ async fn read_partition(
         }
         // The local rows are read directly, because this replica returns no page until its peers trust it. An error is
         // ignored, because a corrupt row is repaired from the other replicas.
-        if let Ok(local_rows) = coordinator
-            .replica
-            .rows()
-            .scan_local(partition, &from, END_KEY, usize::MAX)
-        {
+        if let Ok(local_rows) = coordinator.replica.rows().scan_local(partition, &from, END_KEY, usize::MAX) {
             rows.extend(scanned_rows(local_rows.cells));
             bounds.extend(local_rows.bound);
         }

@@ -107,12 +107,7 @@ impl ShardClient<'_> {
                 self.coordinator.throttle_steps(1).await;
             }
         }
-        Ok(Usage {
-            objects: usage.objects,
-            bytes: usage.bytes,
-            uploads: usage.uploads,
-            is_exact: false,
-        })
+        Ok(Usage { objects: usage.objects, bytes: usage.bytes, uploads: usage.uploads, is_exact: false })
     }
 
     /// The lowest of these keys for which any responding replica of a shard has a row.
@@ -123,11 +118,7 @@ impl ShardClient<'_> {
             let (from, to) = row_range(table, shard, keys);
             if from < to {
                 let (_, pages) = self.pull(shard, from, to).await?;
-                lowest_keys.extend(
-                    pages
-                        .values()
-                        .filter_map(|page| Some(object_key_of(&page.rows.first()?.0))),
-                );
+                lowest_keys.extend(pages.values().filter_map(|page| Some(object_key_of(&page.rows.first()?.0))));
             }
         }
         Ok(lowest_keys.into_iter().min())
@@ -275,9 +266,7 @@ impl ShardClient<'_> {
         if !complete.is_empty() {
             let offer_result = self.offer(moving, complete).await?.into_iter();
             missing.extend(
-                offer_result
-                    .filter(|offer_result| !offer_result.is_copied)
-                    .map(|offer_result| offer_result.row),
+                offer_result.filter(|offer_result| !offer_result.is_copied).map(|offer_result| offer_result.row),
             );
         }
         self.coordinator.throttle_steps(1).await;

@@ -53,10 +53,7 @@ impl TraceFiles {
         let mut parts = PartWriter::open(recorder.clone(), settings)?;
         let write = move || while parts.write_some() {};
         let thread = std::thread::Builder::new().name("trace".to_owned()).spawn(write)?;
-        Ok(TraceFiles {
-            recorder,
-            thread: Some(thread),
-        })
+        Ok(TraceFiles { recorder, thread: Some(thread) })
     }
 
     /// The recorder whose records are written.
@@ -117,15 +114,8 @@ impl PartWriter {
 
     /// Waits for records and writes them. Returns whether more can follow.
     pub fn write_some(&mut self) -> bool {
-        let (timeout, spare) = (
-            Duration::from_millis(WRITE_INTERVAL_MS),
-            std::mem::take(&mut self.spare),
-        );
-        let Drained {
-            mut frames,
-            lost,
-            is_last,
-        } = self.recorder.queue.take_after(timeout, spare);
+        let (timeout, spare) = (Duration::from_millis(WRITE_INTERVAL_MS), std::mem::take(&mut self.spare));
+        let Drained { mut frames, lost, is_last } = self.recorder.queue.take_after(timeout, spare);
         let recorded = frames.len();
         if lost > 0 {
             frames = self.recorder.append_preamble(frames, lost);
@@ -176,11 +166,7 @@ impl PartWriter {
         }
         let path = self.directory.join(name(self.recorder.node(), self.next_number));
         // Only the owner may read the file, because it contains object names and metadata.
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&path)?;
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         if let Err(error) = file.write_all(&header) {
             // The next attempt uses the same name.
             std::fs::remove_file(path)?;

@@ -37,11 +37,7 @@ pub(super) struct Drained {
 impl Queue {
     /// Creates a queue that drops frames while more than `max_bytes` are buffered.
     pub(super) fn new(max_bytes: usize) -> Self {
-        Queue {
-            max_bytes,
-            buffer: Mutex::default(),
-            wakeup: Condvar::new(),
-        }
+        Queue { max_bytes, buffer: Mutex::default(), wakeup: Condvar::new() }
     }
 
     /// Whether a record would be accepted. If the buffer is full, the record is counted as lost, and need not be
@@ -76,9 +72,7 @@ impl Queue {
     /// becomes the new buffer.
     pub(super) fn take_after(&self, timeout: Duration, spare: Vec<u8>) -> Drained {
         let is_below_threshold = |buffer: &mut Buffer| buffer.frames.len() < WAKE_BYTES && !buffer.is_ended;
-        let mut buffer = self
-            .wakeup
-            .wait_timeout_while(self.buffer(), timeout, is_below_threshold);
+        let mut buffer = self.wakeup.wait_timeout_while(self.buffer(), timeout, is_below_threshold);
         drain(&mut buffer, spare)
     }
 

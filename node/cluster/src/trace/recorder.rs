@@ -55,11 +55,7 @@ impl Recorder {
 
     /// The header of a part's file.
     pub fn file_header(&self, part: u32) -> Vec<u8> {
-        let opened = Opened {
-            node: self.node,
-            life: self.incarnation,
-            part,
-        };
+        let opened = Opened { node: self.node, life: self.incarnation, part };
         frame(MAGIC.to_vec(), &Record::Opened(opened))
     }
 

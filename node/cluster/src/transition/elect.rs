@@ -65,10 +65,7 @@ type ElectorReply = (u32, NodeId, Option<LayoutResponse>);
 pub async fn elect(coordinator: &Coordinator, next: Layout) -> Result<ElectionResult, ElectError> {
     // Learns newer layouts first, instead of by losing the election. The timeout is short because some nodes may be
     // down.
-    let _ = coordinator
-        .env
-        .timeout(EXCHANGE_TIMEOUT, coordinator.calls.exchange_with_all())
-        .await;
+    let _ = coordinator.env.timeout(EXCHANGE_TIMEOUT, coordinator.calls.exchange_with_all()).await;
     let snapshot = coordinator.layouts().now();
     if let Some(fenced) = snapshot.fenced() {
         return Err(ElectError::Fenced(fenced));
@@ -143,9 +140,7 @@ pub(super) async fn run_election(
 
 pub(super) async fn store_elected(coordinator: &Coordinator, elected: &Layout) -> Result<(), ElectError> {
     let decided_ms = Some(coordinator.env.clock.wall_us() / 1000);
-    coordinator
-        .layouts()
-        .learn(std::slice::from_ref(elected), |_| decided_ms)?;
+    coordinator.layouts().learn(std::slice::from_ref(elected), |_| decided_ms)?;
     coordinator.layouts().durable().await?;
     Ok(())
 }
@@ -167,16 +162,9 @@ async fn campaign(
     next: &Layout,
 ) -> Result<Option<Layout>, ElectError> {
     let voters = electors::<NodeRules>(newest).members();
-    let mut deadline = coordinator
-        .env
-        .clock
-        .sleep(Duration::from_millis(coordinator.limits.request_deadline_ms));
-    let straggler_timer = || {
-        coordinator
-            .env
-            .clock
-            .sleep(Duration::from_millis(coordinator.limits.straggler_timeout_ms) * 2)
-    };
+    let mut deadline = coordinator.env.clock.sleep(Duration::from_millis(coordinator.limits.request_deadline_ms));
+    let straggler_timer =
+        || coordinator.env.clock.sleep(Duration::from_millis(coordinator.limits.straggler_timeout_ms) * 2);
     let mut straggler_timeout = straggler_timer();
     let mut calls: FuturesUnordered<Boxed<'_, ElectorReply>> = FuturesUnordered::new();
     let mut retries = Retries::new(coordinator.env.clock.monotonic());

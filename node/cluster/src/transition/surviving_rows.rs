@@ -61,11 +61,7 @@ pub async fn scan_surviving_rows(
     let (mut surviving, mut has_reply) = (SurvivingRows::default(), false);
     if nodes.contains(&coordinator.me()) {
         // The local rows are read directly, because no peer may be left to accept this incarnation.
-        let local_rows = coordinator
-            .replica
-            .rows()
-            .scan_local(partition, from, to, PAGE_ROWS as usize)
-            .ok()?;
+        let local_rows = coordinator.replica.rows().scan_local(partition, from, to, PAGE_ROWS as usize).ok()?;
         surviving.add(scanned_rows(local_rows.cells), local_rows.bound);
         has_reply = true;
     }
@@ -84,9 +80,7 @@ pub async fn scan_surviving_rows(
     let place = coordinator.place_of(partition, Spread::Majorities);
     let (requests, node_count) = (others.iter().copied().map(request), others.len());
     let replies = coordinator
-        .poll(&place, Lane::Bulk, requests, PAGE_TIMEOUT, scanned, |replies| {
-            replies.len() == node_count
-        })
+        .poll(&place, Lane::Bulk, requests, PAGE_TIMEOUT, scanned, |replies| replies.len() == node_count)
         .await;
     has_reply |= !replies.is_empty();
     for scanned in replies.into_values() {

@@ -13,16 +13,8 @@ const RATE: u64 = 250_000;
 
 /// A limit that applies only during one period.
 fn limit_during(from: &str, to: &str, utc_offset: Option<&str>) -> BandwidthLimit {
-    let period = BandwidthPeriod {
-        from: from.to_owned(),
-        to: to.to_owned(),
-        bytes_per_s: Some(RATE),
-    };
-    BandwidthLimit {
-        bytes_per_s: None,
-        schedule: vec![period],
-        utc_offset: utc_offset.map(str::to_owned),
-    }
+    let period = BandwidthPeriod { from: from.to_owned(), to: to.to_owned(), bytes_per_s: Some(RATE) };
+    BandwidthLimit { bytes_per_s: None, schedule: vec![period], utc_offset: utc_offset.map(str::to_owned) }
 }
 
 #[test]
@@ -38,9 +30,7 @@ fn schedule_uses_its_offset_and_can_span_midnight() {
     ] {
         let limit = limit_during(from, to, Some(offset));
         assert_eq!(limit.check(), Ok(()));
-        let limited: Vec<u64> = (0..24)
-            .filter(|hour| limit.at((480 + hour) * 3_600_000_000).is_some())
-            .collect();
+        let limited: Vec<u64> = (0..24).filter(|hour| limit.at((480 + hour) * 3_600_000_000).is_some()).collect();
         assert_eq!(limited, utc_hours, "{limit:?}");
     }
 }
@@ -55,16 +45,10 @@ fn invalid_limits_are_rejected() {
         let checked = limit_during("07:00", "10:00", Some(offset)).check();
         assert_eq!(checked, Err(InvalidLimit::Offset(offset.to_owned())));
     }
-    assert_eq!(
-        limit_during("07:00", "10:00", None).check(),
-        Err(InvalidLimit::NoOffset)
-    );
+    assert_eq!(limit_during("07:00", "10:00", None).check(), Err(InvalidLimit::NoOffset));
     let empty = limit_during("07:00", "07:00", Some("+00:00"));
     assert!(matches!(empty.check(), Err(InvalidLimit::EmptyPeriod(_))));
-    let zero = BandwidthLimit {
-        bytes_per_s: Some(0),
-        ..empty
-    };
+    let zero = BandwidthLimit { bytes_per_s: Some(0), ..empty };
     assert_eq!(zero.check(), Err(InvalidLimit::Rate(0)));
 }
 
@@ -87,8 +71,5 @@ fn throughput_covers_the_last_twenty_seconds() {
         samples.record(Duration::from_secs(second), BTreeMap::from([(NodeId(1), traffic)]));
     }
     let (_, link) = samples.throughput()[0];
-    assert_eq!(
-        (link.sent_bytes_per_s, link.sent_bytes, link.received_bytes_per_s),
-        (500, 51_000, 0)
-    );
+    assert_eq!((link.sent_bytes_per_s, link.sent_bytes, link.received_bytes_per_s), (500, 51_000, 0));
 }

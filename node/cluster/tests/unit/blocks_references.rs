@@ -55,11 +55,9 @@ fn incremental_digest_matches_a_full_scan_of_the_references() {
                 match simulation.draw(999) {
                     0..600 => _ = references.refer(PARTITION, &reference, SpaceClass::New).unwrap(),
                     600..900 => _ = references.remove(PARTITION, &reference, None).unwrap(),
-                    900..995 => assert_ne!(
-                        references.advance_scan(PARTITION).unwrap(),
-                        ScanProgress::Mismatch,
-                        "seed {seed}"
-                    ),
+                    900..995 => {
+                        assert_ne!(references.advance_scan(PARTITION).unwrap(), ScanProgress::Mismatch, "seed {seed}")
+                    }
                     _ => references = open(),
                 }
                 if let Some(running) = references.sum(PARTITION) {
@@ -80,9 +78,7 @@ fn rescan_detects_a_lost_reference() {
         let rows = Arc::new(MemoryRows::open(&disk, env, Flush::ByHand).unwrap().0);
         let references = References::new(rows.clone());
         for block in 0..3 {
-            references
-                .refer(PARTITION, &reference(block, 0), SpaceClass::New)
-                .unwrap();
+            references.refer(PARTITION, &reference(block, 0), SpaceClass::New).unwrap();
         }
         assert_eq!(references.advance_scan(PARTITION).unwrap(), ScanProgress::Finished);
         let lost = vec![(reference_key(PARTITION, &reference(1, 0)), Change::Remove)];

@@ -122,10 +122,8 @@ fn layouts() -> Vec<Layout> {
     let mut layouts = vec![initial((0..4).map(member).collect(), 3, 8).unwrap()];
     for first in 1..3 {
         let last = layouts.last().unwrap();
-        let requirements = LayoutRequirements {
-            members: (first..first + 4).map(member).collect(),
-            ..last.requirements()
-        };
+        let requirements =
+            LayoutRequirements { members: (first..first + 4).map(member).collect(), ..last.requirements() };
         layouts.push(successor(last, requirements, Default::default()).unwrap());
     }
     layouts

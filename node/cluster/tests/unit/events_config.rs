@@ -4,20 +4,10 @@ use trellis_cluster::events::config::{WebhookConfig, header};
 
 #[test]
 fn webhook_needs_a_valid_name_and_url() {
-    for webhook in [
-        "audit-1=https://example.org/events?from=trellis",
-        "audit=http://[::1]:8080",
-    ] {
+    for webhook in ["audit-1=https://example.org/events?from=trellis", "audit=http://[::1]:8080"] {
         assert!(WebhookConfig::parse(webhook).is_ok(), "{webhook}");
     }
-    for webhook in [
-        "a:b=http://h",
-        "=http://h",
-        "a=ftp://h",
-        "a=/events",
-        "a=http:",
-        "http://h",
-    ] {
+    for webhook in ["a:b=http://h", "=http://h", "a=ftp://h", "a=/events", "a=http:", "http://h"] {
         assert!(WebhookConfig::parse(webhook).is_err(), "{webhook}");
     }
     assert_eq!(header("secret"), "Bearer secret");

@@ -12,8 +12,7 @@ fn initialised_node(key: &'static [u8], peers: &str) -> (tempfile::TempDir, Node
     let data_dir = NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
     data_dir.record_first_layout(&[1; 32]).unwrap();
     let (rows, _) = DiskRows::open(&data_dir.directory, RowsConfig::default(), env.random.clone()).unwrap();
-    rows.apply(vec![(Bytes::from_static(key), Change::Put("value".into()))])
-        .unwrap();
+    rows.apply(vec![(Bytes::from_static(key), Change::Put("value".into()))]).unwrap();
     rows.close().unwrap();
     std::fs::write(data_dir.peers(), peers).unwrap();
     (temp_dir, data_dir)
@@ -23,25 +22,11 @@ fn initialised_node(key: &'static [u8], peers: &str) -> (tempfile::TempDir, Node
 async fn first_layout_can_be_corrected_until_data_or_peers_depend_on_it() {
     let env = Env::real();
     let (temp_dir, data_dir) = initialised_node(b"lc\0\0\0\0\0\0\0\x01", "");
-    assert_eq!(
-        first_layout_state(temp_dir.path(), &[1; 32]).unwrap(),
-        FirstLayoutState::Same
-    );
-    assert_eq!(
-        first_layout_state(temp_dir.path(), &[2; 32]).unwrap(),
-        FirstLayoutState::Corrected
-    );
-    assert!(matches!(
-        data_dir.record_first_layout(&[2; 32]),
-        Err(NodeDirectoryError::OtherLayout { .. })
-    ));
-    data_dir
-        .correct_first_layout(&[2; 32], &env, RowsConfig::default())
-        .unwrap();
-    assert_eq!(
-        first_layout_state(temp_dir.path(), &[2; 32]).unwrap(),
-        FirstLayoutState::Same
-    );
+    assert_eq!(first_layout_state(temp_dir.path(), &[1; 32]).unwrap(), FirstLayoutState::Same);
+    assert_eq!(first_layout_state(temp_dir.path(), &[2; 32]).unwrap(), FirstLayoutState::Corrected);
+    assert!(matches!(data_dir.record_first_layout(&[2; 32]), Err(NodeDirectoryError::OtherLayout { .. })));
+    data_dir.correct_first_layout(&[2; 32], &env, RowsConfig::default()).unwrap();
+    assert_eq!(first_layout_state(temp_dir.path(), &[2; 32]).unwrap(), FirstLayoutState::Same);
     let (rows, opened) = DiskRows::open(&data_dir.directory, RowsConfig::default(), env.random.clone()).unwrap();
     assert_eq!(rows.scan(b"l", b"m", 9).unwrap().value, [], "the old layout is removed");
     assert!(opened.commit_counter > 1, "the commit counter is not reset");

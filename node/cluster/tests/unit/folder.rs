@@ -26,16 +26,10 @@ proptest! {
 async fn data_directory_keeps_its_identity() {
     let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
     let path = temp_dir.path().join("data");
-    assert!(matches!(
-        NodeDirectory::open(&path),
-        Err(NodeDirectoryError::NotInitialised(_))
-    ));
+    assert!(matches!(NodeDirectory::open(&path), Err(NodeDirectoryError::NotInitialised(_))));
     assert!(!path.exists(), "a failed open creates no directory");
     let name = NodeDirectory::open_or_create(&path, &env).unwrap().name();
-    assert_eq!(
-        fs::metadata(&path).unwrap().permissions().mode() & 0o777,
-        DIRECTORY_MODE
-    );
+    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, DIRECTORY_MODE);
     assert_eq!(read_name(&path).unwrap(), name);
     assert_eq!(NodeDirectory::open(&path).unwrap().name(), name);
     assert_eq!("ab-cd".parse::<NodeName>(), Err(NotANodeName));
@@ -49,10 +43,7 @@ async fn rows_without_a_node_key_are_rejected() {
     fs::remove_file(temp_dir.path().join(IDENTITY_FILE)).unwrap();
     let opened = NodeDirectory::open_or_create(temp_dir.path(), &env);
     assert!(matches!(opened, Err(NodeDirectoryError::Incomplete(_))));
-    assert!(matches!(
-        NodeDirectory::open(temp_dir.path()),
-        Err(NodeDirectoryError::Incomplete(_))
-    ));
+    assert!(matches!(NodeDirectory::open(temp_dir.path()), Err(NodeDirectoryError::Incomplete(_))));
 }
 
 #[tokio::test]
@@ -70,10 +61,7 @@ async fn node_is_created_only_in_an_unused_directory() {
     fs::write(wrong.join("notes"), "").unwrap();
     for result in [NodeDirectory::open_or_create(&wrong, &env), NodeDirectory::open(&wrong)] {
         let message = result.unwrap_err().to_string();
-        assert!(
-            message.contains("such as notes") && message.contains("a directory that is empty"),
-            "{message}"
-        );
+        assert!(message.contains("such as notes") && message.contains("a directory that is empty"), "{message}");
     }
     assert_eq!(fs::read_dir(&wrong).unwrap().count(), 1, "nothing was changed");
 }
@@ -86,10 +74,7 @@ async fn interrupted_initialisation_is_completed() {
     for leftover in ["format.new", "disk-id.new"] {
         fs::write(temp_dir.path().join(leftover), "").unwrap();
     }
-    assert!(matches!(
-        NodeDirectory::open(temp_dir.path()),
-        Err(NodeDirectoryError::NotInitialised(_))
-    ));
+    assert!(matches!(NodeDirectory::open(temp_dir.path()), Err(NodeDirectoryError::NotInitialised(_))));
     NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
     NodeDirectory::open(temp_dir.path()).unwrap();
 }
@@ -100,15 +85,9 @@ async fn lost_row_store_is_distinguished_from_a_new_one() {
     let directory = NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
     check_rows(temp_dir.path()).unwrap();
     directory.mark_rows_created().unwrap();
-    assert!(matches!(
-        check_rows(temp_dir.path()),
-        Err(NodeDirectoryError::RowsGone { .. })
-    ));
+    assert!(matches!(check_rows(temp_dir.path()), Err(NodeDirectoryError::RowsGone { .. })));
     fs::create_dir_all(directory.rows().join(LOG_DIRECTORY).join("@eaDir")).unwrap();
-    assert!(matches!(
-        check_rows(temp_dir.path()),
-        Err(NodeDirectoryError::RowsGone { .. })
-    ));
+    assert!(matches!(check_rows(temp_dir.path()), Err(NodeDirectoryError::RowsGone { .. })));
     fs::write(directory.rows().join(LOG_DIRECTORY).join("00000001.log"), "rows").unwrap();
     check_rows(temp_dir.path()).unwrap();
     directory.mark_rows_created().unwrap();

@@ -10,9 +10,5 @@ fn disk_is_counted_once_and_excessive_capacity_gives_a_warning() {
     assert_eq!(total_bytes([temp_dir.path().join("none").as_path()]), None);
     let warning = excess("the node", 2_000_000_000_000, 630_000_000).unwrap();
     assert!(warning.contains("2TB") && warning.contains("630MB"), "{warning}");
-    assert_eq!(
-        excess("the node", 2_000_000_000_000, 1_967_000_000_000),
-        None,
-        "a nominal disk size is accepted"
-    );
+    assert_eq!(excess("the node", 2_000_000_000_000, 1_967_000_000_000), None, "a nominal disk size is accepted");
 }

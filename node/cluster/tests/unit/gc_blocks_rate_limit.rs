@@ -5,10 +5,7 @@ use trellis_cluster::jobs::collector::rate_limit::Speed;
 
 #[test]
 fn collector_slows_down_once_there_is_free_space_despite_new_garbage() {
-    let counts = CollectionCounts {
-        references: 10,
-        ..CollectionCounts::default()
-    };
+    let counts = CollectionCounts { references: 10, ..CollectionCounts::default() };
     let mut speed = Speed::Throttled(1).next(true, counts, counts);
     assert_eq!(speed, Speed::Urgent);
     assert_eq!(speed.next(true, counts, CollectionCounts::default()), Speed::Urgent);

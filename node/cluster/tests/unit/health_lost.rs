@@ -7,24 +7,14 @@ use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, VersionId}
 #[test]
 fn long_keys_are_truncated_between_characters_and_escaped() {
     let describe = |key: &str| {
-        let object = LostObject {
-            bucket: Some("bucket".to_owned()),
-            key: key.to_owned(),
-            upload_id: None,
-            parts: Vec::new(),
-        };
+        let object =
+            LostObject { bucket: Some("bucket".to_owned()), key: key.to_owned(), upload_id: None, parts: Vec::new() };
         object.describe(60)
     };
     assert_eq!(describe("a/\u{1b}b"), r#"object "a/\u{1b}b" in bucket "bucket""#);
     let (longest_allowed, longer) = ("ö".repeat(60), "ö".repeat(61));
-    assert_eq!(
-        describe(&longest_allowed),
-        format!("object {longest_allowed:?} in bucket \"bucket\"")
-    );
-    assert_eq!(
-        describe(&longer),
-        format!("object {longest_allowed:?}… in bucket \"bucket\"")
-    );
+    assert_eq!(describe(&longest_allowed), format!("object {longest_allowed:?} in bucket \"bucket\""));
+    assert_eq!(describe(&longer), format!("object {longest_allowed:?}… in bucket \"bucket\""));
 }
 
 #[test]

@@ -25,9 +25,7 @@ fn few_large_blocks_among_many_small_ones_are_estimated_from_a_bounded_sample() 
     let mut sizes: BTreeMap<BlockName, u64> = (0..10_000).map(block).collect();
     let total_bytes: u64 = sizes.values().sum();
     let mut blocks = ReclaimableBlocks::default();
-    sizes
-        .keys()
-        .for_each(|name| blocks.add_marked(WaitReason::Grace, 1, *name));
+    sizes.keys().for_each(|name| blocks.add_marked(WaitReason::Grace, 1, *name));
 
     let sample = blocks.sample();
     assert_eq!(sample.len(), 512);
@@ -35,8 +33,5 @@ fn few_large_blocks_among_many_small_ones_are_estimated_from_a_bounded_sample() 
     let space = ReclaimableSpace::default();
     space.set(blocks, &sizes);
     let estimate = space.waiting_for(WaitReason::Grace);
-    assert!(
-        estimate.abs_diff(total_bytes) < total_bytes / 2,
-        "{estimate} of {total_bytes}"
-    );
+    assert!(estimate.abs_diff(total_bytes) < total_bytes / 2, "{estimate} of {total_bytes}");
 }

@@ -6,13 +6,7 @@ use trellis_cluster::inventory::traffic::{INTERVAL_MS, INTERVALS, Sample, Traffi
 use trellis_s3api::front::RequestMetrics;
 
 fn request(status: u16, duration: Duration) -> RequestMetrics {
-    RequestMetrics {
-        operation: "GetObject",
-        status,
-        took: duration,
-        received_bytes: 2,
-        sent_bytes: 5,
-    }
+    RequestMetrics { operation: "GetObject", status, took: duration, received_bytes: 2, sent_bytes: 5 }
 }
 
 #[test]
@@ -24,12 +18,7 @@ fn history_keeps_only_the_newest_intervals() {
         }
     }
     let samples = history.samples();
-    assert!(
-        samples
-            .iter()
-            .map(|(interval, _)| *interval)
-            .eq(2 * INTERVALS..3 * INTERVALS)
-    );
+    assert!(samples.iter().map(|(interval, _)| *interval).eq(2 * INTERVALS..3 * INTERVALS));
     for (_, sample) in samples {
         let errors = (sample.client_errors, sample.server_errors);
         assert_eq!((sample.requests(), errors, sample.sent_bytes), (4, (1, 1), 20));
@@ -44,10 +33,7 @@ fn percentiles_of_added_samples_are_within_a_factor_of_two() {
     (0..5).for_each(|_| slow.record(&request(200, Duration::from_millis(700))));
     fast.add(&slow);
     let [median, tail] = [50, 99].map(|percentile| fast.latency(percentile).unwrap().as_millis());
-    assert!(
-        (2..6).contains(&median) && (350..1400).contains(&tail),
-        "{median} {tail}"
-    );
+    assert!((2..6).contains(&median) && (350..1400).contains(&tail), "{median} {tail}");
 }
 
 #[test]

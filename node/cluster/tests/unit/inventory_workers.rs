@@ -19,30 +19,17 @@ fn worker_run_reports_its_rate_estimate_and_state() {
         workers.copied(Job::Migration, Partition(7), Amount::block(3_000));
         simulation.sleep(Duration::from_secs(10)).await;
         let in_progress = workers.of(&env, Job::Migration).unwrap();
-        assert_eq!(
-            (in_progress.partitions[0].partition, in_progress.partitions[0].seconds),
-            (7, 10)
-        );
-        assert_eq!(
-            (in_progress.bytes_per_s, in_progress.partitions[0].done.blocks),
-            (300, 1)
-        );
+        assert_eq!((in_progress.partitions[0].partition, in_progress.partitions[0].seconds), (7, 10));
+        assert_eq!((in_progress.bytes_per_s, in_progress.partitions[0].done.blocks), (300, 1));
         workers.leave(Job::Migration, Partition(7));
         workers.step(Job::Migration);
         let later = workers.of(&env, Job::Migration).unwrap();
         assert_eq!((later.seconds_left, later.partitions.len()), (Some(30), 0));
-        workers
-            .progress(&env, Job::Migration)
-            .failed(&"too few nodes responded");
-        workers
-            .progress(&env, Job::Migration)
-            .end(Some("too few nodes responded".to_owned()));
+        workers.progress(&env, Job::Migration).failed(&"too few nodes responded");
+        workers.progress(&env, Job::Migration).end(Some("too few nodes responded".to_owned()));
         simulation.sleep(Duration::from_secs(10)).await;
         let paused = workers.of(&env, Job::Migration).unwrap();
-        assert_eq!(
-            (paused.state, paused.seconds, paused.runs),
-            (WorkerState::Paused, 10, 1)
-        );
+        assert_eq!((paused.state, paused.seconds, paused.runs), (WorkerState::Paused, 10, 1));
         assert!(paused.last_error.is_some() && paused.seconds_left.is_none());
         workers.progress(&env, Job::Migration).begin(1);
         assert_eq!(workers.of(&env, Job::Migration).unwrap().paused, None);

@@ -16,9 +16,7 @@ fn one_changed_announcement_selects_only_its_range() {
     let (peer_digests, own_digests) = (Digests::of(&old, 2_048), Digests::of(&new, 2_048));
     assert_ne!(peer_digests.total, own_digests.total);
     let selected = |peer_digests: &[u64]| -> Vec<u16> {
-        let differing = new
-            .announcements()
-            .filter(|announcement| own_digests.differs(peer_digests, announcement));
+        let differing = new.announcements().filter(|announcement| own_digests.differs(peer_digests, announcement));
         differing.map(|announcement| announcement.partition.0).collect()
     };
     assert_eq!(selected(&peer_digests.ranges), (96..112).collect::<Vec<u16>>());

@@ -27,11 +27,7 @@ proptest! {
 }
 
 fn greeting(incarnation: u64, opened_at: u64, commits: u64) -> Greeting {
-    Greeting {
-        life: incarnation,
-        opened_at,
-        commits,
-    }
+    Greeting { life: incarnation, opened_at, commits }
 }
 
 #[test]
@@ -49,11 +45,7 @@ fn tracked_peers_are_bounded_except_for_needed_ones() {
     }
     assert_eq!(logs.peers.len(), PEERS_MAX + 2);
     assert_eq!(logs.check_greeting(peer(1), &greeting(2, 4, 4)), Some(5));
-    assert_eq!(
-        logs.check_greeting(peer(peer_count - 1), &greeting(2, 4, 4)),
-        Some(5),
-        "the newest peer is tracked"
-    );
+    assert_eq!(logs.check_greeting(peer(peer_count - 1), &greeting(2, 4, 4)), Some(5), "the newest peer is tracked");
 }
 
 #[test]
@@ -78,22 +70,10 @@ fn incarnation_that_starts_before_the_recorded_position_is_rejected() {
     let mut logs = PeerLogs::load(file.clone()).unwrap();
     let peer = PeerId([3; 32]);
     assert_eq!(logs.check_greeting(peer, &greeting(1, 1, 10)), None);
-    assert_eq!(
-        logs.check_greeting(peer, &greeting(1, 1, 20)),
-        None,
-        "the same incarnation continues"
-    );
+    assert_eq!(logs.check_greeting(peer, &greeting(1, 1, 20)), None, "the same incarnation continues");
     let late = logs.check_greeting(peer, &greeting(1, 1, 0));
-    assert_eq!(
-        (late, logs.peers[&peer].commits),
-        (None, 20),
-        "status messages may be reordered"
-    );
-    assert_eq!(
-        logs.check_greeting(peer, &greeting(2, 21, 21)),
-        None,
-        "a normal restart"
-    );
+    assert_eq!((late, logs.peers[&peer].commits), (None, 20), "status messages may be reordered");
+    assert_eq!(logs.check_greeting(peer, &greeting(2, 21, 21)), None, "a normal restart");
     assert_eq!(
         logs.check_greeting(peer, &greeting(3, 20, 90)),
         Some(21),

@@ -14,16 +14,9 @@ const PEERS: [PeerId; 2] = [PeerId([1; 32]), PeerId([2; 32])];
 fn rejection_after_acceptance_indicates_a_duplicate() {
     let mut refusal = Refusal::default();
     let message = refusal.record_rejection(PEERS[0], 20, 10, true).unwrap();
-    assert!(
-        message.contains("duplicate node") && refusal.is_duplicate(),
-        "{message}"
-    );
+    assert!(message.contains("duplicate node") && refusal.is_duplicate(), "{message}");
     assert_eq!(refusal.explanation(), Some(message));
-    assert_eq!(
-        refusal.record_rejection(PEERS[1], 21, 10, false),
-        None,
-        "the duplicate was already reported"
-    );
+    assert_eq!(refusal.record_rejection(PEERS[1], 21, 10, false), None, "the duplicate was already reported");
 }
 
 #[test]
@@ -31,17 +24,10 @@ fn rejection_without_acceptance_indicates_a_stale_copy_unless_the_position_advan
     let mut refusal = Refusal::default();
     let message = refusal.record_rejection(PEERS[0], 20, 10, false).unwrap();
     assert!(message.contains("older copy") && !refusal.is_duplicate(), "{message}");
-    assert_eq!(
-        refusal.record_rejection(PEERS[1], 25, 10, false),
-        None,
-        "peers may have recorded different positions"
-    );
+    assert_eq!(refusal.record_rejection(PEERS[1], 25, 10, false), None, "peers may have recorded different positions");
     assert_eq!(refusal.record_rejection(PEERS[0], 20, 10, false), None);
     let message = refusal.record_rejection(PEERS[0], 21, 10, false).unwrap();
-    assert!(
-        message.contains("duplicate node") && refusal.is_duplicate(),
-        "{message}"
-    );
+    assert!(message.contains("duplicate node") && refusal.is_duplicate(), "{message}");
 }
 
 #[test]
@@ -51,11 +37,7 @@ fn duplicated_node_stays_rejected_after_a_restart() {
         let peer_logs = Arc::new(Mutex::new(PeerLogs::default()));
         let start_node = |start_counter, opened_at| {
             let (peers, peer_logs) = (PEERS.to_vec(), peer_logs.clone());
-            let state = IncarnationState {
-                opened_at,
-                peers,
-                peer_logs,
-            };
+            let state = IncarnationState { opened_at, peers, peer_logs };
             PeerTrust::new(env.clone(), state, start_counter, &Limits::default())
         };
         let original = start_node(1, 10);
@@ -66,10 +48,7 @@ fn duplicated_node_stays_rejected_after_a_restart() {
         let restarted = start_node(2, 25);
         restarted.record_acceptance(PEERS[0]);
         let explanation = restarted.refusal_message().unwrap();
-        assert!(
-            restarted.is_duplicate() && explanation.contains("duplicate node"),
-            "{explanation}"
-        );
+        assert!(restarted.is_duplicate() && explanation.contains("duplicate node"), "{explanation}");
         assert!(!restarted.is_accepted_by(PEERS[0]).await && !restarted.is_accepted().await);
     });
 }

@@ -7,11 +7,7 @@ use trellis_cluster::peers::trust::rotation::{RETRY_DELAY, Schedule};
 const SECOND: Duration = Duration::from_secs(1);
 
 fn delay(position: u32, failures: u32, peers: usize, is_accepted: bool) -> Duration {
-    let schedule = Schedule {
-        interval: SECOND,
-        position,
-        failures,
-    };
+    let schedule = Schedule { interval: SECOND, position, failures };
     schedule.delay(Duration::ZERO, peers, is_accepted)
 }
 

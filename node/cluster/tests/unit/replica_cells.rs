@@ -31,10 +31,7 @@ proptest! {
 fn crash_leaves_either_the_tombstone_or_its_purge_watermark() {
     Simulation::run(1, |simulation| async move {
         let env = simulation.node("node").env();
-        let epoch = |entered| PartitionEpoch {
-            partition: Partition(7),
-            entered: LayoutVersion(entered),
-        };
+        let epoch = |entered| PartitionEpoch { partition: Partition(7), entered: LayoutVersion(entered) };
         let tombstone = |time| Cell {
             promised: Stamp::new(time, 1),
             accepted: Some(Accepted::anonymous(Stamp::new(time, 1), Content::Tombstone)),
@@ -48,8 +45,7 @@ fn crash_leaves_either_the_tombstone_or_its_purge_watermark() {
             for (time, key) in (1..).zip(&keys) {
                 let empty = Cell::default();
                 let mut rows = cells.lock(epoch(3).partition);
-                rows.replace(epoch(3), key, &empty, tombstone(time), SpaceClass::New)
-                    .unwrap();
+                rows.replace(epoch(3), key, &empty, tombstone(time), SpaceClass::New).unwrap();
             }
             rows.flush();
             for (time, key) in (1..).zip(&keys) {
@@ -68,11 +64,7 @@ fn crash_leaves_either_the_tombstone_or_its_purge_watermark() {
                 let cell = cells.load(epoch(3), key, Fetch::Full).unwrap().value;
                 assert_eq!(cell.accepted.is_none(), number < purged, "{purged}");
             }
-            assert_eq!(
-                cells.watermark(epoch(4)).unwrap().value,
-                None,
-                "a new epoch has no purge watermark"
-            );
+            assert_eq!(cells.watermark(epoch(4)).unwrap().value, None, "a new epoch has no purge watermark");
             // An epoch that contains only a purge watermark is also found, and its keys are listed for clearing.
             assert_eq!(cells.next_epoch(epoch(0)).unwrap(), Some(epoch(3)));
             for keys in cells.remaining_keys(epoch(3), 100) {

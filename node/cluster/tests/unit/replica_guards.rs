@@ -43,19 +43,13 @@ fn start(simulation: &Simulation, flush: Flush) -> (Replica, MemoryRows) {
     let env = simulation.node("one").env();
     let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
     let blocks = MemoryBlocks::open(&MemoryBlockDisk::new(), env.clone(), Duration::from_millis(2));
-    let peer = Peer {
-        me: member().id,
-        knowledge: Knowledge::of(first_layout()),
-    };
+    let peer = Peer { me: member().id, knowledge: Knowledge::of(first_layout()) };
     let replica = Replica::new(env, peer, Arc::new(rows.clone()), Arc::new(blocks), Limits::default()).unwrap();
     (replica, rows)
 }
 
 fn view(lo: u64, hi: u64) -> View {
-    View {
-        lo: LayoutVersion(lo),
-        hi: LayoutVersion(hi),
-    }
+    View { lo: LayoutVersion(lo), hi: LayoutVersion(hi) }
 }
 
 /// The `ItemMessage` with this call, without a watch, for the control lane.
@@ -64,10 +58,7 @@ fn item_message(call: impl serde::Serialize) -> Bytes {
 }
 
 async fn write_item(replica: &Replica) -> CallReply {
-    let dot = Dot {
-        by: Incarnation(1),
-        number: 1,
-    };
+    let dot = Dot { by: Incarnation(1), number: 1 };
     let value = Value::new(dot, &Token::default(), Some(Blob::from(&b"value"[..])), 1);
     let key = item_key(BucketId([1; 16]), "partition", "sort");
     let message = item_message((ITEM_CALL, key, causal::Request::Write(value)));
@@ -83,16 +74,8 @@ async fn write_item(replica: &Replica) -> CallReply {
 /// Detects `Flaw::PullDoesNotWedge` in the node.
 #[test]
 fn source_that_has_served_a_pull_rejects_requests_under_older_views() {
-    let rows = Call::Pull {
-        extent: Extent::Everything,
-        from: None,
-        limit: 10,
-    };
-    let references = Call::PullReferences {
-        extent: Extent::Everything,
-        after: None,
-        limit: 10,
-    };
+    let rows = Call::Pull { extent: Extent::Everything, from: None, limit: 10 };
+    let references = Call::PullReferences { extent: Extent::Everything, after: None, limit: 10 };
     let block_partition = first_layout().block_partitions().next().unwrap();
     let pulls = [
         (ROW_PARTITION, rows, None),
@@ -101,21 +84,13 @@ fn source_that_has_served_a_pull_rejects_requests_under_older_views() {
     ];
     for (partition, call, body) in pulls {
         Simulation::run(1, move |simulation| async move {
-            let flush = Flush::After {
-                least: Duration::from_micros(100),
-                most: Duration::from_micros(200),
-            };
+            let flush = Flush::After { least: Duration::from_micros(100), most: Duration::from_micros(200) };
             let (replica, _) = start(&simulation, flush);
             let first = first_layout();
             let second = successor(&first, first.requirements(), BTreeMap::new()).unwrap();
             let newest = LayoutMark::of(&second.hash());
             let send = |view: View| {
-                let envelope = Envelope {
-                    partition,
-                    view,
-                    newest,
-                    call: call.clone(),
-                };
+                let envelope = Envelope { partition, view, newest, call: call.clone() };
                 replica.serve_call(envelope, body.clone().map_or(Payload::Nothing, Payload::Received))
             };
             // A source cannot adopt a view whose newest layout it does not know.
@@ -124,10 +99,8 @@ fn source_that_has_served_a_pull_rejects_requests_under_older_views() {
 
             replica.layouts().learn(&[second], |_| None).unwrap();
             let reply = send(view(2, 2)).await.0;
-            let is_served = matches!(
-                reply,
-                CallReply::Pulled(_) | CallReply::References { .. } | CallReply::Items { .. }
-            );
+            let is_served =
+                matches!(reply, CallReply::Pulled(_) | CallReply::References { .. } | CallReply::Items { .. });
             assert!(is_served, "{call:?} got {reply:?}");
             for older in [view(1, 1), view(1, 2)] {
                 let stale = CallReply::Refused(Refusal::Stale(view(2, 2)));
@@ -147,10 +120,7 @@ fn item_write_is_acknowledged_only_after_its_batch_is_flushed() {
         let mut reply = pin!(write_item(&replica));
         assert_eq!(replica.env.timeout(OBSERVATION_TIME, reply.as_mut()).await.ok(), None);
         rows.flush();
-        let written = CallReply::Items {
-            gate: Gate::Open,
-            is_rejected: false,
-        };
+        let written = CallReply::Items { gate: Gate::Open, is_rejected: false };
         assert_eq!(reply.await, written);
     });
 }

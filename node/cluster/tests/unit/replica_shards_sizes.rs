@@ -20,10 +20,7 @@ fn cut_has_the_requested_share_above_it() {
 
 #[test]
 fn a_shard_with_ascending_keys_offers_a_cut_at_its_last_key() {
-    assert_eq!(
-        hundred_keys(|number| number).cut(500).unwrap().tail,
-        Some(b"099".to_vec())
-    );
+    assert_eq!(hundred_keys(|number| number).cut(500).unwrap().tail, Some(b"099".to_vec()));
 }
 
 #[test]

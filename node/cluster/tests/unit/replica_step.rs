@@ -23,19 +23,13 @@ use trellis_storage::{Flush, MemoryBlockDisk, MemoryBlocks, MemoryDisk, MemoryRo
 
 const PARTITION: Partition = Partition(0);
 const BUCKET: BucketId = BucketId([1; 16]);
-const ENABLED: GateState = GateState {
-    gate: Gate::Enabled,
-    ballot: Stamp::new(1, 1),
-};
+const ENABLED: GateState = GateState { gate: Gate::Enabled, ballot: Stamp::new(1, 1) };
 /// The number of stamped versions. It exceeds the first step of the search for the newest one.
 const VERSIONS: u64 = 7;
 
 fn start(simulation: &Simulation) -> Replica {
     let env = simulation.node("one").env();
-    let flush = Flush::After {
-        least: Duration::from_micros(100),
-        most: Duration::from_micros(200),
-    };
+    let flush = Flush::After { least: Duration::from_micros(100), most: Duration::from_micros(200) };
     let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
     let blocks = MemoryBlocks::open(&MemoryBlockDisk::new(), env.clone(), Duration::from_millis(2));
     let member = Member::storage([1; 32], [1; 16], "zone".to_owned(), 1 << 40);
@@ -71,11 +65,7 @@ fn take_loads(replica: &Replica) -> Vec<Load> {
 }
 
 fn object_key() -> VersionedKey {
-    VersionedKey {
-        bucket: BUCKET,
-        shard: 0,
-        key: b"key".to_vec(),
-    }
+    VersionedKey { bucket: BUCKET, shard: 0, key: b"key".to_vec() }
 }
 
 fn key_call(request: version::Request<Object>) -> Call {
@@ -123,14 +113,7 @@ fn accepted(ballot: Stamp, version: Option<Version<Object>>) -> Accepted<Version
 fn request_of_kind(kind: u8, version: Version<Object>, ballot: Stamp) -> (RowId, Request<Version<Object>>) {
     let (row, purpose) = (RowId::Version(version.id), Purpose::Settle);
     let created = accepted(version.stamp.max(Stamp::new(0, 1)), Some(version.clone()));
-    let pending = Version {
-        state: if version.is_legacy() {
-            State::Live
-        } else {
-            State::Pending
-        },
-        ..version.clone()
-    };
+    let pending = Version { state: if version.is_legacy() { State::Live } else { State::Pending }, ..version.clone() };
     match kind {
         0 => (RowId::Current, Request::Read(Fetch::Full)),
         1 => (RowId::Current, Request::Write(created)),
@@ -147,9 +130,7 @@ fn request_of_kind(kind: u8, version: Version<Object>, ballot: Stamp) -> (RowId,
 /// Sends a versioned request to the replica, and requires the response that the rule gives if it has all rows.
 async fn compare(replica: &Replica, all_rows: &mut KeyRows<Object>, request: version::Request<Object>) {
     let reply = send(replica, key_call(request.clone())).await;
-    let CallReply::Key { response, .. } = reply else {
-        panic!("{request:?} got {reply:?}")
-    };
+    let CallReply::Key { response, .. } = reply else { panic!("{request:?} got {reply:?}") };
     let clock_ms = match response {
         Response::Version { clock_ms, .. } => clock_ms,
         Response::Current { .. } | Response::Scan(_) => 0,

@@ -28,27 +28,15 @@ fn cached_tombstone_ranges_match_the_rows_and_save_scans() {
         let write = |number, content| {
             let before = cells.load(epoch, &key(number), Fetch::Metadata).unwrap().value;
             let (ballot, op, base) = (Stamp::new(random_below(1 << 40), 1), OpId::default(), None);
-            let accepted = Some(Accepted {
-                ballot,
-                op,
-                base,
-                content,
-            });
-            let after = Cell {
-                promised: ballot,
-                accepted,
-            };
-            lock()
-                .replace(epoch, &key(number), &before, after, SpaceClass::New)
-                .unwrap();
+            let accepted = Some(Accepted { ballot, op, base, content });
+            let after = Cell { promised: ballot, accepted };
+            lock().replace(epoch, &key(number), &before, after, SpaceClass::New).unwrap();
         };
         let steps = |from, to, limit| {
             let (mut skipped, mut expected) = (CachedRun::default(), Tombstones::default());
             skipped.end = key(from);
             let mut step = || lock().skip_tombstones(epoch, &mut skipped, &key(to), limit).unwrap();
-            let (steps, until) = (1..ROWS)
-                .find_map(|steps| Some((steps, step().break_value()?)))
-                .unwrap();
+            let (steps, until) = (1..ROWS).find_map(|steps| Some((steps, step().break_value()?))).unwrap();
             let range = cells.scan(epoch, &key(from), Some(&key(to)), 1 << 20, usize::MAX);
             let mut range = range.unwrap().value.cells.into_iter();
             let end = range.find(|(key, cell)| !expected.try_add(key, cell.accepted.as_ref().unwrap(), limit));

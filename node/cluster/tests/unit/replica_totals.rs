@@ -19,10 +19,7 @@ use trellis_spec::stamp::Stamp;
 use trellis_spec::tombstone::Periods;
 use trellis_storage::{Change, Flush, MemoryDisk, MemoryRows, Rows, SpaceClass};
 
-const EPOCH: PartitionEpoch = PartitionEpoch {
-    partition: Partition(7),
-    entered: LayoutVersion(3),
-};
+const EPOCH: PartitionEpoch = PartitionEpoch { partition: Partition(7), entered: LayoutVersion(3) };
 const ME: NodeId = NodeId(5);
 const AGE_US: u64 = 4_000;
 
@@ -47,14 +44,7 @@ impl Fixture {
         let disk = MemoryDisk::new();
         let (rows, cells) = open(&env, &disk);
         let now_us = 1_000_000;
-        Fixture {
-            env,
-            disk,
-            rows,
-            cells,
-            now_us,
-            seed,
-        }
+        Fixture { env, disk, rows, cells, now_us, seed }
     }
 
     fn random_below(&self, below: u64) -> u64 {
@@ -113,11 +103,7 @@ impl Fixture {
                 rows.purge(EPOCH, &[&key, &self.key(), &key], Stamp::ZERO).unwrap();
             }
             78..96 => {
-                let progress = self
-                    .cells
-                    .lock(EPOCH.partition)
-                    .advance_scan(EPOCH, self.now_us)
-                    .unwrap();
+                let progress = self.cells.lock(EPOCH.partition).advance_scan(EPOCH, self.now_us).unwrap();
                 assert_ne!(progress, ScanProgress::Mismatch, "seed {}", self.seed);
             }
             96..98 => self.now_us += AGE_US / 7,
@@ -201,34 +187,21 @@ fn rescan_detects_a_lost_row() {
     Simulation::run(1, |simulation| async move {
         let fixture = Fixture::new(simulation.node("node").env(), 1);
         for number in 0..250 {
-            let after = Cell {
-                promised: Stamp::ZERO,
-                accepted: Some(fixture.value()),
-            };
+            let after = Cell { promised: Stamp::ZERO, accepted: Some(fixture.value()) };
             fixture.replace(format!("row {number:03}").as_bytes(), &Cell::default(), after);
         }
         let scan_all = |cells: &Cells| {
             let step = || cells.lock(EPOCH.partition).advance_scan(EPOCH, fixture.now_us).unwrap();
             std::iter::repeat_with(step).find(|progress| *progress != ScanProgress::More)
         };
-        assert_eq!(
-            [scan_all(&fixture.cells), scan_all(&fixture.cells)],
-            [Some(ScanProgress::Finished); 2]
-        );
+        assert_eq!([scan_all(&fixture.cells), scan_all(&fixture.cells)], [Some(ScanProgress::Finished); 2]);
         // A second `Cells` changes the rows, bypassing the lock and the cached digests.
         let other = Cells::new(fixture.rows.clone(), fixture.cells.periods);
         let mut keys = (0..250).map(|number| format!("row {number:03}").into_bytes());
-        let is_live = |key: &RowKey| {
-            fixture
-                .cell(key)
-                .accepted
-                .is_some_and(|accepted| accepted.content.live().is_some())
-        };
+        let is_live =
+            |key: &RowKey| fixture.cell(key).accepted.is_some_and(|accepted| accepted.content.live().is_some());
         let removed_key = keys.find(is_live).unwrap();
-        other
-            .lock(EPOCH.partition)
-            .purge(EPOCH, &[&removed_key], Stamp::ZERO)
-            .unwrap();
+        other.lock(EPOCH.partition).purge(EPOCH, &[&removed_key], Stamp::ZERO).unwrap();
         assert_eq!(scan_all(&fixture.cells), Some(ScanProgress::Mismatch));
         assert_eq!(fixture.running_sums().unwrap(), fixture.scanned_sums());
         assert_eq!(scan_all(&fixture.cells), Some(ScanProgress::Finished));

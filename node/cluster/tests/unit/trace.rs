@@ -27,10 +27,7 @@ fn preamble_follows_a_gap() {
     let recorder = Recorder::new(NodeId(1), 7, 0, 100);
     assert_eq!(recorder.append_preamble(vec![9], 0), vec![9]);
     recorder.set_preamble(|| Some(Record::Closed));
-    assert_eq!(
-        recorder.append_preamble(vec![9], 0),
-        [vec![9], framed(&Record::Closed)].concat()
-    );
+    assert_eq!(recorder.append_preamble(vec![9], 0), [vec![9], framed(&Record::Closed)].concat());
     let both = [framed(&Record::Lost(3)), framed(&Record::Closed)].concat();
     assert_eq!(recorder.append_preamble(Vec::new(), 3), both);
 }
@@ -39,9 +36,7 @@ fn preamble_follows_a_gap() {
 fn share_of_traced_rows_matches_the_percentage() {
     let traced_count = |percent| {
         let recorder = Recorder::new(NodeId(1), 7, 0, percent);
-        (0..10_000_u32)
-            .filter(|key| recorder.is_traced(&key.to_be_bytes()))
-            .count()
+        (0..10_000_u32).filter(|key| recorder.is_traced(&key.to_be_bytes())).count()
     };
     assert!((1_800..2_200).contains(&traced_count(20)), "{}", traced_count(20));
     assert_eq!(traced_count(100), 10_000);

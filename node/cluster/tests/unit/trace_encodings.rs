@@ -32,14 +32,8 @@ fn rows_of_one_key_are_sampled_together() {
     let stamped = VersionId::Stamped(Stamp::new(3, 1));
     let rows = [RowId::Current, RowId::Version(VersionId::Null), RowId::Version(stamped)];
     let traced_rows = |number: u8| {
-        let key = VersionedKey {
-            bucket: BucketId([1; 16]),
-            shard: 0,
-            key: vec![b'k', 0, number],
-        };
-        rows.iter()
-            .filter(|row| recorder.is_traced(&key.row(**row).key))
-            .count()
+        let key = VersionedKey { bucket: BucketId([1; 16]), shard: 0, key: vec![b'k', 0, number] };
+        rows.iter().filter(|row| recorder.is_traced(&key.row(**row).key)).count()
     };
     assert_eq!((0..50).map(traced_rows).collect::<BTreeSet<_>>(), [0, 3].into());
 }

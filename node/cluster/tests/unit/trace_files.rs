@@ -11,11 +11,7 @@ use trellis_spec::quorum::NodeId;
 use trellis_spec::trace::Record;
 
 fn settings(directory: &Path, max_bytes: u64) -> TraceSettings {
-    TraceSettings {
-        directory: directory.to_owned(),
-        max_bytes,
-        percent: 100,
-    }
+    TraceSettings { directory: directory.to_owned(), max_bytes, percent: 100 }
 }
 
 fn sizes(directory: &Path) -> Vec<(String, u64)> {
@@ -63,11 +59,7 @@ fn framed(record: &Record) -> Vec<u8> {
 
 /// A record with a key of this length.
 fn copied(length: usize) -> Record {
-    Record::Copied {
-        partition: Partition(1),
-        entered: LayoutVersion(1),
-        key: vec![0; length],
-    }
+    Record::Copied { partition: Partition(1), entered: LayoutVersion(1), key: vec![0; length] }
 }
 
 #[test]

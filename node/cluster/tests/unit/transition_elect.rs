@@ -8,11 +8,7 @@ fn election_can_block_when_a_majority_of_an_older_layout_is_lost() {
     let member = |number: u8| Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40);
     let layout_with = |nodes: u8| initial((1..=nodes).map(member).collect(), 3, 1).unwrap();
     let first = layout_with(3);
-    let second = Layout {
-        version: first.version.next(),
-        previous: first.hash(),
-        ..layout_with(5)
-    };
+    let second = Layout { version: first.version.next(), previous: first.hash(), ..layout_with(5) };
     let (lo, hi) = (second.version, second.version);
     let mut knowledge = Knowledge::of(first);
     knowledge.learn(second.clone()).unwrap();
@@ -24,8 +20,5 @@ fn election_can_block_when_a_majority_of_an_older_layout_is_lost() {
     for partition in second.partitions() {
         knowledge.adopt_view(partition, View { lo, hi });
     }
-    assert!(
-        can_trust_electors(&knowledge, &lost(&[1, 2])),
-        "the older layout is retired"
-    );
+    assert!(can_trust_electors(&knowledge, &lost(&[1, 2])), "the older layout is retired");
 }

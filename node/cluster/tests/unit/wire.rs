@@ -10,14 +10,9 @@ fn cell() -> Cell<Row> {
         ballot: Stamp::new(300, 2),
         op: OpId([9; 16]),
         base: None,
-        content: Content::Value(Row::Name(BucketName {
-            bucket: BucketId([1; 16]),
-        })),
+        content: Content::Value(Row::Name(BucketName { bucket: BucketId([1; 16]) })),
     };
-    Cell {
-        promised: Stamp::new(300, 2),
-        accepted: Some(accepted),
-    }
+    Cell { promised: Stamp::new(300, 2), accepted: Some(accepted) }
 }
 
 /// This encoding is stored on disks. If this test fails, existing rows have become unreadable.

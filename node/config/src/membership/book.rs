@@ -128,21 +128,11 @@ impl AddressBook {
         contacts.extend(valid.map(|contact| (contact.name.key, contact)));
         contacts.remove(&name.key);
         let (own_addresses, mut observed) = (addresses.clone(), Vec::new());
-        let mut own_contact = Contact {
-            name,
-            number: 1,
-            addresses,
-            host,
-        };
+        let mut own_contact = Contact { name, number: 1, addresses, host };
         if let Some(previous) = stored.own_contact.filter(Contact::is_valid) {
             own_contact.number = previous.number;
             if own_addresses.is_empty() {
-                observed.extend(
-                    previous
-                        .addresses
-                        .iter()
-                        .filter_map(|address| address.parse::<SocketAddr>().ok()),
-                );
+                observed.extend(previous.addresses.iter().filter_map(|address| address.parse::<SocketAddr>().ok()));
                 own_contact.addresses.clone_from(&previous.addresses);
             }
             if own_contact != previous {
@@ -282,8 +272,7 @@ impl AddressBook {
         if contact.is_none() && introduced == self.introduced.len() {
             return;
         }
-        self.expired
-            .push_back((peer, contact.map_or(0, |contact| contact.number)));
+        self.expired.push_back((peer, contact.map_or(0, |contact| contact.number)));
         if self.expired.len() > FORGOTTEN_MAX {
             self.expired.pop_front();
         }
@@ -357,14 +346,9 @@ impl AddressBook {
         if observed.is_unspecified() || observed.is_loopback() && !self.own_addresses.is_empty() {
             return;
         }
-        let advertised = self
-            .own_addresses
-            .first()
-            .and_then(|own_addresses| own_addresses.rsplit_once(':')?.1.parse().ok());
-        observed::update(
-            &mut self.observed,
-            SocketAddr::new(observed, advertised.unwrap_or(port)),
-        );
+        let advertised =
+            self.own_addresses.first().and_then(|own_addresses| own_addresses.rsplit_once(':')?.1.parse().ok());
+        observed::update(&mut self.observed, SocketAddr::new(observed, advertised.unwrap_or(port)));
         let others = self.observed.iter().map(SocketAddr::to_string);
         let mut addresses = self.own_addresses.clone();
         addresses.extend(others.filter(|address| !self.own_addresses.contains(address)));
@@ -432,12 +416,7 @@ impl Contact {
     /// entries that have not arrived here. Other nodes treat it as a newer entry, forward it, and find no
     /// address to dial.
     fn tombstone(name: NodeName, number: u64) -> Self {
-        Contact {
-            name,
-            number: number | TOMBSTONE_BITS,
-            addresses: Vec::new(),
-            host: String::new(),
-        }
+        Contact { name, number: number | TOMBSTONE_BITS, addresses: Vec::new(), host: String::new() }
     }
 
     fn is_tombstone(&self) -> bool {

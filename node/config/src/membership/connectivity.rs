@@ -90,9 +90,7 @@ impl Connectivity {
         let previous = std::mem::take(&mut self.peers);
         for directions in all_directions {
             let state = State::of(directions);
-            let unchanged = previous
-                .get(&directions.peer)
-                .filter(|previous| previous.state == state);
+            let unchanged = previous.get(&directions.peer).filter(|previous| previous.state == state);
             let current = PeerState {
                 state,
                 since: unchanged.map_or(now, |previous| previous.since),
@@ -104,10 +102,7 @@ impl Connectivity {
     }
 
     fn unreachable(&self, now: Duration) -> Vec<UnreachablePeer> {
-        let unreachable = self
-            .peers
-            .iter()
-            .filter(|(_, peer_state)| peer_state.has_stayed(State::Unreachable, now));
+        let unreachable = self.peers.iter().filter(|(_, peer_state)| peer_state.has_stayed(State::Unreachable, now));
         let unreachable = unreachable.map(|(peer, peer_state)| UnreachablePeer {
             peer: *peer,
             for_ms: u64::try_from(now.saturating_sub(peer_state.since).as_millis()).unwrap_or(u64::MAX),
@@ -132,11 +127,8 @@ impl Connectivity {
     fn missing(&self, me: PeerId, now: Duration) -> BTreeSet<MissingConnection> {
         let mut missing = BTreeSet::new();
         // A report counts only while it agrees with this node's own connections.
-        let is_stable = |peer: &PeerId, state| {
-            self.peers
-                .get(peer)
-                .is_some_and(|peer_state| peer_state.has_stayed(state, now))
-        };
+        let is_stable =
+            |peer: &PeerId, state| self.peers.get(peer).is_some_and(|peer_state| peer_state.has_stayed(state, now));
         for (sender, (peers, _)) in &self.reports {
             let is_consistent = |peer: &&PeerId| match *sender == me {
                 true => is_stable(peer, State::Unreachable),
@@ -176,10 +168,8 @@ impl Membership {
 
     /// Returns the unreachable peers that any witness knows to be running.
     async fn query(&self, mesh: &Mesh, witnesses: Vec<PeerId>, unreachable: &[UnreachablePeer]) -> Vec<PeerId> {
-        let message = Message {
-            head: [&[CONNECTIVITY][..], &encode(&unreachable)[..]].concat().into(),
-            body: Bytes::new(),
-        };
+        let message =
+            Message { head: [&[CONNECTIVITY][..], &encode(&unreachable)[..]].concat().into(), body: Bytes::new() };
         let mut calls = Vec::new();
         for witness in witnesses {
             let call = mesh.call(witness, Lane::Control, message.clone());
@@ -193,25 +183,16 @@ impl Membership {
     /// The reply to a message, if it is a query for running peers.
     pub(super) fn serve_connectivity(&self, from: PeerId, message: &Message) -> Option<Message> {
         let unreachable: Vec<UnreachablePeer> = decode(message.head.strip_prefix(&[CONNECTIVITY])?).ok()?;
-        let running = self
-            .connectivity
-            .lock()
-            .confirm(from, &unreachable, self.env.clock.monotonic());
-        Some(Message {
-            head: encode(&running),
-            body: Bytes::new(),
-        })
+        let running = self.connectivity.lock().confirm(from, &unreachable, self.env.clock.monotonic());
+        Some(Message { head: encode(&running), body: Bytes::new() })
     }
 }
 
 /// The peers to query: those whose public keys follow the key of this node in sorted order, which spreads the load in a
 /// large cluster.
 fn witnesses(me: PeerId, directions: &[Directions]) -> Vec<PeerId> {
-    let mut peers: Vec<PeerId> = directions
-        .iter()
-        .filter(|direction| direction.has_outgoing)
-        .map(|direction| direction.peer)
-        .collect();
+    let mut peers: Vec<PeerId> =
+        directions.iter().filter(|direction| direction.has_outgoing).map(|direction| direction.peer).collect();
     peers.sort_by_key(|peer| (*peer < me, *peer));
     peers.truncate(WITNESSES_MAX);
     peers
@@ -266,10 +247,7 @@ mod tests {
     fn stopped_or_just_started_peer_is_not_confirmed() {
         let now = seconds(20);
         let query = stable(&[link(C, false, false)]).unreachable(now);
-        let undetected = Directions {
-            silence: Some(seconds(19)),
-            ..link(C, true, true)
-        };
+        let undetected = Directions { silence: Some(seconds(19)), ..link(C, true, true) };
         let mut just_started = stable(&[link(C, false, false)]);
         just_started.observe(&[link(C, true, true)], now);
         for mut witness in [stable(&[link(C, false, false)]), stable(&[undetected]), just_started] {

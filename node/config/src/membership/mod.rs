@@ -122,23 +122,11 @@ pub struct Membership {
 impl Membership {
     /// Loads the address book of a starting node from its file.
     pub fn open(env: Env, config: MembershipConfig) -> Arc<Self> {
-        let MembershipConfig {
-            name,
-            listen,
-            advertise,
-            configured,
-            file,
-            shared_settings,
-            listen_addresses,
-        } = config;
+        let MembershipConfig { name, listen, advertise, configured, file, shared_settings, listen_addresses } = config;
         let settings = PeerSettings::open(&file, shared_settings, listen_addresses);
         let addresses = own_addresses(name, listen, advertise, &configured);
         let stored = read(&file);
-        let former_addresses = stored
-            .own_contact
-            .as_ref()
-            .map(|own| own.addresses.clone())
-            .unwrap_or_default();
+        let former_addresses = stored.own_contact.as_ref().map(|own| own.addresses.clone()).unwrap_or_default();
         let book = AddressBook::open(stored, name, addresses, host(), configured);
         Arc::new(Membership {
             env,
@@ -160,23 +148,17 @@ impl Membership {
     /// The peers to dial, with their candidate addresses.
     pub fn peers(&self) -> Vec<(PeerId, Vec<String>)> {
         let known = self.book.lock().known_peers();
-        known
-            .into_iter()
-            .map(|(peer, (_, addresses))| (peer, addresses))
-            .collect()
+        known.into_iter().map(|(peer, (_, addresses))| (peer, addresses)).collect()
     }
 
     /// All known peers.
     pub fn known_peers(&self) -> Vec<KnownPeer> {
         let book = self.book.lock();
-        let known = book
-            .known_peers()
-            .into_iter()
-            .map(|(peer, (name, addresses))| KnownPeer {
-                name,
-                addresses,
-                host: book.contact(peer).map(|contact| contact.host.clone()),
-            });
+        let known = book.known_peers().into_iter().map(|(peer, (name, addresses))| KnownPeer {
+            name,
+            addresses,
+            host: book.contact(peer).map(|contact| contact.host.clone()),
+        });
         known.collect()
     }
 
@@ -225,10 +207,7 @@ impl Membership {
 
     /// A service that handles address gossip, and passes all other requests to `inner`.
     pub fn wrap_service(self: &Arc<Self>, inner: Arc<dyn Service>) -> Arc<dyn Service> {
-        Arc::new(GossipService {
-            membership: self.clone(),
-            inner,
-        })
+        Arc::new(GossipService { membership: self.clone(), inner })
     }
 
     /// Gossips with peers after every change, and every `interval`, which lengthens while nothing changes. Whenever the
@@ -375,17 +354,11 @@ impl Membership {
         peers: Vec<PeerId>,
     ) -> FuturesUnordered<Boxed<'static, (PeerId, Option<ContactsReply>)>> {
         let book = self.book.lock();
-        let request = ContactsRequest {
-            own_contact: book.own_contact().clone(),
-            digest: book.digest(),
-        };
+        let request = ContactsRequest { own_contact: book.own_contact().clone(), digest: book.digest() };
         drop(book);
         let mut head = BytesMut::from(&[CONTACTS][..]);
         head.put(encode(&request));
-        let message = Message {
-            head: head.freeze(),
-            body: Bytes::new(),
-        };
+        let message = Message { head: head.freeze(), body: Bytes::new() };
         let send = |peer| -> Boxed<'static, (PeerId, Option<ContactsReply>)> {
             let (call, env) = (mesh.call(peer, Lane::Control, message.clone()), self.env.clone());
             Box::pin(async move {
@@ -401,8 +374,7 @@ impl Membership {
         let (file, stored) = (self.file.clone(), self.book.lock().to_stored());
         let write = move || {
             let text = serde_json::to_string_pretty(&stored).map_err(std::io::Error::from);
-            text.map_err(secret_file::io_error(&file))
-                .and_then(|text| secret_file::write_public(&file, &text))
+            text.map_err(secret_file::io_error(&file)).and_then(|text| secret_file::write_public(&file, &text))
         };
         let saved = tokio::task::spawn_blocking(write).await;
         if !matches!(saved, Ok(Ok(()))) {
@@ -420,11 +392,7 @@ fn own_addresses(name: NodeName, listen: SocketAddr, advertise: Option<String>, 
     let own = configured.iter().filter(|hint| hint.name == name);
     let mut addresses: Vec<String> = own.map(|hint| hint.address.clone()).take(1).collect();
     let listen = Some(listen).filter(|listen| !listen.ip().is_unspecified());
-    addresses.extend(
-        listen
-            .map(|listen| listen.to_string())
-            .filter(|listen| !addresses.contains(listen)),
-    );
+    addresses.extend(listen.map(|listen| listen.to_string()).filter(|listen| !addresses.contains(listen)));
     addresses
 }
 
@@ -455,17 +423,11 @@ impl Service for GossipService {
         if let Some(reply) = reply.or_else(|| self.membership.serve_settings(from, &message)) {
             return Box::pin(std::future::ready(reply));
         }
-        let request = message
-            .head
-            .strip_prefix(&[CONTACTS])
-            .and_then(|head| decode(head).ok());
+        let request = message.head.strip_prefix(&[CONTACTS]).and_then(|head| decode(head).ok());
         match request {
             Some(request) => {
                 let head = encode(&self.membership.respond(from, request));
-                Box::pin(std::future::ready(Message {
-                    head,
-                    body: Bytes::new(),
-                }))
+                Box::pin(std::future::ready(Message { head, body: Bytes::new() }))
             }
             None => self.inner.serve(from, message),
         }

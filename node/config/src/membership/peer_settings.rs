@@ -135,10 +135,7 @@ impl Membership {
 
     fn own_report(&self) -> Message {
         let json = serde_json::to_vec(&self.settings.own).expect("a report has only strings as keys");
-        Message {
-            head: [&[SETTINGS][..], &json].concat().into(),
-            ..Message::default()
-        }
+        Message { head: [&[SETTINGS][..], &json].concat().into(), ..Message::default() }
     }
 
     fn record_report(&self, peer: PeerId, message: &Message) {

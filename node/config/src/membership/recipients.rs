@@ -39,9 +39,7 @@ mod tests {
             let (env, mut recipients) = (simulation.node("node").env(), Recipients::default());
             let peers: Vec<PeerId> = (0..99).map(|number| PeerId([number; 32])).collect();
             assert_eq!(recipients.select(&env, peers.clone(), 1), peers);
-            peers[1..]
-                .iter()
-                .for_each(|peer| recipients.record_acknowledgement(*peer, 1));
+            peers[1..].iter().for_each(|peer| recipients.record_acknowledgement(*peer, 1));
             let selected = recipients.select(&env, peers.clone(), 1);
             assert_eq!((selected.len(), selected[0]), (4, peers[0]));
             assert_eq!(recipients.select(&env, peers.clone(), 2), peers);

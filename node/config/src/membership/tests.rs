@@ -12,40 +12,23 @@ use super::connectivity::UnreachablePeer;
 use super::{Contact, ContactsReply, ContactsRequest, Hint, StoredContacts};
 
 fn contact(choices: &mut Choices) -> Contact {
-    Contact {
-        name: NodeName::arbitrary(choices),
-        number: choices.any(),
-        addresses: choices.any(),
-        host: choices.any(),
-    }
+    Contact { name: NodeName::arbitrary(choices), number: choices.any(), addresses: choices.any(), host: choices.any() }
 }
 
 fn hint(choices: &mut Choices) -> Hint {
-    Hint {
-        name: NodeName::arbitrary(choices),
-        address: choices.any(),
-    }
+    Hint { name: NodeName::arbitrary(choices), address: choices.any() }
 }
 
 fn request(choices: &mut Choices) -> ContactsRequest {
-    ContactsRequest {
-        own_contact: contact(choices),
-        digest: choices.any(),
-    }
+    ContactsRequest { own_contact: contact(choices), digest: choices.any() }
 }
 
 fn reply(choices: &mut Choices) -> ContactsReply {
-    ContactsReply {
-        seen_at: choices.any(),
-        contacts: choices.list_of(contact),
-    }
+    ContactsReply { seen_at: choices.any(), contacts: choices.list_of(contact) }
 }
 
 fn unreachable_peer(choices: &mut Choices) -> UnreachablePeer {
-    UnreachablePeer {
-        peer: NodeName::arbitrary(choices).key,
-        for_ms: choices.any(),
-    }
+    UnreachablePeer { peer: NodeName::arbitrary(choices).key, for_ms: choices.any() }
 }
 
 fn stored_contacts(choices: &mut Choices) -> StoredContacts {

@@ -36,16 +36,11 @@ pub fn write_config(
 ) -> Result<(), InheritError> {
     let write_private = |path: &Path, text: &str| -> Result<(), SecretFileError> {
         secret_file::write(path, text.as_bytes())?;
-        inherit_owner(File::open(path).map_err(secret_file::io_error(path))?, || {
-            stat(data_dir)
-        });
+        inherit_owner(File::open(path).map_err(secret_file::io_error(path))?, || stat(data_dir));
         Ok(())
     };
     let original: toml::Table = text.parse().map_err(|_| InheritError::Syntax(path.to_owned()))?;
-    let key_error = |key: &str| InheritError::Key {
-        path: path.to_owned(),
-        key: key.to_owned(),
-    };
+    let key_error = |key: &str| InheritError::Key { path: path.to_owned(), key: key.to_owned() };
     let mut text = format!("{}\n", text.trim_end());
     for (key, value) in settings.custom_values() {
         if lookup(&original, key).is_none() {
@@ -55,11 +50,7 @@ pub fn write_config(
     let mut is_private = std::fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o004 == 0);
     // Variables address webhooks by position, so they could send an inherited token to another URL.
     if !variables.has_prefix("TRELLIS_WEBHOOK_") {
-        for webhook in settings
-            .webhooks
-            .iter()
-            .filter(|webhook| !has_webhook(&original, &webhook.name))
-        {
+        for webhook in settings.webhooks.iter().filter(|webhook| !has_webhook(&original, &webhook.name)) {
             let (table, files) = webhook_table(webhook).ok_or_else(|| key_error("webhook"))?;
             text = Some(text + &table)
                 .filter(|text| text.parse::<toml::Table>().is_ok())
@@ -81,18 +72,12 @@ pub fn write_config(
 /// The value of a key such as `s3.region`.
 fn lookup<'a>(root: &'a toml::Table, key: &str) -> Option<&'a toml::Value> {
     let (tables, name) = key.rsplit_once('.')?;
-    let table = tables
-        .split('.')
-        .try_fold(root, |table, name| table.get(name)?.as_table())?;
+    let table = tables.split('.').try_fold(root, |table, name| table.get(name)?.as_table())?;
     table.get(name)
 }
 
 fn has_webhook(root: &toml::Table, name: &str) -> bool {
-    let mut webhooks = root
-        .get("webhook")
-        .and_then(toml::Value::as_array)
-        .into_iter()
-        .flatten();
+    let mut webhooks = root.get("webhook").and_then(toml::Value::as_array).into_iter().flatten();
     webhooks.any(|webhook| webhook.get("name").and_then(toml::Value::as_str) == Some(name))
 }
 
@@ -101,12 +86,10 @@ fn has_webhook(root: &toml::Table, name: &str) -> bool {
 fn with_key(text: &str, key: &str, value: &Value) -> Option<String> {
     let (table, name) = key.rsplit_once('.')?;
     let (header, assignment) = (format!("[{table}]"), format!("{name} = {value}\n"));
-    let below_header = text
-        .split_inclusive('\n')
-        .map(|line| match line.replace(' ', "").starts_with(&header) {
-            true => format!("{line}{assignment}"),
-            false => line.to_owned(),
-        });
+    let below_header = text.split_inclusive('\n').map(|line| match line.replace(' ', "").starts_with(&header) {
+        true => format!("{line}{assignment}"),
+        false => line.to_owned(),
+    });
     let candidates = [
         below_header.collect::<String>(),
         format!("{text}\n{header}\n{assignment}"),
@@ -120,9 +103,7 @@ fn with_key(text: &str, key: &str, value: &Value) -> Option<String> {
 fn webhook_table(webhook: &SharedWebhook) -> Option<(String, Vec<(String, &str)>)> {
     let SharedWebhook { name, url, .. } = webhook;
     // The name becomes part of file names.
-    let defaults = WebhookConfig::parse(&format!("{name}={url}"))
-        .ok()
-        .filter(|parsed| parsed.name == *name)?;
+    let defaults = WebhookConfig::parse(&format!("{name}={url}")).ok().filter(|parsed| parsed.name == *name)?;
     let mut keys: Vec<(&str, Value)> = vec![("name", name.as_str().into()), ("url", url.as_str().into())];
     let mut files = Vec::new();
     for (key, suffix, content) in [

@@ -35,9 +35,7 @@ impl ListenAddresses {
         });
         let all = listeners.into_iter().chain([("admin", admin)]);
         ListenAddresses {
-            addresses: all
-                .filter_map(|(name, address)| Some((name.to_owned(), address?)))
-                .collect(),
+            addresses: all.filter_map(|(name, address)| Some((name.to_owned(), address?))).collect(),
             has_certificates: !config.certificate.is_empty(),
         }
     }

@@ -109,9 +109,7 @@ impl SharedSettings {
     fn custom_values(&self) -> Vec<(&'static str, &Value)> {
         let defaults = Self::defaults().values;
         let values = shared_keys().filter_map(|key| Some((key, self.values.get(key)?)));
-        values
-            .filter(|(key, value)| defaults.get(*key) != Some(*value))
-            .collect()
+        values.filter(|(key, value)| defaults.get(*key) != Some(*value)).collect()
     }
 }
 

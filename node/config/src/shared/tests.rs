@@ -76,16 +76,8 @@ fn every_key_is_in_exactly_one_list() {
 
 #[test]
 fn manual_lists_the_shared_keys_in_their_sections() {
-    let section = |title: &str| {
-        MANUAL
-            .split("\n## ")
-            .find(|section| section.starts_with(title))
-            .unwrap()
-    };
-    for (keys, title) in [
-        (MUST_AGREE, "Keys that must agree"),
-        (INHERITED, "Keys that may differ"),
-    ] {
+    let section = |title: &str| MANUAL.split("\n## ").find(|section| section.starts_with(title)).unwrap();
+    for (keys, title) in [(MUST_AGREE, "Keys that must agree"), (INHERITED, "Keys that may differ")] {
         for key in keys {
             assert!(section(title).contains(&format!("`{key}`")), "{title} omits {key}");
         }
@@ -119,10 +111,8 @@ fn keys_are_added_to_existing_tables_and_never_replace_a_value() {
     let own = inherit(&cluster, "[limits]\ngc_grace_ms = 2", &Variables::default());
     assert_eq!(
         messages(&cluster, &own),
-        [
-            "the setting limits.gc_grace_ms differs between nodes: 1 on a, c; 2 on b. Configure the same value on all \
-          nodes, and restart those that you change"
-        ]
+        ["the setting limits.gc_grace_ms differs between nodes: 1 on a, c; 2 on b. Configure the same value on all \
+          nodes, and restart those that you change"]
     );
 }
 
@@ -144,16 +134,9 @@ fn webhook_is_inherited_with_its_files_and_its_secrets_stay_private() {
         assert_eq!(file.unwrap().metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
 
-    let own = inherit(
-        &cluster,
-        "[[webhook]]\nname = \"app\"\nurl = \"https://b/\"",
-        &Variables::default(),
-    );
+    let own = inherit(&cluster, "[[webhook]]\nname = \"app\"\nurl = \"https://b/\"", &Variables::default());
     let reported = messages(&cluster, &own);
-    assert!(
-        reported[0].contains("webhook.authorization_file of app differs"),
-        "{reported:?}"
-    );
+    assert!(reported[0].contains("webhook.authorization_file of app differs"), "{reported:?}");
     assert!(reported[1].contains("url of app differs between nodes: one value on a, c; another value on b"));
     assert!(!format!("{reported:?} {cluster:?}").contains("hunter2"));
 

@@ -50,16 +50,8 @@ const PREFIX: &str = "TRELLIS_";
 const FILE_SUFFIX: &str = "_FILE";
 
 /// Variables that are not configuration keys, and also have a `_FILE` form.
-const OTHER_VALUES: [&str; 8] = [
-    SECRET_VARIABLE,
-    EARLIER_SECRETS,
-    ACCESS_KEY_ID,
-    SECRET_ACCESS_KEY,
-    BUCKETS,
-    PUBLIC_BUCKETS,
-    CORS_ORIGINS,
-    JOIN,
-];
+const OTHER_VALUES: [&str; 8] =
+    [SECRET_VARIABLE, EARLIER_SECRETS, ACCESS_KEY_ID, SECRET_ACCESS_KEY, BUCKETS, PUBLIC_BUCKETS, CORS_ORIGINS, JOIN];
 /// Variables of the commands and of the container's entry point.
 const OTHER_NAMES: [&str; 6] = [ACCEPT_SECRET, "TRELLIS_CONFIG", "TRELLIS_DATA", ZONE, WITNESS, ADDRESS];
 
@@ -130,8 +122,7 @@ impl Variables {
     /// The value of exactly this variable, without surrounding white space.
     pub fn text(&self, name: &str) -> Result<Option<&str>, ConfigError> {
         let text = self.0.get(name).map(|value| value.to_str().map(str::trim));
-        text.map(|text| text.ok_or_else(|| invalid(name, "the value is not valid UTF-8")))
-            .transpose()
+        text.map(|text| text.ok_or_else(|| invalid(name, "the value is not valid UTF-8"))).transpose()
     }
 
     /// The name of a variable that affects a node, if any is set.
@@ -150,9 +141,7 @@ impl Variables {
                     true => format!(", or use {name}{FILE_SUFFIX} if they are meant"),
                     false => String::new(),
                 };
-                Some(format!(
-                    "the quotes around the value are read as part of it; remove them{file_form}"
-                ))
+                Some(format!("the quotes around the value are read as part of it; remove them{file_form}"))
             } else if value.contains(" #") && name != SECRET_ACCESS_KEY {
                 Some("the text after # is read as part of the value; move the comment to a line of its own".to_owned())
             } else if name == "TRELLIS_LOG_FILTER" {
@@ -163,9 +152,7 @@ impl Variables {
         };
         let keys = all_keys();
         let known = self.0.iter().filter(|(name, _)| is_known(&keys, name));
-        known
-            .filter_map(|(name, value)| Some(invalid(name, problem(name, value.to_str()?.trim())?)))
-            .collect()
+        known.filter_map(|(name, value)| Some(invalid(name, problem(name, value.to_str()?.trim())?))).collect()
     }
 
     /// A warning for each variable that has no effect, and is probably misspelt.
@@ -183,18 +170,12 @@ impl Variables {
 
 /// The error for a variable. `problem` must not contain a secret.
 pub fn invalid(name: &str, problem: impl ToString) -> ConfigError {
-    ConfigError::Variable {
-        name: name.to_owned(),
-        problem: problem.to_string(),
-    }
+    ConfigError::Variable { name: name.to_owned(), problem: problem.to_string() }
 }
 
 /// The items of a comma-separated list.
 pub fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split([',', '\n'])
-        .map(str::trim)
-        .map(unquote)
-        .filter(|item| !item.is_empty())
+    list.split([',', '\n']).map(str::trim).map(unquote).filter(|item| !item.is_empty())
 }
 
 fn all_keys() -> Vec<(&'static str, Shape)> {
@@ -208,10 +189,9 @@ pub(crate) fn key_names() -> Vec<String> {
         match shape {
             Shape::Scalar(_) => vec![prefix.trim_start_matches('.').to_owned()],
             Shape::List(element) => names(prefix, element),
-            Shape::Table(keys) => keys
-                .iter()
-                .flat_map(|(key, shape)| names(&format!("{prefix}.{key}"), shape))
-                .collect(),
+            Shape::Table(keys) => {
+                keys.iter().flat_map(|(key, shape)| names(&format!("{prefix}.{key}"), shape)).collect()
+            }
         }
     }
     names("", &Shape::Table(all_keys()))
@@ -264,13 +244,8 @@ fn find_in(keys: &[(&'static str, Shape)], name: &str) -> Option<Key> {
 
 /// `rest` is the part of a variable's name that follows the name of a key with this shape.
 fn find_below(shape: &Shape, rest: &str) -> Option<Key> {
-    let scalar = |scalar: &Scalar, is_list| {
-        rest.is_empty().then_some(Key {
-            path: Vec::new(),
-            scalar: *scalar,
-            is_list,
-        })
-    };
+    let scalar =
+        |scalar: &Scalar, is_list| rest.is_empty().then_some(Key { path: Vec::new(), scalar: *scalar, is_list });
     match shape {
         Shape::Scalar(kind) => scalar(kind, false),
         Shape::Table(keys) => find_in(keys, rest.strip_prefix('_')?),

@@ -81,10 +81,7 @@ impl Overlay {
         let name = variable_name(table, missing?.trim_matches('`'));
         let is_table = find(&all_keys(), &name).is_none();
         let name = if is_table { format!("{name}_*") } else { name };
-        Some(invalid(
-            &name,
-            "required, but not set; see docs/reference/configuration.md",
-        ))
+        Some(invalid(&name, "required, but not set; see docs/reference/configuration.md"))
     }
 
     /// The variable that sets a key such as `s3.listen`, if exactly one does.

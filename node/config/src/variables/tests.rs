@@ -20,9 +20,7 @@ fn parse(text: Option<&str>, pairs: &[(&str, &str)]) -> Result<Config, String> {
 fn flatten(name: &str, value: &toml::Value, into: &mut Vec<(String, String)>) {
     let child_name = |key: &str| format!("{name}_{}", key.to_uppercase());
     if let Some(table) = value.as_table() {
-        table
-            .iter()
-            .for_each(|(key, value)| flatten(&child_name(key), value, into));
+        table.iter().for_each(|(key, value)| flatten(&child_name(key), value, into));
     } else if let Some(list) = value.as_array() {
         for (index, value) in list.iter().enumerate() {
             flatten(&child_name(&index.to_string()), value, into);
@@ -46,9 +44,7 @@ fn variables_alone_give_the_same_configuration_as_the_example_file() {
 #[test]
 fn every_documented_key_has_a_variable() {
     let keys = all_keys();
-    let documented = MANUAL
-        .lines()
-        .filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let documented = MANUAL.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let documented: Vec<&str> = documented.filter(|key| !key.starts_with(['T', '['])).collect();
     assert!(documented.len() > 100, "{documented:?}");
     for key in documented {
@@ -86,11 +82,8 @@ fn variables_override_the_file() {
     assert_eq!(config.k2v.listen.unwrap().port(), 7);
     assert_eq!(config.limits.straggler_timeout_ms, 1000);
     assert!(config.encryption.customer_keys_over_http);
-    let disks: Vec<(PathBuf, u64)> = config
-        .block_dirs
-        .iter()
-        .map(|disk| (disk.path.clone(), disk.capacity.0))
-        .collect();
+    let disks: Vec<(PathBuf, u64)> =
+        config.block_dirs.iter().map(|disk| (disk.path.clone(), disk.capacity.0)).collect();
     assert_eq!(disks, [("/a".into(), 2_000_000_000_000), ("/b".into(), 5_000_000_000)]);
     assert_eq!(config.certificate[0].file, Path::new("/tls.crt"));
 }
@@ -105,44 +98,26 @@ fn file_form_ignores_byte_order_mark_and_line_ending() {
     assert_eq!(config.webhook[0].url, "https://user:password@hooks.example.org/");
     std::fs::write(&file, "\n").unwrap();
     let error = parse(Some(EXAMPLE), &pairs).unwrap_err();
-    assert!(
-        error.contains("TRELLIS_WEBHOOK_URL_FILE") && error.contains("is empty"),
-        "{error}"
-    );
+    assert!(error.contains("TRELLIS_WEBHOOK_URL_FILE") && error.contains("is empty"), "{error}");
 }
 
 #[test]
 fn errors_name_the_variable() {
     for (pairs, expected) in [
         (&[("S3_LISTEN", ":9000")][..], "TRELLIS_S3_LISTEN: a listen address"),
-        (
-            &[("LIMITS_HEDGE_MS", "5GB")],
-            "TRELLIS_LIMITS_HEDGE_MS: \"5GB\" is invalid: expected a duration",
-        ),
+        (&[("LIMITS_HEDGE_MS", "5GB")], "TRELLIS_LIMITS_HEDGE_MS: \"5GB\" is invalid: expected a duration"),
         (&[("S3_XML_MAX_BYTES", "500.000")], "write 500000"),
         (&[("LIMITS_SCRUB_INTERVAL_S", "1500ms")], "whole number of seconds"),
-        (
-            &[("S3_KEY_REQUESTS_PER_S", "5s")],
-            "TRELLIS_S3_KEY_REQUESTS_PER_S: \"5s\" is not an integer",
-        ),
+        (&[("S3_KEY_REQUESTS_PER_S", "5s")], "TRELLIS_S3_KEY_REQUESTS_PER_S: \"5s\" is not an integer"),
         (&[("LIMITS_HEDGE_MS", "0")], "TRELLIS_LIMITS_HEDGE_MS: 0 is not between"),
         (&[("LOG_FORMAT", "loud")], "TRELLIS_LOG_FORMAT: unknown variant `loud`"),
         (&[("METRICS_TLS", "maybe")], "TRELLIS_METRICS_TLS: \"maybe\" is neither"),
-        (
-            &[("S3_TRUSTED_PROXIES", "::1,proxy")],
-            "TRELLIS_S3_TRUSTED_PROXIES: expected an IP",
-        ),
+        (&[("S3_TRUSTED_PROXIES", "::1,proxy")], "TRELLIS_S3_TRUSTED_PROXIES: expected an IP"),
         (&[("WEBHOOK_NAME", "a")], "TRELLIS_WEBHOOK_0_URL: required"),
-        (
-            &[("WEBHOOK_1_NAME", "a")],
-            "TRELLIS_WEBHOOK_1_NAME: there is no entry 0",
-        ),
+        (&[("WEBHOOK_1_NAME", "a")], "TRELLIS_WEBHOOK_1_NAME: there is no entry 0"),
         (&[("WEBHOOK_NAME", "a"), ("WEBHOOK_0_NAME", "b")], "sets the same key"),
         (&[("S3_REGION", "a"), ("S3_REGION_FILE", "/b")], "remove one of them"),
-        (
-            &[("S3_REGION_FILE", "/nonexistent")],
-            "TRELLIS_S3_REGION_FILE: cannot read",
-        ),
+        (&[("S3_REGION_FILE", "/nonexistent")], "TRELLIS_S3_REGION_FILE: cannot read"),
     ] {
         let error = parse(Some(EXAMPLE), pairs).unwrap_err();
         assert!(error.contains(expected), "{error}");
@@ -188,23 +163,11 @@ fn keys_with_a_unit_in_their_name_accept_sizes_rates_and_durations() {
         ("LIMITS_UPLOAD_MIN_RATE_KIB_S", "1MiB/s"),
     ];
     let config = parse(Some(&file), &pairs).unwrap();
-    assert_eq!(
-        (config.limits.scrub_interval_s, config.limits.gc_grace_ms),
-        (1_209_600, 5_400_000)
-    );
-    assert_eq!(
-        (config.s3.xml_max_bytes, config.s3.key_bytes_per_s),
-        (1_000_000, 1_000_000)
-    );
-    assert_eq!(
-        (config.limits.upload_min_rate_kib_s, config.s3.region.as_str()),
-        (1024, "1h")
-    );
+    assert_eq!((config.limits.scrub_interval_s, config.limits.gc_grace_ms), (1_209_600, 5_400_000));
+    assert_eq!((config.s3.xml_max_bytes, config.s3.key_bytes_per_s), (1_000_000, 1_000_000));
+    assert_eq!((config.limits.upload_min_rate_kib_s, config.s3.region.as_str()), (1024, "1h"));
     let error = parse(Some(&file.replace("2w", "1M")), &[]).unwrap_err();
-    assert!(
-        error.contains("limits.scrub_interval_s") && error.contains("months"),
-        "{error}"
-    );
+    assert!(error.contains("limits.scrub_interval_s") && error.contains("months"), "{error}");
 }
 
 #[test]
@@ -216,23 +179,12 @@ fn quotes_are_removed_unless_they_can_be_part_of_the_value() {
         ("S3_TRUSTED_PROXIES", "\"::1\", \"::2\""),
         ("METRICS_LISTEN", "'off'"),
     ];
-    let plain = [
-        ("S3_REGION", "eu"),
-        ("LIMITS_HEDGE_MS", "7"),
-        ("S3_TRUSTED_PROXIES", "::1,::2"),
-    ];
-    assert_eq!(
-        parse(Some(EXAMPLE), &quoted).unwrap(),
-        parse(Some(EXAMPLE), &plain).unwrap()
-    );
+    let plain = [("S3_REGION", "eu"), ("LIMITS_HEDGE_MS", "7"), ("S3_TRUSTED_PROXIES", "::1,::2")];
+    assert_eq!(parse(Some(EXAMPLE), &quoted).unwrap(), parse(Some(EXAMPLE), &plain).unwrap());
     assert!(variables(&quoted).ambiguities().is_empty());
 
     for (name, value, cause) in [
-        (
-            "SECRET_ACCESS_KEY",
-            "\"hidden-secret\"",
-            "use TRELLIS_SECRET_ACCESS_KEY_FILE",
-        ),
+        ("SECRET_ACCESS_KEY", "\"hidden-secret\"", "use TRELLIS_SECRET_ACCESS_KEY_FILE"),
         ("DATA_DIR", "'/data'", "quotes"),
         ("INITIAL_LAYOUT_NODES_0_ZONE", "'home'", "quotes"),
         ("S3_REGION", "eu # ours", "comment"),
@@ -241,9 +193,6 @@ fn quotes_are_removed_unless_they_can_be_part_of_the_value() {
         let (variables, name) = (variables(&[(name, value)]), format!("TRELLIS_{name}"));
         assert_eq!(variables.text(&name).unwrap(), Some(value));
         let error = variables.ambiguities()[0].to_string();
-        assert!(
-            error.starts_with(&name) && error.contains(cause) && !error.contains("hidden"),
-            "{error}"
-        );
+        assert!(error.starts_with(&name) && error.contains(cause) && !error.contains("hidden"), "{error}");
     }
 }

@@ -98,11 +98,7 @@ impl<'de> Deserializer<'de> for &mut Choices {
     ) -> Result<V::Value, Error> {
         let variant = self.below(variants.len());
         self.generated.entry(variants).or_default().insert(variant);
-        visitor.visit_enum(Variant {
-            generator: self,
-            name: variants[variant],
-            index: variant,
-        })
+        visitor.visit_enum(Variant { generator: self, name: variants[variant], index: variant })
     }
 
     forward_to_deserialize_any! { i8 i16 i32 i64 i128 u128 f32 f64 char str byte_buf unit unit_struct identifier ignored_any }

@@ -20,11 +20,7 @@ pub(super) struct Verifier {
 impl Verifier {
     pub(super) fn new(roots: RootCertStore, configured: Vec<CertificateDer<'static>>) -> Verifier {
         let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
-        Verifier {
-            roots,
-            configured,
-            algorithms,
-        }
+        Verifier { roots, configured, algorithms }
     }
 }
 
@@ -43,11 +39,7 @@ impl ServerCertVerifier for Verifier {
             Err(Error::InvalidCertificate(CertificateError::Other(cause)))
                 if format!("{cause:?}").contains("CaUsedAsEndEntity") =>
             {
-                if !self
-                    .configured
-                    .iter()
-                    .any(|configured| configured[..] == certificate[..])
-                {
+                if !self.configured.iter().any(|configured| configured[..] == certificate[..]) {
                     return Err(CertificateError::UnknownIssuer.into());
                 }
             }
@@ -114,14 +106,9 @@ MAMBAf8wGAYDVR0RBBEwD4INcHJvdmlkZXIudGVzdDAFBgMrZXADQQCkUnnK9SGH
             (configured, "provider.test", VALID_AT_S / 2, false),
             (Authorities::None, "provider.test", VALID_AT_S, false),
         ] {
-            let (name, now) = (
-                ServerName::try_from(host).unwrap(),
-                UnixTime::since_unix_epoch(Duration::from_secs(now_s)),
-            );
-            let result = authorities
-                .load()
-                .unwrap()
-                .verify_server_cert(&certificate, &[], &name, &[], now);
+            let (name, now) =
+                (ServerName::try_from(host).unwrap(), UnixTime::since_unix_epoch(Duration::from_secs(now_s)));
+            let result = authorities.load().unwrap().verify_server_cert(&certificate, &[], &name, &[], now);
             assert_eq!(result.is_ok(), expected, "{host} at {now_s}: {result:?}");
         }
     }

@@ -9,10 +9,7 @@ use crate::text::unquote;
 /// The levels of `tracing`, each with the names that syslog, Python, Java and Go have for it.
 const SYNONYMS: [(&str, &[&str]); 5] = [
     ("off", &["none", "silent"]),
-    (
-        "error",
-        &["err", "crit", "critical", "fatal", "severe", "alert", "emerg", "panic"],
-    ),
+    ("error", &["err", "crit", "critical", "fatal", "severe", "alert", "emerg", "panic"]),
     ("warn", &["warning"]),
     ("info", &["notice", "information", "informational"]),
     ("debug", &["verbose"]),

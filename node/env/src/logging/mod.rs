@@ -79,9 +79,7 @@ fn logger<W>(filter: EnvFilter, format: LogFormat, output: W, has_colours: bool)
 where
     W: for<'a> MakeWriter<'a> + Send + Sync + 'static,
 {
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(DocumentedTargets { output, format });
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(DocumentedTargets { output, format });
     match format {
         LogFormat::Human => builder.with_ansi(has_colours).into(),
         LogFormat::Json => builder.json().flatten_event(true).into(),
@@ -91,10 +89,7 @@ where
 fn parse(filter: &str) -> Result<EnvFilter, BadFilter> {
     let translated = translate_filter(&levels::normalize(filter));
     let parsed = EnvFilter::builder().parse(format!("{translated},{FILTER_TARGET}=warn"));
-    parsed.map_err(|error| BadFilter {
-        filter: filter.to_owned(),
-        problem: error.to_string(),
-    })
+    parsed.map_err(|error| BadFilter { filter: filter.to_owned(), problem: error.to_string() })
 }
 
 #[cfg(test)]
@@ -129,10 +124,7 @@ mod tests {
             ("trellis_node::link::mesh", vec!["dialled"]),
             ("trellis_node::cluster=debug", vec!["collected"]),
             ("warn,trellis_node::events=debug", vec!["delivered"]),
-            (
-                "trellis_node=debug,trellis_node::cluster::gc=off",
-                vec!["dialled", "delivered", "trellis_store"],
-            ),
+            ("trellis_node=debug,trellis_node::cluster::gc=off", vec!["dialled", "delivered", "trellis_store"]),
             ("trellis=info", vec!["trellis_store"]),
         ] {
             let lines = logged(filter, LogFormat::Human);

@@ -56,9 +56,7 @@ impl LineQueue {
     ) -> io::Result<LineQueue> {
         let shared = Arc::new(Shared::default());
         let (queue, thread) = (LineQueue(shared.clone()), std::thread::Builder::new());
-        thread
-            .name(thread_name.to_owned())
-            .spawn(move || shared.write_lines(output, report_dropped))?;
+        thread.name(thread_name.to_owned()).spawn(move || shared.write_lines(output, report_dropped))?;
         Ok(queue)
     }
 
@@ -126,9 +124,7 @@ impl Shared {
 
     /// Waits for lines, and returns the text of one write with its number of lines.
     fn next_lines(&self) -> (Vec<u8>, u64) {
-        let mut state = self
-            .queued
-            .wait_while(self.state.lock(), |state| state.lines.is_empty());
+        let mut state = self.queued.wait_while(self.state.lock(), |state| state.lines.is_empty());
         let lines = &mut state.lines;
         let (mut text, mut line_count) = (lines.pop_front().unwrap_or_default(), 1);
         while (lines.front()).is_some_and(|line| text.len() + line.len() <= WRITE_MAX_BYTES) {

@@ -49,11 +49,7 @@ pub(super) fn translate_filter(filter: &str) -> String {
         let level = enclosing.max_by_key(|(target, _)| target.len());
         translated.push(format!("{real}={}", level.map_or("off", |(_, level)| level)));
         for (target, level) in &directives {
-            translated.extend(
-                target
-                    .strip_prefix(documented)
-                    .map(|rest| format!("{real}{rest}={level}")),
-            );
+            translated.extend(target.strip_prefix(documented).map(|rest| format!("{real}{rest}={level}")));
         }
     }
     translated.join(",")
@@ -87,10 +83,7 @@ impl<'a, W: MakeWriter<'a>> MakeWriter<'a> for DocumentedTargets<W> {
     type Writer = LineWriter<W::Writer>;
 
     fn make_writer(&'a self) -> Self::Writer {
-        LineWriter {
-            output: self.output.make_writer(),
-            replacement: None,
-        }
+        LineWriter { output: self.output.make_writer(), replacement: None }
     }
 
     fn make_writer_for(&'a self, event: &Metadata<'_>) -> Self::Writer {

@@ -86,20 +86,8 @@ impl Simulation {
     )]
     fn new(seed: u64) -> Self {
         let (rng, trace) = (fastrand::Rng::with_seed(seed), DefaultHasher::new());
-        let state = Mutex::new(RunState {
-            rng,
-            trace,
-            last_poll: Duration::ZERO,
-            polls_at_instant: 0,
-        });
-        Self {
-            world: Arc::new(World {
-                seed,
-                origin: Instant::now(),
-                state,
-                panicked: Notify::new(),
-            }),
-        }
+        let state = Mutex::new(RunState { rng, trace, last_poll: Duration::ZERO, polls_at_instant: 0 });
+        Self { world: Arc::new(World { seed, origin: Instant::now(), state, panicked: Notify::new() }) }
     }
 
     /// A new node with a separate clock and no tasks.
@@ -157,20 +145,12 @@ impl Simulation {
     fn record_poll(&self, node: &'static str, task: &'static str) {
         let now = self.now();
         let polls = self.state(|state| {
-            state.polls_at_instant = if state.last_poll == now {
-                state.polls_at_instant + 1
-            } else {
-                0
-            };
+            state.polls_at_instant = if state.last_poll == now { state.polls_at_instant + 1 } else { 0 };
             state.last_poll = now;
             (now, "poll", node, task).hash(&mut state.trace);
             state.polls_at_instant
         });
-        assert!(
-            polls < POLLS_PER_INSTANT_MAX,
-            "time stands still at {now:?}: {task} of {node}, seed {}",
-            self.seed()
-        );
+        assert!(polls < POLLS_PER_INSTANT_MAX, "time stands still at {now:?}: {task} of {node}, seed {}", self.seed());
     }
 
     fn record_panic(&self) {

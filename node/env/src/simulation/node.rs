@@ -31,15 +31,8 @@ pub struct SimulatedNode {
 
 impl SimulatedNode {
     pub(super) fn start(simulation: Simulation, name: &'static str) -> Self {
-        let clock = SkewedClock {
-            simulation: simulation.clone(),
-            skew: Mutex::new(Skew::default()),
-        };
-        Self {
-            name,
-            clock: Arc::new(clock),
-            tasks: Tasks::new(simulation, name),
-        }
+        let clock = SkewedClock { simulation: simulation.clone(), skew: Mutex::new(Skew::default()) };
+        Self { name, clock: Arc::new(clock), tasks: Tasks::new(simulation, name) }
     }
 
     /// Starts the next incarnation, with the same clock and no tasks. A node that is still running crashes first.
@@ -47,11 +40,7 @@ impl SimulatedNode {
         self.crash();
         self.simulation().record(("restart", self.name));
         let tasks = Tasks::new(self.simulation().clone(), self.name);
-        Self {
-            name: self.name,
-            clock: Arc::clone(&self.clock),
-            tasks,
-        }
+        Self { name: self.name, clock: Arc::clone(&self.clock), tasks }
     }
 
     /// The environment for the node's code.
@@ -158,9 +147,7 @@ impl Clock for SkewedClock {
     }
 
     fn sleep(&self, duration: Duration) -> Boxed<'static, ()> {
-        let lateness = self
-            .simulation
-            .draw_duration(Duration::from_micros(TIMER_LATENESS_MAX_US));
+        let lateness = self.simulation.draw_duration(Duration::from_micros(TIMER_LATENESS_MAX_US));
         Box::pin(tokio::time::sleep(duration + lateness))
     }
 }

@@ -24,24 +24,14 @@ pub(super) struct Tasks {
 }
 
 enum Incarnation {
-    Up {
-        running: JoinSet<()>,
-        polls_left: Option<u64>,
-    },
+    Up { running: JoinSet<()>, polls_left: Option<u64> },
     Down,
 }
 
 impl Tasks {
     pub(super) fn new(simulation: Simulation, node: &'static str) -> Self {
-        let incarnation = Incarnation::Up {
-            running: JoinSet::new(),
-            polls_left: None,
-        };
-        Self {
-            simulation,
-            node,
-            incarnation: Arc::new(Mutex::new(incarnation)),
-        }
+        let incarnation = Incarnation::Up { running: JoinSet::new(), polls_left: None };
+        Self { simulation, node, incarnation: Arc::new(Mutex::new(incarnation)) }
     }
 
     pub(super) fn simulation(&self) -> &Simulation {
@@ -73,13 +63,8 @@ impl Tasks {
     /// Counts a poll. Returns `false` if the node is down, or is due to crash first.
     fn admit_poll(&self) -> bool {
         self.incarnation(|incarnation| match incarnation {
-            Incarnation::Up {
-                polls_left: Some(0), ..
-            }
-            | Incarnation::Down => false,
-            Incarnation::Up {
-                polls_left: Some(left), ..
-            } => {
+            Incarnation::Up { polls_left: Some(0), .. } | Incarnation::Down => false,
+            Incarnation::Up { polls_left: Some(left), .. } => {
                 *left -= 1;
                 true
             }
@@ -94,12 +79,7 @@ impl Tasks {
 
 impl Spawn for Tasks {
     fn spawn(&self, name: &'static str, task: Boxed<'static, ()>) {
-        let task = ShuffledTask {
-            name,
-            tasks: self.clone(),
-            yields_left: None,
-            work: task,
-        };
+        let task = ShuffledTask { name, tasks: self.clone(), yields_left: None, work: task };
         let rejected_task = self.incarnation(|incarnation| match incarnation {
             Incarnation::Up { running, .. } => {
                 while running.try_join_next().is_some() {}
@@ -124,10 +104,7 @@ impl Future for ShuffledTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let yields = self
-            .yields_left
-            .take()
-            .unwrap_or_else(|| self.tasks.simulation.draw(YIELDS_MAX));
+        let yields = self.yields_left.take().unwrap_or_else(|| self.tasks.simulation.draw(YIELDS_MAX));
         if let Some(remaining) = yields.checked_sub(1) {
             self.yields_left = Some(remaining);
             context.waker().wake_by_ref();

@@ -139,18 +139,7 @@ mod tests {
         ] {
             assert_eq!(parse_bytes(text), Ok(size), "{text}");
         }
-        for text in [
-            "",
-            "GB",
-            "-1GB",
-            "2T",
-            "1.2.3GB",
-            "0",
-            "1e3",
-            "20000000PB",
-            "0.0000000001GB",
-            "0.1",
-        ] {
+        for text in ["", "GB", "-1GB", "2T", "1.2.3GB", "0", "1e3", "20000000PB", "0.0000000001GB", "0.1"] {
             assert_eq!(parse_bytes(text), Err(NotASize::Malformed), "{text}");
         }
     }
@@ -172,16 +161,9 @@ mod tests {
 
     #[test]
     fn small_number_without_unit_is_rejected_with_suggestion() {
-        for (text, expected) in [
-            ("2", "add a unit, such as 2TB"),
-            ("500", "500GB"),
-            ("4_000_000", "500GB"),
-        ] {
+        for (text, expected) in [("2", "add a unit, such as 2TB"), ("500", "500GB"), ("4_000_000", "500GB")] {
             let rejection = parse_bytes(text).unwrap_err().to_string();
-            assert!(
-                rejection.contains(expected) && rejection.contains(" bytes"),
-                "{rejection}"
-            );
+            assert!(rejection.contains(expected) && rejection.contains(" bytes"), "{rejection}");
         }
         assert_eq!(parse_bytes("16777216"), Ok(CAPACITY_MIN_BYTES));
         assert_eq!(Capacity(0).check(), Ok(()), "zero drains a disk");
@@ -191,11 +173,7 @@ mod tests {
     #[test]
     fn a_capacity_is_text_or_a_number() {
         for (json, bytes) in [("\"2TB\"", 2_000_000_000_000), ("12", 12), ("\"0\"", 0)] {
-            assert_eq!(
-                serde_json::from_str::<Capacity>(json).unwrap(),
-                Capacity(bytes),
-                "{json}"
-            );
+            assert_eq!(serde_json::from_str::<Capacity>(json).unwrap(), Capacity(bytes), "{json}");
         }
         let error = serde_json::from_str::<Capacity>("\"2T\"").unwrap_err();
         assert!(error.to_string().contains("500GB"), "{error}");

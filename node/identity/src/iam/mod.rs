@@ -52,15 +52,8 @@ const INLINE_POLICY_ACTIONS: &[&str] = &[
 pub(crate) const ACTIONS: &[&[&str]] = &[ROLE_ACTIONS, PROVIDER_ACTIONS, INLINE_POLICY_ACTIONS];
 
 /// The parameters that the audit trail shows. Policies are absent, because their conditions can contain secrets.
-const AUDITED_PARAMETERS: [&str; 7] = [
-    "RoleName",
-    "UserName",
-    "PolicyName",
-    "PolicyArn",
-    "Url",
-    "ClientID",
-    "OpenIDConnectProviderArn",
-];
+const AUDITED_PARAMETERS: [&str; 7] =
+    ["RoleName", "UserName", "PolicyName", "PolicyArn", "Url", "ClientID", "OpenIDConnectProviderArn"];
 const POLICY_NAME_MAX_BYTES: usize = 128;
 /// The characters that RFC 3986 requires to be encoded. IAM returns policies in that encoding.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -134,9 +127,7 @@ impl Identity {
             (name.starts_with("Tags") || *name == "PermissionsBoundary") && parameters.get(name).is_some()
         };
         if let Some(name) = parameters.names().find(is_unsupported) {
-            return Err(QueryError::validation(format!(
-                "The parameter {name:.64} is not supported."
-            )));
+            return Err(QueryError::validation(format!("The parameter {name:.64} is not supported.")));
         }
         match request.action {
             action if ROLE_ACTIONS.contains(&action) => self.iam_role_action(action, parameters).await,
@@ -147,11 +138,7 @@ impl Identity {
 
     /// Puts, gets, lists or deletes the inline policies of a role or a user.
     async fn iam_inline_policy(&self, action: &str, parameters: &Parameters) -> Result<Xml, QueryError> {
-        let parameter = if action.contains("Role") {
-            "RoleName"
-        } else {
-            "UserName"
-        };
+        let parameter = if action.contains("Role") { "RoleName" } else { "UserName" };
         let holder = parameters.require(parameter)?;
         let id = match parameter {
             "RoleName" => self.role(holder).await?.id,
@@ -192,10 +179,7 @@ impl Identity {
         let mut namesakes = keys.into_iter().filter(|key| key.has_global_name(user));
         match (namesakes.next(), namesakes.next()) {
             (Some(key), None) => Ok(key.id),
-            (None, _) => Err(IdentityError::NotFound(format!(
-                "there is no access key {}",
-                quoted(user)
-            ))),
+            (None, _) => Err(IdentityError::NotFound(format!("there is no access key {}", quoted(user)))),
             (Some(_), Some(_)) => Err(IdentityError::Invalid(format!(
                 "several access keys are named {user}; use an ID from `trellis key list`"
             ))),
@@ -204,9 +188,7 @@ impl Identity {
 }
 
 fn audited_parameters(parameters: &Parameters, includes_user: bool) -> Value {
-    let names = AUDITED_PARAMETERS
-        .into_iter()
-        .filter(|name| includes_user || *name != "UserName");
+    let names = AUDITED_PARAMETERS.into_iter().filter(|name| includes_user || *name != "UserName");
     let values = names.filter_map(|name| Some((name.to_owned(), Value::from(parameters.get(name)?))));
     serde_json::json!({ "request": values.collect::<Map<String, Value>>() })
 }
@@ -233,8 +215,6 @@ fn policy_document(parameters: &Parameters) -> Result<&str, QueryError> {
 
 /// A list with all its members. No list is long enough to need pagination.
 fn list(name: &str, members: impl IntoIterator<Item = Xml>) -> Xml {
-    let members = members
-        .into_iter()
-        .fold(Xml::new(), |list, member| list.element("member", member));
+    let members = members.into_iter().fold(Xml::new(), |list, member| list.element("member", member));
     Xml::new().element(name, members).text("IsTruncated", false)
 }

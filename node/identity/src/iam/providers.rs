@@ -43,10 +43,7 @@ impl Identity {
         }
         settings.audiences.retain(|audience| audience != id);
         settings.audiences.extend(is_accepted.then(|| id.to_owned()));
-        let change = ProviderChange {
-            settings,
-            ..ProviderChange::default()
-        };
+        let change = ProviderChange { settings, ..ProviderChange::default() };
         self.change_provider(&provider.name, change).await.map(drop)
     }
 
@@ -54,31 +51,18 @@ impl Identity {
         let issuer = parameters.require("Url")?;
         let settings = ProviderSettings {
             issuer: issuer.to_owned(),
-            audiences: parameters
-                .members("ClientIDList")
-                .into_iter()
-                .map(str::to_owned)
-                .collect(),
+            audiences: parameters.members("ClientIDList").into_iter().map(str::to_owned).collect(),
             ..ProviderSettings::default()
         };
-        let request = NewProvider {
-            name: provider_name(issuer),
-            settings,
-            ..NewProvider::default()
-        };
+        let request = NewProvider { name: provider_name(issuer), settings, ..NewProvider::default() };
         let provider = self.add_provider(request).await?;
         Ok(Xml::new().text("OpenIDConnectProviderArn", provider.arn))
     }
 
     async fn iam_provider(&self, parameters: &Parameters) -> Result<Provider, QueryError> {
         let reference = parameters.require("OpenIDConnectProviderArn")?;
-        let (issuer, providers) = (
-            arn::provider_issuer(reference),
-            self.providers_within(Duration::ZERO).await?,
-        );
-        let provider = providers
-            .iter()
-            .find(|provider| Some(arn::issuer_name(&provider.settings.issuer)) == issuer);
+        let (issuer, providers) = (arn::provider_issuer(reference), self.providers_within(Duration::ZERO).await?);
+        let provider = providers.iter().find(|provider| Some(arn::issuer_name(&provider.settings.issuer)) == issuer);
         let missing = || IdentityError::NotFound(format!("there is no provider {}", quoted(reference)));
         Ok(Provider::clone(provider.ok_or_else(missing)?))
     }
@@ -88,10 +72,7 @@ fn provider_xml(provider: &Provider) -> Xml {
     let audiences = provider.settings.audiences.iter().chain(&provider.settings.client_id);
     Xml::new()
         .text("Url", arn::issuer_name(&provider.settings.issuer))
-        .element(
-            "ClientIDList",
-            audiences.fold(Xml::new(), |list, id| list.text("member", id)),
-        )
+        .element("ClientIDList", audiences.fold(Xml::new(), |list, id| list.text("member", id)))
         .element("ThumbprintList", Xml::new())
         .text("CreateDate", iso_time(provider.created_ms))
 }

@@ -26,11 +26,8 @@ impl Identity {
             "GetRole" => self.iam_describe_role(&role, None).await,
             "ListAttachedRolePolicies" => {
                 let names = role.policies.iter().filter(|_| is_root_path(parameters, "PathPrefix"));
-                let member = |name: &String| {
-                    Xml::new()
-                        .text("PolicyName", name)
-                        .text("PolicyArn", arn::of_policy(name))
-                };
+                let member =
+                    |name: &String| Xml::new().text("PolicyName", name).text("PolicyArn", arn::of_policy(name));
                 Ok(list("AttachedPolicies", names.map(member)))
             }
             // Roles have neither, but Terraform and Ansible list them in order to read or delete a role.
@@ -49,9 +46,7 @@ impl Identity {
 
     async fn iam_create_role(&self, parameters: &Parameters) -> Result<Xml, QueryError> {
         if !is_root_path(parameters, "Path") {
-            return Err(QueryError::validation(
-                "Roles have no paths; omit Path, or set it to \"/\".",
-            ));
+            return Err(QueryError::validation("Roles have no paths; omit Path, or set it to \"/\"."));
         }
         let description = description(parameters)?;
         let request = NewRole {
@@ -142,9 +137,6 @@ fn role_xml(stored: StoredRole) -> Xml {
         .text("RoleId", &role.id)
         .text("Arn", &role.arn)
         .text("CreateDate", iso_time(role.created_ms))
-        .text(
-            "AssumeRolePolicyDocument",
-            utf8_percent_encode(&role.trust_policy, RESERVED),
-        )
+        .text("AssumeRolePolicyDocument", utf8_percent_encode(&role.trust_policy, RESERVED))
         .text("MaxSessionDuration", role.max_duration_s)
 }

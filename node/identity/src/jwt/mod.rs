@@ -61,11 +61,8 @@ impl<'t> Token<'t> {
     /// Parses a token that the node has fetched from a provider. It can contain an avatar, so only the size of the
     /// response is limited.
     pub(crate) fn parse_fetched(text: &'t str) -> Result<Token<'t>, IdentityError> {
-        let unsupported = |cause: &str| {
-            invalid(format!(
-                "the token is not a JWT that is signed with one of {ALGORITHMS:?}: {cause}"
-            ))
-        };
+        let unsupported =
+            |cause: &str| invalid(format!("the token is not a JWT that is signed with one of {ALGORITHMS:?}: {cause}"));
         // The errors of the library can quote the token.
         let decoded = insecure_decode::<Claims>(text).map_err(|_| match text.split('.').count() {
             5 => unsupported("it is encrypted; turn off the encryption of tokens at the provider"),
@@ -73,19 +70,12 @@ impl<'t> Token<'t> {
         })?;
         let algorithm = decoded.header.alg;
         if !ALGORITHMS.contains(&algorithm) {
-            return Err(unsupported(&format!(
-                "it uses {algorithm:?}; select another signing key at the provider"
-            )));
+            return Err(unsupported(&format!("it uses {algorithm:?}; select another signing key at the provider")));
         }
         if decoded.header.crit.is_some() {
             return Err(invalid("the token has the header \"crit\", which is not supported"));
         }
-        Ok(Token {
-            text,
-            algorithm,
-            key_id: decoded.header.kid,
-            claims: decoded.claims,
-        })
+        Ok(Token { text, algorithm, key_id: decoded.header.kid, claims: decoded.claims })
     }
 
     pub(crate) fn issuer(&self) -> Result<&str, IdentityError> {
@@ -108,11 +98,7 @@ impl<'t> Token<'t> {
         let candidates = keys.candidates(self.algorithm, self.key_id.as_deref());
         if candidates.is_empty() {
             let id = self.key_id.as_deref().map(|id| format!(" with the ID {}", quoted(id)));
-            return Err(invalid(format!(
-                "the provider has no {:?} key{}",
-                self.algorithm,
-                id.unwrap_or_default()
-            )));
+            return Err(invalid(format!("the provider has no {:?} key{}", self.algorithm, id.unwrap_or_default())));
         }
         // The library would read the system clock instead of the node's, so the claims are checked separately.
         let mut validation = Validation::new(self.algorithm);
@@ -140,9 +126,9 @@ impl<'t> Token<'t> {
             return Err(IdentityError::ExpiredToken(message));
         }
         match time("nbf")? {
-            Some(start_s) if start_s > now_s + CLOCK_SKEW_S => Err(invalid(
-                "the token is not valid yet (\"nbf\"); compare the clocks of the node and the provider",
-            )),
+            Some(start_s) if start_s > now_s + CLOCK_SKEW_S => {
+                Err(invalid("the token is not valid yet (\"nbf\"); compare the clocks of the node and the provider"))
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -175,9 +161,7 @@ pub(crate) fn find_claim<'c>(claims: &'c Claims, path: &str) -> Option<&'c Value
 pub(crate) fn nested_values(claims: &Claims, path: &str) -> Vec<String> {
     match find_claim(claims, path) {
         Some(Value::Object(members)) => {
-            let present = members
-                .iter()
-                .filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)));
+            let present = members.iter().filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)));
             present.map(|(name, _)| name.clone()).collect()
         }
         claim => texts(claim),

@@ -22,10 +22,7 @@ fn encode(json: &Value) -> String {
 #[test]
 fn tokens_of_another_implementation_verify_until_they_are_changed() {
     let (keys, tokens) = vectors();
-    let algorithms: Vec<Algorithm> = tokens
-        .iter()
-        .map(|token| Token::parse(token).unwrap().algorithm)
-        .collect();
+    let algorithms: Vec<Algorithm> = tokens.iter().map(|token| Token::parse(token).unwrap().algorithm).collect();
     assert_eq!(algorithms, ALGORITHMS);
     for token in &tokens {
         assert_eq!(check(&format!("{token}\n"), &keys), Ok(()));
@@ -38,10 +35,7 @@ fn tokens_of_another_implementation_verify_until_they_are_changed() {
             format!("{header}.{claims}."),
             format!("{header}.{claims}.{}", &signature[4..]),
         ] {
-            assert_eq!(
-                check(&changed, &keys).unwrap_err(),
-                "the signature of the token is invalid"
-            );
+            assert_eq!(check(&changed, &keys).unwrap_err(), "the signature of the token is invalid");
         }
     }
 }
@@ -65,11 +59,7 @@ fn unsigned_symmetric_and_critical_tokens_are_rejected() {
     let without_id = issuer.sign_with_header(&json!({ "alg": "ES256" }), &json!({}));
     assert_eq!(check(&without_id, &issuer.key_set()), Ok(()));
     let oversized = issuer.sign(&json!({ "padding": "x".repeat(TOKEN_MAX_BYTES) }));
-    assert!(
-        check(&oversized, &issuer.key_set())
-            .unwrap_err()
-            .contains("longer than")
-    );
+    assert!(check(&oversized, &issuer.key_set()).unwrap_err().contains("longer than"));
 }
 
 #[test]
@@ -117,27 +107,13 @@ fn key_set_keeps_only_usable_signing_keys() {
         assert!(parse(changes).unwrap_err().contains("no signing key"));
     }
     assert!(parse(json!({ "d": "AQAB" })).unwrap_err().contains("private"));
-    assert!(
-        KeySet::parse(&json!({ "keys": vec![rsa.clone(); 33] }))
-            .unwrap_err()
-            .contains("limit")
-    );
+    assert!(KeySet::parse(&json!({ "keys": vec![rsa.clone(); 33] })).unwrap_err().contains("limit"));
 }
 
 #[test]
 fn nested_claims_and_member_names_are_values() {
     let claims = json!({ "a.b": "flat", "a": { "b": "nested", "c.d": { "e": ["x"] } }, "roles": { "staff": {}, "admin": false } });
-    for (path, expected) in [
-        ("a.b", "flat"),
-        ("a.c.d.e", "x"),
-        ("roles", "staff"),
-        ("a.b.c", ""),
-        ("a.", ""),
-    ] {
-        assert_eq!(
-            nested_values(claims.as_object().unwrap(), path).join(","),
-            expected,
-            "{path}"
-        );
+    for (path, expected) in [("a.b", "flat"), ("a.c.d.e", "x"), ("roles", "staff"), ("a.b.c", ""), ("a.", "")] {
+        assert_eq!(nested_values(claims.as_object().unwrap(), path).join(","), expected, "{path}");
     }
 }

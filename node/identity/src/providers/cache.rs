@@ -114,10 +114,7 @@ impl Identity {
         if self.latest_within(&state, LIFETIME).is_none()
             && let Some(stored) = self.stored_fetch(provider).await?
         {
-            *state.memory.lock() = Memory {
-                latest: Some(Arc::new(stored)),
-                is_stored: true,
-            };
+            *state.memory.lock() = Memory { latest: Some(Arc::new(stored)), is_stored: true };
         }
         if let Some(value) = read_recent() {
             return Ok(value);
@@ -130,14 +127,12 @@ impl Identity {
                 Ok(value)
             }
             (Some(Err(rejection)), None) => Err(rejection),
-            (Some(Err(rejection)), Some(problem)) => Err(IdentityError::Provider(format!(
-                "{rejection}, and newer keys could not be fetched: {problem}"
-            ))),
-            (None, problem) => {
-                Err(IdentityError::Provider(problem.unwrap_or_else(|| {
-                    "the keys of the provider are more than a day old".to_owned()
-                })))
+            (Some(Err(rejection)), Some(problem)) => {
+                Err(IdentityError::Provider(format!("{rejection}, and newer keys could not be fetched: {problem}")))
             }
+            (None, problem) => Err(IdentityError::Provider(
+                problem.unwrap_or_else(|| "the keys of the provider are more than a day old".to_owned()),
+            )),
         }
     }
 
@@ -151,15 +146,13 @@ impl Identity {
     pub(super) fn state_of(&self, provider: &Provider) -> Arc<ProviderState> {
         let mut states = self.states();
         // A request that started before a change keeps the state of its own revision, which holds its rate limit.
-        let state = states
-            .entry((provider.id.clone(), provider.revision))
-            .or_insert_with(|| {
-                Arc::new(ProviderState {
-                    transport: (self.0.connector)(&provider.settings),
-                    memory: Mutex::default(),
-                    fetching: Arc::default(),
-                })
-            });
+        let state = states.entry((provider.id.clone(), provider.revision)).or_insert_with(|| {
+            Arc::new(ProviderState {
+                transport: (self.0.connector)(&provider.settings),
+                memory: Mutex::default(),
+                fetching: Arc::default(),
+            })
+        });
         state.clone()
     }
 
@@ -198,26 +191,14 @@ impl Identity {
         let published = match self.download(provider, state).await {
             Ok(published) => published,
             Err(error) => {
-                tracing::warn!(
-                    provider = provider.name,
-                    error,
-                    "cannot fetch from an identity provider"
-                );
+                tracing::warn!(provider = provider.name, error, "cannot fetch from an identity provider");
                 attempts.error = Some(error);
                 return;
             }
         };
-        let fetch = Arc::new(Fetch {
-            source: source(provider),
-            revision: provider.revision,
-            fetched_ms,
-            published,
-        });
+        let fetch = Arc::new(Fetch { source: source(provider), revision: provider.revision, fetched_ms, published });
         attempts.error = None;
-        *state.memory.lock() = Memory {
-            latest: Some(fetch.clone()),
-            is_stored: false,
-        };
+        *state.memory.lock() = Memory { latest: Some(fetch.clone()), is_stored: false };
         self.store_fetch(&provider.name, &fetch, Duration::MAX).await;
     }
 
@@ -260,10 +241,7 @@ impl Identity {
             let json = serde_json::to_vec(fetch).expect("all of its keys are strings");
             let (expected, text) = (entry.map(|entry| entry.written_by), Some(json[..].into()));
             // If the condition fails, another node has just stored its own fetch.
-            self.store()
-                .change_entry(ENTRY_KIND, name, expected, text)
-                .await
-                .map(drop)
+            self.store().change_entry(ENTRY_KIND, name, expected, text).await.map(drop)
         };
         let result: Result<(), StoreError> = store.await;
         if let Err(error) = result {
@@ -284,13 +262,7 @@ fn parse(text: &[u8]) -> Option<Fetch> {
 
 fn source(provider: &Provider) -> String {
     let ProviderSettings { ca, keys, keys_url, .. } = &provider.settings;
-    let inputs = (
-        &provider.id,
-        ca,
-        keys.is_some(),
-        keys_url,
-        provider.settings.uses_discovery(),
-    );
+    let inputs = (&provider.id, ca, keys.is_some(), keys_url, provider.settings.uses_discovery());
     let json = serde_json::to_vec(&inputs).expect("it contains no map");
     trellis_env::hex::hex(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &json).as_ref())
 }

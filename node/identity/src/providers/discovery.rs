@@ -106,9 +106,7 @@ impl Discovery<'_> {
         if let Some(token) = &self.bearer_token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
-        let request = request
-            .body(Full::default())
-            .map_err(|error| format!("{url}: {error}"))?;
+        let request = request.body(Full::default()).map_err(|error| format!("{url}: {error}"))?;
         let response = transport::send(self.env, self.transport, request, transport::FETCH_TIMEOUT).await;
         let response = response.map_err(|problem| format!("{url}: {problem}"))?;
         let advice = match response.status {
@@ -121,9 +119,6 @@ impl Discovery<'_> {
             status if status.is_redirection() => "; redirects are not followed",
             _ => "",
         };
-        Err(format!(
-            "{url}: the response has the status {}{advice}",
-            response.status
-        ))
+        Err(format!("{url}: the response has the status {}{advice}", response.status))
     }
 }

@@ -96,9 +96,7 @@ impl NewProvider {
                 text.len() > SECRET_MAX_BYTES || text.contains(char::is_control)
             };
             if secret.as_ref().is_some_and(is_invalid) {
-                return Err(format!(
-                    "the {kind} must be one line of at most {SECRET_MAX_BYTES} bytes"
-                ));
+                return Err(format!("the {kind} must be one line of at most {SECRET_MAX_BYTES} bytes"));
             }
         }
         self.settings.validate()

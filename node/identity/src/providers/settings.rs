@@ -72,9 +72,7 @@ impl ProviderSettings {
     pub fn validate(&self) -> Result<(), String> {
         let size = serde_json::to_vec(self).map_or(usize::MAX, |json| json.len());
         if size > SETTINGS_MAX_BYTES {
-            return Err(format!(
-                "the settings have {size} bytes, but the limit is {SETTINGS_MAX_BYTES}"
-            ));
+            return Err(format!("the settings have {size} bytes, but the limit is {SETTINGS_MAX_BYTES}"));
         }
         self.validate_issuer()?;
         if self.audiences.is_empty() && self.client_id.is_none() {
@@ -104,9 +102,7 @@ impl ProviderSettings {
 
     fn validate_issuer(&self) -> Result<(), String> {
         let issuer = &self.issuer;
-        let is_plain = issuer
-            .bytes()
-            .all(|byte| byte.is_ascii_graphic() && !b"*?#$".contains(&byte));
+        let is_plain = issuer.bytes().all(|byte| byte.is_ascii_graphic() && !b"*?#$".contains(&byte));
         if crate::arn::issuer_name(issuer).is_empty() || issuer.len() > ISSUER_MAX_BYTES || !is_plain {
             return Err(format!(
                 "the issuer must be a URL of at most {ISSUER_MAX_BYTES} bytes without a query, such as https://gitlab.com"
@@ -135,7 +131,7 @@ impl ProviderSettings {
     fn validate_sign_in(&self) -> Result<(), String> {
         if self.client_id.is_some() && (self.redirect_uris.is_empty() || self.default_role.is_none()) {
             return Err(
-                "a client ID enables console sign-in, which also needs a redirect URI and a default role".to_owned(),
+                "a client ID enables console sign-in, which also needs a redirect URI and a default role".to_owned()
             );
         }
         let is_absolute = |text: &&String| {
@@ -148,9 +144,7 @@ impl ProviderSettings {
             ));
         }
         match self.scopes.iter().find(|scope| scope.contains(' ')) {
-            Some(scope) => Err(format!(
-                "the scope {scope:?} contains a space; list each scope separately"
-            )),
+            Some(scope) => Err(format!("the scope {scope:?} contains a space; list each scope separately")),
             None => Ok(()),
         }
     }
@@ -174,9 +168,7 @@ impl ProviderSettings {
         }
         // Some providers list all clients of a project in the audience of each ID token.
         if !accepted.iter().any(|audience| self.audiences.contains(audience))
-            && let Some(party) = claims
-                .get("azp")
-                .filter(|party| party.as_str() != self.client_id.as_deref())
+            && let Some(party) = claims.get("azp").filter(|party| party.as_str() != self.client_id.as_deref())
         {
             return Err(jwt::invalid(format!(
                 "the token was issued to another client (\"azp\" is {}); request one for the client ID or an audience of \
@@ -208,20 +200,14 @@ impl ProviderSettings {
     /// The role for a request that names none.
     pub(crate) fn role_for(&self, claims: &Claims) -> Option<String> {
         let mappings = self.mappings();
-        mappings
-            .role_for(&self.group_values(claims))
-            .or(self.default_role.as_deref())
-            .map(str::to_owned)
+        mappings.role_for(&self.group_values(claims)).or(self.default_role.as_deref()).map(str::to_owned)
     }
 }
 
 /// Checks that a URL uses HTTPS, or HTTP on the loopback interface. The error continues a sentence about the URL.
 pub(super) fn check_url(url: &str) -> Result<(), String> {
     let uri: Uri = url.parse().map_err(|_| "is not a valid URL")?;
-    if uri
-        .authority()
-        .is_some_and(|authority| authority.as_str().contains('@'))
-    {
+    if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
         return Err("must not contain a user name or a password".to_owned());
     }
     let host = uri.host().unwrap_or_default();
@@ -250,12 +236,7 @@ mod tests {
 
     #[test]
     fn plain_http_is_allowed_only_on_loopback() {
-        for url in [
-            "https://id.example.org/a",
-            "http://localhost:8080",
-            "http://127.0.0.2/",
-            "http://[::1]:1/",
-        ] {
+        for url in ["https://id.example.org/a", "http://localhost:8080", "http://127.0.0.2/", "http://[::1]:1/"] {
             assert_eq!(check_url(url), Ok(()), "{url}");
         }
         for url in [
@@ -301,11 +282,7 @@ mod tests {
         assert_eq!(settings.accepted_audiences(&token).unwrap(), ["trellis"]);
         assert_eq!(settings.mapped_groups(&token), ["home", "readers"]);
         for audience in [json!("other"), json!([]), json!(null), json!({ "trellis": 1 })] {
-            assert!(
-                settings
-                    .accepted_audiences(&claims(json!({ "aud": audience })))
-                    .is_err()
-            );
+            assert!(settings.accepted_audiences(&claims(json!({ "aud": audience }))).is_err());
         }
     }
 }

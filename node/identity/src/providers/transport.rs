@@ -108,8 +108,6 @@ impl Transport for HttpTransport {
 async fn read_body(body: hyper::body::Incoming) -> Result<Bytes, String> {
     match Limited::new(body, RESPONSE_MAX_BYTES).collect().await {
         Ok(body) => Ok(body.to_bytes()),
-        Err(error) => Err(format!(
-            "the response is incomplete, or larger than {RESPONSE_MAX_BYTES} bytes: {error}"
-        )),
+        Err(error) => Err(format!("the response is incomplete, or larger than {RESPONSE_MAX_BYTES} bytes: {error}")),
     }
 }

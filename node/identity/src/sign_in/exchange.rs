@@ -55,9 +55,7 @@ impl Exchange<'_> {
                 request = request.header(AUTHORIZATION, format!("Basic {credentials}"));
             }
         }
-        let pairs: Vec<String> = (fields.iter())
-            .map(|(name, value)| format!("{name}={}", escape(value)))
-            .collect();
+        let pairs: Vec<String> = (fields.iter()).map(|(name, value)| format!("{name}={}", escape(value))).collect();
         let response = self.send(request, pairs.join("&")).await?;
         if response.status != StatusCode::OK {
             return Err(self.token_error(&response));
@@ -119,10 +117,7 @@ impl Exchange<'_> {
                 self.provider,
                 &format!("its token endpoint responded with the status {}", response.status),
             ),
-            None => self.fault(&format!(
-                "responded to the token request with the status {}",
-                response.status
-            )),
+            None => self.fault(&format!("responded to the token request with the status {}", response.status)),
         }
     }
 

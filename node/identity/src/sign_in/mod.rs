@@ -95,10 +95,8 @@ impl SignInRequest {
         if !VERIFIER_BYTES.contains(&self.verifier.len()) || !self.verifier.bytes().all(is_unreserved) {
             return Err("`verifier` must have 43 to 128 letters, digits, `-`, `.`, `_` and `~`".to_owned());
         }
-        for (field, text, max_bytes) in [
-            ("code", &self.code, CODE_MAX_BYTES),
-            ("nonce", &self.nonce, NONCE_MAX_BYTES),
-        ] {
+        for (field, text, max_bytes) in [("code", &self.code, CODE_MAX_BYTES), ("nonce", &self.nonce, NONCE_MAX_BYTES)]
+        {
             if !(1..=max_bytes).contains(&text.len()) {
                 return Err(format!("`{field}` must have 1 to {max_bytes} bytes"));
             }
@@ -111,9 +109,7 @@ impl Identity {
     /// The providers that have a client ID. None of them is contacted.
     pub async fn sign_in_choices(&self) -> Result<Vec<SignInChoice>, IdentityError> {
         let providers = self.providers().await?;
-        let offered = providers
-            .iter()
-            .filter(|provider| provider.settings.client_id.is_some());
+        let offered = providers.iter().filter(|provider| provider.settings.client_id.is_some());
         let choices = offered.map(|provider| SignInChoice {
             name: provider.name.clone(),
             redirect_uris: provider.settings.redirect_uris.clone(),
@@ -124,10 +120,7 @@ impl Identity {
     /// What a browser needs to start a sign-in.
     pub async fn sign_in_parameters(&self, name: &str) -> Result<SignInParameters, IdentityError> {
         let (provider, client_id) = self.sign_in_provider(name).await?;
-        let endpoints = self
-            .endpoints(&provider)
-            .await
-            .map_err(|error| public(&provider, error))?;
+        let endpoints = self.endpoints(&provider).await.map_err(|error| public(&provider, error))?;
         let authorization_endpoint = endpoints.authorization_endpoint;
         let mut scopes = match provider.settings.scopes.as_slice() {
             [] => DEFAULT_SCOPES.map(str::to_owned).to_vec(),
@@ -204,10 +197,7 @@ impl Identity {
         let session = self.issue(provider, &claims, options).await.map_err(conceal)?;
         let mut names = NAME_CLAIMS.iter().filter_map(|name| claims.get(*name)?.as_str());
         Ok(SignInSession {
-            name: names
-                .find(|name| !name.is_empty())
-                .unwrap_or(&session.subject)
-                .to_owned(),
+            name: names.find(|name| !name.is_empty()).unwrap_or(&session.subject).to_owned(),
             access_key_id: session.access_key_id,
             secret_access_key: session.secret_access_key,
             session_token: session.session_token,
@@ -235,13 +225,8 @@ impl Identity {
         let audiences = settings.accepted_audiences(&claims)?;
         claims.insert("aud".to_owned(), audiences.into());
         let policy = self.requested_role(role).await?.policy()?;
-        let applicant = Applicant::WebIdentity {
-            issuer: arn::issuer_name(&settings.issuer),
-            claims: &claims,
-        };
-        policy
-            .check_denials(applicant, &context.values)
-            .map_err(IdentityError::Denied)
+        let applicant = Applicant::WebIdentity { issuer: arn::issuer_name(&settings.issuer), claims: &claims };
+        policy.check_denials(applicant, &context.values).map_err(IdentityError::Denied)
     }
 
     /// Whether an ID token lacks a claim that is kept, mapped, or tested by the trust policy of the user's role.
@@ -254,24 +239,15 @@ impl Identity {
         if (has_mappings && lacks(settings.groups_claim())) || settings.claims.iter().any(|name| lacks(name)) {
             return Ok(true);
         }
-        let role = self
-            .requested_role(&settings.role_for(claims).unwrap_or_default())
-            .await;
+        let role = self.requested_role(&settings.role_for(claims).unwrap_or_default()).await;
         let policy = role.and_then(|role| role.policy());
         let policy = policy.inspect_err(|error| self.log_rejection("sign-in", &provider.name, None, error))?;
-        Ok(policy
-            .claims_of(arn::issuer_name(&settings.issuer))
-            .iter()
-            .any(|name| lacks(name)))
+        Ok(policy.claims_of(arn::issuer_name(&settings.issuer)).iter().any(|name| lacks(name)))
     }
 
     /// A provider that offers sign-in, and its client ID. The error does not reveal the providers for workloads.
     async fn sign_in_provider(&self, name: &str) -> Result<(Arc<Provider>, String), IdentityError> {
-        let provider = self
-            .providers()
-            .await?
-            .into_iter()
-            .find(|provider| provider.name == name);
+        let provider = self.providers().await?.into_iter().find(|provider| provider.name == name);
         let found = provider.and_then(|provider| Some((provider.clone(), provider.settings.client_id.clone()?)));
         found.ok_or_else(|| {
             IdentityError::NotFound(
@@ -335,19 +311,8 @@ fn public(provider: &Provider, error: IdentityError) -> IdentityError {
     }
     if let IdentityError::Provider(reason) = &error {
         // The other URLs are public.
-        let is_private = provider
-            .settings
-            .keys_url
-            .as_ref()
-            .is_some_and(|url| reason.contains(url.as_str()));
-        return request_failed(
-            provider,
-            if is_private {
-                "its signing keys could not be fetched"
-            } else {
-                reason
-            },
-        );
+        let is_private = provider.settings.keys_url.as_ref().is_some_and(|url| reason.contains(url.as_str()));
+        return request_failed(provider, if is_private { "its signing keys could not be fetched" } else { reason });
     }
     error
 }

@@ -14,12 +14,7 @@ use trellis_store::{ClusterStore, IssueError, TemporaryCredentials};
 use crate::{Identity, arn, iam};
 pub use options::SessionOptions;
 
-const ACTIONS: [&str; 4] = [
-    "AssumeRole",
-    "AssumeRoleWithWebIdentity",
-    "GetCallerIdentity",
-    "GetSessionToken",
-];
+const ACTIONS: [&str; 4] = ["AssumeRole", "AssumeRoleWithWebIdentity", "GetCallerIdentity", "GetSessionToken"];
 /// The role name that stands for the caller's own access key. AWS's SDKs require a role in AssumeRole.
 pub(crate) const OWN_KEY_ROLE: &str = "self";
 /// The name of a session whose client has sent none, as MinIO's clients do.
@@ -95,10 +90,7 @@ async fn issue_for_own_key(
     options: SessionOptions,
 ) -> Result<Xml, QueryError> {
     let signer = key_signer(request)?;
-    let (action, resource) = (
-        format!("sts:{}", request.action),
-        format!("arn:aws:iam:::role/{OWN_KEY_ROLE}"),
-    );
+    let (action, resource) = (format!("sts:{}", request.action), format!("arn:aws:iam:::role/{OWN_KEY_ROLE}"));
     authorize_service(signer.identity.as_deref(), &action, &resource, true, &request.context).map_err(|reason| {
         info!(key = %signer.key, action, reason, "request for a session denied");
         QueryError::access_denied(format!("The access key is not authorized to perform {action}."))
@@ -137,10 +129,7 @@ fn caller_identity(signer: &QuerySigner) -> Xml {
             (format!("{key}:{}", session.name), session_arn(role_name, &session.name))
         }
     };
-    Xml::new()
-        .text("Arn", arn)
-        .text("UserId", user_id)
-        .text("Account", ACCOUNT)
+    Xml::new().text("Arn", arn).text("UserId", user_id).text("Account", ACCOUNT)
 }
 
 fn signer(request: &QueryRequest) -> Result<&QuerySigner, QueryError> {
@@ -173,9 +162,7 @@ fn credentials_xml(credentials: &TemporaryCredentials) -> Xml {
 }
 
 fn assumed_role_user(parent: &AccessKey, role_name: &str, name: &str) -> Xml {
-    Xml::new()
-        .text("Arn", session_arn(role_name, name))
-        .text("AssumedRoleId", format_args!("{parent}:{name}"))
+    Xml::new().text("Arn", session_arn(role_name, name)).text("AssumedRoleId", format_args!("{parent}:{name}"))
 }
 
 fn session_arn(role_name: &str, name: &str) -> String {
@@ -197,12 +184,7 @@ mod tests {
     #[test]
     fn placeholder_stands_for_the_key_but_a_mistyped_role_does_not() {
         assert!(is_own_key("arn:xxx:xxx:xxx:xxxx") && is_own_key("arn:aws:iam:::role/self"));
-        for role in [
-            "ci",
-            "arn:aws:iam:::role/ci",
-            "arn:aws:iam:::ci",
-            "arn:aws:aim:::role/ci",
-        ] {
+        for role in ["ci", "arn:aws:iam:::role/ci", "arn:aws:iam:::ci", "arn:aws:aim:::role/ci"] {
             assert!(!is_own_key(role), "{role}");
         }
     }

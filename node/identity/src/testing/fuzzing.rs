@@ -28,14 +28,10 @@ pub(crate) fn vectors() -> (Value, Vec<String>) {
 pub fn token_samples() -> Vec<Vec<u8>> {
     let tokens = vectors().1;
     let decoded = tokens.iter().map(|token| {
-        let parts = token
-            .split('.')
-            .map(|part| URL_SAFE_NO_PAD.decode_to_vec(part).unwrap_or_default());
+        let parts = token.split('.').map(|part| URL_SAFE_NO_PAD.decode_to_vec(part).unwrap_or_default());
         parts.collect::<Vec<_>>().join(&b'\n')
     });
-    decoded
-        .chain(tokens.iter().map(|token| token.clone().into_bytes()))
-        .collect()
+    decoded.chain(tokens.iter().map(|token| token.clone().into_bytes())).collect()
 }
 
 /// Checks any input as a token. Mutations rarely survive base64, so an input of three lines is also encoded as the
@@ -46,11 +42,7 @@ pub fn token(data: &[u8]) {
     let (keys, signed_tokens) = &*PARSED_VECTORS;
     for text in [String::from_utf8_lossy(data).into_owned(), encoded.join(".")] {
         let Ok(token) = Token::parse(&text) else { continue };
-        let _ = (
-            token.issuer(),
-            token.check_lifetime(1 << 40),
-            jwt::subject(&token.claims),
-        );
+        let _ = (token.issuer(), token.check_lifetime(1 << 40), jwt::subject(&token.claims));
         for name in token.claims.keys() {
             jwt::claim_values(&token.claims, name);
         }
@@ -76,9 +68,7 @@ pub fn key_set(data: &[u8]) {
     assert_eq!(KeySet::parse(&stored).as_ref(), Ok(&keys));
     assert_eq!(serde_json::from_value(stored).ok().as_ref(), Some(&keys));
     for text in &PARSED_VECTORS.1 {
-        let _ = Token::parse(text)
-            .expect("the vectors are valid")
-            .check_signature(&keys);
+        let _ = Token::parse(text).expect("the vectors are valid").check_signature(&keys);
     }
 }
 
@@ -98,9 +88,7 @@ pub fn trust_policy_samples() -> Vec<Vec<u8>> {
         "Condition": { "NotIpAddress": { "aws:SourceIp": "10.0.0.0/8" } },
     });
     let policy = |statement: Value| json!({ "Version": "2012-10-17", "Statement": [statement] });
-    [federated, key]
-        .map(|statement| policy(statement).to_string().into_bytes())
-        .into()
+    [federated, key].map(|statement| policy(statement).to_string().into_bytes()).into()
 }
 
 /// Parses any input as a trust policy. Panics if it admits a token of a public issuer that no policy can name.
@@ -113,9 +101,5 @@ pub fn trust_policy(data: &[u8]) {
     let _ = policy.evaluate(Applicant::Key { id, trusted_keys }, &request);
     let claims = json!({ "sub": "project_path:unrelated-3f9c2a7d/site:ref_type:branch:ref:main", "aud": "trellis" });
     let (issuer, claims) = ("gitlab.com", claims.as_object().expect("it is an object"));
-    assert!(
-        policy
-            .evaluate(Applicant::WebIdentity { issuer, claims }, &request)
-            .is_err()
-    );
+    assert!(policy.evaluate(Applicant::WebIdentity { issuer, claims }, &request).is_err());
 }

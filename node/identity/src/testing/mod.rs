@@ -27,11 +27,7 @@ pub struct Issuer {
 impl Issuer {
     /// An issuer with a random key.
     pub fn new(url: &str) -> Issuer {
-        Issuer {
-            url: url.to_owned(),
-            generation: 1,
-            key: new_key(),
-        }
+        Issuer { url: url.to_owned(), generation: 1, key: new_key() }
     }
 
     /// Replaces the key with one that has another ID.
@@ -75,9 +71,7 @@ fn new_key() -> EcdsaKeyPair {
 }
 
 fn unsigned_token(header: &[u8], claims: &[u8]) -> String {
-    [header, claims]
-        .map(|part| URL_SAFE_NO_PAD.encode_to_string(part))
-        .join(".")
+    [header, claims].map(|part| URL_SAFE_NO_PAD.encode_to_string(part)).join(".")
 }
 
 /// A provider that needs no sockets. Clones share their state.
@@ -126,10 +120,7 @@ impl Transport for SimulatedProvider {
             true => state.discovery.clone(),
             false => state.issuer.key_set(),
         };
-        let authorization = request
-            .headers()
-            .get(AUTHORIZATION)
-            .and_then(|value| value.to_str().ok());
+        let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         state.requests.push((url, authorization.map(str::to_owned)));
         let (status, body) = (StatusCode::OK, document.to_string().into());
         match state.is_down {

@@ -102,11 +102,7 @@ impl TrustPolicy {
     pub(crate) fn evaluate(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Result<&str, String> {
         self.check_denials(applicant, request)?;
         let (mut allowing, mut failures) = (None, Vec::new());
-        for statement in self
-            .statements
-            .iter()
-            .filter(|statement| statement.allows && statement.names(applicant))
-        {
+        for statement in self.statements.iter().filter(|statement| statement.allows && statement.names(applicant)) {
             let label = statement.label.as_str();
             match statement.failed_condition(applicant, request, verified_values)? {
                 None => allowing = allowing.or(Some(label)),
@@ -114,10 +110,7 @@ impl TrustPolicy {
             }
         }
         allowing.ok_or_else(|| match (failures.is_empty(), applicant) {
-            (false, _) => format!(
-                "the conditions of the trust policy are not met: {}",
-                failures.join("; ")
-            ),
+            (false, _) => format!("the conditions of the trust policy are not met: {}", failures.join("; ")),
             (true, Applicant::Key { id, .. }) => {
                 format!("no statement of the trust policy allows sts:AssumeRole to the access key {id}")
             }
@@ -130,11 +123,7 @@ impl TrustPolicy {
 
     /// Fails if a `Deny` applies to the applicant, by its verified claims or by the plain claims of its token.
     pub(crate) fn check_denials(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Result<(), String> {
-        for statement in self
-            .statements
-            .iter()
-            .filter(|statement| !statement.allows && statement.names(applicant))
-        {
+        for statement in self.statements.iter().filter(|statement| !statement.allows && statement.names(applicant)) {
             let readers: [ClaimReader; 3] = [verified_values, jwt::nested_values, jwt::claim_values];
             for reader in readers {
                 if statement.failed_condition(applicant, request, reader)?.is_none() {
@@ -207,10 +196,7 @@ impl Statement {
                     false if condition.key.eq_ignore_ascii_case(parse::EXTERNAL_ID) => "it differs".to_owned(),
                     false => format!("it is {}", jwt::quoted(&values.join(", "))),
                 };
-                return Ok(Some(format!(
-                    "{} fails for {}: {actual}",
-                    condition.operator, condition.key
-                )));
+                return Ok(Some(format!("{} fails for {}: {actual}", condition.operator, condition.key)));
             }
         }
         Ok(None)

@@ -10,14 +10,8 @@ const POLICY_MAX_BYTES: usize = 8 << 10;
 const VERSIONS: [&str; 2] = ["2012-10-17", "2008-10-17"];
 pub(super) const EXTERNAL_ID: &str = "sts:ExternalId";
 /// The condition keys other than claims.
-const REQUEST_KEYS: [&str; 6] = [
-    "aws:CurrentTime",
-    "aws:EpochTime",
-    "aws:SecureTransport",
-    "aws:SourceIp",
-    EXTERNAL_ID,
-    "sts:RoleSessionName",
-];
+const REQUEST_KEYS: [&str; 6] =
+    ["aws:CurrentTime", "aws:EpochTime", "aws:SecureTransport", "aws:SourceIp", EXTERNAL_ID, "sts:RoleSessionName"];
 /// Actions that trust policies for AWS often list. They allow nothing here, because sessions have no tags.
 const IGNORED_ACTIONS: [&str; 3] = ["sts:tagsession", "sts:setsourceidentity", "sts:setcontext"];
 
@@ -57,12 +51,8 @@ fn statement(json: &Value, label: &str) -> Result<Statement, String> {
     let principals = principals(required("Principal")?).map_err(|problem| format!("Principal: {problem}"))?;
     let (covers_keys, covers_web_identities) =
         actions(required("Action")?).map_err(|problem| format!("Action: {problem}"))?;
-    let names_provider = principals
-        .iter()
-        .any(|principal| matches!(principal, Principal::Provider(_)));
-    let names_key = principals
-        .iter()
-        .any(|principal| !matches!(principal, Principal::Provider(_)));
+    let names_provider = principals.iter().any(|principal| matches!(principal, Principal::Provider(_)));
+    let names_key = principals.iter().any(|principal| !matches!(principal, Principal::Provider(_)));
     if allows && covers_web_identities && !covers_keys && !names_provider {
         return Err("sts:AssumeRoleWithWebIdentity needs a \"Federated\" principal".to_owned());
     }
@@ -70,9 +60,7 @@ fn statement(json: &Value, label: &str) -> Result<Statement, String> {
         return Err("a \"Federated\" principal needs the action sts:AssumeRoleWithWebIdentity".to_owned());
     }
     let conditions = members.get("Condition").map(|json| conditions(json, &principals));
-    let conditions = conditions
-        .transpose()
-        .map_err(|problem| format!("Condition: {problem}"))?;
+    let conditions = conditions.transpose().map_err(|problem| format!("Condition: {problem}"))?;
     Ok(Statement {
         label: label.to_owned(),
         allows,
@@ -100,12 +88,7 @@ fn principals(json: &Value) -> Result<Vec<Principal>, String> {
                 }
                 (_, name) => {
                     let error = || format!("{name:?} is not the ARN of a provider; `trellis provider list` shows them");
-                    Principal::Provider(
-                        arn::provider_issuer(name)
-                            .filter(is_plain)
-                            .ok_or_else(error)?
-                            .to_owned(),
-                    )
+                    Principal::Provider(arn::provider_issuer(name).filter(is_plain).ok_or_else(error)?.to_owned())
                 }
             });
         }
@@ -125,9 +108,7 @@ fn actions(json: &Value) -> Result<(bool, bool), String> {
             |name: &str| (pattern.strip_suffix('*')).map_or(pattern == name, |prefix| name.starts_with(prefix));
         let (for_keys, for_web_identities) = (covers("sts:assumerole"), covers("sts:assumerolewithwebidentity"));
         if !for_keys && !for_web_identities && !IGNORED_ACTIONS.contains(&pattern.as_str()) {
-            return Err(format!(
-                "{action:?} is not supported; use sts:AssumeRole or sts:AssumeRoleWithWebIdentity"
-            ));
+            return Err(format!("{action:?} is not supported; use sts:AssumeRole or sts:AssumeRoleWithWebIdentity"));
         }
         covers_keys |= for_keys;
         covers_web_identities |= for_web_identities;
@@ -186,10 +167,7 @@ fn condition(operator: &str, key: &str, values: &Value, principals: &[Principal]
 fn object<'j>(json: &'j Value, allowed: &[&str]) -> Result<&'j Map<String, Value>, String> {
     let members = json.as_object().ok_or("must be a JSON object")?;
     match members.keys().find(|name| !allowed.contains(&name.as_str())) {
-        Some(name) => Err(format!(
-            "has the element {name:?}, but only these are supported: {}",
-            allowed.join(", ")
-        )),
+        Some(name) => Err(format!("has the element {name:?}, but only these are supported: {}", allowed.join(", "))),
         None => Ok(members),
     }
 }
@@ -200,10 +178,7 @@ fn items(json: &Value) -> &[Value] {
 }
 
 fn texts(json: &Value) -> Result<Vec<String>, String> {
-    let texts: Option<Vec<String>> = items(json)
-        .iter()
-        .map(|item| item.as_str().map(str::to_owned))
-        .collect();
+    let texts: Option<Vec<String>> = items(json).iter().map(|item| item.as_str().map(str::to_owned)).collect();
     let texts = texts.filter(|texts| !texts.is_empty());
     texts.ok_or_else(|| "must be a string or a non-empty array of strings".to_owned())
 }

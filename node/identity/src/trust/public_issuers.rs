@@ -37,12 +37,7 @@ pub(super) fn check(statement: &Statement) -> Result<(), String> {
         let mut principals = statement.principals.iter();
         principals.any(|principal| matches!(principal, Principal::Provider(name) if name == issuer.name))
     };
-    let is_open = |issuer: &&PublicIssuer| {
-        !statement
-            .conditions
-            .iter()
-            .any(|condition| issuer.is_pinned_by(condition))
-    };
+    let is_open = |issuer: &&PublicIssuer| !statement.conditions.iter().any(|condition| issuer.is_pinned_by(condition));
     match PUBLIC_ISSUERS.iter().filter(is_trusted).find(is_open) {
         Some(PublicIssuer { name, example, .. }) if statement.allows && statement.covers_web_identities => {
             Err(format!(

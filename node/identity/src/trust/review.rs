@@ -27,25 +27,19 @@ const ARBITRARY_VALUES: [&str; 2] = ["~@gmail.com", "system:serviceaccount:~:~"]
 impl TrustPolicy {
     /// The issuers that some `Allow` names.
     pub(crate) fn issuers(&self) -> BTreeSet<&str> {
-        let allowing = self
-            .statements
-            .iter()
-            .filter(|statement| statement.allows && statement.covers_web_identities);
-        let issuers = allowing
-            .flat_map(|statement| &statement.principals)
-            .filter_map(|principal| match principal {
-                Principal::Provider(issuer) => Some(issuer.as_str()),
-                Principal::Everyone | Principal::Key(_) => None,
-            });
+        let allowing = self.statements.iter().filter(|statement| statement.allows && statement.covers_web_identities);
+        let issuers = allowing.flat_map(|statement| &statement.principals).filter_map(|principal| match principal {
+            Principal::Provider(issuer) => Some(issuer.as_str()),
+            Principal::Everyone | Principal::Key(_) => None,
+        });
         issuers.collect()
     }
 
     /// Describes each issuer whose users all become operators, or through which the public can assume the role.
     pub(crate) fn warnings(&self, role: &str, is_operator: bool) -> Vec<String> {
         let warning = |issuer: &str| {
-            let is_public = OPEN_REGISTRATION
-                .iter()
-                .any(|public| format!("{issuer}/").starts_with(&format!("{public}/")));
+            let is_public =
+                OPEN_REGISTRATION.iter().any(|public| format!("{issuer}/").starts_with(&format!("{public}/")));
             let users = match is_public {
                 true => format!("every user of {issuer}, where anyone can create an account,"),
                 false => format!("every user of {issuer}"),
@@ -66,10 +60,7 @@ impl TrustPolicy {
         let claims = &Claims::new();
         let applies = |statement: &&Statement| {
             statement.names(Applicant::WebIdentity { issuer, claims })
-                && statement
-                    .conditions
-                    .iter()
-                    .all(|condition| condition.holds_for_anyone(statement.allows))
+                && statement.conditions.iter().all(|condition| condition.holds_for_anyone(statement.allows))
         };
         let applying: Vec<&Statement> = self.statements.iter().filter(applies).collect();
         !applying.is_empty() && applying.iter().all(|statement| statement.allows)
@@ -83,10 +74,7 @@ impl Condition {
             Subject::Claim { name, .. } if !COMMON_CLAIMS.contains(&name.as_str()) => {
                 // Every token has a subject.
                 let absent = (name != "sub").then(Vec::new);
-                let mut samples = ARBITRARY_VALUES
-                    .into_iter()
-                    .map(|value| vec![value.to_owned()])
-                    .chain(absent);
+                let mut samples = ARBITRARY_VALUES.into_iter().map(|value| vec![value.to_owned()]).chain(absent);
                 let admits = samples.any(|values| self.predicate.holds(&values) == Some(allows));
                 admits == allows
             }

@@ -31,10 +31,7 @@ fn evaluate_token(policy: &TrustPolicy, issuer: &str, claims: Value) -> Result<S
 
 fn allows_key(policy: &TrustPolicy, id: &str, request: &[(&str, &str)]) -> bool {
     let trusted_keys = &BTreeMap::from([("anna".to_owned(), "TK1".to_owned())]);
-    let request: Vec<_> = request
-        .iter()
-        .map(|(key, value)| (key.to_string(), value.to_string()))
-        .collect();
+    let request: Vec<_> = request.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
     policy.evaluate(Applicant::Key { id, trusted_keys }, &request).is_ok()
 }
 
@@ -45,12 +42,7 @@ fn conditions_compare_the_claims_of_the_named_issuer() {
     for (operator, claim, values, is_allowed) in [
         ("StringEquals", "sub", json!("system:serviceaccount:web:app"), true),
         ("StringEquals", "sub", json!("system:serviceaccount:web:*"), false),
-        (
-            "StringLike",
-            "sub",
-            json!(["other", "system:serviceaccount:web:*"]),
-            true,
-        ),
+        ("StringLike", "sub", json!(["other", "system:serviceaccount:web:*"]), true),
         ("StringLike", "Sub", json!("*"), false),
         ("StringEquals", "app_id", json!("trellis"), true),
         ("StringEquals", "groups", json!("b"), true),
@@ -123,20 +115,8 @@ fn public_issuer_needs_a_pinned_repository_or_owner() {
         (GITHUB, "StringEquals", "ref", json!("refs/heads/main"), false),
         (GITHUB, "StringNotEquals", "repository", json!("acme/site"), false),
         (GITHUB, "StringEqualsIfExists", "repository", json!("acme/site"), false),
-        (
-            GITHUB,
-            "ForAllValues:StringEquals",
-            "repository",
-            json!("acme/site"),
-            false,
-        ),
-        (
-            "gitlab.com",
-            "StringLike",
-            "sub",
-            json!("project_path:acme/site:*"),
-            true,
-        ),
+        (GITHUB, "ForAllValues:StringEquals", "repository", json!("acme/site"), false),
+        ("gitlab.com", "StringLike", "sub", json!("project_path:acme/site:*"), true),
         ("gitlab.com", "StringLike", "namespace_path", json!("acm?"), false),
         ("gitlab.com/", "StringEquals", "ref", json!("main"), false),
         ("gitlab.example.org", "StringEquals", "ref", json!("main"), true),
@@ -145,11 +125,7 @@ fn public_issuer_needs_a_pinned_repository_or_owner() {
         let result = parse(federated("Allow", issuer, condition.clone()));
         assert_eq!(result.is_ok(), is_pinned, "{condition}: {result:?}");
     }
-    assert!(
-        parse(federated("Allow", GITHUB, json!({})))
-            .unwrap_err()
-            .contains("anyone can get a token")
-    );
+    assert!(parse(federated("Allow", GITHUB, json!({}))).unwrap_err().contains("anyone can get a token"));
     assert!(parse(federated("Deny", GITHUB, json!({}))).is_ok());
 }
 
@@ -162,29 +138,13 @@ fn unsupported_and_misspelt_elements_are_rejected() {
         ("Principal", json!("*"), "needs a \"Federated\" principal"),
         ("Principal", json!({ "Service": "ec2.amazonaws.com" }), "\"Service\""),
         ("Principal", json!({ "Federated": "*" }), "not the ARN of a provider"),
-        (
-            "Principal",
-            json!({ "AWS": "arn:aws:iam:::role/other" }),
-            "not an access key",
-        ),
+        ("Principal", json!({ "AWS": "arn:aws:iam:::role/other" }), "not an access key"),
         ("Action", json!("s3:GetObject"), "not supported"),
         ("Action", json!("sts:AssumeRole"), "needs the action"),
-        (
-            "Condition",
-            json!({ "StringEquals": { "other.example.org:sub": "a" } }),
-            "ISSUER:CLAIM",
-        ),
-        (
-            "Condition",
-            on_claim("StringEqual", "sub", json!("a")),
-            "not a condition operator",
-        ),
+        ("Condition", json!({ "StringEquals": { "other.example.org:sub": "a" } }), "ISSUER:CLAIM"),
+        ("Condition", on_claim("StringEqual", "sub", json!("a")), "not a condition operator"),
         ("Condition", on_claim("StringEquals", "sub", json!([])), "non-empty"),
-        (
-            "Condition",
-            on_claim("StringEquals", "sub", json!("${aws:username}")),
-            "variable",
-        ),
+        ("Condition", on_claim("StringEquals", "sub", json!("${aws:username}")), "variable"),
     ] {
         let mut statement = federated("Allow", ISSUER, json!({}));
         statement[element] = value;
@@ -206,19 +166,11 @@ fn unverified_email_address_allows_nothing_and_escapes_no_denial() {
         (json!([on_email("Allow", "StringLike", "*@example.org")]), true),
         (json!([on_email("Allow", "StringNotLike", "anna@*")]), false),
         (json!([everyone, on_email("Deny", "StringLike", "anna@*")]), false),
-        (
-            json!([everyone, on_email("Deny", "StringNotLike", "*@example.org")]),
-            true,
-        ),
+        (json!([everyone, on_email("Deny", "StringNotLike", "*@example.org")]), true),
     ] {
         let policy = parse(statements.clone()).unwrap();
         let results = [json!(true), json!("true"), json!(false), json!(null)].map(|verified| {
-            evaluate_token(
-                &policy,
-                ISSUER,
-                json!({ "email": "anna@example.org", "email_verified": verified }),
-            )
-            .is_ok()
+            evaluate_token(&policy, ISSUER, json!({ "email": "anna@example.org", "email_verified": verified })).is_ok()
         });
         assert_eq!(results, [if_verified, if_verified, false, false], "{statements}");
     }

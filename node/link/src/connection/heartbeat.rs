@@ -131,13 +131,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     fn connection(simulation: &Simulation, side: Side) -> Connection {
-        Connection::new(
-            simulation.node("node").env(),
-            Lane::Control,
-            Timing::default(),
-            side,
-            Default::default(),
-        )
+        Connection::new(simulation.node("node").env(), Lane::Control, Timing::default(), side, Default::default())
     }
 
     /// Responds to every batch for `duration`, and returns the number of batches.
@@ -168,10 +162,7 @@ mod tests {
         Simulation::run(1, |simulation| async move {
             let connection = connection(&simulation, Side::Dialer);
             let pings = while_open(&connection, respond(&connection, MINUTE)).await;
-            assert!(
-                (WARM_UP_BEATS + 1..=WARM_UP_BEATS + 2).contains(&pings),
-                "{pings} pings"
-            );
+            assert!((WARM_UP_BEATS + 1..=WARM_UP_BEATS + 2).contains(&pings), "{pings} pings");
         });
     }
 
@@ -192,11 +183,9 @@ mod tests {
     #[test]
     fn silent_peer_is_detected_soon_after_a_call_and_eventually_without_one() {
         Simulation::run(3, |simulation| async move {
-            for (side, has_call, within_s) in [
-                (Side::Dialer, true, 3),
-                (Side::Dialer, false, 41),
-                (Side::Listener, false, 101),
-            ] {
+            for (side, has_call, within_s) in
+                [(Side::Dialer, true, 3), (Side::Dialer, false, 41), (Side::Listener, false, 101)]
+            {
                 let connection = connection(&simulation, side);
                 let silent_peer = async {
                     respond(&connection, Duration::from_secs(5)).await;

@@ -55,9 +55,7 @@ impl Handshaker {
                 let received = received?;
                 if received.is_empty() {
                     let is_equal = admission == Admission::Serve && history.is_rotated() == evidence.is_rotated;
-                    return is_equal
-                        .then(|| history.generation())
-                        .ok_or(HandshakeError::SecretDiffers);
+                    return is_equal.then(|| history.generation()).ok_or(HandshakeError::SecretDiffers);
                 }
                 let next: History = postcard::from_bytes(&received).map_err(|_| HandshakeError::Malformed)?;
                 // The peer is authenticated by the secrets in the history, so it must be later than the hello's.
@@ -83,11 +81,7 @@ pub async fn catch_up(
     cluster: [u8; 32],
     (peer, address): (PeerId, &str),
 ) -> Result<(), HandshakeError> {
-    let handshaker = Handshaker {
-        credentials: Credentials::new(identity),
-        keychain: Arc::clone(keychain),
-        cluster,
-    };
+    let handshaker = Handshaker { credentials: Credentials::new(identity), keychain: Arc::clone(keychain), cluster };
     let socket = tcp::connect(env, address).await?;
     let dialing = handshaker.dial(Direction::Forward, socket, peer, Lane::Bulk);
     dialing.await.map(drop)

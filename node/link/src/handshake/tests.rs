@@ -11,11 +11,7 @@ const BINDING: [u8; 32] = [7; 32];
 
 fn handshaker(secret: u8, cluster: u8) -> Handshaker {
     let credentials = Credentials::new(&Identity::generate());
-    Handshaker {
-        credentials,
-        keychain: Keychain::in_memory(&ClusterSecret::new([secret; 32])),
-        cluster: [cluster; 32],
-    }
+    Handshaker { credentials, keychain: Keychain::in_memory(&ClusterSecret::new([secret; 32])), cluster: [cluster; 32] }
 }
 
 fn secret_of(handshaker: &Handshaker) -> Secret {
@@ -54,21 +50,13 @@ proptest! {
 fn proof_is_bound_to_secret_session_and_role() {
     let ours = handshaker(1, 1);
     assert_eq!(
-        ours.verify_hello(
-            secret_of(&ours),
-            &hello(&handshaker(1, 1), Role::Dials, &BINDING),
-            Role::Dials,
-            &BINDING
-        ),
+        ours.verify_hello(secret_of(&ours), &hello(&handshaker(1, 1), Role::Dials, &BINDING), Role::Dials, &BINDING),
         Ok(Lane::Bulk)
     );
     let rejected = [
         (hello(&handshaker(2, 1), Role::Dials, &BINDING), "another secret"),
         (hello(&handshaker(1, 1), Role::Dials, &[8; 32]), "another session"),
-        (
-            hello(&handshaker(1, 1), Role::Listens, &BINDING),
-            "our own proof sent back",
-        ),
+        (hello(&handshaker(1, 1), Role::Listens, &BINDING), "our own proof sent back"),
     ];
     for (hello, case) in rejected {
         assert_eq!(
@@ -85,11 +73,7 @@ fn hello_with_any_modified_byte_is_rejected() {
     for position in 0..HELLO_BYTES {
         let mut hello = hello(&handshaker(1, 1), Role::Dials, &BINDING);
         hello[position] ^= 1;
-        assert!(
-            ours.verify_hello(secret_of(&ours), &hello, Role::Dials, &BINDING)
-                .is_err(),
-            "byte {position}"
-        );
+        assert!(ours.verify_hello(secret_of(&ours), &hello, Role::Dials, &BINDING).is_err(), "byte {position}");
     }
 }
 
@@ -112,22 +96,10 @@ fn other_key() -> CertificateError {
 fn cluster_and_version_mismatches_report_both_values() {
     let ours = handshaker(1, 1);
     let other_cluster = hello(&handshaker(1, 2), Role::Dials, &BINDING);
-    let mismatch = HandshakeError::ClusterDiffers {
-        ours: "01010101".into(),
-        theirs: "02020202".into(),
-    };
-    assert_eq!(
-        ours.verify_hello(secret_of(&ours), &other_cluster, Role::Dials, &BINDING),
-        Err(mismatch)
-    );
+    let mismatch = HandshakeError::ClusterDiffers { ours: "01010101".into(), theirs: "02020202".into() };
+    assert_eq!(ours.verify_hello(secret_of(&ours), &other_cluster, Role::Dials, &BINDING), Err(mismatch));
     let mut other_version = hello(&handshaker(1, 1), Role::Dials, &BINDING);
     other_version[MAGIC.len()] = 9;
-    let mismatch = HandshakeError::VersionDiffers {
-        ours: PROTOCOL_VERSION,
-        theirs: 9,
-    };
-    assert_eq!(
-        ours.verify_hello(secret_of(&ours), &other_version, Role::Dials, &BINDING),
-        Err(mismatch)
-    );
+    let mismatch = HandshakeError::VersionDiffers { ours: PROTOCOL_VERSION, theirs: 9 };
+    assert_eq!(ours.verify_hello(secret_of(&ours), &other_version, Role::Dials, &BINDING), Err(mismatch));
 }

@@ -40,11 +40,7 @@ pub(crate) struct TooManyCircuits;
 
 impl Default for Circuits {
     fn default() -> Self {
-        Self {
-            slots: Semaphore::new(CIRCUITS_MAX as usize),
-            next_number: AtomicU64::new(0),
-            waiting: Mutex::default(),
-        }
+        Self { slots: Semaphore::new(CIRCUITS_MAX as usize), next_number: AtomicU64::new(0), waiting: Mutex::default() }
     }
 }
 

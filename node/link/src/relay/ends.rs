@@ -53,14 +53,7 @@ async fn open_any(shared: &Shared, to: PeerId, lane: Lane, previous: Option<Peer
         // The peer may have just started, and is about to open a reversed connection.
         shared.env.clock.sleep(DIRECT_HEAD_START).await;
     }
-    let round_trip = |relay: PeerId| {
-        shared
-            .roster
-            .get(relay)?
-            .calling(Lane::Control)?
-            .connection
-            .round_trip()
-    };
+    let round_trip = |relay: PeerId| shared.roster.get(relay)?.calling(Lane::Control)?.connection.round_trip();
     relays.sort_by_cached_key(|relay| (Some(*relay) == previous, round_trip(*relay).unwrap_or(Duration::MAX)));
     for relay in relays {
         match open(shared, relay, to, lane).await {
@@ -74,9 +67,7 @@ async fn open_any(shared: &Shared, to: PeerId, lane: Lane, previous: Option<Peer
 /// Requests a circuit, and performs the dialer's side of the handshake on it.
 pub(crate) async fn open(shared: &Shared, relay: PeerId, to: PeerId, lane: Lane) -> Result<Session, HandshakeError> {
     let mut leg = open_leg(shared, relay, &Leg::First { to }).await?;
-    let reply = shared
-        .env
-        .timeout(shared.timing.handshake_timeout(), leg.stream.read_u8());
+    let reply = shared.env.timeout(shared.timing.handshake_timeout(), leg.stream.read_u8());
     if !matches!(reply.await, Ok(Ok(READY))) {
         return Err(HandshakeError::Io("the relay did not connect to the peer".to_owned()));
     }

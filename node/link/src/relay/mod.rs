@@ -94,10 +94,7 @@ impl Service for Dispatch {
 
 /// Sends a request, and returns the body of its reply.
 async fn call(calling: Arc<Calling>, request: &Request) -> Option<Bytes> {
-    let message = Message {
-        head: Bytes::from_static(HEAD),
-        body: encode(request),
-    };
+    let message = Message { head: Bytes::from_static(HEAD), body: encode(request) };
     check_size(Lane::Control, &message).ok()?;
     Some(calling.call(message).await.ok()?.body)
 }

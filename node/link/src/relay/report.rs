@@ -38,9 +38,7 @@ impl RelayedLink {
     /// The end that is not `node`, or `None` if `node` is neither of them.
     pub fn other_end(&self, node: PeerId) -> Option<PeerId> {
         let [first, second] = self.ends;
-        self.ends
-            .contains(&node)
-            .then_some(if node == first { second } else { first })
+        self.ends.contains(&node).then_some(if node == first { second } else { first })
     }
 }
 
@@ -90,17 +88,9 @@ pub(super) fn store(connection: &IncomingConnection, sender: PeerId, mut links: 
 fn own_links(shared: &Shared) -> Vec<RelayedLink> {
     let link = |id: PeerId| {
         let peer = shared.roster.get(id)?;
-        let in_use = BTreeSet::from_iter(
-            [Lane::Control, Lane::Bulk]
-                .into_iter()
-                .filter_map(|lane| peer.relay(lane)),
-        );
+        let in_use = BTreeSet::from_iter([Lane::Control, Lane::Bulk].into_iter().filter_map(|lane| peer.relay(lane)));
         let standby = (&shared.relays.to(id) - &in_use).into_iter().take(STANDBY_MAX);
-        (!in_use.is_empty()).then(|| RelayedLink {
-            ends: [shared.me, id],
-            in_use,
-            standby: standby.collect(),
-        })
+        (!in_use.is_empty()).then(|| RelayedLink { ends: [shared.me, id], in_use, standby: standby.collect() })
     };
     shared.relays.indirect_peers().into_iter().filter_map(link).collect()
 }

@@ -99,10 +99,7 @@ impl Situation {
         }
         let is_candidate = |peer: &Arc<Peer>| matches!(peer.route(Lane::Control), Some(Route::Dialed(_)));
         let candidates = shared.roster.all().into_iter().filter(is_candidate);
-        Situation {
-            indirect,
-            candidates: candidates.map(|peer| peer.id).collect(),
-        }
+        Situation { indirect, candidates: candidates.map(|peer| peer.id).collect() }
     }
 }
 

@@ -79,10 +79,7 @@ impl SimulatedNetwork {
     /// limit.
     pub fn set_uplink(&self, site: &[PeerId], bytes_per_second: u64) {
         let Some(&first) = site.first() else { return };
-        let uplink = Uplink {
-            bytes_per_second: bytes_per_second.max(1),
-            busy_until: Duration::ZERO,
-        };
+        let uplink = Uplink { bytes_per_second: bytes_per_second.max(1), busy_until: Duration::ZERO };
         self.state(|state| {
             state.bandwidth.sites.extend(site.iter().map(|node| (*node, first)));
             state.bandwidth.uplinks.insert(first, uplink);
@@ -131,12 +128,7 @@ impl SimulatedNetwork {
             let (fragment, end) = self.state(|state| state.bandwidth.reserve(&route, remaining, start));
             self.simulation.sleep(end - start).await;
             remaining -= fragment;
-            if !self.state(|state| {
-                route
-                    .hops()
-                    .chain([leg.path])
-                    .any(|path| state.cuts.contains_key(&path))
-            }) {
+            if !self.state(|state| route.hops().chain([leg.path]).any(|path| state.cuts.contains_key(&path))) {
                 self.count(leg, fragment);
             }
             if bytes >= MEASURED_MIN_BYTES && leg.lane == Lane::Bulk {

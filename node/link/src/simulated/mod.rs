@@ -117,25 +117,14 @@ impl SimulatedNetwork {
             bandwidth: Bandwidth::default(),
             routers: Routers::default(),
         }));
-        Self {
-            simulation: simulation.clone(),
-            carrier: simulation.node("network"),
-            state,
-        }
+        Self { simulation: simulation.clone(), carrier: simulation.node("network"), state }
     }
 
     /// Attaches the current incarnation of a node. Requests to `me` go to `service` until the node crashes.
     pub fn attach(&self, node: &SimulatedNode, me: PeerId, service: Arc<dyn Service>) -> Arc<dyn Network> {
-        let attached = AttachedNode {
-            node: node.clone(),
-            service,
-        };
+        let attached = AttachedNode { node: node.clone(), service };
         self.state(|state| state.nodes.insert(me, attached.clone()));
-        Arc::new(Endpoint {
-            network: self.clone(),
-            me,
-            attached,
-        })
+        Arc::new(Endpoint { network: self.clone(), me, attached })
     }
 
     /// Sets the faults for messages sent from now on.
@@ -145,11 +134,7 @@ impl SimulatedNetwork {
 
     /// Sets the minimum one-way delay between two nodes, in both directions.
     pub fn set_distance(&self, first: PeerId, second: PeerId, delay_min: Duration) {
-        self.state(|state| {
-            state
-                .distances
-                .extend([((first, second), delay_min), ((second, first), delay_min)])
-        });
+        self.state(|state| state.distances.extend([((first, second), delay_min), ((second, first), delay_min)]));
     }
 
     /// Delays messages in one direction. Unlike a distance, a lag is not included in the round-trip time that nodes
@@ -188,8 +173,7 @@ impl SimulatedNetwork {
 
     /// The running incarnation of `id`, if any.
     fn attached(&self, id: PeerId) -> Option<AttachedNode> {
-        self.state(|state| state.nodes.get(&id).cloned())
-            .filter(|attached| attached.node.is_up())
+        self.state(|state| state.nodes.get(&id).cloned()).filter(|attached| attached.node.is_up())
     }
 
     /// Whether `from` considers itself connected to `to`.
@@ -203,9 +187,7 @@ impl SimulatedNetwork {
         let now = self.simulation.now();
         let cut = self.state(|state| {
             let noticed = |since: &Duration| now >= *since + state.faults.silence;
-            [(from, to), (to, from)]
-                .iter()
-                .any(|path| state.cuts.get(path).is_some_and(noticed))
+            [(from, to), (to, from)].iter().any(|path| state.cuts.get(path).is_some_and(noticed))
         });
         !cut && self.attached(to).is_some() && !matches!(self.handshake((from, to)), Handshake::Rejected)
     }
@@ -246,15 +228,11 @@ impl SimulatedNetwork {
         is_abandoned: &(dyn Fn() -> bool + Sync),
     ) -> Result<Message, LinkError> {
         let leg = |path, is_reply| Leg { path, lane, is_reply };
-        self.transmit(leg((from, to), false), message.size_bytes(), is_abandoned)
-            .await?;
+        self.transmit(leg((from, to), false), message.size_bytes(), is_abandoned).await?;
         let reply = match self.attached(to).filter(|_| self.is_open((from, to), generation)) {
             Some(AttachedNode { node, service }) => {
-                self.simulation
-                    .record(("deliver", from, to, lane, message.head.as_ref(), message.body.len()));
-                node.run(async move { service.serve(from, message).await })
-                    .await
-                    .map_err(|_| LinkError::Lost)
+                self.simulation.record(("deliver", from, to, lane, message.head.as_ref(), message.body.len()));
+                node.run(async move { service.serve(from, message).await }).await.map_err(|_| LinkError::Lost)
             }
             None => Err(LinkError::Lost),
         };
@@ -264,8 +242,7 @@ impl SimulatedNetwork {
         if !self.is_open((from, to), generation) {
             return Err(LinkError::Lost);
         }
-        self.simulation
-            .record(("answer", from, to, lane, reply.head.as_ref(), reply.body.len()));
+        self.simulation.record(("answer", from, to, lane, reply.head.as_ref(), reply.body.len()));
         check_size(lane, &reply).map(|()| reply)
     }
 }

@@ -50,16 +50,10 @@ impl SimulatedNetwork {
         nodes.retain(|node| self.attached(*node).is_some());
         let link = |(first, second): Path| {
             let in_use = BTreeSet::from([self.route((first, second))?.relay?.0]);
-            Some(RelayedLink {
-                ends: [first, second],
-                standby: &self.usable_relays([first, second]) - &in_use,
-                in_use,
-            })
+            Some(RelayedLink { ends: [first, second], standby: &self.usable_relays([first, second]) - &in_use, in_use })
         };
         let pairs = (0..nodes.len()).flat_map(|second| (0..second).map(move |first| (first, second)));
-        pairs
-            .filter_map(|(first, second)| link((nodes[first], nodes[second])))
-            .collect()
+        pairs.filter_map(|(first, second)| link((nodes[first], nodes[second]))).collect()
     }
 
     /// The number of times that a pair of nodes has moved to another relay.
@@ -87,10 +81,7 @@ impl SimulatedNetwork {
 
     fn usable_relays(&self, ends: [PeerId; 2]) -> BTreeSet<PeerId> {
         let mut relays: BTreeSet<PeerId> = self.state(|state| {
-            let reachable = state
-                .nodes
-                .keys()
-                .filter(|node| !state.routers.dial_out_only.contains(node));
+            let reachable = state.nodes.keys().filter(|node| !state.routers.dial_out_only.contains(node));
             reachable.copied().collect()
         });
         relays.retain(|relay| ends.iter().all(|end| self.is_admitted(*end, *relay)));

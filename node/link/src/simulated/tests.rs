@@ -25,18 +25,13 @@ impl RequestLog {
 
 impl Service for Arc<RequestLog> {
     fn serve(&self, _from: PeerId, message: Message) -> Boxed<'static, Message> {
-        self.served
-            .lock()
-            .push(u64::from_le_bytes(message.head.as_ref().try_into().unwrap()));
+        self.served.lock().push(u64::from_le_bytes(message.head.as_ref().try_into().unwrap()));
         Box::pin(async { message })
     }
 }
 
 fn request(number: u64) -> Message {
-    Message {
-        head: Bytes::copy_from_slice(&number.to_le_bytes()),
-        body: Bytes::new(),
-    }
+    Message { head: Bytes::copy_from_slice(&number.to_le_bytes()), body: Bytes::new() }
 }
 
 /// Node A's network endpoint, and node B with its request log.
@@ -91,11 +86,7 @@ fn faulty_run(seed: u64) -> (u64, u64, u64) {
             network.remove_cut(A, B);
             simulation.sleep(simulation.draw_duration(Duration::from_secs(5))).await;
         }
-        (
-            simulation.digest(),
-            succeeded.load(Ordering::SeqCst),
-            failed.load(Ordering::SeqCst),
-        )
+        (simulation.digest(), succeeded.load(Ordering::SeqCst), failed.load(Ordering::SeqCst))
     })
 }
 
@@ -106,10 +97,7 @@ fn same_seed_gives_the_same_faulty_run() {
         let run = faulty_run(seed);
         assert_eq!(run, faulty_run(seed), "seed {seed}");
         let (digest, succeeded, failed) = run;
-        assert!(
-            succeeded > 100 && failed > 10,
-            "seed {seed}: {succeeded} succeeded, {failed} failed"
-        );
+        assert!(succeeded > 100 && failed > 10, "seed {seed}: {succeeded} succeeded, {failed} failed");
         digests.push(digest);
     }
     digests.dedup();
@@ -124,14 +112,8 @@ fn without_faults_every_call_is_served_once() {
             assert_eq!(a.call(B, Lane::Control, request(number)).await, Ok(request(number)));
         }
         assert_eq!(log.served(), Vec::from_iter(0..100));
-        let too_large = Message {
-            head: Bytes::new(),
-            body: vec![0; Lane::Control.message_max_bytes() + 1].into(),
-        };
-        assert!(matches!(
-            a.call(B, Lane::Control, too_large).await,
-            Err(LinkError::TooLarge { .. })
-        ));
+        let too_large = Message { head: Bytes::new(), body: vec![0; Lane::Control.message_max_bytes() + 1].into() };
+        assert!(matches!(a.call(B, Lane::Control, too_large).await, Err(LinkError::TooLarge { .. })));
         assert_eq!(a.call(C, Lane::Control, request(0)).await, Err(LinkError::NotConnected));
         assert_eq!(a.call(A, Lane::Control, request(0)).await, Ok(request(0)));
     });
@@ -140,11 +122,8 @@ fn without_faults_every_call_is_served_once() {
 #[test]
 fn requests_can_be_reordered_and_duplicated() {
     Simulation::run(2, |simulation| async move {
-        let faults = Faults {
-            duplicates_per_million: 500_000,
-            jitter_max: Duration::from_millis(50),
-            ..Faults::none()
-        };
+        let faults =
+            Faults { duplicates_per_million: 500_000, jitter_max: Duration::from_millis(50), ..Faults::none() };
         let Pair { a, log, .. } = pair(&simulation, faults);
         let mut calls = JoinSet::new();
         for number in 0..100 {
@@ -165,33 +144,16 @@ fn requests_can_be_reordered_and_duplicated() {
 #[test]
 fn lost_message_fails_after_the_peer_timeout() {
     Simulation::run(3, |simulation| async move {
-        let Pair { a, log, .. } = pair(
-            &simulation,
-            Faults {
-                losses_per_million: 300_000,
-                ..Faults::none()
-            },
-        );
+        let Pair { a, log, .. } = pair(&simulation, Faults { losses_per_million: 300_000, ..Faults::none() });
         let mut calls = JoinSet::new();
         for number in 0..1_000 {
             calls.spawn(a.call(B, Lane::Control, request(number)));
         }
         let replies = calls.join_all().await;
         let succeeded = replies.iter().filter(|reply| reply.is_ok()).count();
-        assert!(
-            replies
-                .iter()
-                .all(|reply| matches!(reply, Ok(_) | Err(LinkError::Lost)))
-        );
-        assert!(
-            (420..560).contains(&succeeded),
-            "{succeeded} of 1000 succeeded, 490 expected"
-        );
-        assert!(
-            (630..770).contains(&log.served().len()),
-            "{} of 1000 served, 700 expected",
-            log.served().len()
-        );
+        assert!(replies.iter().all(|reply| matches!(reply, Ok(_) | Err(LinkError::Lost))));
+        assert!((420..560).contains(&succeeded), "{succeeded} of 1000 succeeded, 490 expected");
+        assert!((630..770).contains(&log.served().len()), "{} of 1000 served, 700 expected", log.served().len());
         assert!(simulation.now() >= Duration::from_secs(2));
     });
 }

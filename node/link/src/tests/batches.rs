@@ -31,18 +31,11 @@ fn request(number: u64, body_bytes: usize) -> Frame {
 #[tokio::test]
 async fn short_frames_pass_between_fragments_and_withdrawn_frames_are_not_sent() {
     let queue = Queue::default();
-    queue.push(|waiting| {
-        waiting
-            .long
-            .extend([1, 2, 3].map(|number| (request(number, 2_500), None)))
-    });
+    queue.push(|waiting| waiting.long.extend([1, 2, 3].map(|number| (request(number, 2_500), None))));
     let fragment = HEADER_BYTES + SHARE_BYTES;
     assert_eq!(queue.next(SHARE_BYTES).await.unwrap().len(), fragment);
     queue.push(|waiting| waiting.short.push_back((request(4, 10), None)));
-    assert_eq!(
-        queue.next(SHARE_BYTES).await.unwrap().len(),
-        HEADER_BYTES + 10 + fragment
-    );
+    assert_eq!(queue.next(SHARE_BYTES).await.unwrap().len(), HEADER_BYTES + 10 + fragment);
     let withdrawn = [2, 1, 4].map(|number| queue.withdraw(number));
     assert_eq!(withdrawn, [Sent::Nothing, Sent::Fragments, Sent::Everything]);
     assert_eq!(queue.next(2_500).await.unwrap().len(), HEADER_BYTES + 2_500);

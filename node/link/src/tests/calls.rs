@@ -12,12 +12,7 @@ async fn messages_are_echoed_intact_on_both_lanes_and_in_both_directions() {
         let (first, second) = pair(echo()).await;
         let block: Vec<u8> = (0..4_u32 << 20).map(|index| (index % 251) as u8).collect();
         for (from, to) in [(&first, second.me()), (&second, first.me()), (&first, first.me())] {
-            for message in [
-                message("row", ""),
-                message("", "body"),
-                message("", ""),
-                message("h".repeat(9_000), "b"),
-            ] {
+            for message in [message("row", ""), message("", "body"), message("", ""), message("h".repeat(9_000), "b")] {
                 for lane in [Lane::Control, Lane::Bulk] {
                     assert_eq!(from.call(to, lane, message.clone()).await, Ok(message.clone()));
                 }
@@ -35,10 +30,7 @@ async fn service_receives_the_id_of_the_caller() {
         let service = FnService(|from: PeerId, _| async move { message(from.0.to_vec(), "") });
         let (first, second) = pair(Arc::new(service)).await;
         for caller in [&first, &second] {
-            let reply = caller
-                .call(second.me(), Lane::Control, Message::default())
-                .await
-                .unwrap();
+            let reply = caller.call(second.me(), Lane::Control, Message::default()).await.unwrap();
             assert_eq!(reply.head, caller.me().0.as_slice());
         }
     })
@@ -123,10 +115,7 @@ async fn peer_serves_a_bounded_number_of_requests_concurrently() {
         started.acquire_many(allowed as u32).await.unwrap().forget();
         for _ in 0..100 {
             // Gives any further request time to start.
-            first
-                .call(second.me(), Lane::Control, message("passes", ""))
-                .await
-                .unwrap();
+            first.call(second.me(), Lane::Control, message("passes", "")).await.unwrap();
         }
         assert_eq!(started.available_permits(), 0);
         gate.add_permits(CALLS);

@@ -26,16 +26,10 @@ async fn restarted_peer_is_reconnected() {
         }
         drop(second);
         assert_eq!(call.await, Err(LinkError::Lost));
-        assert_eq!(
-            first.call(node2.id(), Lane::Control, message("x", "")).await,
-            Err(LinkError::NotConnected)
-        );
+        assert_eq!(first.call(node2.id(), Lane::Control, message("x", "")).await, Err(LinkError::NotConnected));
         let _second = node2.start(node2.listen_again().await, vec![node1.id_and_address()], echo());
         connected(&first).await;
-        assert_eq!(
-            first.call(node2.id(), Lane::Control, message("x", "")).await,
-            Ok(message("x", ""))
-        );
+        assert_eq!(first.call(node2.id(), Lane::Control, message("x", "")).await, Ok(message("x", "")));
         assert_eq!(first.status()[0].control.connections, 2);
     })
     .await;
@@ -48,17 +42,11 @@ async fn incoming_connection_interrupts_the_backoff() {
         let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
         drop(listener2);
         let endless = u64::from(u32::MAX);
-        node1.timing = Timing {
-            reconnect_min_ms: endless,
-            reconnect_max_ms: endless,
-            ..node1.timing
-        };
+        node1.timing = Timing { reconnect_min_ms: endless, reconnect_max_ms: endless, ..node1.timing };
         let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         first
             .until(|peers| {
-                [&peers[0].control, &peers[0].bulk]
-                    .iter()
-                    .all(|lane| matches!(lane.state, LaneState::Failing(_)))
+                [&peers[0].control, &peers[0].bulk].iter().all(|lane| matches!(lane.state, LaneState::Failing(_)))
             })
             .await;
         let _second = node2.start(node2.listen_again().await, vec![node1.id_and_address()], echo());
@@ -71,12 +59,8 @@ async fn incoming_connection_interrupts_the_backoff() {
 async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
     with_timeout(async {
         let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
-        node1.timing = Timing {
-            peer_timeout_ms: 200,
-            heartbeat_interval_ms: 20,
-            handshake_timeout_ms: 200,
-            ..node1.timing
-        };
+        node1.timing =
+            Timing { peer_timeout_ms: 200, heartbeat_interval_ms: 20, handshake_timeout_ms: 200, ..node1.timing };
         let proxy = Proxy::in_front_of(&node2.address).await;
         let first = node1.start(listener1, vec![(node2.id(), proxy.address.clone())], echo());
         // The second node has no peers, so it opens no connection that would bypass the proxy.
@@ -85,17 +69,9 @@ async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
         proxy.flow.send_replace(Flow::Nothing);
         let calls = [Lane::Control, Lane::Bulk].map(|lane| first.call(node2.id(), lane, message("x", "")));
         let [control, bulk] = calls;
-        assert_eq!(
-            tokio::join!(control, bulk),
-            (Err(LinkError::Lost), Err(LinkError::Lost))
-        );
-        first
-            .until(|peers| matches!(peers[0].control.state, LaneState::Failing(HandshakeError::TimedOut)))
-            .await;
-        assert_eq!(
-            first.call(node2.id(), Lane::Control, message("x", "")).await,
-            Err(LinkError::NotConnected)
-        );
+        assert_eq!(tokio::join!(control, bulk), (Err(LinkError::Lost), Err(LinkError::Lost)));
+        first.until(|peers| matches!(peers[0].control.state, LaneState::Failing(HandshakeError::TimedOut))).await;
+        assert_eq!(first.call(node2.id(), Lane::Control, message("x", "")).await, Err(LinkError::NotConnected));
         proxy.flow.send_replace(Flow::Everything);
         connected(&first).await;
         assert!(first.call(node2.id(), Lane::Bulk, message("x", "")).await.is_ok());
@@ -108,11 +84,7 @@ async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
 async fn slow_reply_does_not_trigger_the_peer_timeout() {
     with_timeout(async {
         let ((mut node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
-        let timing = Timing {
-            peer_timeout_ms: 400,
-            heartbeat_interval_ms: 20,
-            ..node1.timing
-        };
+        let timing = Timing { peer_timeout_ms: 400, heartbeat_interval_ms: 20, ..node1.timing };
         (node1.timing, node2.timing) = (timing, timing);
         let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         let slow = FnService(|_, message| async {
@@ -140,10 +112,7 @@ async fn round_trip_time_is_measured() {
             // Each call waits for one round trip, which gives the pong time to arrive.
             first.call(node2.id(), Lane::Control, Message::default()).await.unwrap();
         }
-        assert_eq!(
-            first.call(PeerId([0; 32]), Lane::Control, Message::default()).await,
-            Err(LinkError::NotConnected)
-        );
+        assert_eq!(first.call(PeerId([0; 32]), Lane::Control, Message::default()).await, Err(LinkError::NotConnected));
     })
     .await;
 }
@@ -153,11 +122,7 @@ async fn round_trip_time_is_measured() {
 async fn call_on_an_idle_connection_of_a_large_cluster_detects_a_silent_peer() {
     with_timeout(async {
         let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
-        node1.timing = Timing {
-            peer_timeout_ms: 400,
-            heartbeat_interval_ms: 20,
-            ..node1.timing
-        };
+        node1.timing = Timing { peer_timeout_ms: 400, heartbeat_interval_ms: 20, ..node1.timing };
         let proxy = Proxy::in_front_of(&node2.address).await;
         let first = node1.start(listener1, Vec::new(), echo());
         let without_address = (0..20).map(|number| (PeerId([number; 32]), Vec::new()));

@@ -27,10 +27,7 @@ fn start(node: &Node, listener: TcpListener, peer: &Node) -> (Arc<Mesh>, Arc<Key
 
 fn rotated(keychain: &Keychain, members: &[&Node], revoked: &[&Node]) -> History {
     let keys = |nodes: &[&Node]| nodes.iter().map(|node| node.id().0).collect();
-    let membership = Membership {
-        members: keys(members),
-        revoked: keys(revoked),
-    };
+    let membership = Membership { members: keys(members), revoked: keys(revoked) };
     let state = keychain.state();
     state.history().successor::<Sound>(Secret(NEW_SECRET), &membership)
 }

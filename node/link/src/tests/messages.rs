@@ -14,25 +14,10 @@ fn messages_keep_their_encodings() {
     let mut recording = Recording::read(concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/messages.txt"));
     let number = 0x0102;
     let data = Bytes::from_static(b"body");
-    let message = || Message {
-        head: Bytes::from_static(b"h"),
-        body: data.clone(),
-    };
+    let message = || Message { head: Bytes::from_static(b"h"), body: data.clone() };
     let frames = [
-        (
-            "request",
-            Frame::Request {
-                number,
-                message: message(),
-            },
-        ),
-        (
-            "reply",
-            Frame::Reply {
-                number,
-                message: message(),
-            },
-        ),
+        ("request", Frame::Request { number, message: message() }),
+        ("reply", Frame::Reply { number, message: message() }),
         ("too-large", Frame::TooLarge { number, bytes: 0x0304 }),
         ("failed", Frame::Failed { number }),
         ("ping", Frame::Ping { number }),

@@ -29,9 +29,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Panics if the test hangs.
 async fn with_timeout<T>(test: impl Future<Output = T>) -> T {
-    tokio::time::timeout(TEST_TIMEOUT, test)
-        .await
-        .expect("the test timed out")
+    tokio::time::timeout(TEST_TIMEOUT, test).await.expect("the test timed out")
 }
 
 /// A service implemented by a closure.
@@ -52,10 +50,7 @@ fn echo() -> Arc<dyn Service> {
 }
 
 fn message(head: impl Into<Bytes>, body: impl Into<Bytes>) -> Message {
-    Message {
-        head: head.into(),
-        body: body.into(),
-    }
+    Message { head: head.into(), body: body.into() }
 }
 
 /// A node that can be started repeatedly with the same identity and address.
@@ -73,21 +68,9 @@ impl Node {
     async fn new() -> (Self, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let timing = Timing {
-            reconnect_max_ms: 50,
-            ..Timing::default()
-        };
+        let timing = Timing { reconnect_max_ms: 50, ..Timing::default() };
         let (identity, secret) = (Identity::generate(), ClusterSecret::new([1; 32]));
-        (
-            Self {
-                identity,
-                address,
-                secret,
-                cluster: [2; 32],
-                timing,
-            },
-            listener,
-        )
+        (Self { identity, address, secret, cluster: [2; 32], timing }, listener)
     }
 
     fn id(&self) -> PeerId {

@@ -30,11 +30,7 @@ impl Proxy {
         let flow = watch::Sender::new(Flow::Everything);
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(listener, Arc::from(target), flow.clone()));
-        Self {
-            address,
-            flow,
-            _tasks: tasks,
-        }
+        Self { address, flow, _tasks: tasks }
     }
 }
 

@@ -22,10 +22,7 @@ async fn rejections(change: impl FnOnce(&mut Node)) -> (HandshakeError, Handshak
     let second = node2.start(listener2, vec![addresses.1], echo());
     let failures = (failure(&first).await, failure(&second).await);
     for (mesh, peer) in [(&first, first.status()[0].peer), (&second, node1.id())] {
-        assert_eq!(
-            mesh.call(peer, Lane::Control, message("x", "")).await,
-            Err(LinkError::NotConnected)
-        );
+        assert_eq!(mesh.call(peer, Lane::Control, message("x", "")).await, Err(LinkError::NotConnected));
     }
     failures
 }
@@ -42,15 +39,10 @@ async fn different_secret_is_rejected_on_both_sides() {
 #[tokio::test]
 async fn different_cluster_is_rejected_on_both_sides_with_its_hash() {
     with_timeout(async {
-        let differs = |ours: &str, theirs: &str| HandshakeError::ClusterDiffers {
-            ours: ours.into(),
-            theirs: theirs.into(),
-        };
+        let differs =
+            |ours: &str, theirs: &str| HandshakeError::ClusterDiffers { ours: ours.into(), theirs: theirs.into() };
         let failures = rejections(|node| node.cluster = [3; 32]).await;
-        assert_eq!(
-            failures,
-            (differs("02020202", "03030303"), differs("03030303", "02020202"))
-        );
+        assert_eq!(failures, (differs("02020202", "03030303"), differs("03030303", "02020202")));
     })
     .await;
 }
@@ -143,11 +135,8 @@ async fn peer_is_not_dialed_until_it_has_an_address() {
         let first = node1.start(listener1, vec![], echo());
         let _second = node2.start(listener2, vec![], echo());
         first.set_peers(vec![(node2.id(), vec![])]);
-        let is_unknown = |peer: &PeerStatus| {
-            [&peer.control, &peer.bulk]
-                .iter()
-                .all(|lane| lane.state == LaneState::NoAddress)
-        };
+        let is_unknown =
+            |peer: &PeerStatus| [&peer.control, &peer.bulk].iter().all(|lane| lane.state == LaneState::NoAddress);
         first.until(|peers| peers.iter().all(is_unknown)).await;
         assert_eq!(first.status()[0].address, None);
         first.set_peers(vec![(node2.id(), vec![node2.address.clone()])]);
@@ -182,10 +171,7 @@ fn handshaker(node: &Node) -> Handshaker {
 async fn connect_as_member(node1: &Node, node2: &Node) -> Stream {
     loop {
         let socket = TcpStream::connect(&node1.address).await.unwrap();
-        if let Ok(session) = handshaker(node2)
-            .dial(Direction::Forward, socket, node1.id(), Lane::Control)
-            .await
-        {
+        if let Ok(session) = handshaker(node2).dial(Direction::Forward, socket, node1.id(), Lane::Control).await {
             return session.stream;
         }
     }
@@ -200,13 +186,7 @@ async fn read_to_end(stream: &mut (impl AsyncReadExt + Unpin)) -> Vec<u8> {
 }
 
 fn header(kind: u8, number: u64, head: u32, body: u32) -> Vec<u8> {
-    let bytes = [
-        &[kind][..],
-        &number.to_le_bytes(),
-        &head.to_le_bytes(),
-        &body.to_le_bytes(),
-    ]
-    .concat();
+    let bytes = [&[kind][..], &number.to_le_bytes(), &head.to_le_bytes(), &body.to_le_bytes()].concat();
     assert_eq!(bytes.len(), HEADER_BYTES);
     bytes
 }
@@ -214,20 +194,11 @@ fn header(kind: u8, number: u64, head: u32, body: u32) -> Vec<u8> {
 #[tokio::test]
 async fn garbage_or_silence_before_the_handshake_closes_the_connection() {
     with_timeout(async {
-        let timing = Timing {
-            handshake_timeout_ms: 300,
-            ..Timing::default()
-        };
+        let timing = Timing { handshake_timeout_ms: 300, ..Timing::default() };
         let (node1, node2, _mesh, served) = start_counting_node(timing).await;
         let http = b"GET / HTTP/1.1\r\nHost: trellis\r\n\r\n".to_vec();
         let endless_record = [&[0x16, 3, 1, 0xff, 0xff][..], &[0; 70_000]].concat();
-        for bytes in [
-            vec![],
-            vec![0; 100_000],
-            http,
-            endless_record,
-            vec![0x16, 3, 1, 0, 100, 1],
-        ] {
+        for bytes in [vec![], vec![0; 100_000], http, endless_record, vec![0x16, 3, 1, 0, 100, 1]] {
             let mut socket = TcpStream::connect(&node1.address).await.unwrap();
             let _ = socket.write_all(&bytes).await;
             let response = read_to_end(&mut socket).await;

@@ -93,11 +93,7 @@ async fn nodes_that_only_dial_out_connect_through_a_relay_and_do_not_learn_its_a
         cluster.exchange_calls().await;
         let mut ends = [cluster.id(0), cluster.id(1)];
         ends.sort_unstable();
-        let expected = [RelayedLink {
-            ends,
-            in_use: BTreeSet::from([cluster.id(2)]),
-            standby: BTreeSet::new(),
-        }];
+        let expected = [RelayedLink { ends, in_use: BTreeSet::from([cluster.id(2)]), standby: BTreeSet::new() }];
         eventually(|| cluster.meshes.iter().all(|mesh| mesh.relayed_links() == expected)).await;
         assert_eq!(cluster.meshes[0].source_address(cluster.id(1)), None);
     })
@@ -155,12 +151,7 @@ async fn idle_connection_leaves_a_silent_relay_when_the_peer_connects_through_an
             false => (3, 2),
         };
         cluster.proxies[failed - 2].flow.send_replace(Flow::Nothing);
-        let opening = ends::open(
-            &cluster.meshes[0].shared,
-            cluster.id(remaining),
-            cluster.id(1),
-            Lane::Bulk,
-        );
+        let opening = ends::open(&cluster.meshes[0].shared, cluster.id(remaining), cluster.id(1), Lane::Bulk);
         let _session = opening.await.unwrap();
         // The next heartbeat of an idle connection is due after at least three quarters of its interval.
         let moved = eventually(|| peer.relay(Lane::Control) == Some(cluster.id(remaining)));
@@ -175,14 +166,8 @@ async fn revoked_node_loses_its_circuits_and_gets_no_new_ones() {
     with_timeout(async {
         let cluster = Cluster::start(1).await;
         let keychain = &cluster.meshes[2].shared.handshaker.keychain;
-        let membership = Membership {
-            members: [cluster.id(2).0].into(),
-            revoked: [cluster.id(0).0].into(),
-        };
-        let history = keychain
-            .state()
-            .history()
-            .successor::<Sound>(Secret([5; 32]), &membership);
+        let membership = Membership { members: [cluster.id(2).0].into(), revoked: [cluster.id(0).0].into() };
+        let history = keychain.state().history().successor::<Sound>(Secret([5; 32]), &membership);
         assert_eq!(keychain.switch(history).await, Ok(true));
         eventually(|| cluster.relays() == [None; 4]).await;
         assert_eq!(cluster.open_circuit(0, 1).await, Err(HandshakeError::SecretDiffers));
@@ -210,20 +195,8 @@ async fn full_relay_rejects_circuits_until_one_is_free() {
         let cluster = Cluster::start(1).await;
         let all_slots = cluster.meshes[2].shared.circuits.slots.acquire_many(CIRCUITS_MAX);
         // The ends stop, so that their circuits close. Their legs can still be opened by hand.
-        cluster.meshes[0]
-            .shared
-            .roster
-            .get(cluster.id(1))
-            .unwrap()
-            .stop
-            .cancel();
-        cluster.meshes[1]
-            .shared
-            .roster
-            .get(cluster.id(0))
-            .unwrap()
-            .stop
-            .cancel();
+        cluster.meshes[0].shared.roster.get(cluster.id(1)).unwrap().stop.cancel();
+        cluster.meshes[1].shared.roster.get(cluster.id(0)).unwrap().stop.cancel();
         let all_slots = all_slots.await.unwrap();
         assert!(cluster.open_circuit(0, 1).await.is_err());
         drop(all_slots);

@@ -20,11 +20,7 @@ impl SilentAddress {
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let listener = socket.listen(0).unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        Self {
-            _queued: tokio::net::TcpStream::connect(&address).await.unwrap(),
-            _listener: listener,
-            address,
-        }
+        Self { _queued: tokio::net::TcpStream::connect(&address).await.unwrap(), _listener: listener, address }
     }
 }
 
@@ -88,11 +84,7 @@ async fn renumbered_peer_is_dialed_at_the_source_address_of_its_connection() {
 async fn peer_that_only_dials_out_is_called_through_reversed_connections_also_after_its_router_restarts() {
     with_timeout(async {
         let ((mut node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
-        let timing = Timing {
-            peer_timeout_ms: 1_000,
-            heartbeat_interval_ms: 50,
-            ..node1.timing
-        };
+        let timing = Timing { peer_timeout_ms: 1_000, heartbeat_interval_ms: 50, ..node1.timing };
         (node1.timing, node2.timing) = (timing, timing);
         let (router, silent) = (Proxy::in_front_of(&node1.address).await, SilentAddress::new().await);
         let first = node1.start(listener1, vec![(node2.id(), silent.address.clone())], echo());

@@ -117,10 +117,7 @@ async fn stranger_at_the_address_of_a_peer_does_not_make_it_too_old() {
                 never = listen_as(&stranger, &peer_listener, names) => never,
                 failure = failure(&mesh) => failure,
             };
-            assert!(
-                matches!(failure, HandshakeError::WrongKey(_) | HandshakeError::Tls(_)),
-                "{failure}"
-            );
+            assert!(matches!(failure, HandshakeError::WrongKey(_) | HandshakeError::Tls(_)), "{failure}");
             assert_eq!(mesh.older_peers(), []);
         }
     })

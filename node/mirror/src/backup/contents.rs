@@ -76,15 +76,9 @@ impl Repository {
             contents.notes.extend(note);
             list.snapshots.retain(|summary| summary.id == id);
         } else {
-            contents
-                .problems
-                .extend(list.unreadable.into_iter().map(|(_, cause)| cause));
+            contents.problems.extend(list.unreadable.into_iter().map(|(_, cause)| cause));
         }
-        for Summary { id, .. } in list
-            .snapshots
-            .iter()
-            .filter(|summary| list.damaged.contains(&summary.id))
-        {
+        for Summary { id, .. } in list.snapshots.iter().filter(|summary| list.damaged.contains(&summary.id)) {
             contents.notes.push(format!(
                 "Snapshot {id} is damaged, so some of its objects cannot be restored. Run `trellis backup check`."
             ));
@@ -98,9 +92,7 @@ impl Repository {
     /// The latest snapshot that has an object at or below this path. Damaged files are skipped.
     pub(super) async fn last_snapshot_with(&self, bucket: &str, path: &str) -> Result<Option<Summary>> {
         let snapshots = self.snapshots().await?.snapshots;
-        Contents::new(self, path, Matching::Path)
-            .last_match(snapshots, bucket)
-            .await
+        Contents::new(self, path, Matching::Path).last_match(snapshots, bucket).await
     }
 
     /// The latest snapshot before `later` that has an object with exactly this key. It reads at most one range of each.
@@ -112,9 +104,7 @@ impl Repository {
     ) -> Result<Option<Summary>> {
         let mut snapshots = self.snapshots().await?.snapshots;
         snapshots.retain(|summary| summary.id < later);
-        Contents::new(self, key, Matching::Exact)
-            .last_match(snapshots, bucket)
-            .await
+        Contents::new(self, key, Matching::Exact).last_match(snapshots, bucket).await
     }
 }
 
@@ -184,11 +174,7 @@ impl Contents {
                 }
             }
         }
-        self.cursors.push(Cursor {
-            snapshot: summary.id,
-            objects: VecDeque::new(),
-            ranges,
-        });
+        self.cursors.push(Cursor { snapshot: summary.id, objects: VecDeque::new(), ranges });
         self.snapshots.push(summary);
         self.advance(self.cursors.len() - 1).await
     }
@@ -228,10 +214,7 @@ impl Contents {
                 snapshot,
             })
         };
-        Ok(versions
-            .chunk_by(|a, b| a.key == b.key)
-            .filter_map(current_object)
-            .collect())
+        Ok(versions.chunk_by(|a, b| a.key == b.key).filter_map(current_object).collect())
     }
 
     async fn report_damage(&mut self, snapshot: RunId, cause: String) -> Result<()> {

@@ -15,10 +15,7 @@ use crate::error::{Error, Result};
 use crate::listing::Entry;
 
 /// The headers that are part of a document.
-const DOCUMENT_HEADERS: [&str; 2] = [
-    "x-amz-transition-default-minimum-object-size",
-    "x-trellis-implied-public-read",
-];
+const DOCUMENT_HEADERS: [&str; 2] = ["x-amz-transition-default-minimum-object-size", "x-trellis-implied-public-read"];
 
 /// The files of `trellis export --secrets`, by their relative paths.
 pub type Configuration = BTreeMap<String, String>;
@@ -58,9 +55,7 @@ impl Details {
     pub(super) fn parse(snapshot: &Snapshot) -> Result<Details> {
         Details::deserialize(&snapshot.details).map_err(|error| {
             let id = snapshot.summary.id;
-            Error::Other(format!(
-                "cannot read snapshot {id}: {error}; use a newer version of Trellis"
-            ))
+            Error::Other(format!("cannot read snapshot {id}: {error}; use a newer version of Trellis"))
         })
     }
 }
@@ -205,14 +200,7 @@ impl Record for StoredVersion {
         if self.token.is_none() && self.etag.is_some() {
             return None;
         }
-        let fields = (
-            &self.key,
-            &self.version,
-            &self.etag,
-            self.size,
-            self.modified_ms,
-            &self.token,
-        );
+        let fields = (&self.key, &self.version, &self.etag, self.size, self.modified_ms, &self.token);
         postcard::to_vec(&fields).ok()
     }
 
@@ -275,8 +263,7 @@ pub(super) fn ranges_with<'a, R: Record>(segments: &'a [Segment], bucket: &str, 
 /// Whether a key is this path, or is below it. Every key is below the empty path.
 pub(super) fn is_in_path(key: &str, path: &str) -> bool {
     let is_directory = path.is_empty() || path.ends_with('/');
-    key.strip_prefix(path)
-        .is_some_and(|rest| is_directory || rest.is_empty() || rest.starts_with('/'))
+    key.strip_prefix(path).is_some_and(|rest| is_directory || rest.is_empty() || rest.starts_with('/'))
 }
 
 pub(super) fn header_text(value: &[u8]) -> String {
@@ -285,12 +272,8 @@ pub(super) fn header_text(value: &[u8]) -> String {
 
 /// The headers whose names start with one of the prefixes.
 pub(super) fn select_headers(headers: &HeaderMap, prefixes: &[&str]) -> Headers {
-    let selected = headers
-        .iter()
-        .filter(|(name, _)| prefixes.iter().any(|prefix| name.as_str().starts_with(prefix)));
-    selected
-        .map(|(name, value)| (name.to_string(), header_text(value.as_bytes())))
-        .collect()
+    let selected = headers.iter().filter(|(name, _)| prefixes.iter().any(|prefix| name.as_str().starts_with(prefix)));
+    selected.map(|(name, value)| (name.to_string(), header_text(value.as_bytes()))).collect()
 }
 
 pub(super) fn header_map(headers: &Headers) -> HeaderMap {

@@ -67,13 +67,7 @@ impl Backup {
             Address::Bucket { bucket, .. } => profile.map(|profile| (profile.s3_endpoint(), bucket.clone())),
             Address::Directory(_) => None,
         };
-        Ok(Backup {
-            session,
-            repository,
-            address: address.clone(),
-            location,
-            started,
-        })
+        Ok(Backup { session, repository, address: address.clone(), location, started })
     }
 
     /// Checks the repository, and then creates a snapshot, which copies the contents of damaged files again. Neither damage
@@ -110,8 +104,7 @@ impl Backup {
 
     /// Makes the run save its progress and fail.
     pub fn interrupt(&self) {
-        self.session
-            .halt("interrupted; run the same command to continue".to_owned());
+        self.session.halt("interrupted; run the same command to continue".to_owned());
     }
 
     /// Adds a note to the report.
@@ -166,10 +159,6 @@ fn spawn<T: Send + 'static>(env: &Env, work: Boxed<'static, Result<T>>) -> Boxed
     env.spawner.spawn("transfer a key", Box::pin(task));
     Box::pin(async move {
         let result = receiver.await;
-        result.unwrap_or_else(|_| {
-            Err(Error::Other(
-                "a task ended unexpectedly; run the command again".to_owned(),
-            ))
-        })
+        result.unwrap_or_else(|_| Err(Error::Other("a task ended unexpectedly; run the command again".to_owned())))
     })
 }

@@ -85,9 +85,7 @@ impl Call {
     }
 
     pub(crate) fn headers<N: AsRef<str>, V: AsRef<[u8]>>(self, headers: impl IntoIterator<Item = (N, V)>) -> Call {
-        headers
-            .into_iter()
-            .fold(self, |call, (name, value)| call.header(name.as_ref(), value))
+        headers.into_iter().fold(self, |call, (name, value)| call.header(name.as_ref(), value))
     }
 
     pub(crate) fn body(mut self, body: impl Into<Bytes>) -> Call {
@@ -98,8 +96,7 @@ impl Call {
     /// Sets the body and its `Content-MD5`, which S3 requires for most settings.
     pub(crate) fn document(self, body: impl Into<Bytes>) -> Call {
         let body = body.into();
-        self.header("content-md5", Checksum::of(Algorithm::Md5, &body).to_base64())
-            .body(body)
+        self.header("content-md5", Checksum::of(Algorithm::Md5, &body).to_base64()).body(body)
     }
 
     pub(crate) fn response_max_bytes(mut self, limit: usize) -> Call {
@@ -114,11 +111,7 @@ impl Call {
 
     /// The query as it is signed, and as it is sent.
     pub(super) fn queries(&self) -> (String, String) {
-        let pairs: Vec<String> = self
-            .parameters
-            .iter()
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect();
+        let pairs: Vec<String> = self.parameters.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let sent: Vec<&str> = pairs.iter().map(|pair| pair.trim_end_matches('=')).collect();
         (pairs.join("&"), sent.join("&"))
     }

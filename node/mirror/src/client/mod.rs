@@ -164,9 +164,7 @@ impl Client {
         headers.insert(sign::PAYLOAD_HASH, sign::header_value(hash)?);
         let user_agent = concat!("trellis-mirror/", env!("CARGO_PKG_VERSION"));
         headers.insert("user-agent", sign::header_value(user_agent)?);
-        headers
-            .entry("accept-encoding")
-            .or_insert(sign::header_value("identity")?);
+        headers.entry("accept-encoding").or_insert(sign::header_value("identity")?);
         if call.method == Method::PUT || call.method == Method::POST {
             headers.insert("content-length", length.into());
         }
@@ -203,11 +201,7 @@ impl Client {
         let share = self.session.options.bytes_per_s.map(|rate| rate / CONCURRENT_UPLOADS);
         let rate = share.unwrap_or(u64::MAX).clamp(1, UPLOAD_MIN_BYTES_PER_S);
         let upload_time = Duration::from_secs(call.body.len() as u64 / rate);
-        let timeout = if call.is_slow {
-            SLOW_TIMEOUT
-        } else {
-            STALL_TIMEOUT + upload_time
-        };
+        let timeout = if call.is_slow { SLOW_TIMEOUT } else { STALL_TIMEOUT + upload_time };
         let describe = |cause: &str| format!("{} at {} failed: {cause}", call.operation, self.name);
         let response = self.session.env.timeout(timeout, response).await;
         let response = response.map_err(|_| Error::Network(describe("no response arrived in time")))?;
@@ -236,22 +230,14 @@ impl Client {
         if call.is_slow && Element::parse(&body).is_some_and(|root| root.name == "Error") {
             return Err(self.rejection(call, &download, &body));
         }
-        Ok(Reply {
-            operation: call.operation,
-            headers: download.headers,
-            body,
-        })
+        Ok(Reply { operation: call.operation, headers: download.headers, body })
     }
 
     /// Converts an error response of S3, which is XML, or of K2V, which is JSON.
     fn rejection(&self, call: &Call, response: &Download, body: &[u8]) -> Error {
         let xml = Element::parse(body).unwrap_or_default();
         let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-        let field = |name: &str| {
-            xml.get(name)
-                .or(json[name.to_ascii_lowercase()].as_str())
-                .map(str::to_owned)
-        };
+        let field = |name: &str| xml.get(name).or(json[name.to_ascii_lowercase()].as_str()).map(str::to_owned);
         // A response to HEAD has no body, so MinIO repeats the code in a header.
         let code = field("Code").or(header(&response.headers, "x-minio-error-code").map(str::to_owned));
         let region = header(&response.headers, "x-amz-bucket-region").map(str::to_owned);
@@ -277,11 +263,7 @@ pub async fn send_signed(
     url: &str,
     body: Vec<u8>,
 ) -> Result<(u16, Vec<u8>)> {
-    let invalid = || {
-        Error::Other(format!(
-            "cannot send {method} to {url}; expected a URL such as http://HOST:3904"
-        ))
-    };
+    let invalid = || Error::Other(format!("cannot send {method} to {url}; expected a URL such as http://HOST:3904"));
     let mut endpoint = Endpoint::parse(url).ok_or_else(invalid)?;
     let path = std::mem::take(&mut endpoint.path);
     let path = percent_encoding::percent_decode_str(path.trim_start_matches('/')).decode_utf8_lossy();

@@ -59,10 +59,7 @@ pub(super) fn sign(profile: &Profile, now_ms: u64, target: &Target<'_>, headers:
 
     let mut canonical = format!("{}\n{}\n{}\n", target.method, target.path, target.query).into_bytes();
     for (name, value) in signed {
-        let words: Vec<&[u8]> = value
-            .split(u8::is_ascii_whitespace)
-            .filter(|word| !word.is_empty())
-            .collect();
+        let words: Vec<&[u8]> = value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
         canonical.extend_from_slice(name.as_bytes());
         canonical.push(b':');
         match target.keeps_spaces {

@@ -38,10 +38,7 @@ impl KeyJob<'_> {
             if !source[from].is_marker() && !self.job.is_quick() {
                 // Later versions may be about to be written above this copy.
                 let is_interim = !is_last && copy + 1 == destination.len();
-                match self
-                    .compare(&source[from], &destination[copy], is_current, is_interim)
-                    .await?
-                {
+                match self.compare(&source[from], &destination[copy], is_current, is_interim).await? {
                     Verdict::Copy => {}
                     Verdict::Rewrite => return Ok(true),
                     Verdict::Finished => {
@@ -61,12 +58,8 @@ impl KeyJob<'_> {
             self.finish(&source[from]);
             Ok::<bool, Error>(false)
         };
-        let results = stream::iter(0..plan.pairs.len())
-            .map(compare)
-            .buffer_unordered(COMPARISONS);
-        results
-            .try_fold(false, |any, needs_rewrite| async move { Ok(any || needs_rewrite) })
-            .await
+        let results = stream::iter(0..plan.pairs.len()).map(compare).buffer_unordered(COMPARISONS);
+        results.try_fold(false, |any, needs_rewrite| async move { Ok(any || needs_rewrite) }).await
     }
 
     /// Compares the attributes of a version with those of its copy. `is_current` means that both are current, and
@@ -94,13 +87,8 @@ impl KeyJob<'_> {
         if let Some(grants) = (description.acl).take_if(|grants| is_interim && may_write_acl && !grants.is_empty()) {
             self.delay_grants(original, copy, grants);
         }
-        let comparison = Comparison {
-            source,
-            original: &description,
-            destination,
-            copy: &copy_attributes,
-            is_new: false,
-        };
+        let comparison =
+            Comparison { source, original: &description, destination, copy: &copy_attributes, is_new: false };
         let differences = fixed_differences(comparison);
         // Either the source was written again with the same content, or the destination could not store the attribute.
         // Without versions, another attempt is harmless.
@@ -146,18 +134,9 @@ impl KeyJob<'_> {
         for (loss, detail) in differences {
             self.lose(loss, detail);
         }
-        job.session.count(|counts| {
-            *(if is_updated {
-                &mut counts.updated
-            } else {
-                &mut counts.unchanged
-            }) += 1
-        });
+        job.session.count(|counts| *(if is_updated { &mut counts.updated } else { &mut counts.unchanged }) += 1);
         if is_updated && options.dry_run && options.verify {
-            job.fail(
-                Some(self.key),
-                "the tags, ACL, lock or annotations of the copy differ".to_owned(),
-            );
+            job.fail(Some(self.key), "the tags, ACL, lock or annotations of the copy differ".to_owned());
         }
         Ok(Verdict::Copy)
     }

@@ -17,13 +17,7 @@ impl KeyJob<'_> {
     /// with [`Error::Changed`] if a client has replaced the object that is `expected`.
     pub(super) async fn add_marker(&self, expected: Option<&Entry>) -> Result<Outcome> {
         let destination = &self.job.destination;
-        let mut marker = Entry {
-            version: NULL_VERSION.into(),
-            etag: None,
-            size: 0,
-            modified_ms: 0,
-            token: None,
-        };
+        let mut marker = Entry { version: NULL_VERSION.into(), etag: None, size: 0, modified_ms: 0, token: None };
         if self.job.options().dry_run {
             return Ok(Outcome::Copied(marker));
         }
@@ -85,8 +79,7 @@ impl KeyJob<'_> {
         if locked.is_empty() {
             return Ok(());
         }
-        job.session
-            .note("Some versions were not deleted, because they are locked or the key may not delete them.");
+        job.session.note("Some versions were not deleted, because they are locked or the key may not delete them.");
         // A version that stays above the last pair hides the source's current version, which must be copied again.
         if locked.last() > plan.pairs.last().map(|pair| &pair.1) {
             policy.deletes = false;

@@ -39,11 +39,7 @@ impl KeyJob<'_> {
 
     pub(super) fn delay_grants(&self, original: &Entry, copy: &Entry, grants: Grants) {
         if !grants.is_empty() {
-            let delayed = DelayedGrants {
-                original: original.clone(),
-                copy: copy.clone(),
-                grants,
-            };
+            let delayed = DelayedGrants { original: original.clone(), copy: copy.clone(), grants };
             self.delayed.lock().insert(original.version.clone(), delayed);
         }
     }

@@ -50,12 +50,7 @@ struct Lists {
 
 impl Job {
     pub(crate) async fn mirror_key(&self, versions: KeyVersions) -> Result<()> {
-        let KeyVersions {
-            key,
-            source,
-            destination,
-            is_nested,
-        } = versions;
+        let KeyVersions { key, source, destination, is_nested } = versions;
         let key_job = KeyJob {
             job: self,
             key: &key,
@@ -66,11 +61,7 @@ impl Job {
         };
         let may_be_hidden =
             (is_nested && (source.is_empty() || destination.is_empty())) || source.len() + destination.len() == 0;
-        let lists = (!may_be_hidden).then_some(Lists {
-            source,
-            destination,
-            is_fresh: false,
-        });
+        let lists = (!may_be_hidden).then_some(Lists { source, destination, is_fresh: false });
         let result = key_job.run(lists).await;
         let finished = key_job.finished.lock().len();
         self.session.progress().done += key_job.listed.saturating_sub(finished) as u64;
@@ -120,29 +111,18 @@ impl KeyJob<'_> {
     }
 
     async fn look_up(&self, policy: &mut Policy) -> Result<Lists> {
-        let lookups = try_join(
-            self.job.source.look_up(self.key),
-            self.job.destination.look_up(self.key),
-        );
+        let lookups = try_join(self.job.source.look_up(self.key), self.job.destination.look_up(self.key));
         let ((source, is_source_hidden), (destination, is_destination_hidden)) = lookups.await?;
         // A hidden version must be taken neither for one to copy again, nor for one that was deleted.
         policy.mirrors_history &= !is_source_hidden && !is_destination_hidden;
         let name = (self.job.source.name.clone(), self.key.to_owned());
         let extra_keys = self.job.options().extra_keys.as_ref();
         if is_source_hidden && self.job.source.is_versioned() {
-            let _ = self
-                .unlisted
-                .set("MinIO hides the older versions and delete markers of this key");
+            let _ = self.unlisted.set("MinIO hides the older versions and delete markers of this key");
         } else if source.is_empty() && extra_keys.is_some_and(|keys| keys.contains(&name)) {
-            let _ = self
-                .unlisted
-                .set("--extra-keys names this key, but the source does not have it");
+            let _ = self.unlisted.set("--extra-keys names this key, but the source does not have it");
         }
-        Ok(Lists {
-            source,
-            destination,
-            is_fresh: true,
-        })
+        Ok(Lists { source, destination, is_fresh: true })
     }
 
     fn version<'e>(&'e self, entry: &'e Entry) -> Version<'e> {
@@ -150,9 +130,7 @@ impl KeyJob<'_> {
     }
 
     fn is_finished(&self, entry: &Entry) -> bool {
-        self.finished
-            .lock()
-            .contains(&(entry.version.clone(), entry.modified_ms))
+        self.finished.lock().contains(&(entry.version.clone(), entry.modified_ms))
     }
 
     fn finish(&self, entry: &Entry) {
@@ -216,10 +194,7 @@ impl KeyJob<'_> {
         self.report_missing(&plan, source).await?;
         if source.len() < lists.source.len() {
             let count = lists.source.len() - source.len();
-            self.lose(
-                Loss::Versions,
-                format!("versions and delete markers that are not copied: {count}"),
-            );
+            self.lose(Loss::Versions, format!("versions and delete markers that are not copied: {count}"));
         }
         if plan.has_conflict && identities.is_incomplete {
             self.lose(Loss::CustomerKeys, "not compared: no SSE-C key matches".to_owned());
@@ -260,17 +235,10 @@ impl KeyJob<'_> {
         newest: &mut Option<Entry>,
     ) -> Result<bool> {
         let (job, options) = (self.job, self.job.options());
-        let entries = &source[if needs_rewrite {
-            source.len() - 1
-        } else {
-            plan.first_copy
-        }..];
+        let entries = &source[if needs_rewrite { source.len() - 1 } else { plan.first_copy }..];
         let mut is_complete = true;
         if job.keeps_suspension && !entries.is_empty() {
-            self.lose(
-                Loss::Conflicts,
-                "not copied: versioning was suspended in the destination".to_owned(),
-            );
+            self.lose(Loss::Conflicts, "not copied: versioning was suspended in the destination".to_owned());
             job.gaps.fetch_add(1, Ordering::Relaxed);
             return Ok(false);
         }
@@ -279,8 +247,7 @@ impl KeyJob<'_> {
             && let Some(obstacle) = job.key_obstacle(self.key).await?
         {
             self.lose(Loss::Keys, format!("not copied: {obstacle}"));
-            job.gaps
-                .fetch_add(u64::from(!options.accepts(Loss::Keys)), Ordering::Relaxed);
+            job.gaps.fetch_add(u64::from(!options.accepts(Loss::Keys)), Ordering::Relaxed);
             return Ok(false);
         }
         for (index, entry) in entries.iter().enumerate() {
@@ -291,8 +258,7 @@ impl KeyJob<'_> {
                 true => self.add_marker(None).await?,
                 false => {
                     let modified_ms = (!plan.is_restoration).then_some(entry.modified_ms);
-                    job.copy(self.version(entry), description, modified_ms, newest.as_ref())
-                        .await?
+                    job.copy(self.version(entry), description, modified_ms, newest.as_ref()).await?
                 }
             };
             let copy = match outcome {
@@ -311,18 +277,11 @@ impl KeyJob<'_> {
             self.delay_grants(entry, &copy, grants.unwrap_or_default());
             job.session.preview(&job.source.name, self.key, Some(entry));
             job.session.count(|counts| {
-                *(if entry.is_marker() {
-                    &mut counts.delete_markers
-                } else {
-                    &mut counts.versions
-                }) += 1;
+                *(if entry.is_marker() { &mut counts.delete_markers } else { &mut counts.versions }) += 1;
                 counts.bytes += entry.size;
             });
             if options.dry_run && options.verify {
-                job.fail(
-                    Some(self.key),
-                    format!("the destination does not have version {}", entry.version),
-                );
+                job.fail(Some(self.key), format!("the destination does not have version {}", entry.version));
             } else if !options.dry_run {
                 let is_null = &*copy.version == NULL_VERSION && (newest.is_some() || entry.is_marker());
                 let is_same = newest.as_ref().is_some_and(|newest| newest.version == copy.version);
@@ -352,10 +311,7 @@ impl KeyJob<'_> {
             }
         }
         if count > 0 {
-            self.lose(
-                Loss::OlderVersions,
-                format!("missing versions and delete markers: {count}"),
-            );
+            self.lose(Loss::OlderVersions, format!("missing versions and delete markers: {count}"));
         }
         Ok(())
     }

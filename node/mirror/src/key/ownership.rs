@@ -22,10 +22,7 @@ impl KeyJob<'_> {
             return (plan(source_slots, destination_slots, policy), false);
         }
         // This is the plan if every version in the destination is a copy.
-        let unrestricted = Policy {
-            overwrites: policy.overwrites || options.delete,
-            ..*policy
-        };
+        let unrestricted = Policy { overwrites: policy.overwrites || options.delete, ..*policy };
         let full = plan(source_slots, destination_slots, &unrestricted);
         let recognised = recognised_copies(&full, destination_slots);
         for index in &recognised {
@@ -47,10 +44,7 @@ impl KeyJob<'_> {
         if !affects_foreign && !may_destroy_null {
             return (full, false);
         }
-        let restricted = Policy {
-            deletes: false,
-            ..*policy
-        };
+        let restricted = Policy { deletes: false, ..*policy };
         let mut plan = plan(source_slots, destination_slots, &restricted);
         if has_foreign_current {
             (plan.has_conflict, plan.first_copy) = (true, source_slots.len());
@@ -70,9 +64,7 @@ impl KeyJob<'_> {
 
     fn is_recorded(&self, entry: &Entry) -> bool {
         match has_unique_id(entry) {
-            true => self
-                .job
-                .may_replace(Subject::Version(self.key, &entry.version), Some(&())),
+            true => self.job.may_replace(Subject::Version(self.key, &entry.version), Some(&())),
             false => self.job.may_replace_content(self.version(entry), None),
         }
     }
@@ -84,7 +76,5 @@ fn recognised_copies(plan: &Plan, destination: &[Slot]) -> Vec<usize> {
     let unpaired = plan.extra.iter().chain(&plan.restored);
     let doubtful: HashSet<u32> = unpaired.map(|index| destination[*index].content).collect();
     let paired = plan.pairs.iter().map(|(_, copy)| *copy);
-    paired
-        .filter(|index| !doubtful.contains(&destination[*index].content))
-        .collect()
+    paired.filter(|index| !doubtful.contains(&destination[*index].content)).collect()
 }

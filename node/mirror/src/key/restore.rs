@@ -22,9 +22,8 @@ pub(super) fn changes_live_object(plan: &Plan, source: &[Entry], destination: &[
         return false;
     };
     let is_paired = plan.pairs.last().is_some_and(|(_, copy)| copy + 1 == destination.len());
-    let is_original = source
-        .iter()
-        .any(|entry| (&entry.version, entry.modified_ms) == (&current.version, current.modified_ms));
+    let is_original =
+        source.iter().any(|entry| (&entry.version, entry.modified_ms) == (&current.version, current.modified_ms));
     plan.first_copy < source.len() && (is_original || !is_paired)
 }
 
@@ -81,9 +80,7 @@ impl KeyJob<'_> {
         // The texts of annotations are read from the snapshot.
         let stored = original.annotations.unwrap_or_default();
         let is_known = annotations.iter().all(|(name, etag)| stored.get(name) == Some(etag));
-        let is_denied = [&tags, &acl, &first_page]
-            .iter()
-            .any(|reading| matches!(reading, Reading::Denied(_)));
+        let is_denied = [&tags, &acl, &first_page].iter().any(|reading| matches!(reading, Reading::Denied(_)));
         let has_same_key = attributes.encryption.customer_key() == original.attributes.encryption.customer_key();
         if !is_known || is_denied || !has_same_key {
             return Ok(None);

@@ -20,10 +20,7 @@ fn digest(key: &str) -> u64 {
 
 fn current(entries: &[Entry]) -> Option<Entry> {
     let version = CURRENT_VERSION.into();
-    Some(Entry {
-        version,
-        ..entries.last()?.clone()
-    })
+    Some(Entry { version, ..entries.last()?.clone() })
 }
 
 impl Job {
@@ -39,8 +36,7 @@ impl Job {
         self.session.start_phase(&self.source.name, Phase::Listing, 0);
         let mut keys = Merge::new(originals, self.destination.list_current().await?, Vec::new())?;
         let keys = stream::iter(std::iter::from_fn(move || keys.next_key().transpose()));
-        keys.try_for_each_concurrent(self.options().concurrency as usize, |listed| self.check_visible(listed))
-            .await
+        keys.try_for_each_concurrent(self.options().concurrency as usize, |listed| self.check_visible(listed)).await
     }
 
     async fn check_visible(&self, listed: KeyVersions) -> Result<()> {
@@ -72,13 +68,7 @@ impl Job {
         let key = listed.key.as_str();
         let Some(original) = current(&listed.source) else {
             let is_deleted = self.destination.is_versioned()
-                && self
-                    .destination
-                    .look_up(key)
-                    .await?
-                    .0
-                    .last()
-                    .is_some_and(Entry::is_marker);
+                && self.destination.look_up(key).await?.0.last().is_some_and(Entry::is_marker);
             return Ok(is_deleted.then_some("the destination lists the object despite its delete marker"));
         };
         let difference = match current(&listed.destination) {

@@ -26,12 +26,7 @@ pub(crate) struct Merge {
 impl Merge {
     pub(crate) fn new(source: Sorter, destination: Sorter, mut extra_keys: Vec<String>) -> Result<Merge> {
         extra_keys.sort_by(|a, b| b.cmp(a));
-        Ok(Merge {
-            source: source.finish()?,
-            destination: destination.finish()?,
-            extra_keys,
-            prefixes: Vec::new(),
-        })
+        Ok(Merge { source: source.finish()?, destination: destination.finish()?, extra_keys, prefixes: Vec::new() })
     }
 
     pub(crate) fn next_key(&mut self) -> Result<Option<KeyVersions>> {
@@ -64,36 +59,17 @@ mod tests {
         let [source, destination] = [["p/x-1", "p/x", "p/x/"], ["q", "p/x", "p/xy/z"]].map(|keys| {
             let mut sorter = Sorter::default();
             for key in keys {
-                let entry = Entry {
-                    version: "null".into(),
-                    etag: None,
-                    size: 0,
-                    modified_ms: 0,
-                    token: None,
-                };
+                let entry = Entry { version: "null".into(), etag: None, size: 0, modified_ms: 0, token: None };
                 sorter.push((key.to_owned(), entry, false)).unwrap();
             }
             sorter
         });
         let mut merge = Merge::new(source, destination, vec!["p/x/y".to_owned(), "q".to_owned()]).unwrap();
         let keys = std::iter::from_fn(|| merge.next_key().unwrap());
-        let describe = |key: KeyVersions| {
-            format!(
-                "{} {} {} {}",
-                key.key,
-                key.source.len(),
-                key.destination.len(),
-                key.is_nested
-            )
-        };
-        let expected = [
-            "p/x 1 1 false",
-            "p/x-1 1 0 false",
-            "p/x/ 1 0 false",
-            "p/x/y 0 0 true",
-            "p/xy/z 0 1 false",
-            "q 0 1 false",
-        ];
+        let describe =
+            |key: KeyVersions| format!("{} {} {} {}", key.key, key.source.len(), key.destination.len(), key.is_nested);
+        let expected =
+            ["p/x 1 1 false", "p/x-1 1 0 false", "p/x/ 1 0 false", "p/x/y 0 0 true", "p/xy/z 0 1 false", "q 0 1 false"];
         assert_eq!(keys.map(describe).collect::<Vec<_>>(), expected);
     }
 }

@@ -73,12 +73,7 @@ impl Bucket {
 
     /// Whether a listing shows any version or delete marker.
     pub(crate) async fn has_entries(&self) -> Result<bool> {
-        Ok(self.exists
-            && !self
-                .page("", &Position::new(), LOOKUP_ENTRIES)
-                .await?
-                .entries
-                .is_empty())
+        Ok(self.exists && !self.page("", &Position::new(), LOOKUP_ENTRIES).await?.entries.is_empty())
     }
 
     /// Lists the objects that ListObjectsV2 shows.
@@ -116,11 +111,7 @@ impl Bucket {
     async fn list_key(&self, key: &str) -> Result<Vec<Entry>> {
         let (mut entries, mut position) = (Vec::new(), self.exists.then(Position::new));
         while let Some(current) = position {
-            let limit = if current.is_empty() {
-                LOOKUP_ENTRIES
-            } else {
-                PAGE_ENTRIES
-            };
+            let limit = if current.is_empty() { LOOKUP_ENTRIES } else { PAGE_ENTRIES };
             let page = self.page(key, &current, limit).await?;
             let has_other_keys = page.entries.iter().any(|(listed, ..)| listed != key);
             let versions = page.entries.into_iter().filter(|(listed, ..)| listed == key);
@@ -161,19 +152,11 @@ impl Bucket {
         let call = call.query("encoding-type", "url").query("max-keys", &limit.to_string());
         let call = call.headers(self.lists_tokens.then_some((INSPECT, "true")));
         let call: Call = call.optional("prefix", Some(prefix).filter(|prefix| !prefix.is_empty()));
-        let call = position
-            .iter()
-            .fold(call, |call, (name, value)| call.query(name, value));
+        let call = position.iter().fold(call, |call, (name, value)| call.query(name, value));
         let page = read_page(&self.client.send(call).await?, with_versions)?;
-        if page
-            .next
-            .as_ref()
-            .is_some_and(|next| next.is_empty() || next == position)
-        {
+        if page.next.as_ref().is_some_and(|next| next.is_empty() || next == position) {
             let profile = &self.client.profile.name;
-            return Err(Error::Other(format!(
-                "a listing of {profile} is truncated, but cannot be continued"
-            )));
+            return Err(Error::Other(format!("a listing of {profile} is truncated, but cannot be continued")));
         }
         Ok(page)
     }
@@ -191,23 +174,14 @@ fn oldest_first(mut entries: Vec<(Entry, bool)>) -> Vec<Entry> {
 }
 
 fn read_page(reply: &Reply, has_versions: bool) -> Result<Page> {
-    let root = reply.xml(if has_versions {
-        VERSION_ROOTS
-    } else {
-        &["ListBucketResult"]
-    })?;
+    let root = reply.xml(if has_versions { VERSION_ROOTS } else { &["ListBucketResult"] })?;
     parse_page(&root).ok_or_else(|| reply.malformed())
 }
 
 fn parse_page(root: &Element) -> Option<Page> {
     let is_encoded = root.get("EncodingType") == Some("url");
     let decode = |text: &str| match is_encoded {
-        true => Some(
-            percent_decode_str(&text.replace('+', " "))
-                .decode_utf8()
-                .ok()?
-                .into_owned(),
-        ),
+        true => Some(percent_decode_str(&text.replace('+', " ")).decode_utf8().ok()?.into_owned()),
         false => Some(text.to_owned()),
     };
     let mut entries = Vec::new();
@@ -220,24 +194,14 @@ fn parse_page(root: &Element) -> Option<Page> {
         let entry = Entry {
             version: element.get("VersionId").unwrap_or(NULL_VERSION).into(),
             etag: (!is_marker).then(|| bare_etag(element.get("ETag").unwrap_or_default()).into()),
-            size: if is_marker {
-                0
-            } else {
-                element.get("Size")?.parse().ok()?
-            },
+            size: if is_marker { 0 } else { element.get("Size")?.parse().ok()? },
             modified_ms: parse_time(element.get("LastModified")?)?,
             token: element.get(CHANGE_TOKEN).map(Box::from),
         };
-        entries.push((
-            decode(element.get("Key")?)?,
-            entry,
-            element.get("IsLatest") == Some("true"),
-        ));
+        entries.push((decode(element.get("Key")?)?, entry, element.get("IsLatest") == Some("true")));
     }
     // Some stores list all versions of a page before its delete markers. Only their times then show the order.
-    let kind_changes = entries
-        .windows(2)
-        .filter(|pair| pair[0].1.is_marker() != pair[1].1.is_marker());
+    let kind_changes = entries.windows(2).filter(|pair| pair[0].1.is_marker() != pair[1].1.is_marker());
     if kind_changes.count() == 1 {
         entries = interleave(entries);
     }
@@ -245,16 +209,12 @@ fn parse_page(root: &Element) -> Option<Page> {
     if let Some(key) = root.get("NextKeyMarker") {
         next.push(("key-marker", decode(key)?));
     }
-    for (element, parameter) in [
-        ("NextVersionIdMarker", "version-id-marker"),
-        ("NextContinuationToken", "continuation-token"),
-    ] {
+    for (element, parameter) in
+        [("NextVersionIdMarker", "version-id-marker"), ("NextContinuationToken", "continuation-token")]
+    {
         next.extend(root.get(element).map(|value| (parameter, value.to_owned())));
     }
-    Some(Page {
-        entries,
-        next: (root.get("IsTruncated") == Some("true")).then_some(next),
-    })
+    Some(Page { entries, next: (root.get("IsTruncated") == Some("true")).then_some(next) })
 }
 
 /// Merges the entries of two kinds. Each kind keeps its order within a key.
@@ -307,11 +267,7 @@ mod tests {
 
     #[test]
     fn version_that_is_marked_as_the_latest_is_current_even_if_it_is_listed_last() {
-        let entries = [
-            ("Version", "a", "a2", 2),
-            ("Version", "a", "a1", 1),
-            ("Version", "a", "null", 3),
-        ];
+        let entries = [("Version", "a", "a2", 2), ("Version", "a", "a1", 1), ("Version", "a", "null", 3)];
         let mut sorter = Sorter::default();
         for (key, entry, _) in parse(&entries, "").entries {
             let is_latest = &*entry.version == NULL_VERSION;

@@ -17,19 +17,13 @@ use crate::ledger::Subject;
 use crate::loss::Loss;
 use crate::xml::Element;
 
-pub(crate) const OBJECT_ACL: Subresource = Subresource {
-    operations: ["GetObjectAcl", "PutObjectAcl"],
-    ..BUCKET_ACL
-};
+pub(crate) const OBJECT_ACL: Subresource = Subresource { operations: ["GetObjectAcl", "PutObjectAcl"], ..BUCKET_ACL };
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 /// Marks a public `READ` grant that comes from the permissions of a Trellis bucket and not from the object's ACL.
 const IMPLIED_PUBLIC_READ: &str = "x-trellis-implied-public-read";
 /// The elements that identify a grantee, each with the grantee's type.
-const GRANTEE_KINDS: [(&str, &str); 3] = [
-    ("URI", "Group"),
-    ("ID", "CanonicalUser"),
-    ("EmailAddress", "AmazonCustomerByEmail"),
-];
+const GRANTEE_KINDS: [(&str, &str); 3] =
+    [("URI", "Group"), ("ID", "CanonicalUser"), ("EmailAddress", "AmazonCustomerByEmail")];
 
 /// The grants to others than the owner, whose ID differs between stores.
 pub(crate) type Grants = BTreeSet<Grant>;
@@ -82,9 +76,7 @@ pub(crate) fn parse(reading: &Reading) -> Grants {
     }
     let parse_grant = |grant: &Element| {
         let element = grant.child("Grantee")?;
-        let (kind, grantee) = GRANTEE_KINDS
-            .into_iter()
-            .find_map(|kind| Some((kind, element.get(kind.0)?)))?;
+        let (kind, grantee) = GRANTEE_KINDS.into_iter().find_map(|kind| Some((kind, element.get(kind.0)?)))?;
         let permission = grant.get("Permission")?;
         let is_implied = reply.header(IMPLIED_PUBLIC_READ).is_some() && grantee == ALL_USERS && permission == "READ";
         (!is_implied && Some(grantee) != owner(reading)).then(|| Grant {
@@ -93,18 +85,12 @@ pub(crate) fn parse(reading: &Reading) -> Grants {
             permission: permission.to_owned(),
         })
     };
-    document
-        .list("AccessControlList", "Grant")
-        .filter_map(parse_grant)
-        .collect()
+    document.list("AccessControlList", "Grant").filter_map(parse_grant).collect()
 }
 
 pub(crate) fn to_document(owner: &str, grants: &Grants) -> Vec<u8> {
-    let full_control = Grant {
-        kind: GRANTEE_KINDS[1],
-        grantee: owner.to_owned(),
-        permission: "FULL_CONTROL".to_owned(),
-    };
+    let full_control =
+        Grant { kind: GRANTEE_KINDS[1], grantee: owner.to_owned(), permission: "FULL_CONTROL".to_owned() };
     let mut list = String::new();
     for grant in grants.iter().chain([&full_control]) {
         let (element, kind) = grant.kind;
@@ -170,11 +156,7 @@ impl Job {
         if let (Some(owner), Some(bucket_owner)) = (owner(&reading), &self.source.owner)
             && owner != bucket_owner
         {
-            self.lose(
-                Loss::Acls,
-                Some(version.key),
-                format!("the copy does not belong to {owner}"),
-            );
+            self.lose(Loss::Acls, Some(version.key), format!("the copy does not belong to {owner}"));
         }
         self.restorable_grants(parse(&reading), version.key).await.map(Some)
     }
@@ -326,11 +308,7 @@ impl Job {
         }
         self.record_attempt(subject, present(&grants));
         let document = to_document(owner(&reading).unwrap_or_default(), &grants);
-        if let Some(error) = self
-            .destination
-            .try_write(self.destination.put(subresource, version, document))
-            .await?
-        {
+        if let Some(error) = self.destination.try_write(self.destination.put(subresource, version, document)).await? {
             return Ok(Update::Impossible(error));
         }
         let stored = parse(&self.destination.read(subresource, version).await?);

@@ -156,9 +156,7 @@ impl Job {
         let subject = self.attribute(comparison.source, &attribute);
         let call = match wanted_etag {
             None if !self.may_replace(subject, existing_etag) => return Ok(Update::Conflict),
-            None => self
-                .destination
-                .call_annotation("DeleteObjectAnnotation", Method::DELETE, version, name),
+            None => self.destination.call_annotation("DeleteObjectAnnotation", Method::DELETE, version, name),
             Some(etag) if existing_etag == Some(etag) => {
                 self.record_copy(subject, Some(etag));
                 return Ok(Update::Unneeded);
@@ -178,9 +176,7 @@ impl Job {
                     }
                 }
                 self.record_attempt(subject, Some(wanted_etag));
-                let call = self
-                    .destination
-                    .call_annotation("PutObjectAnnotation", Method::PUT, version, name);
+                let call = self.destination.call_annotation("PutObjectAnnotation", Method::PUT, version, name);
                 call.document(text)
             }
         };

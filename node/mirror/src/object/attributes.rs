@@ -94,10 +94,7 @@ impl Attributes {
         let until_ms = text("x-amz-object-lock-retain-until-date").and_then(parse_time);
         let retention = text("x-amz-object-lock-mode")
             .zip(until_ms)
-            .map(|(mode, until_ms)| Retention {
-                is_compliance: mode == "COMPLIANCE",
-                until_ms,
-            });
+            .map(|(mode, until_ms)| Retention { is_compliance: mode == "COMPLIANCE", until_ms });
         let modified = text("last-modified").and_then(|date| httpdate::parse_http_date(date).ok());
         let modified = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
         let mut stored_headers = select(&|name| STORED_HEADERS.contains(&name));
@@ -115,9 +112,7 @@ impl Attributes {
             headers: stored_headers,
             metadata: select(&|name| name.starts_with("x-amz-meta-")),
             has_hidden_metadata: headers.contains_key("x-amz-missing-meta"),
-            storage_class: text("x-amz-storage-class")
-                .filter(|class| *class != STANDARD)
-                .map(str::to_owned),
+            storage_class: text("x-amz-storage-class").filter(|class| *class != STANDARD).map(str::to_owned),
             md5: unhex(etag).filter(|_| encryption.shows_md5()),
             encryption,
             checksum: StoredChecksum::parse(headers, entry.parts().is_some()),
@@ -140,9 +135,7 @@ impl Encryption {
             None => Encryption::None,
             Some("AES256") => Encryption::Managed,
             Some(algorithm) => {
-                let name = header(headers, KMS_KEY)
-                    .map(key_name)
-                    .filter(|name| *name != DEFAULT_KEY);
+                let name = header(headers, KMS_KEY).map(key_name).filter(|name| *name != DEFAULT_KEY);
                 Encryption::Kms(algorithm.to_owned(), name.map(str::to_owned))
             }
         }
@@ -154,11 +147,7 @@ impl Encryption {
     }
 
     pub(crate) fn customer_key(&self) -> Option<usize> {
-        if let Encryption::Customer(index) = self {
-            Some(*index)
-        } else {
-            None
-        }
+        if let Encryption::Customer(index) = self { Some(*index) } else { None }
     }
 
     /// The headers that request this encryption, other than those of SSE-C.

@@ -49,20 +49,12 @@ pub(crate) fn fixed_differences(comparison: Comparison<'_>) -> Vec<(Loss, String
         let detail = "the source has metadata that is not valid in a header";
         differences.push((Loss::Metadata, detail.to_owned()));
     }
-    if let Some(class) = original
-        .storage_class
-        .as_ref()
-        .filter(|_| original.storage_class != copy.storage_class)
-    {
+    if let Some(class) = original.storage_class.as_ref().filter(|_| original.storage_class != copy.storage_class) {
         let copy_class = copy.storage_class.as_deref().unwrap_or("STANDARD");
         differences.push((Loss::StorageClasses, format!("{copy_class} instead of {class}")));
     }
     if !original.encryption.is_preserved_by(&copy.encryption) {
-        let detail = format!(
-            "{} instead of {}",
-            copy.encryption.describe(),
-            original.encryption.describe()
-        );
+        let detail = format!("{} instead of {}", copy.encryption.describe(), original.encryption.describe());
         differences.push((Loss::Encryption, detail));
     }
     if let Some(checksum) = original.checksum.filter(|_| original.checksum != copy.checksum) {

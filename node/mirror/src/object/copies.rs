@@ -33,10 +33,7 @@ impl<'a> Signature<'a> {
 
     /// All signatures under which an object may have been recorded.
     fn all(entry: &'a Entry, attributes: Option<&'a Attributes>) -> Vec<Signature<'a>> {
-        let mut signatures = vec![
-            Signature::stored(entry),
-            Signature::Imported(entry.size, entry.modified_ms),
-        ];
+        let mut signatures = vec![Signature::stored(entry), Signature::Imported(entry.size, entry.modified_ms)];
         if let Some(attributes) = attributes {
             // A store adds a default type if the write has none.
             let mut untyped = attributes.headers.clone();

@@ -61,9 +61,7 @@ impl Job {
         }
         let destination = &self.destination;
         let create = destination.call("CreateMultipartUpload", Method::POST).key(key);
-        let create = create
-            .query("uploads", "")
-            .header("x-amz-grant-read", format!("id=\"{id}\""));
+        let create = create.query("uploads", "").header("x-amz-grant-read", format!("id=\"{id}\""));
         let is_unknown_id = |found: &Rejection| found.message.contains(UNKNOWN_GRANTEE);
         let exists = match destination.client.send(create).await {
             Ok(reply) => {

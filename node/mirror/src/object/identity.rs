@@ -77,10 +77,7 @@ impl Classes {
     ) {
         let labels = [0, 1].map(|side| {
             let labelled = |candidate: &Candidate| Some((label(side, candidate)?, candidate.class));
-            candidates[side]
-                .iter()
-                .filter_map(labelled)
-                .collect::<BTreeMap<L, u32>>()
+            candidates[side].iter().filter_map(labelled).collect::<BTreeMap<L, u32>>()
         });
         for (side, candidates) in candidates.iter_mut().enumerate() {
             candidates.retain(|candidate| {
@@ -114,9 +111,7 @@ fn classify(entries: Sides<&[Entry]>) -> (Sides<Vec<Slot>>, u32) {
 fn doubts(entries: Sides<&[Entry]>, slots: &Sides<Vec<Slot>>, classes: u32, policy: &Policy) -> Vec<Sides<Vec<usize>>> {
     let mut surplus = vec![0_i64; classes as usize];
     for (side, sign) in [(0, 1), (1, -1)] {
-        slots[side]
-            .iter()
-            .for_each(|slot| surplus[slot.content as usize] += sign);
+        slots[side].iter().for_each(|slot| surplus[slot.content as usize] += sign);
     }
     let current = slots.each_ref().map(|slots| slots.last().map(|slot| slot.content));
     let mut groups = BTreeMap::<u64, Sides<Vec<usize>>>::new();
@@ -170,8 +165,7 @@ impl Job {
             }
             join_by_checksum_and_time(&mut classes, &mut candidates, entries, policy);
             if self.options().backup && !candidates[0].is_empty() {
-                self.join_by_source_etag(&mut classes, &mut candidates, key, entries[1])
-                    .await?;
+                self.join_by_source_etag(&mut classes, &mut candidates, key, entries[1]).await?;
             }
             self.join_by_content(&mut classes, candidates, key, entries).await?;
         }
@@ -238,17 +232,13 @@ impl Job {
                 }
             }
         }
-        classes.join_by(&mut candidates, |side, candidate| {
-            hashes.get(&(side, candidate.index))?.clone()
-        });
+        classes.join_by(&mut candidates, |side, candidate| hashes.get(&(side, candidate.index))?.clone());
         Ok(())
     }
 }
 
 fn evidence_of(candidates: &Sides<Vec<Candidate>>) -> Sides<BTreeSet<Evidence>> {
-    candidates
-        .each_ref()
-        .map(|candidates| candidates.iter().map(Candidate::evidence).collect())
+    candidates.each_ref().map(|candidates| candidates.iter().map(Candidate::evidence).collect())
 }
 
 /// Whether a candidate cannot be compared with one of the other side.
@@ -269,9 +259,7 @@ fn join_by_checksum_and_time(
         return;
     }
     classes.join_by(candidates, |_, candidate| {
-        candidate
-            .checksum
-            .map(|checksum| (checksum.method(), checksum.value.to_bytes()))
+        candidate.checksum.map(|checksum| (checksum.method(), checksum.value.to_bytes()))
     });
     if !policy.keeps_times {
         return;

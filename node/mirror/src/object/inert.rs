@@ -20,17 +20,13 @@ const METADATA_MAX_BYTES: usize = 2048;
 impl Job {
     /// Converts a version for a backup.
     pub(super) fn deactivate(&self, key: &str, description: &mut Description) {
-        let Description {
-            attributes, tags, acl, ..
-        } = description;
+        let Description { attributes, tags, acl, .. } = description;
         let grants = acl.as_mut().map(std::mem::take).unwrap_or_default();
         let class = attributes
             .storage_class
             .take_if(|class| ARCHIVE_CLASSES.contains(&class.as_str()) && !self.destination.is_trellis());
-        let is_plain = |word: &String| {
-            word.bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"+-=._:/@".contains(&byte))
-        };
+        let is_plain =
+            |word: &String| word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-=._:/@".contains(&byte));
         for (loss, name, words) in [
             (Loss::Acls, ACL_TAG, Vec::from_iter(grants.iter().map(Grant::to_word))),
             (Loss::StorageClasses, CLASS_TAG, Vec::from_iter(class)),
@@ -45,23 +41,13 @@ impl Job {
             match tags.as_mut().filter(|tags| is_storable && tags.len() < TAGS_MAX) {
                 _ if words.is_empty() => {}
                 Some(tags) => drop(tags.insert(name.to_owned(), value)),
-                None => self.lose(
-                    loss,
-                    Some(key),
-                    format!("the backup cannot store the tag {name}={value}"),
-                ),
+                None => self.lose(loss, Some(key), format!("the backup cannot store the tag {name}={value}")),
             }
         }
-        let used_bytes: usize = attributes
-            .metadata
-            .iter()
-            .map(|(name, value)| name.len() + value.len())
-            .sum();
+        let used_bytes: usize = attributes.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
         let has_space = used_bytes + SOURCE_ETAG.len() + attributes.etag.len() <= METADATA_MAX_BYTES;
         if (attributes.md5.is_none() || self.changes_etags) && !self.keeps_times && has_space {
-            attributes
-                .metadata
-                .insert(SOURCE_ETAG.to_owned(), attributes.etag.clone().into_bytes());
+            attributes.metadata.insert(SOURCE_ETAG.to_owned(), attributes.etag.clone().into_bytes());
         }
     }
 

@@ -8,11 +8,8 @@ use crate::error::Result;
 use crate::job::Job;
 use crate::xml::{Element, format_time};
 
-pub(crate) const RETENTION: Subresource = Subresource {
-    query: "retention",
-    operations: ["GetObjectRetention", "PutObjectRetention"],
-    roots: &["Retention"],
-};
+pub(crate) const RETENTION: Subresource =
+    Subresource { query: "retention", operations: ["GetObjectRetention", "PutObjectRetention"], roots: &["Retention"] };
 pub(crate) const LEGAL_HOLD: Subresource = Subresource {
     query: "legal-hold",
     operations: ["GetObjectLegalHold", "PutObjectLegalHold"],
@@ -34,9 +31,7 @@ impl Retention {
 
 /// The retention, unless it has expired. Stores reject a date in the past.
 fn active_retention(attributes: &Attributes, now_ms: u64) -> Option<Retention> {
-    attributes
-        .retention
-        .filter(|retention| retention.until_ms / 1000 > now_ms / 1000)
+    attributes.retention.filter(|retention| retention.until_ms / 1000 > now_ms / 1000)
 }
 
 /// The headers that give a new version the same lock.
@@ -74,13 +69,10 @@ impl Job {
             }
         };
         let until_ms = existing.map_or(0, |existing| existing.until_ms).max(wanted.until_ms);
-        let elements = vec![
-            Element::value("Mode", wanted.mode()),
-            Element::value("RetainUntilDate", format_time(until_ms)),
-        ];
+        let elements =
+            vec![Element::value("Mode", wanted.mode()), Element::value("RetainUntilDate", format_time(until_ms))];
         let changes_mode = existing.is_some_and(|existing| existing.is_compliance != wanted.is_compliance);
-        self.write_lock(RETENTION, comparison.destination, elements, changes_mode)
-            .await
+        self.write_lock(RETENTION, comparison.destination, elements, changes_mode).await
     }
 
     pub(super) async fn update_legal_hold(&self, comparison: Comparison<'_>) -> Result<Update> {
@@ -112,9 +104,7 @@ impl Job {
             }
         };
         let elements = vec![Element::value("Status", status)];
-        let update = self
-            .write_lock(LEGAL_HOLD, comparison.destination, elements, false)
-            .await?;
+        let update = self.write_lock(LEGAL_HOLD, comparison.destination, elements, false).await?;
         if update == Update::Done {
             self.record_copy(subject, has_hold.then_some(&"ON"));
         }
@@ -129,9 +119,7 @@ impl Job {
         bypasses_governance: bool,
     ) -> Result<Update> {
         if self.destination.has_lock == Some(false) {
-            return Ok(Update::Impossible(
-                "the destination bucket has no Object Lock".to_owned(),
-            ));
+            return Ok(Update::Impossible("the destination bucket has no Object Lock".to_owned()));
         }
         if self.options().dry_run {
             return Ok(Update::Done);
@@ -142,10 +130,6 @@ impl Job {
         let document = Element::group(subresource.roots[0], elements).to_document();
         let call = self.destination.put(subresource, Some(version), document.into_bytes());
         let call = call.headers(bypasses_governance.then_some(("x-amz-bypass-governance-retention", "true")));
-        Ok(self
-            .destination
-            .try_write(call)
-            .await?
-            .map_or(Update::Done, Update::Impossible))
+        Ok(self.destination.try_write(call).await?.map_or(Update::Done, Update::Impossible))
     }
 }

@@ -62,11 +62,7 @@ impl Description {
 impl Bucket {
     /// A GET or HEAD of a version's content, with the SSE-C key at this index of the options.
     pub(crate) fn call_content(&self, method: Method, version: Version<'_>, customer_key: Option<usize>) -> Call {
-        let operation = if method == Method::HEAD {
-            "HeadObject"
-        } else {
-            "GetObject"
-        };
+        let operation = if method == Method::HEAD { "HeadObject" } else { "GetObject" };
         let call = self.call_version(operation, method, version);
         let call = call.header("x-trellis-consistency", "linearizable");
         call.headers(self.customer_headers(customer_key))
@@ -143,10 +139,7 @@ impl Bucket {
     }
 
     pub(crate) async fn head(&self, version: Version<'_>) -> Result<Option<Attributes>> {
-        Ok(self
-            .open_version(Method::HEAD, version)
-            .await?
-            .map(|(attributes, _)| attributes))
+        Ok(self.open_version(Method::HEAD, version).await?.map(|(attributes, _)| attributes))
     }
 
     /// Reads a version, and returns the SHA-256 of its content.
@@ -164,11 +157,8 @@ impl Bucket {
 
 /// Whether a read failed for lack of an SSE-C key. A response to HEAD has no message.
 fn needs_customer_key(error: &Error) -> bool {
-    let mentions_encryption = |message: &str| {
-        ["encrypt", "customer", "sse-c"]
-            .iter()
-            .any(|word| message.contains(word))
-    };
+    let mentions_encryption =
+        |message: &str| ["encrypt", "customer", "sse-c"].iter().any(|word| message.contains(word));
     error.rejection().is_some_and(|rejection| {
         let message = rejection.message.to_ascii_lowercase();
         rejection.status == 400 && (message.is_empty() || mentions_encryption(&message)) && !error.is_invalid_key()
@@ -218,16 +208,8 @@ impl Job {
         let may_be_locked = self.source.has_lock != Some(false);
         let hidden = [
             (TAGGING, Loss::Tags, may_have_tags),
-            (
-                locks::RETENTION,
-                Loss::Locks,
-                may_be_locked && attributes.retention.is_none(),
-            ),
-            (
-                locks::LEGAL_HOLD,
-                Loss::Locks,
-                may_be_locked && !attributes.has_legal_hold,
-            ),
+            (locks::RETENTION, Loss::Locks, may_be_locked && attributes.retention.is_none()),
+            (locks::LEGAL_HOLD, Loss::Locks, may_be_locked && !attributes.has_legal_hold),
         ];
         let check = || async {
             for (subresource, loss, may_exist) in hidden {

@@ -11,19 +11,14 @@ use crate::job::Job;
 use crate::loss::Loss;
 use crate::xml::Element;
 
-pub(crate) const TAGGING: Subresource = Subresource {
-    query: "tagging",
-    operations: ["GetObjectTagging", "PutObjectTagging"],
-    roots: &["Tagging"],
-};
+pub(crate) const TAGGING: Subresource =
+    Subresource { query: "tagging", operations: ["GetObjectTagging", "PutObjectTagging"], roots: &["Tagging"] };
 
 pub(crate) type Tags = BTreeMap<String, String>;
 
 /// The value of `x-amz-tagging`.
 pub(crate) fn encode_tags(tags: &Tags) -> String {
-    let pairs = tags
-        .iter()
-        .map(|(key, value)| format!("{}={}", encode(key), encode(value)));
+    let pairs = tags.iter().map(|(key, value)| format!("{}={}", encode(key), encode(value)));
     pairs.collect::<Vec<_>>().join("&")
 }
 
@@ -31,19 +26,13 @@ pub(crate) fn to_document(tags: &Tags) -> Vec<u8> {
     let tag = |(key, value): (&String, &String)| {
         Element::group("Tag", vec![Element::value("Key", key), Element::value("Value", value)])
     };
-    let document = Element::group(
-        "Tagging",
-        vec![Element::group("TagSet", tags.iter().map(tag).collect())],
-    );
+    let document = Element::group("Tagging", vec![Element::group("TagSet", tags.iter().map(tag).collect())]);
     document.to_document().into_bytes()
 }
 
 pub(crate) fn parse(reading: &Reading) -> Tags {
     let text = |tag: &Element, name: &str| tag.get(name).unwrap_or_default().to_owned();
-    let tags = reading
-        .document()
-        .into_iter()
-        .flat_map(|root| root.list("TagSet", "Tag"));
+    let tags = reading.document().into_iter().flat_map(|root| root.list("TagSet", "Tag"));
     tags.map(|tag| (text(tag, "Key"), text(tag, "Value"))).collect()
 }
 
@@ -87,10 +76,7 @@ impl Job {
         }
         let version = Some(comparison.destination);
         let reading = self.destination.read(TAGGING, version).await?;
-        if let Some(obstacle) = reading
-            .obstacle()
-            .filter(|_| !tags.is_empty() || self.destination.counts_tags())
-        {
+        if let Some(obstacle) = reading.obstacle().filter(|_| !tags.is_empty() || self.destination.counts_tags()) {
             return Ok(Update::Impossible(obstacle));
         }
         let existing = parse(&reading);

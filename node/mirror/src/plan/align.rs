@@ -45,11 +45,7 @@ pub(super) fn common_subsequence<C: Hash + Eq>(
         let fixed_length = ends.last().is_some_and(repeats_pair).then_some(ends.len());
         let middle = positions.partition_point(|position| Some(*position) <= frontier);
         let candidates = &positions[middle.saturating_sub(reach)..positions.len().min(middle + reach)];
-        for &position in candidates
-            .iter()
-            .rev()
-            .filter(|position| fits(**position as usize, index))
-        {
+        for &position in candidates.iter().rev().filter(|position| fits(**position as usize, index)) {
             let length = ends.partition_point(|end| links[*end as usize].source < position);
             if fixed_length == Some(length + 1) && Some(position) < frontier {
                 continue;
@@ -68,9 +64,7 @@ pub(super) fn common_subsequence<C: Hash + Eq>(
     }
     let chain = std::iter::successors(ends.last().copied(), |link| links[*link as usize].previous);
     let chain = chain.map(|link| &links[link as usize]);
-    let mut pairs: Vec<(usize, usize)> = chain
-        .map(|link| (link.source as usize, link.destination as usize))
-        .collect();
+    let mut pairs: Vec<(usize, usize)> = chain.map(|link| (link.source as usize, link.destination as usize)).collect();
     pairs.reverse();
     pairs
 }

@@ -80,11 +80,7 @@ impl Policy {
     /// Whether a version with the time `copy_ms` can be a copy of one with the time `source_ms`.
     pub(crate) fn is_plausible(&self, source_ms: u64, copy_ms: u64, skew_ms: u64) -> bool {
         // Some stores round times down to seconds.
-        let rounding_ms = if copy_ms.is_multiple_of(1000) && !self.keeps_times {
-            999
-        } else {
-            0
-        };
+        let rounding_ms = if copy_ms.is_multiple_of(1000) && !self.keeps_times { 999 } else { 0 };
         self.is_in_future(source_ms) || source_ms <= copy_ms.saturating_add(skew_ms + rounding_ms)
     }
 
@@ -204,18 +200,10 @@ fn pair_with_skew(source: &[Slot], destination: &[Slot], policy: &Policy, allows
         let class = |slot: &Slot| (slot.content, others.contains(slot).then_some(slot.modified_ms));
         slots.iter().map(class).collect::<Vec<_>>()
     };
-    let by_time = common_subsequence(
-        &classes(source, destination),
-        &classes(destination, source),
-        &fits,
-        &is_repetition,
-    );
+    let by_time =
+        common_subsequence(&classes(source, destination), &classes(destination, source), &fits, &is_repetition);
     let extent = |pairs: &[(usize, usize)]| (pairs.last().map(|pair| pair.0), pairs.len());
-    if extent(&by_time) >= extent(&by_content) {
-        by_time
-    } else {
-        by_content
-    }
+    if extent(&by_time) >= extent(&by_content) { by_time } else { by_content }
 }
 
 /// The indices below `end` that are not in the ascending list `paired`.

@@ -26,12 +26,7 @@ impl World {
             deletes: false,
             now_ms: 1000 * HOUR_MS + 1,
         };
-        World {
-            source: Vec::new(),
-            destination: Vec::new(),
-            policy,
-            lag_ms: 0,
-        }
+        World { source: Vec::new(), destination: Vec::new(), policy, lag_ms: 0 }
     }
 
     /// A version with the next time. Times are odd, so that none appears to be rounded to seconds.
@@ -68,9 +63,7 @@ impl World {
             copy.modified_ms -= self.lag_ms;
             if self.policy.keeps_times && original.content != MARKER && !plan.is_restoration {
                 let previous = self.destination.iter().rfind(|slot| slot.content != MARKER);
-                copy.modified_ms = original
-                    .modified_ms
-                    .max(previous.map_or(0, |slot| slot.modified_ms + 1));
+                copy.modified_ms = original.modified_ms.max(previous.map_or(0, |slot| slot.modified_ms + 1));
             }
             self.destination.push(copy);
         }
@@ -187,11 +180,7 @@ fn version_whose_copy_may_exist_among_gaps_is_a_conflict_and_never_a_duplicate()
             let (plan, before) = (world.plan(), world.clone());
             let count = world.run(random.usize(..6));
             // A destination with exactly the first versions of the source is completed to the history of the source.
-            let paired: Vec<u32> = plan
-                .pairs
-                .iter()
-                .map(|pair| world.destination[pair.1].content)
-                .collect();
+            let paired: Vec<u32> = plan.pairs.iter().map(|pair| world.destination[pair.1].content).collect();
             let is_prefix = paired == contents(&world.source[..plan.first_copy]);
             for original in &world.source[plan.first_copy..][..count] {
                 let copy = origins.iter().position(|origin| *origin == original.modified_ms);

@@ -35,21 +35,13 @@ pub(super) fn parse(text: &str, path: &Path) -> Result<BTreeMap<String, Section>
             continue;
         }
         if let Some(header) = line.strip_prefix('[') {
-            let (name, _) = header
-                .split_once(']')
-                .ok_or_else(|| error("the section name has no closing ]"))?;
-            let name = name
-                .replace(['"', '\''], " ")
-                .split_whitespace()
-                .collect::<Vec<_>>()
-                .join(" ");
+            let (name, _) = header.split_once(']').ok_or_else(|| error("the section name has no closing ]"))?;
+            let name = name.replace(['"', '\''], " ").split_whitespace().collect::<Vec<_>>().join(" ");
             sections.entry(name.clone()).or_default();
             (section_name, parent) = (Some(name), None);
             continue;
         }
-        let (name, value) = line
-            .split_once(['=', ':'])
-            .ok_or_else(|| error("expected NAME = VALUE"))?;
+        let (name, value) = line.split_once(['=', ':']).ok_or_else(|| error("expected NAME = VALUE"))?;
         let section = section_name.as_ref().and_then(|name| sections.get_mut(name));
         let section = section.ok_or_else(|| error("a setting must follow a line such as [profile NAME]"))?;
         let (name, value) = (name.trim().to_ascii_lowercase(), unquote(value.trim()));
@@ -79,8 +71,6 @@ fn without_comment(line: &str) -> &str {
 
 fn unquote(value: &str) -> &str {
     let quotes = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
-    let inner = quotes
-        .iter()
-        .find_map(|(open, close)| value.strip_prefix(*open)?.strip_suffix(*close));
+    let inner = quotes.iter().find_map(|(open, close)| value.strip_prefix(*open)?.strip_suffix(*close));
     inner.unwrap_or(value)
 }

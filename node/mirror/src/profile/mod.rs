@@ -30,14 +30,8 @@ const VARIABLES: [(&str, &str); 9] = [
     ("AWS_CA_BUNDLE", "ca_bundle"),
 ];
 /// Settings that obtain credentials from another source.
-const UNSUPPORTED: [&str; 6] = [
-    "role_arn",
-    "credential_process",
-    "credential_source",
-    "sso_session",
-    "sso_start_url",
-    "web_identity_token_file",
-];
+const UNSUPPORTED: [&str; 6] =
+    ["role_arn", "credential_process", "credential_source", "sso_session", "sso_start_url", "web_identity_token_file"];
 /// Parts of the names of valid settings that contain `endpoint`, but are not the URL of S3.
 const OTHER_ENDPOINT_SETTINGS: [&str; 8] = [
     "k2v",
@@ -183,15 +177,9 @@ impl Profile {
     fn find(name: &str, environment: &dyn Fn(&str) -> Option<String>) -> Result<std::result::Result<Profile, String>> {
         let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
         let home = PathBuf::from(variable("HOME").unwrap_or_else(|| "/nonexistent".to_owned()));
-        let expand = |path: &str| {
-            path.strip_prefix("~/")
-                .map_or_else(|| PathBuf::from(path), |rest| home.join(rest))
-        };
-        let paths = [
-            ("AWS_CONFIG_FILE", "~/.aws/config"),
-            ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"),
-        ]
-        .map(|(name, default)| expand(variable(name).as_deref().unwrap_or(default)));
+        let expand = |path: &str| path.strip_prefix("~/").map_or_else(|| PathBuf::from(path), |rest| home.join(rest));
+        let paths = [("AWS_CONFIG_FILE", "~/.aws/config"), ("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials")]
+            .map(|(name, default)| expand(variable(name).as_deref().unwrap_or(default)));
 
         let mut sections = Vec::new();
         for path in &paths {
@@ -201,9 +189,8 @@ impl Profile {
         let mut is_defined = settings.is_some();
         let mut settings = settings.unwrap_or_default();
         if name == DEFAULT_PROFILE {
-            let overrides = VARIABLES
-                .iter()
-                .filter_map(|(name, setting)| Some(((*setting).to_owned(), variable(name)?)));
+            let overrides =
+                VARIABLES.iter().filter_map(|(name, setting)| Some(((*setting).to_owned(), variable(name)?)));
             let overrides: Section = overrides.collect();
             is_defined |= overrides.contains_key("aws_access_key_id");
             merge(&mut settings, overrides);
@@ -218,9 +205,7 @@ impl Profile {
                 false => format!("the profiles are {}", names.join(", ")),
             };
             let [config, credentials] = paths.each_ref().map(|path| path.display());
-            return Ok(Err(format!(
-                "there is no profile {name} in {config} or {credentials}; {next_step}"
-            )));
+            return Ok(Err(format!("there is no profile {name} in {config} or {credentials}; {next_step}")));
         }
         let ca_bundle = settings.get("ca_bundle").cloned().or_else(|| variable("AWS_CA_BUNDLE"));
         Profile::from_settings(name, &settings, ca_bundle.as_deref().map(expand)).map(Ok)
@@ -234,20 +219,10 @@ impl Profile {
                  {name}` into a profile with aws_access_key_id, aws_secret_access_key and aws_session_token"
             )));
         }
-        let required = |setting: &str| {
-            settings
-                .get(setting)
-                .cloned()
-                .ok_or_else(|| error(format!("has no {setting}")))
-        };
+        let required = |setting: &str| settings.get(setting).cloned().ok_or_else(|| error(format!("has no {setting}")));
         let endpoint = |names: [&str; 2]| {
             let url = names.iter().find_map(|name| settings.get(*name));
-            let invalid = || {
-                error(format!(
-                    "has an invalid {}; expected a URL such as http://HOST:3900",
-                    names[1]
-                ))
-            };
+            let invalid = || error(format!("has an invalid {}; expected a URL such as http://HOST:3900", names[1]));
             url.map(|url| Endpoint::parse(url).ok_or_else(invalid)).transpose()
         };
         let profile = Profile {
@@ -255,9 +230,7 @@ impl Profile {
             region: settings.get("region").map_or(DEFAULT_REGION, String::as_str).to_owned(),
             endpoint: endpoint(["s3.endpoint_url", "endpoint_url"])?,
             k2v_endpoint: endpoint(["k2v.endpoint_url", "k2v_endpoint_url"])?,
-            is_virtual_hosted: settings
-                .get("s3.addressing_style")
-                .is_some_and(|style| style == "virtual"),
+            is_virtual_hosted: settings.get("s3.addressing_style").is_some_and(|style| style == "virtual"),
             ca_bundle,
             access_key: required("aws_access_key_id")?,
             secret: required("aws_secret_access_key")?,
@@ -267,20 +240,10 @@ impl Profile {
         let is_unrelated = |setting: &str| OTHER_ENDPOINT_SETTINGS.iter().any(|part| setting.contains(part));
         let is_misspelt = |setting: &&String| setting.contains("endpoint") && !is_unrelated(setting);
         if let Some(setting) = settings.keys().find(is_misspelt).filter(|_| profile.endpoint.is_none()) {
-            return Err(error(format!(
-                "has {setting}, but no endpoint for S3; set endpoint_url"
-            )));
+            return Err(error(format!("has {setting}, but no endpoint for S3; set endpoint_url")));
         }
-        let texts = [
-            Some(&profile.region),
-            Some(&profile.access_key),
-            profile.session_token.as_ref(),
-        ];
-        if !texts
-            .iter()
-            .flatten()
-            .all(|text| text.bytes().all(|byte| byte.is_ascii_graphic()))
-        {
+        let texts = [Some(&profile.region), Some(&profile.access_key), profile.session_token.as_ref()];
+        if !texts.iter().flatten().all(|text| text.bytes().all(|byte| byte.is_ascii_graphic())) {
             let cause = "has a space or an invisible character in its region, access key ID or session token";
             return Err(error(cause.to_owned()));
         }
@@ -310,11 +273,7 @@ fn settings_of(name: &str, sections: &[(String, Section)]) -> Result<Option<Sect
     let Some(mut settings) = settings else { return Ok(None) };
     if let Some(services) = settings.get("services").map(|name| format!("services {name}")) {
         let section = sections.iter().find(|(section, _)| *section == services);
-        let missing = || {
-            Error::Other(format!(
-                "the profile {name} refers to [{services}], which is not defined"
-            ))
-        };
+        let missing = || Error::Other(format!("the profile {name} refers to [{services}], which is not defined"));
         settings.extend(section.ok_or_else(missing)?.1.clone());
     }
     Ok(Some(settings))

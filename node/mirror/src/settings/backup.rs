@@ -18,10 +18,7 @@ const DAY_MS: u64 = 24 * 3600 * 1000;
 
 impl Job {
     fn is_inert(&self) -> bool {
-        self.destination_marks
-            .record
-            .as_ref()
-            .is_some_and(|record| record.is_inert)
+        self.destination_marks.record.as_ref().is_some_and(|record| record.is_inert)
     }
 
     /// Whether the attributes of existing copies are skipped. Those in a backup of an earlier release include active ACLs.
@@ -45,9 +42,8 @@ impl Job {
             self.read_settings(&mut record).await?;
         }
         let rules = self.destination.read(LIFECYCLE, None).await?;
-        let may_expire = rules
-            .document()
-            .is_some_and(|root| root.all("Rule").any(|rule| rule.get("Status") == Some("Enabled")));
+        let may_expire =
+            rules.document().is_some_and(|root| root.all("Rule").any(|rule| rule.get("Status") == Some("Enabled")));
         record.day = may_expire.then(|| self.session.now_ms() / DAY_MS);
         record.is_inert = self.is_inert()
             || (self.remove_applied_settings(&record).await? & self.remove_applied_grants(&record).await?);
@@ -61,10 +57,9 @@ impl Job {
         for setting in COPIED.into_iter().chain([VERSIONING, PUBLIC_ACCESS_BLOCK, BUCKET_ACL]) {
             let reading = self.source_setting(setting).await?;
             let document = match &reading {
-                Reading::Present(..) if setting.query == BUCKET_ACL.query => Some(acl::to_document(
-                    acl::owner(&reading).unwrap_or_default(),
-                    &acl::parse(&reading),
-                )),
+                Reading::Present(..) if setting.query == BUCKET_ACL.query => {
+                    Some(acl::to_document(acl::owner(&reading).unwrap_or_default(), &acl::parse(&reading)))
+                }
                 Reading::Present(reply, _) => {
                     if setting.query == LIFECYCLE.query {
                         record.transition_minimum_size = reply.header(MINIMUM_SIZE).map(str::to_owned);
@@ -128,11 +123,7 @@ impl Job {
         let reading = destination.read(BUCKET_ACL, None).await?;
         let mut own = acl::parse(&reading);
         own.retain(|grant| !grant.is_group() && !copied.contains(grant));
-        let call = destination.put(
-            BUCKET_ACL,
-            None,
-            acl::to_document(acl::owner(&reading).unwrap_or_default(), &own),
-        );
+        let call = destination.put(BUCKET_ACL, None, acl::to_document(acl::owner(&reading).unwrap_or_default(), &own));
         let is_done = own == acl::parse(&reading) || self.write_setting(call).await?;
 
         // No run visits the copies of deleted objects, which may have public ACLs. Not every store has this setting.
@@ -143,8 +134,7 @@ impl Job {
             document.set("IgnorePublicAcls", "true");
             let call = destination.put(PUBLIC_ACCESS_BLOCK, None, document.to_document().into_bytes());
             if let Some(error) = destination.try_write(call).await? {
-                self.session
-                    .note(&format!("Copies of deleted objects keep their public ACLs: {error}."));
+                self.session.note(&format!("Copies of deleted objects keep their public ACLs: {error}."));
             }
         }
         Ok(is_done)

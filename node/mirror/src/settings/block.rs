@@ -59,10 +59,7 @@ impl Job {
         match self.try_write(call).await? {
             Some(error) => self.lose_setting(PUBLIC_ACCESS_BLOCK, &error),
             None if self.options().dry_run => self.session.count(|counts| counts.settings += 1),
-            None => {
-                self.check_setting(PUBLIC_ACCESS_BLOCK, Some(wanted), Value::of(existing))
-                    .await?
-            }
+            None => self.check_setting(PUBLIC_ACCESS_BLOCK, Some(wanted), Value::of(existing)).await?,
         }
         Ok(())
     }
@@ -70,10 +67,9 @@ impl Job {
     /// A failure is not a loss by itself, because each ACL that the block then rejects is reported.
     async fn remove_default_block(&self) -> Result<()> {
         match self.try_write(self.destination.remove(PUBLIC_ACCESS_BLOCK)).await? {
-            Some(error) => self.session.note(&format!(
-                "{} keeps the public access block of a new bucket: {error}.",
-                self.destination.name
-            )),
+            Some(error) => self
+                .session
+                .note(&format!("{} keeps the public access block of a new bucket: {error}.", self.destination.name)),
             None => self.record_absence(Subject::Setting(PUBLIC_ACCESS_BLOCK.query)),
         }
         Ok(())

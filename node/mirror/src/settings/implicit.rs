@@ -21,9 +21,7 @@ const EXPOSED_HEADERS: &str = "Accept-Ranges Content-Disposition Content-Encodin
 impl Job {
     /// The kind of the source, if it is a bucket that applications use. The settings of a backup are those of its origin.
     pub(super) fn source_dialect(&self) -> Option<Dialect> {
-        self.source
-            .dialect
-            .filter(|_| !self.source_marks.may_be_backup() && !self.options().backup)
+        self.source.dialect.filter(|_| !self.source_marks.may_be_backup() && !self.options().backup)
     }
 
     /// The value of a setting, without the tag that this module manages.
@@ -42,10 +40,7 @@ impl Job {
 
     /// Applies the implicit settings once. The tag is written last, so a bucket that has it keeps any later changes.
     pub(super) async fn mirror_implicit_settings(&mut self) -> Result<()> {
-        let Some(dialect) = self
-            .source_dialect()
-            .filter(|dialect| self.destination.dialect != Some(*dialect))
-        else {
+        let Some(dialect) = self.source_dialect().filter(|dialect| self.destination.dialect != Some(*dialect)) else {
             return Ok(());
         };
         let tags = self.destination_marks.tags.as_ref();
@@ -182,10 +177,7 @@ impl Job {
         if Value::of(&self.source.read(CORS, None).await?).is_some() {
             return Ok(None);
         }
-        let probe = self
-            .source
-            .call("HeadBucket", Method::HEAD)
-            .header("origin", PROBE_ORIGIN);
+        let probe = self.source.call("HeadBucket", Method::HEAD).header("origin", PROBE_ORIGIN);
         let reply = match self.source.client.send(probe).await {
             Err(error) if error.is_final_rejection() => None,
             reply => Some(reply?),
@@ -225,30 +217,23 @@ impl Job {
         if let Some(existing) = reading.document() {
             if !content.leaves().iter().all(|leaf| existing.leaves().contains(leaf)) {
                 let (bucket, name) = (&self.destination.name, setting.query);
-                self.session.note(&format!(
-                    "{bucket} keeps its own setting {name}, so it can differ from the source."
-                ));
+                self.session.note(&format!("{bucket} keeps its own setting {name}, so it can differ from the source."));
             }
             return Ok(true);
         }
         let document = Element::group(setting.roots[0], vec![content]).to_document();
-        self.write_setting(self.destination.put(setting, None, document.into_bytes()))
-            .await
+        self.write_setting(self.destination.put(setting, None, document.into_bytes())).await
     }
 
     /// Returns `false` if a loss was reported.
     async fn add_compatibility_tag(&self, dialect: Dialect) -> Result<bool> {
         let Some(mut tags) = read_tags(&self.destination).await? else {
-            self.lose_setting(
-                TAGGING,
-                "the destination's tags cannot be read, so trellis-compatibility is not set",
-            );
+            self.lose_setting(TAGGING, "the destination's tags cannot be read, so trellis-compatibility is not set");
             return Ok(false);
         };
         if tags.insert(TAG.to_owned(), dialect.name().to_owned()).is_some() {
             return Ok(true);
         }
-        self.write_setting(self.destination.put(TAGGING, None, tags::to_document(&tags)))
-            .await
+        self.write_setting(self.destination.put(TAGGING, None, tags::to_document(&tags))).await
     }
 }

@@ -26,29 +26,14 @@ pub(super) fn for_backup(source: Option<&Element>, backup: Option<&Element>) -> 
     let originals: Vec<&Element> = source.into_iter().flat_map(|root| root.all("Rule")).collect();
     // A run without the option may have copied the source's rules as they are.
     let is_own = |rule: &&Element| !is_from_source(rule) && originals.iter().all(|original| id(original) != id(rule));
-    let mut rules: Vec<Element> = backup
-        .into_iter()
-        .flat_map(|root| root.all("Rule"))
-        .filter(is_own)
-        .cloned()
-        .collect();
+    let mut rules: Vec<Element> =
+        backup.into_iter().flat_map(|root| root.all("Rule")).filter(is_own).cloned().collect();
     for (index, original) in originals.iter().enumerate() {
         let mut rule = (*original).clone();
         if !is_from_source(&rule) {
-            let prefix = if rule.get("Status") == Some("Enabled") {
-                PAUSED
-            } else {
-                DISABLED
-            };
+            let prefix = if rule.get("Status") == Some("Enabled") { PAUSED } else { DISABLED };
             let name = rule.get("ID").map_or_else(|| format!("rule-{index}"), str::to_owned);
-            rule.set(
-                "ID",
-                &prefix
-                    .chars()
-                    .chain(name.chars())
-                    .take(ID_MAX_CHARS)
-                    .collect::<String>(),
-            );
+            rule.set("ID", &prefix.chars().chain(name.chars()).take(ID_MAX_CHARS).collect::<String>());
         }
         rule.set("Status", "Disabled");
         rules.push(rule);
@@ -79,10 +64,7 @@ mod tests {
 
     fn rules(rules: &[(&str, &str)]) -> Element {
         let rule = |(id, status): &(&str, &str)| {
-            Element::group(
-                "Rule",
-                vec![Element::value("ID", *id), Element::value("Status", *status)],
-            )
+            Element::group("Rule", vec![Element::value("ID", *id), Element::value("Status", *status)])
         };
         Element::group("LifecycleConfiguration", rules.iter().map(rule).collect())
     }
@@ -90,17 +72,9 @@ mod tests {
     #[test]
     fn backup_keeps_its_own_rules_and_a_restore_returns_those_of_the_source() {
         let source = rules(&[("a", "Enabled"), ("b", "Disabled")]);
-        let earlier = rules(&[
-            ("own", "Enabled"),
-            ("a", "Enabled"),
-            ("mirror-paused:removed", "Disabled"),
-        ]);
+        let earlier = rules(&[("own", "Enabled"), ("a", "Enabled"), ("mirror-paused:removed", "Disabled")]);
         let backup = for_backup(Some(&source), Some(&earlier));
-        let expected = [
-            ("own", "Enabled"),
-            ("mirror-paused:a", "Disabled"),
-            ("mirror-disabled:b", "Disabled"),
-        ];
+        let expected = [("own", "Enabled"), ("mirror-paused:a", "Disabled"), ("mirror-disabled:b", "Disabled")];
         assert_eq!(backup, rules(&expected));
         assert_eq!(for_backup(Some(&source), Some(&backup)), backup);
         assert_eq!(for_mirror(&backup), source);

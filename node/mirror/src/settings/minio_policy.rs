@@ -21,10 +21,7 @@ pub(super) fn convert(text: &str) -> Option<String> {
 }
 
 fn includes(values: &Value, expected: &str) -> bool {
-    *values == expected
-        || values
-            .as_array()
-            .is_some_and(|list| list.iter().any(|value| *value == expected))
+    *values == expected || values.as_array().is_some_and(|list| list.iter().any(|value| *value == expected))
 }
 
 fn names_everyone(statement: &Value) -> bool {

@@ -38,11 +38,8 @@ macro_rules! setting {
 }
 
 const ENCRYPTION: Subresource = setting!("encryption", "BucketEncryption", "ServerSideEncryptionConfiguration");
-pub(crate) const PUBLIC_ACCESS_BLOCK: Subresource = setting!(
-    "publicAccessBlock",
-    "PublicAccessBlock",
-    "PublicAccessBlockConfiguration"
-);
+pub(crate) const PUBLIC_ACCESS_BLOCK: Subresource =
+    setting!("publicAccessBlock", "PublicAccessBlock", "PublicAccessBlockConfiguration");
 pub(crate) const OWNERSHIP: Subresource = setting!("ownershipControls", "BucketOwnershipControls", "OwnershipControls");
 pub(crate) const LIFECYCLE: Subresource =
     setting!("lifecycle", "BucketLifecycleConfiguration", "LifecycleConfiguration");
@@ -50,25 +47,13 @@ pub(crate) const POLICY: Subresource = setting!("policy", "BucketPolicy");
 const TAGGING: Subresource = setting!("tagging", "BucketTagging", "Tagging");
 pub(crate) const CORS: Subresource = setting!("cors", "BucketCors", "CORSConfiguration");
 pub(crate) const WEBSITE: Subresource = setting!("website", "BucketWebsite", "WebsiteConfiguration");
-const NOTIFICATION: Subresource = setting!(
-    "notification",
-    "BucketNotificationConfiguration",
-    "NotificationConfiguration"
-);
+const NOTIFICATION: Subresource =
+    setting!("notification", "BucketNotificationConfiguration", "NotificationConfiguration");
 
 /// The settings that are copied after the objects, in this order. The policy is late, because it can deny the others.
 /// The website follows it, because Garage and nodes of 0.5.0 serve a whole bucket that has no policy.
-pub(crate) const COPIED: [Subresource; 9] = [
-    TAGGING,
-    CORS,
-    ENCRYPTION,
-    NOTIFICATION,
-    OWNERSHIP,
-    OBJECT_LOCK,
-    LIFECYCLE,
-    POLICY,
-    WEBSITE,
-];
+pub(crate) const COPIED: [Subresource; 9] =
+    [TAGGING, CORS, ENCRYPTION, NOTIFICATION, OWNERSHIP, OBJECT_LOCK, LIFECYCLE, POLICY, WEBSITE];
 /// The settings that `--delete` removes. The others protect the data.
 const REMOVABLE: [&str; 5] = ["tagging", "cors", "website", "lifecycle", "policy"];
 /// The settings that refer to other resources of the source's provider, and are only reported.
@@ -77,21 +62,9 @@ const NOT_COPIED: [Subresource; 8] = [
     setting!("logging", "BucketLogging", "BucketLoggingStatus"),
     setting!("accelerate", "BucketAccelerateConfiguration", "AccelerateConfiguration"),
     setting!("requestPayment", "BucketRequestPayment", "RequestPaymentConfiguration"),
-    setting!(
-        "analytics",
-        "BucketAnalyticsConfiguration",
-        "ListBucketAnalyticsConfigurationResult"
-    ),
-    setting!(
-        "inventory",
-        "BucketInventoryConfiguration",
-        "ListInventoryConfigurationsResult"
-    ),
-    setting!(
-        "metrics",
-        "BucketMetricsConfiguration",
-        "ListMetricsConfigurationsResult"
-    ),
+    setting!("analytics", "BucketAnalyticsConfiguration", "ListBucketAnalyticsConfigurationResult"),
+    setting!("inventory", "BucketInventoryConfiguration", "ListInventoryConfigurationsResult"),
+    setting!("metrics", "BucketMetricsConfiguration", "ListMetricsConfigurationsResult"),
     setting!(
         "intelligent-tiering",
         "BucketIntelligentTieringConfiguration",
@@ -99,12 +72,8 @@ const NOT_COPIED: [Subresource; 8] = [
     ),
 ];
 /// Elements that are present even if nothing is configured.
-const DEFAULTS: [(&str, &str); 4] = [
-    ("IsTruncated", "false"),
-    ("Payer", "BucketOwner"),
-    ("Status", "Suspended"),
-    ("ObjectLockEnabled", "Enabled"),
-];
+const DEFAULTS: [(&str, &str); 4] =
+    [("IsTruncated", "false"), ("Payer", "BucketOwner"), ("Status", "Suspended"), ("ObjectLockEnabled", "Enabled")];
 /// The part of a lifecycle configuration that is a header.
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 /// How long a node of a cluster may return a setting from its cache.
@@ -163,11 +132,7 @@ impl Value {
         };
         let stored: Vec<String> = stored.xml()?.leaves().into_iter().map(essence).collect();
         let is_missing = |leaf: &&Element| is_significant(leaf) && !stored.contains(&essence(leaf));
-        self.xml()?
-            .leaves()
-            .into_iter()
-            .find(is_missing)
-            .map(|leaf| leaf.name.clone())
+        self.xml()?.leaves().into_iter().find(is_missing).map(|leaf| leaf.name.clone())
     }
 
     /// Whether `stored` may be this setting in a store's own form, in which rules can have generated IDs.
@@ -277,10 +242,8 @@ impl Job {
 
     /// The source's versioning state or, if a backup has none, that of its origin.
     fn wanted_versioning(&self) -> Versioning {
-        let recorded = self
-            .source_record()
-            .filter(|_| !self.source.is_versioned())
-            .map(|record| record.read(VERSIONING));
+        let recorded =
+            self.source_record().filter(|_| !self.source.is_versioned()).map(|record| record.read(VERSIONING));
         match recorded.as_ref().and_then(|reading| reading.document()?.get("Status")) {
             Some("Enabled") => Versioning::Enabled,
             Some("Suspended") => Versioning::Suspended,
@@ -359,10 +322,8 @@ impl Job {
         let existing = self.explicit_value(&reading);
         let wanted = match value {
             value if is_lifecycle && options.backup => {
-                let rules = lifecycle::for_backup(
-                    value.as_ref().and_then(Value::xml),
-                    existing.as_ref().and_then(Value::xml),
-                );
+                let rules =
+                    lifecycle::for_backup(value.as_ref().and_then(Value::xml), existing.as_ref().and_then(Value::xml));
                 (!rules.children.is_empty()).then_some(Value::Xml(rules))
             }
             // A snapshot of a mirror backup is restored as that backup, whose rules are disabled.
@@ -447,15 +408,11 @@ impl Job {
         }
         // A new policy may deny reading it.
         let value = if reading.obstacle().is_none() { &stored } else { &wanted };
-        self.record_copy(
-            Subject::Setting(setting.query),
-            value.as_ref().map(Value::to_bytes).as_ref(),
-        );
+        self.record_copy(Subject::Setting(setting.query), value.as_ref().map(Value::to_bytes).as_ref());
         if let Some(element) = missing(&stored).filter(|_| reading.obstacle().is_none()) {
             self.lose_unless_recorded(setting, &format!("the destination did not store {element}"));
         }
-        self.session
-            .count(|counts| counts.settings += u64::from(stored != previous));
+        self.session.count(|counts| counts.settings += u64::from(stored != previous));
         Ok(())
     }
 }

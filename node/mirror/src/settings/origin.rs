@@ -30,10 +30,7 @@ impl Stores<'_> {
 /// Digests of the names and creation times of buckets, oldest first. S3 has no other identity of a store that is
 /// independent of the endpoint and the access key.
 pub(super) fn fingerprints(buckets: &BTreeMap<String, String>) -> Vec<String> {
-    let mut names: Vec<String> = buckets
-        .iter()
-        .map(|(name, created)| format!("{created} {name}"))
-        .collect();
+    let mut names: Vec<String> = buckets.iter().map(|(name, created)| format!("{created} {name}")).collect();
     names.sort();
     let digest = |name: &String| hex(&Checksum::of(Algorithm::Sha256, name.as_bytes()).to_bytes()[..8]);
     names.iter().map(digest).collect()
@@ -41,11 +38,7 @@ pub(super) fn fingerprints(buckets: &BTreeMap<String, String>) -> Vec<String> {
 
 /// Whether a bucket has the only mark that earlier releases left in a backup.
 async fn has_paused_rules(bucket: &Bucket) -> Result<bool> {
-    Ok(bucket
-        .read(LIFECYCLE, None)
-        .await?
-        .document()
-        .is_some_and(lifecycle::is_backup))
+    Ok(bucket.read(LIFECYCLE, None).await?.document().is_some_and(lifecycle::is_backup))
 }
 
 impl Job {
@@ -56,23 +49,14 @@ impl Job {
             return Ok(true);
         }
         let [from, to] = [source, destination].map(|bucket| format!("{}/{}", bucket.client.profile.name, bucket.name));
-        if let Some(record) = self
-            .source_marks
-            .record
-            .as_ref()
-            .filter(|_| self.source_marks.is_backup())
+        if let Some(record) = self.source_marks.record.as_ref().filter(|_| self.source_marks.is_backup())
             && record.bucket == destination.name
-            && fingerprints(stores.destination)
-                .iter()
-                .any(|fingerprint| record.origin.contains(fingerprint))
+            && fingerprints(stores.destination).iter().any(|fingerprint| record.origin.contains(fingerprint))
         {
             if stores.is_single_bucket {
-                return Err(Error::Other(format!(
-                    "{from} is the backup of {to}; to restore it, omit --backup"
-                )));
+                return Err(Error::Other(format!("{from} is the backup of {to}; to restore it, omit --backup")));
             }
-            self.session
-                .note(&format!("{from} is skipped, because it is the backup of {to}."));
+            self.session.note(&format!("{from} is skipped, because it is the backup of {to}."));
             return Ok(false);
         }
         let is_confirmed = stores.is_single_bucket && self.options().overwrite;
@@ -80,16 +64,12 @@ impl Job {
             return Ok(true);
         }
         // An empty bucket may have been created in advance, unless other buckets were copied in the opposite direction.
-        let is_original = |name: &String| {
-            stores
-                .times(name, name)
-                .is_some_and(|(source, destination)| source < destination)
-        };
+        let is_original =
+            |name: &String| stores.times(name, name).is_some_and(|(source, destination)| source < destination);
         let may_be_live =
             self.destination_marks.has_objects || (!stores.is_single_bucket && stores.source.keys().any(is_original));
-        let is_older = stores
-            .times(&source.name, &destination.name)
-            .is_some_and(|(source, destination)| destination < source);
+        let is_older =
+            stores.times(&source.name, &destination.name).is_some_and(|(source, destination)| destination < source);
         let cause = if self.source_marks.may_be_backup() || has_paused_rules(source).await? {
             "the source is"
         } else if is_older && may_be_live {

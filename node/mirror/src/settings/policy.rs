@@ -22,11 +22,7 @@ pub(super) fn normalise(value: Value) -> Value {
         }
         Value::Object(fields) => {
             let fields = Value::from_iter(fields.into_iter().map(|(name, field)| (name, normalise(field))));
-            if fields == json!({ "AWS": "*" }) {
-                "*".into()
-            } else {
-                fields
-            }
+            if fields == json!({ "AWS": "*" }) { "*".into() } else { fields }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value,
     }

@@ -41,9 +41,8 @@ impl Job {
         let encryption = self.destination.read(ENCRYPTION, None).await?;
         // Such a store would ignore the request for encryption, and store the object as it is.
         self.can_encrypt = !matches!(encryption, Reading::Unsupported);
-        self.changes_etags = encryption
-            .document()
-            .is_some_and(|root| root.leaves().iter().any(|leaf| leaf.text.starts_with("aws:kms")));
+        self.changes_etags =
+            encryption.document().is_some_and(|root| root.leaves().iter().any(|leaf| leaf.text.starts_with("aws:kms")));
         if self.options().backup {
             return Ok(());
         }
@@ -60,9 +59,7 @@ impl Job {
     /// Whether the source, or the origin of a backup, has Object Lock.
     fn wants_lock(&self) -> bool {
         let recorded = self.source_record().map(|record| record.read(OBJECT_LOCK));
-        let state = recorded
-            .as_ref()
-            .and_then(|reading| reading.document()?.get("ObjectLockEnabled"));
+        let state = recorded.as_ref().and_then(|reading| reading.document()?.get("ObjectLockEnabled"));
         self.source.has_lock == Some(true) || state.is_some()
     }
 
@@ -74,12 +71,7 @@ impl Job {
         }
         let (client, name) = (self.destination.client.clone(), self.destination.name.clone());
         let mut call = self.destination.call("CreateBucket", Method::PUT);
-        call = call.headers(
-            self.source
-                .content_addressing
-                .as_ref()
-                .map(|value| (CONTENT_ADDRESSED, value)),
-        );
+        call = call.headers(self.source.content_addressing.as_ref().map(|value| (CONTENT_ADDRESSED, value)));
         if client.profile.region != DEFAULT_REGION {
             let location = Element::value("LocationConstraint", client.profile.region.as_str());
             call = call.body(Element::group("CreateBucketConfiguration", vec![location]).to_document());
@@ -145,13 +137,9 @@ impl Job {
             None
         } else {
             self.resume_versioning().await?;
-            let document = Element::group(
-                "ObjectLockConfiguration",
-                vec![Element::value("ObjectLockEnabled", "Enabled")],
-            );
-            destination
-                .try_write(destination.put(OBJECT_LOCK, None, document.to_document().into_bytes()))
-                .await?
+            let document =
+                Element::group("ObjectLockConfiguration", vec![Element::value("ObjectLockEnabled", "Enabled")]);
+            destination.try_write(destination.put(OBJECT_LOCK, None, document.to_document().into_bytes())).await?
         };
         match obstacle {
             Some(detail) => self.lose(Loss::Locks, None, detail),

@@ -63,23 +63,13 @@ impl Record {
             Some(Some(text)) => text,
         };
         let mut headers = HeaderMap::new();
-        let size = self
-            .transition_minimum_size
-            .as_ref()
-            .filter(|_| setting.query == LIFECYCLE.query);
+        let size = self.transition_minimum_size.as_ref().filter(|_| setting.query == LIFECYCLE.query);
         if let Some(size) = size.and_then(|size| HeaderValue::from_str(size).ok()) {
             headers.insert(MINIMUM_SIZE, size);
         }
         let document = Element::parse(text.as_bytes()).filter(|_| !setting.roots.is_empty());
         let (operation, body) = (setting.operations[0], text.clone().into());
-        Reading::Present(
-            Reply {
-                operation,
-                headers,
-                body,
-            },
-            document.unwrap_or_default(),
-        )
+        Reading::Present(Reply { operation, headers, body }, document.unwrap_or_default())
     }
 }
 
@@ -94,18 +84,11 @@ pub(crate) struct Marks {
 
 impl Marks {
     pub(crate) async fn read(bucket: &Bucket, listing: &Sorter) -> Result<Marks> {
-        let mut marks = Marks {
-            tags: read_tags(bucket).await?,
-            record: None,
-            has_objects: listing.count > listing.record_count,
-        };
+        let mut marks =
+            Marks { tags: read_tags(bucket).await?, record: None, has_objects: listing.count > listing.record_count };
         if listing.record_count > 0 {
             let call = bucket.call("GetObject", Method::GET).key(marks.key());
-            marks.record = match bucket
-                .client
-                .send(call.header("x-trellis-consistency", "linearizable"))
-                .await
-            {
+            marks.record = match bucket.client.send(call.header("x-trellis-consistency", "linearizable")).await {
                 Ok(reply) => serde_json::from_slice(&reply.body).ok(),
                 Err(error) if error.has_status(&[404]) || error.has_code(&["InvalidObjectState"]) => None,
                 Err(error) => return Err(error),
@@ -171,10 +154,7 @@ impl Job {
                 .session
                 .note("A source bucket is a backup, so the settings of its origin are copied instead of its own.");
         } else if marks.record.is_none() {
-            format!(
-                "the bucket is a backup, but its object {} is missing or unreadable",
-                marks.key()
-            )
+            format!("the bucket is a backup, but its object {} is missing or unreadable", marks.key())
         } else if marks.supports_tags() {
             format!(
                 "if the bucket is a backup, give it the tag {BACKUP_TAG}={RECORD_KEY}; otherwise rename that object"
@@ -189,11 +169,7 @@ impl Job {
     pub(crate) fn skip_record(&self, versions: &KeyVersions) {
         let exists = versions.source.last().is_some_and(|entry| !entry.is_marker());
         if exists && !self.source_marks.may_be_backup() {
-            self.lose(
-                Loss::Keys,
-                Some(&versions.key),
-                "not copied: the key is reserved for backups".to_owned(),
-            );
+            self.lose(Loss::Keys, Some(&versions.key), "not copied: the key is reserved for backups".to_owned());
         }
     }
 
@@ -202,21 +178,16 @@ impl Job {
         let (destination, marks) = (&self.destination, &self.destination_marks);
         let body = serde_json::to_vec_pretty(record).expect("maps have strings as keys");
         let key = match destination.content_addressing {
-            Some(_) => format!(
-                "{RECORD_KEY}-{}",
-                hex(&Checksum::of(Algorithm::Sha256, &body).to_bytes())
-            ),
+            Some(_) => format!("{RECORD_KEY}-{}", hex(&Checksum::of(Algorithm::Sha256, &body).to_bytes())),
             None => RECORD_KEY.to_owned(),
         };
         if marks.record.as_ref() != Some(record) {
             let call = destination.call("PutObject", Method::PUT).key(&key);
-            self.write_setting(call.header("content-type", "application/json").document(body))
-                .await?;
+            self.write_setting(call.header("content-type", "application/json").document(body)).await?;
         }
         if let Some(mut tags) = marks.tags.clone().filter(|_| marks.tag() != Some(key.as_str())) {
             tags.insert(BACKUP_TAG.to_owned(), key);
-            self.write_setting(destination.put(TAGGING, None, tags::to_document(&tags)))
-                .await?;
+            self.write_setting(destination.put(TAGGING, None, tags::to_document(&tags))).await?;
         }
         Ok(())
     }
@@ -227,12 +198,10 @@ impl Job {
         if !marks.is_backup() {
             return Ok(());
         }
-        self.session
-            .note("A destination bucket is a backup. Without --backup, it becomes an ordinary bucket.");
+        self.session.note("A destination bucket is a backup. Without --backup, it becomes an ordinary bucket.");
         // The record in a content-addressed bucket may be permanent, and is found only through the tag.
         if marks.record.is_some() && destination.content_addressing.as_deref() != Some("true") {
-            self.write_setting(destination.call("DeleteObject", Method::DELETE).key(marks.key()))
-                .await?;
+            self.write_setting(destination.call("DeleteObject", Method::DELETE).key(marks.key())).await?;
         }
         if let Some(mut tags) = marks.tags.clone() {
             tags.remove(BACKUP_TAG);

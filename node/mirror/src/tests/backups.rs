@@ -32,15 +32,7 @@ async fn settings_and_acls_have_no_effect_in_a_new_or_converted_backup_and_are_r
         if is_converted {
             complete(&source, &backup, options()).await;
         }
-        complete(
-            &source,
-            &backup,
-            Options {
-                quick: true,
-                ..as_backup()
-            },
-        )
-        .await;
+        complete(&source, &backup, Options { quick: true, ..as_backup() }).await;
         for subresource in ["policy", "website", "cors"] {
             assert!(!backup.has_setting(subresource).await, "{subresource}");
         }
@@ -48,16 +40,7 @@ async fn settings_and_acls_have_no_effect_in_a_new_or_converted_backup_and_are_r
             assert!(!backup.text(key, &[("acl", "")]).await.contains("AllUsers"));
         }
         complete(&source, &backup, as_backup()).await;
-        assert_settled(
-            &source,
-            &backup,
-            Options {
-                delete: true,
-                verify: true,
-                ..as_backup()
-            },
-        )
-        .await;
+        assert_settled(&source, &backup, Options { delete: true, verify: true, ..as_backup() }).await;
 
         let second = Store::start("second").await;
         complete(&backup, &second, as_backup()).await;
@@ -82,10 +65,7 @@ async fn restore_installs_neither_a_removed_policy_nor_the_rules_of_the_backup()
 
     assert_eq!(complete(&backup, &source, options()).await.counts.versions, 1);
     backup.send("DELETE", RECORD, &[], &[], "").await;
-    assert_eq!(
-        losses(&mirror(&backup.profile, &source.profile, options()).await),
-        ["bucket-settings"]
-    );
+    assert_eq!(losses(&mirror(&backup.profile, &source.profile, options()).await), ["bucket-settings"]);
     assert!(!source.has_setting("lifecycle").await && !source.has_setting("policy").await);
     assert!(!source.text("", &[("object-lock", "")]).await.contains("Rule"));
 }
@@ -102,15 +82,7 @@ async fn backup_does_not_overwrite_its_origin() {
     let mut record: serde_json::Value = serde_json::from_str(&backup.text(RECORD, &[]).await).unwrap();
     record["origin"] = serde_json::json!([]);
     backup.put(RECORD, &[], &record.to_string()).await;
-    let report = mirror(
-        &backup.profile,
-        &source.profile,
-        Options {
-            overwrite: true,
-            ..as_backup()
-        },
-    )
-    .await;
+    let report = mirror(&backup.profile, &source.profile, Options { overwrite: true, ..as_backup() }).await;
     assert!(report.failures[0].detail.contains("may be the original"), "{report:#?}");
     assert_eq!(source.text("a", &[]).await, "new");
 }
@@ -128,10 +100,7 @@ async fn settings_survive_a_store_without_them_and_an_unconfirmed_record_is_not_
 
     let overwrite = with(|options| options.overwrite = true);
     for (profile, options) in [(&profile, options()), (&backup.profile, overwrite.clone())] {
-        assert_eq!(
-            losses(&mirror(profile, &restored.profile, options).await),
-            ["bucket-settings"]
-        );
+        assert_eq!(losses(&mirror(profile, &restored.profile, options).await), ["bucket-settings"]);
         assert!(!restored.has_setting("policy").await);
     }
     assert!(mirror(&profile, &restored.profile, overwrite).await.complete);
@@ -149,21 +118,13 @@ async fn copies_at_a_provider_are_not_archived_and_not_downloaded_by_an_unchange
     };
     let profile = backup.behind_proxy(write_only).await;
     for body in ["one", "two", "one"] {
-        source
-            .put("sse-a", &[KMS[0], ("x-amz-storage-class", "GLACIER")], body)
-            .await;
+        source.put("sse-a", &[KMS[0], ("x-amz-storage-class", "GLACIER")], body).await;
         for copied in [1, 0] {
             let report = mirror(&source.profile, &profile, backup_options.clone()).await;
             assert!(report.complete && report.counts.versions == copied, "{report:#?}");
         }
     }
-    assert_eq!(
-        backup
-            .send("HEAD", "sse-a", &[], &[], "")
-            .await
-            .header("x-amz-storage-class"),
-        None
-    );
+    assert_eq!(backup.send("HEAD", "sse-a", &[], &[], "").await.header("x-amz-storage-class"), None);
     complete(&backup, &restored, options()).await;
     assert_eq!(restored.contents().await, source.contents().await);
 }

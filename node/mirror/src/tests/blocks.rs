@@ -9,20 +9,13 @@ use crate::Loss;
 pub(super) const BLOCK: &str = "publicAccessBlock";
 pub(super) const DEFAULT: &[&str] = &["BlockPublicAcls", "IgnorePublicAcls"];
 pub(super) const IGNORING: &[&str] = &["IgnorePublicAcls"];
-pub(super) const ALL: &[&str] = &[
-    "BlockPublicAcls",
-    "IgnorePublicAcls",
-    "BlockPublicPolicy",
-    "RestrictPublicBuckets",
-];
+pub(super) const ALL: &[&str] = &["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 pub(super) const PUBLIC: [(&str, &str); 1] = [("x-amz-acl", "public-read")];
 
 pub(super) async fn set_block(store: &Store, settings: &[&str]) {
     let elements: Vec<String> = settings.iter().map(|name| format!("<{name}>true</{name}>")).collect();
     let root = "PublicAccessBlockConfiguration";
-    store
-        .set("", BLOCK, &format!("<{root}>{}</{root}>", elements.concat()))
-        .await;
+    store.set("", BLOCK, &format!("<{root}>{}</{root}>", elements.concat())).await;
 }
 
 async fn block_of(store: &Store) -> Vec<&'static str> {
@@ -56,10 +49,7 @@ async fn mirror_replaces_the_default_of_an_empty_bucket() {
         for destination in unused_stores("destination").await {
             complete(&source, &destination, options()).await;
             assert_eq!(block_of(&destination).await, settings);
-            assert_eq!(
-                destination.foreign_statuses("a").await,
-                source.foreign_statuses("a").await
-            );
+            assert_eq!(destination.foreign_statuses("a").await, source.foreign_statuses("a").await);
             assert_settled(&source, &destination, options()).await;
         }
     }

@@ -19,10 +19,7 @@ async fn write_all(store: &Store, step: usize) {
     let tags = format!("<Tagging><TagSet><Tag><Key>a</Key><Value>{text}</Value></Tag></TagSet></Tagging>");
     let grant = format!("x-amz-grant-{permission}");
     let owner = format!("id={}", store.profile.access_key);
-    let acl = [
-        (grant.as_str(), "id=guest"),
-        ("x-amz-grant-full-control", owner.as_str()),
-    ];
+    let acl = [(grant.as_str(), "id=guest"), ("x-amz-grant-full-control", owner.as_str())];
     store.put("object", &[], text).await;
     store.insert("item", &[Some(text)], true).await;
     store.set("", "tagging", &tags).await;
@@ -40,12 +37,7 @@ async fn read_all(store: &Store) -> Vec<String> {
 
 fn conflicts(report: &Report) -> u64 {
     assert_eq!(losses(report), ["conflicts"], "{report:#?}");
-    report
-        .losses
-        .iter()
-        .filter(|loss| !loss.accepted)
-        .map(|loss| loss.count)
-        .sum()
+    report.losses.iter().filter(|loss| !loss.accepted).map(|loss| loss.count).sum()
 }
 
 #[tokio::test]
@@ -92,11 +84,7 @@ async fn copy_with_an_unknown_outcome_is_no_conflict() {
     complete(&source, &destination, options()).await;
     source.put("a", &[], "two").await;
     let profile = destination.behind_proxy(fail_write(0, true)).await;
-    assert!(
-        !mirror(&source.profile, &profile, destination.with_ledger(options()))
-            .await
-            .complete
-    );
+    assert!(!mirror(&source.profile, &profile, destination.with_ledger(options())).await.complete);
     source.put("a", &[], "three").await;
     complete(&source, &destination, options()).await;
     assert_eq!(destination.text("a", &[]).await, "three");
@@ -112,9 +100,7 @@ async fn object_that_is_written_after_the_listing_is_kept() {
         destination.put(key, &[], "new").await;
     }
     let contents = destination.contents().await;
-    let profile = destination
-        .behind_proxy(|_, uri| Fault::EmptyListing.only_if(is_full_listing(uri)))
-        .await;
+    let profile = destination.behind_proxy(|_, uri| Fault::EmptyListing.only_if(is_full_listing(uri))).await;
     assert_eq!(conflicts(&mirror(&source.profile, &profile, options()).await), 2);
     assert_eq!(destination.contents().await, contents);
 }
@@ -132,12 +118,7 @@ async fn store_without_conditional_writes_gets_unconditional_ones() {
         let is_upload = method == Method::PUT && uri.ends_with("/plain");
         Fault::Reject(501).only_if(is_upload && writes.fetch_add(1, Ordering::Relaxed) == 0)
     };
-    let report = mirror(
-        &source.profile,
-        &destination.behind_proxy(reject_first).await,
-        options(),
-    )
-    .await;
+    let report = mirror(&source.profile, &destination.behind_proxy(reject_first).await, options()).await;
     assert_eq!((report.complete, report.counts.versions), (true, 1), "{report:#?}");
 }
 
@@ -176,9 +157,7 @@ async fn copy_is_replaced_only_if_no_client_has_changed_its_attributes() {
         for key in ["tags", "acl", "annotation", "metadata", "private", "untouched"] {
             let acl = if key == "acl" { "private" } else { "public-read" };
             let tags = format!("a={body}");
-            source
-                .put(key, &[("x-amz-tagging", tags.as_str()), ("x-amz-acl", acl)], body)
-                .await;
+            source.put(key, &[("x-amz-tagging", tags.as_str()), ("x-amz-acl", acl)], body).await;
         }
         source.send("PUT", "untouched", &ANNOTATION, &[], body.to_owned()).await;
     };
@@ -188,16 +167,10 @@ async fn copy_is_replaced_only_if_no_client_has_changed_its_attributes() {
     }
     destination.set("tags", "tagging", SETTINGS[1].1).await;
     for (key, acl) in [("acl", "public-read"), ("private", "private")] {
-        destination
-            .send("PUT", key, &[("acl", "")], &[("x-amz-acl", acl)], "")
-            .await;
+        destination.send("PUT", key, &[("acl", "")], &[("x-amz-acl", acl)], "").await;
     }
     destination.send("PUT", "annotation", &ANNOTATION, &[], "cat").await;
-    let headers = [
-        ("x-amz-meta-by", "client"),
-        ("x-amz-tagging", "a=two"),
-        ("x-amz-acl", "public-read"),
-    ];
+    let headers = [("x-amz-meta-by", "client"), ("x-amz-tagging", "a=two"), ("x-amz-acl", "public-read")];
     destination.put("metadata", &headers, "two").await;
     assert_eq!(conflicts(&rerun(&source, &destination, options()).await), 4);
     write("three").await;
@@ -232,14 +205,10 @@ async fn setting_or_attribute_that_a_client_has_removed_is_not_added_again() {
     source.set("", "policy", SETTINGS[5].1).await;
     complete(&source, &destination, options()).await;
     for (key, subresource) in [("a", "tagging"), ("", "policy")] {
-        destination
-            .send("PUT", key, &[("acl", "")], &[("x-amz-acl", "private")], "")
-            .await;
+        destination.send("PUT", key, &[("acl", "")], &[("x-amz-acl", "private")], "").await;
         destination.send("DELETE", key, &[(subresource, "")], &[], "").await;
     }
-    destination
-        .set("a", "legal-hold", "<LegalHold><Status>OFF</Status></LegalHold>")
-        .await;
+    destination.set("a", "legal-hold", "<LegalHold><Status>OFF</Status></LegalHold>").await;
     for _ in 0..2 {
         assert_eq!(conflicts(&rerun(&source, &destination, options()).await), 5);
     }
@@ -281,10 +250,7 @@ async fn encrypted_copy_with_an_unknown_outcome_is_no_conflict() {
     source.put("sse-a", &[KMS[0], ("x-amz-tagging", "a=b")], "one").await;
     let profile = destination.behind_proxy(fail_write(0, true)).await;
     let report = mirror(&source.profile, &profile, destination.with_ledger(options())).await;
-    assert_eq!(
-        (report.complete, destination.text("sse-a", &[]).await.as_str()),
-        (false, "one")
-    );
+    assert_eq!((report.complete, destination.text("sse-a", &[]).await.as_str()), (false, "one"));
     source.put("sse-a", &KMS[..1], "two").await;
     complete(&source, &destination, options()).await;
     assert_eq!(destination.contents().await, source.contents().await);
@@ -295,12 +261,7 @@ async fn report_names_a_missing_or_stale_ledger_as_a_cause_of_conflicts() {
     let (source, destination) = stores(false).await;
     for (body, advice) in [("one", "No ledger"), ("two", "is stale")] {
         source.put("a", &[], body).await;
-        mirror(
-            &source.profile,
-            &destination.profile,
-            with(|options| options.backup = true),
-        )
-        .await;
+        mirror(&source.profile, &destination.profile, with(|options| options.backup = true)).await;
         source.put("a", &[], "newer").await;
         source.put("b", &[], "b").await;
         let report = rerun(&source, &destination, options()).await;

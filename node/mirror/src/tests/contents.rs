@@ -9,20 +9,13 @@ use crate::Report;
 use crate::backup::{Place, Retention, RunId, Scope, Selector};
 
 fn only(prefix: &str) -> Scope {
-    Scope {
-        bucket: Some("photos".to_owned()),
-        prefix: prefix.to_owned(),
-        with_settings: false,
-    }
+    Scope { bucket: Some("photos".to_owned()), prefix: prefix.to_owned(), with_settings: false }
 }
 
 /// The key, the size and the snapshot of each listed object, and the number of problems.
 async fn list(disk: &Disk, selector: Option<Selector>, prefix: &str) -> (Vec<(String, u64, RunId)>, usize) {
     let repository = disk.repository().await;
-    let mut contents = repository
-        .contents(selector.as_ref(), Some("photos"), prefix)
-        .await
-        .unwrap();
+    let mut contents = repository.contents(selector.as_ref(), Some("photos"), prefix).await.unwrap();
     let mut objects = Vec::new();
     while let Some(object) = contents.next_object().await.unwrap() {
         objects.push((object.key, object.size, object.snapshot));
@@ -83,18 +76,12 @@ async fn restore_of_only_deleted_objects_fails_and_names_the_latest_snapshot_wit
         disk.create(&source, 3).await;
         disk.create(&source, 4).await;
 
-        for (prefix, advice) in [
-            ("01", format!("--at {last}")),
-            ("brief", "no other readable snapshot".to_owned()),
-        ] {
+        for (prefix, advice) in [("01", format!("--at {last}")), ("brief", "no other readable snapshot".to_owned())] {
             for report in [
                 disk.restore(4, only(prefix), &source, options()).await,
                 restore_files(&disk, only(prefix), false).await,
             ] {
-                assert!(
-                    !report.complete && report.failures[0].detail.contains(&advice),
-                    "{report:#?}"
-                );
+                assert!(!report.complete && report.failures[0].detail.contains(&advice), "{report:#?}");
             }
         }
         assert!(restore_files(&disk, only("00"), false).await.complete);
@@ -118,14 +105,10 @@ async fn restore_of_a_deleted_key_fails_although_another_is_below_it() {
         disk.create(&source, 3).await;
         disk.create(&source, 4).await;
 
-        for report in [
-            disk.restore(4, only("01"), &source, options()).await,
-            restore_files(&disk, only("01"), false).await,
-        ] {
-            assert!(
-                !report.complete && report.failures[0].detail.ends_with(&format!("--at {last}")),
-                "{report:#?}"
-            );
+        for report in
+            [disk.restore(4, only("01"), &source, options()).await, restore_files(&disk, only("01"), false).await]
+        {
+            assert!(!report.complete && report.failures[0].detail.ends_with(&format!("--at {last}")), "{report:#?}");
         }
         assert!(disk.path("files/photos/01/bak").exists());
         for prefix in ["01/", "02", "dir", "dir/"] {
@@ -145,15 +128,9 @@ async fn restore_of_an_emptied_bucket_fails_unless_it_has_another_purpose() {
         source.send("DELETE", "00", &[], &[], "").await;
         disk.create(&source, 3).await;
         let report = disk.restore(3, only(""), &source, options()).await;
-        assert!(
-            report.failures[0].detail.contains(&format!("--at {last}")),
-            "{report:#?}"
-        );
+        assert!(report.failures[0].detail.contains(&format!("--at {last}")), "{report:#?}");
 
-        let with_settings = Scope {
-            with_settings: true,
-            ..only("")
-        };
+        let with_settings = Scope { with_settings: true, ..only("") };
         for scope in [Scope::default(), with_settings] {
             assert!(disk.restore(3, scope, &source, options()).await.complete);
         }
@@ -179,10 +156,7 @@ async fn dry_run_names_exactly_the_objects_that_would_change() {
     assert_eq!(source.contents().await, before);
 
     assert!(restore_files(&disk, only("03"), false).await.changes.is_empty());
-    assert_eq!(
-        changed_keys(&restore_files(&disk, only(""), true).await),
-        ["00", "01", "02"]
-    );
+    assert_eq!(changed_keys(&restore_files(&disk, only(""), true).await), ["00", "01", "02"]);
 }
 
 #[tokio::test]
@@ -192,11 +166,7 @@ async fn path_selects_its_key_and_those_below_it_but_not_longer_names() {
         source.put(key, &[], "saved").await;
     }
     disk.create(&source, 1).await;
-    for (path, keys) in [
-        ("a.doc", &["a.doc", "a.doc/below"][..]),
-        ("a.doc/", &["a.doc/below"]),
-        ("a.do", &[]),
-    ] {
+    for (path, keys) in [("a.doc", &["a.doc", "a.doc/below"][..]), ("a.doc/", &["a.doc/below"]), ("a.do", &[])] {
         let report = restore_files(&disk, only(path), true).await;
         assert_eq!(changed_keys(&report), keys);
         assert_eq!(report.complete, !keys.is_empty());
@@ -239,9 +209,7 @@ async fn unfinished_restore_changes_its_snapshot_only_by_id() {
         let backup = disk.open(options()).await;
         let restore = backup.select(&selector, only(path), |_| ()).await.unwrap();
         let root = disk.path(target);
-        let checked = backup
-            .check_unfinished(&restore, &selector, Place::Directory(&root))
-            .await;
+        let checked = backup.check_unfinished(&restore, &selector, Place::Directory(&root)).await;
         let unfinished = checked.map_err(|error| error.to_string())?;
         unfinished.start();
         if is_interrupted {
@@ -259,10 +227,7 @@ async fn unfinished_restore_changes_its_snapshot_only_by_id() {
 
     for selector in [Selector::Newest, Selector::Time(2 * DAY_S)] {
         let error = run(selector, "", "files/../files/", false).await.unwrap_err();
-        assert!(
-            [first, second].iter().all(|id| error.contains(&format!("--at {id}"))),
-            "{error}"
-        );
+        assert!([first, second].iter().all(|id| error.contains(&format!("--at {id}"))), "{error}");
     }
     // Other scopes are independent, and a run that has found nothing to restore is not unfinished.
     assert_eq!(run(Selector::Newest, "later", "files", false).await, Ok(true));
@@ -271,10 +236,7 @@ async fn unfinished_restore_changes_its_snapshot_only_by_id() {
     let error = run(Selector::Newest, "", "files", false).await.unwrap_err();
     assert!(error.contains(&format!("{first}, which was pruned")), "{error}");
 
-    assert_eq!(
-        run(Selector::Id(second.to_string()), "", "files", false).await,
-        Ok(true)
-    );
+    assert_eq!(run(Selector::Id(second.to_string()), "", "files", false).await, Ok(true));
     disk.create(&source, 3).await;
     assert_eq!(run(Selector::Newest, "", "files", false).await, Ok(true));
     assert_eq!(disk.path("state").read_dir().unwrap().count(), 0);

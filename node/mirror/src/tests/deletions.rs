@@ -93,20 +93,12 @@ async fn copies_that_the_source_has_lost_are_removed() {
     let no_hold = "<LegalHold><Status>OFF</Status></LegalHold>";
     source.set("kept", "legal-hold", no_hold).await;
     let without_ledger = mirror(&source.profile, &destination.profile, deleting()).await;
-    assert_eq!(
-        (losses(&without_ledger), without_ledger.counts.deleted),
-        (vec!["conflicts"], 0)
-    );
+    assert_eq!((losses(&without_ledger), without_ledger.counts.deleted), (vec!["conflicts"], 0));
 
     assert_eq!(complete(&source, &destination, deleting()).await.counts.deleted, 2);
     assert_eq!(destination.contents().await, source.contents().await);
     assert!(!destination.has_setting("cors").await);
-    assert!(
-        !destination
-            .text("notes", &[("annotation", "")])
-            .await
-            .contains("labels")
-    );
+    assert!(!destination.text("notes", &[("annotation", "")]).await.contains("labels"));
 }
 
 #[tokio::test]
@@ -116,9 +108,7 @@ async fn version_that_a_run_has_found_in_both_stores_is_a_copy() {
     source.put("a", &[], "two").await;
     assert!(mirror(&source.profile, &destination.profile, options()).await.complete);
     complete(&source, &destination, options()).await;
-    source
-        .send("DELETE", "a", &[("versionId", expired.as_str())], &[], "")
-        .await;
+    source.send("DELETE", "a", &[("versionId", expired.as_str())], &[], "").await;
     assert_eq!(complete(&source, &destination, deleting()).await.counts.deleted, 1);
 }
 

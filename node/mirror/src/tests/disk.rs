@@ -34,9 +34,7 @@ pub(super) fn all_buckets(profile: &Profile, day: u64) -> Source {
 
 pub(super) fn files(directory: &Path) -> Vec<PathBuf> {
     let paths = directory.read_dir().unwrap().map(|entry| entry.unwrap().path());
-    paths
-        .flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] })
-        .collect()
+    paths.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
 impl Disk {
@@ -74,15 +72,7 @@ impl Disk {
     pub(super) async fn open(&self, mut options: Options) -> Backup {
         options.ledger_directory = Some(self.path("state"));
         let key = Key::read(&self.path("key")).unwrap();
-        Box::pin(Backup::open(
-            Env::real(),
-            &self.address(),
-            self.1.as_ref(),
-            key,
-            options,
-        ))
-        .await
-        .unwrap()
+        Box::pin(Backup::open(Env::real(), &self.address(), self.1.as_ref(), key, options)).await.unwrap()
     }
 
     pub(super) async fn try_create(&self, source: &Profile, day: u64) -> (Option<Summary>, Report) {
@@ -98,18 +88,12 @@ impl Disk {
 
     /// Starts a backup, and kills or interrupts it at this request for an object.
     pub(super) async fn abandon(&self, source: &Store, day: u64, request: u32, is_kill: bool) -> Option<Summary> {
-        let (backup, kill) = (
-            Arc::new(self.open(with(|options| options.concurrency = 2)).await),
-            Arc::new(Notify::new()),
-        );
+        let (backup, kill) =
+            (Arc::new(self.open(with(|options| options.concurrency = 2)).await), Arc::new(Notify::new()));
         let (count, victim, trigger) = (AtomicU32::new(0), Arc::clone(&backup), Arc::clone(&kill));
         let proxy = source.behind_proxy(move |_, uri| {
             if uri.starts_with("/photos/") && count.fetch_add(1, Ordering::Relaxed) == request {
-                if is_kill {
-                    trigger.notify_one()
-                } else {
-                    victim.interrupt()
-                }
+                if is_kill { trigger.notify_one() } else { victim.interrupt() }
             }
             Fault::None
         });
@@ -127,10 +111,7 @@ impl Disk {
 
     pub(super) async fn restore_through(&self, day: u64, scope: Scope, target: &Profile, options: Options) -> Report {
         let backup = self.open(options).await;
-        let restore = backup
-            .select(&Selector::Time(day * DAY_S), scope, |_| ())
-            .await
-            .unwrap();
+        let restore = backup.select(&Selector::Time(day * DAY_S), scope, |_| ()).await.unwrap();
         let journal = restore.journal(target);
         if restore.write_store(target, &journal).await {
             journal.close();
@@ -145,14 +126,9 @@ impl Disk {
         let mut downloaded = [0; 2];
         for (index, bytes) in downloaded.iter_mut().enumerate() {
             let backup = self.open(options()).await;
-            let restore = backup
-                .select(&Selector::Newest, Scope::default(), |_| ())
-                .await
-                .unwrap();
+            let restore = backup.select(&Selector::Newest, Scope::default(), |_| ()).await.unwrap();
             if index == 0 {
-                restore
-                    .write_store(&target.profile, &restore.journal(&target.profile))
-                    .await;
+                restore.write_store(&target.profile, &restore.journal(&target.profile)).await;
             } else {
                 std::fs::create_dir(self.path("files")).unwrap();
                 restore.write_directory(&self.path("files")).await;

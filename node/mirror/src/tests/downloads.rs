@@ -33,15 +33,10 @@ async fn packs_are_read_in_order_across_the_ranges_of_the_catalogue() {
     for is_store in [true, false] {
         reads.lock().clear();
         let backup = disk.open(with(|options| options.concurrency = 1)).await;
-        let restore = backup
-            .select(&Selector::Newest, Scope::default(), |_| ())
-            .await
-            .unwrap();
+        let restore = backup.select(&Selector::Newest, Scope::default(), |_| ()).await.unwrap();
         if is_store {
             let target = Store::start("target").await;
-            restore
-                .write_store(&target.profile, &restore.journal(&target.profile))
-                .await;
+            restore.write_store(&target.profile, &restore.journal(&target.profile)).await;
         } else {
             std::fs::create_dir(disk.path("files")).unwrap();
             restore.write_directory(&disk.path("files")).await;
@@ -61,9 +56,7 @@ async fn small_objects_do_not_cause_a_second_download_of_their_large_neighbours(
     let mut restored = 0;
     for number in 0..5 {
         for (name, size) in [("photo", 600_000), ("preview", 20_000)] {
-            source
-                .put(&format!("{number}-{name}"), &[], &number.to_string().repeat(size))
-                .await;
+            source.put(&format!("{number}-{name}"), &[], &number.to_string().repeat(size)).await;
             restored += size as u64;
         }
     }

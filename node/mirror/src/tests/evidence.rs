@@ -39,11 +39,7 @@ async fn no_request_to_the_source_can_be_denied_or_fail_unreported() {
             requests.lock().insert(request.clone());
             let (victim, status) = withheld.lock().clone();
             // A store other than Trellis gives no hints, so that the mirror sends every request.
-            if request == victim {
-                Fault::Reject(status)
-            } else {
-                Fault::Foreign
-            }
+            if request == victim { Fault::Reject(status) } else { Fault::Foreign }
         }
     };
     let profile = source.behind_proxy(fault).await;
@@ -51,12 +47,7 @@ async fn no_request_to_the_source_can_be_denied_or_fail_unreported() {
         let run = async |request: &str, status: u16| {
             *withheld.lock() = (request.to_owned(), status);
             let destination = Store::start("destination").await;
-            mirror(
-                &profile,
-                &destination.profile,
-                with(|options| options.backup = is_backup),
-            )
-            .await
+            mirror(&profile, &destination.profile, with(|options| options.backup = is_backup)).await
         };
         requests.lock().clear();
         assert!(run("", 0).await.complete);
@@ -76,25 +67,14 @@ async fn tags_and_locks_that_are_denied_for_only_one_object_are_reported() {
     let source = Store::with_bucket("source", true).await;
     source.put("a", &[], "a").await;
     source.put("b", &[("x-amz-tagging", "a=b"), LEGAL_HOLD[0]], "b").await;
-    let actions = [
-        "s3:GetObjectTagging",
-        "s3:GetObjectVersionTagging",
-        "s3:GetObjectLegalHold",
-    ];
+    let actions = ["s3:GetObjectTagging", "s3:GetObjectVersionTagging", "s3:GetObjectLegalHold"];
     let denial = json!({"Effect": "Deny", "Principal": "*", "Action": actions, "Resource": "arn:aws:s3:::photos/b"});
     source.set("", "policy", &policy(&[denial])).await;
     // A node of 0.6.0 does not report that it withholds attributes.
     let old_node =
         |_: &Method, uri: &str| Fault::Header("x-trellis-inspect", "none").only_if(uri.starts_with("/photos/"));
-    for (profile, verify) in [
-        (source.profile.clone(), false),
-        (source.behind_proxy(old_node).await, true),
-    ] {
-        let options = Options {
-            verify,
-            concurrency: 1,
-            ..options()
-        };
+    for (profile, verify) in [(source.profile.clone(), false), (source.behind_proxy(old_node).await, true)] {
+        let options = Options { verify, concurrency: 1, ..options() };
         let report = mirror(&profile, &Store::start("destination").await.profile, options).await;
         assert_eq!(losses(&report), ["tags", "locks"]);
     }
@@ -140,11 +120,7 @@ async fn version_without_its_customer_key_does_not_pass_as_verified() {
     let from = source.behind_proxy(same_listing).await;
     let to = destination.behind_proxy(same_listing).await;
     for quick in [false, true] {
-        let options = Options {
-            quick,
-            customer_keys: Vec::new(),
-            ..only_verify()
-        };
+        let options = Options { quick, customer_keys: Vec::new(), ..only_verify() };
         let report = mirror(&from, &to, options).await;
         assert_eq!(losses(&report), ["customer-keys"]);
         assert_eq!(report.counts.verified, 0);
@@ -156,10 +132,7 @@ async fn verification_without_copying_fails_for_each_change_that_a_run_would_mak
     let (source, destination) = stores(false).await;
     let assert_differs = async |difference: &str| {
         let report = rerun(&source, &destination, only_verify()).await;
-        let is_named = report
-            .failures
-            .iter()
-            .any(|failure| failure.detail.contains(difference));
+        let is_named = report.failures.iter().any(|failure| failure.detail.contains(difference));
         assert!(is_named, "{difference}: {report:#?}");
         complete(&source, &destination, with(|options| options.delete = true)).await;
         complete(&source, &destination, only_verify()).await;
@@ -174,20 +147,15 @@ async fn verification_without_copying_fails_for_each_change_that_a_run_would_mak
     let [cors, public_policy] = [SETTINGS[2].1, SETTINGS[5].1];
     let more_methods = cors.replace("<CORSRule>", "<CORSRule><AllowedMethod>PUT</AllowedMethod>");
     let other_path = public_policy.replace("/p/", "/q/");
-    for (setting, document) in [
-        ("cors", more_methods.as_str()),
-        ("cors", cors),
-        ("policy", public_policy),
-        ("policy", other_path.as_str()),
-    ] {
+    for (setting, document) in
+        [("cors", more_methods.as_str()), ("cors", cors), ("policy", public_policy), ("policy", other_path.as_str())]
+    {
         source.set("", setting, document).await;
         assert_differs("the settings").await;
     }
-    for (status, difference) in [
-        ("Enabled", "does not have versioning"),
-        ("Suspended", "is not suspended"),
-        ("Enabled", "is suspended"),
-    ] {
+    for (status, difference) in
+        [("Enabled", "does not have versioning"), ("Suspended", "is not suspended"), ("Enabled", "is suspended")]
+    {
         let document = format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
         source.set("", "versioning", &document).await;
         assert_differs(difference).await;

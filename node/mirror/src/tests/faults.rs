@@ -45,23 +45,11 @@ async fn kill_or_lost_response_at_any_write_leaves_no_duplicate_version_and_no_u
     let check = |index: usize, is_fatal: bool| async move {
         let destination = Store::start("destination").await;
         let profile = destination.behind_proxy(fail_write(index, is_fatal)).await;
-        let report = mirror(
-            &source.profile,
-            &profile,
-            with(|options| options.retries = u32::from(!is_fatal)),
-        )
-        .await;
-        assert_eq!(
-            report.complete,
-            !is_fatal || index == WRITES,
-            "write {index}: {report:#?}"
-        );
+        let report = mirror(&source.profile, &profile, with(|options| options.retries = u32::from(!is_fatal))).await;
+        assert_eq!(report.complete, !is_fatal || index == WRITES, "write {index}: {report:#?}");
         complete(source, &destination, options()).await;
         assert_eq!(destination.contents().await, *contents, "write {index}");
-        assert!(
-            !destination.text("", &[("uploads", "")]).await.contains("<Upload>"),
-            "write {index}"
-        );
+        assert!(!destination.text("", &[("uploads", "")]).await.contains("<Upload>"), "write {index}");
     };
     join_all((0..=WRITES).flat_map(|index| [check(index, true), check(index, false)])).await;
 }
@@ -128,10 +116,7 @@ async fn corrupt_content_is_never_stored_unless_that_loss_is_accepted() {
     source.put_parts("data-parts", &[], &[10]).await;
     let profile = source.behind_proxy(corrupt_content).await;
     let report = mirror(&profile, &destination.profile, options()).await;
-    assert_eq!(
-        (losses(&report), destination.contents().await.len()),
-        (vec!["integrity"], 0)
-    );
+    assert_eq!((losses(&report), destination.contents().await.len()), (vec!["integrity"], 0));
 
     let accepting = with(|options| options.accepted.extend([Loss::Integrity, Loss::Checksums]));
     let report = mirror(&profile, &Store::start("salvaged").await.profile, accepting).await;
@@ -140,12 +125,7 @@ async fn corrupt_content_is_never_stored_unless_that_loss_is_accepted() {
     complete(&source, &destination, options()).await;
     let verify = with(|options| (options.verify, options.dry_run) = (true, true));
     assert_settled(&source, &destination, verify.clone()).await;
-    let report = mirror(
-        &source.profile,
-        &destination.behind_proxy(corrupt_content).await,
-        verify,
-    )
-    .await;
+    let report = mirror(&source.profile, &destination.behind_proxy(corrupt_content).await, verify).await;
     assert_eq!((report.failure_count, report.counts.verified), (3, 0), "{report:#?}");
 }
 
@@ -183,15 +163,8 @@ async fn small_object_takes_one_read_and_one_write() {
         counter.fetch_add(usize::from(uri.contains("small-")), Ordering::Relaxed);
         Fault::None
     };
-    let profiles = (
-        source.behind_proxy(count.clone()).await,
-        destination.behind_proxy(count).await,
-    );
-    assert!(
-        mirror(&profiles.0, &profiles.1, with(|options| options.concurrency = 1))
-            .await
-            .complete
-    );
+    let profiles = (source.behind_proxy(count.clone()).await, destination.behind_proxy(count).await);
+    assert!(mirror(&profiles.0, &profiles.1, with(|options| options.concurrency = 1)).await.complete);
     // The first object also checks the permission to read tags, and is read back.
     assert_eq!(requests.load(Ordering::Relaxed), 2 * 20 + 2);
 }
@@ -218,10 +191,7 @@ impl Clock for SleepClock {
 #[tokio::test]
 async fn rate_limit_spreads_bytes_over_time_and_allows_no_burst_after_a_pause() {
     let clock: Arc<dyn Clock> = Arc::new(SleepClock::default());
-    let env = Env {
-        clock: Arc::clone(&clock),
-        ..Env::real()
-    };
+    let env = Env { clock: Arc::clone(&clock), ..Env::real() };
     let session = Session::new(env, with(|options| options.bytes_per_s = Some(1000)));
     clock.sleep(Duration::from_secs(100)).await;
     for _ in 0..20 {

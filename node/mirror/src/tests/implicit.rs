@@ -33,10 +33,7 @@ async fn implicit_settings_are_applied_once_and_cors_only_if_every_origin_was_al
             assert_eq!(report.counts.settings, changes);
         }
         for setting in IMPLICIT {
-            assert_eq!(
-                destination.has_setting(setting).await,
-                setting != "cors" || origin == "*"
-            );
+            assert_eq!(destination.has_setting(setting).await, setting != "cors" || origin == "*");
         }
         let tags = destination.text("", &[("tagging", "")]).await;
         assert!(tags.contains("b c") && tags.contains("minio"), "{tags}");
@@ -65,10 +62,7 @@ async fn report_has_only_the_notes_that_apply_and_one_link() {
     assert_notes(run().await, &[LINK, "signed requests"]);
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     source.set("", "versioning", versioning).await;
-    assert_notes(
-        run().await,
-        &["version IDs", LINK, "signed requests", "s3:GetObjectVersion"],
-    );
+    assert_notes(run().await, &["version IDs", LINK, "signed requests", "s3:GetObjectVersion"]);
 }
 
 #[tokio::test]
@@ -78,13 +72,7 @@ async fn bucket_that_was_in_use_is_reported_until_it_is_protected() {
     source.put("a", &[], "a").await;
     destination.put("b", &[("x-amz-acl", "public-read")], "b").await;
     for overwrite in [false, false, true] {
-        let report = try_migrate(
-            &source,
-            &destination,
-            "*",
-            with(|options| options.overwrite = overwrite),
-        )
-        .await;
+        let report = try_migrate(&source, &destination, "*", with(|options| options.overwrite = overwrite)).await;
         assert_eq!(report.complete, overwrite);
         assert_eq!(format!("{report:?}").contains("had objects"), !overwrite);
         for setting in IMPLICIT {

@@ -30,19 +30,13 @@ const LIFECYCLE: &str = "<LifecycleConfiguration><Rule><ID>old</ID><Status>Enabl
                          <Expiration><Days>900</Days></Expiration></Rule></LifecycleConfiguration>";
 const SETTINGS: [(&str, &str); 6] = [
     ("lifecycle", LIFECYCLE),
-    (
-        "tagging",
-        "<Tagging><TagSet><Tag><Key>a</Key><Value>b c</Value></Tag></TagSet></Tagging>",
-    ),
+    ("tagging", "<Tagging><TagSet><Tag><Key>a</Key><Value>b c</Value></Tag></TagSet></Tagging>"),
     (
         "cors",
         "<CORSConfiguration><CORSRule><AllowedMethod>GET</AllowedMethod><AllowedOrigin>*</AllowedOrigin></CORSRule>\
          </CORSConfiguration>",
     ),
-    (
-        "website",
-        "<WebsiteConfiguration><IndexDocument><Suffix>i.html</Suffix></IndexDocument></WebsiteConfiguration>",
-    ),
+    ("website", "<WebsiteConfiguration><IndexDocument><Suffix>i.html</Suffix></IndexDocument></WebsiteConfiguration>"),
     (
         "object-lock",
         "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
@@ -53,18 +47,13 @@ const SETTINGS: [(&str, &str); 6] = [
         r#"{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::photos/p/*"}]}"#,
     ),
 ];
-const KMS: [(&str, &str); 2] = [
-    ("x-amz-server-side-encryption", "aws:kms"),
-    ("x-amz-server-side-encryption-aws-kms-key-id", "office"),
-];
+const KMS: [(&str, &str); 2] =
+    [("x-amz-server-side-encryption", "aws:kms"), ("x-amz-server-side-encryption-aws-kms-key-id", "office")];
 const LEGAL_HOLD: [(&str, &str); 1] = [("x-amz-object-lock-legal-hold", "ON")];
 
 /// A source with a bucket, and an empty destination.
 async fn stores(is_versioned: bool) -> (Store, Store) {
-    (
-        Store::with_bucket("source", is_versioned).await,
-        Store::start("destination").await,
-    )
+    (Store::with_bucket("source", is_versioned).await, Store::start("destination").await)
 }
 
 /// Checks that a further run is complete and sends no write.
@@ -79,19 +68,8 @@ async fn everything_is_preserved_and_a_second_run_writes_nothing() {
     let (source, destination) = stores(true).await;
     source.memory.rotate("office");
     destination.memory.rotate("office");
-    for key in [
-        "x/./y",
-        "x/../y",
-        "//a",
-        "dir/",
-        "a b+c%20?#&",
-        "\u{1}\r\n",
-        "\u{e9}",
-        "e\u{301}",
-        "p/x",
-        "p/x/y",
-        " ",
-    ] {
+    for key in ["x/./y", "x/../y", "//a", "dir/", "a b+c%20?#&", "\u{1}\r\n", "\u{e9}", "e\u{301}", "p/x", "p/x/y", " "]
+    {
         source.put(key, &[], if key == "dir/" { "" } else { key }).await;
     }
     let headers = [
@@ -114,32 +92,22 @@ async fn everything_is_preserved_and_a_second_run_writes_nothing() {
     }
     let annotation = [("annotation", ""), ("annotationName", "labels")];
     source.send("PUT", "p/x", &annotation, &[], "cat").await;
-    source
-        .put("managed", &[("x-amz-server-side-encryption", "AES256")], "secret")
-        .await;
+    source.put("managed", &[("x-amz-server-side-encryption", "AES256")], "secret").await;
     for body in ["one", "two"] {
         source.put("sse-kms", &KMS, body).await;
         source.put_with_customer_key("sse-c", body).await;
     }
     source.put_parts("parts", &[], &[5 * MIB + 1, 3]).await;
-    source
-        .put_parts("composite", &[("x-amz-checksum-algorithm", "CRC32")], &[2 * MIB])
-        .await;
+    source.put_parts("composite", &[("x-amz-checksum-algorithm", "CRC32")], &[2 * MIB]).await;
     source.put_parts("sse-kms-parts", &KMS, &[9]).await;
-    source
-        .insert("conflict", &[Some("YQ=="), Some("Yg=="), None], false)
-        .await;
+    source.insert("conflict", &[Some("YQ=="), Some("Yg=="), None], false).await;
     source.insert("empty", &[Some("")], false).await;
     for (subresource, document) in SETTINGS {
         source.set("", subresource, document).await;
     }
 
-    let preview = complete(&source, &destination, with(|options| options.dry_run = true))
-        .await
-        .counts;
-    let counts = complete(&source, &destination, with(|options| options.verify = true))
-        .await
-        .counts;
+    let preview = complete(&source, &destination, with(|options| options.dry_run = true)).await.counts;
+    let counts = complete(&source, &destination, with(|options| options.verify = true)).await.counts;
     assert_eq!(preview, Counts { verified: 0, ..counts });
     assert_eq!((counts.versions, counts.delete_markers, counts.verified), (22, 3, 22));
     assert_eq!(destination.contents().await, source.contents().await);
@@ -154,37 +122,27 @@ async fn everything_is_preserved_and_a_second_run_writes_nothing() {
 #[tokio::test]
 async fn changes_without_a_new_version_are_copied_and_locks_are_never_weakened() {
     let (source, destination) = stores(true).await;
-    source
-        .put("a", &[("x-amz-tagging", "a=b"), ("x-amz-acl", "public-read")], "a")
-        .await;
+    source.put("a", &[("x-amz-tagging", "a=b"), ("x-amz-acl", "public-read")], "a").await;
     source.put("b", &LEGAL_HOLD, "b").await;
     source.insert("item", &[Some("YQ=="), Some("Yg==")], false).await;
     complete(&source, &destination, options()).await;
 
     source.send("DELETE", "a", &[("tagging", "")], &[], "").await;
-    source
-        .send("PUT", "a", &[("acl", "")], &[("x-amz-acl", "private")], "")
-        .await;
+    source.send("PUT", "a", &[("acl", "")], &[("x-amz-acl", "private")], "").await;
     let retention =
         "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2999-01-01T00:00:00Z</RetainUntilDate></Retention>";
     source.set("a", "retention", retention).await;
     source.insert("item", &[Some("Yw==")], true).await;
-    let quick = complete(&source, &destination, with(|options| options.quick = true))
-        .await
-        .counts;
+    let quick = complete(&source, &destination, with(|options| options.quick = true)).await.counts;
     assert_eq!((quick.updated, quick.items), (0, 1));
     let counts = complete(&source, &destination, options()).await.counts;
     assert_eq!((counts.updated, counts.unchanged, counts.versions), (1, 1, 0));
     let contents = source.contents().await;
     assert_eq!(destination.contents().await, contents);
 
-    source
-        .set("b", "legal-hold", "<LegalHold><Status>OFF</Status></LegalHold>")
-        .await;
+    source.set("b", "legal-hold", "<LegalHold><Status>OFF</Status></LegalHold>").await;
     let bypass = [("x-amz-bypass-governance-retention", "true")];
-    source
-        .send("PUT", "a", &[("retention", "")], &bypass, "<Retention/>")
-        .await;
+    source.send("PUT", "a", &[("retention", "")], &bypass, "<Retention/>").await;
     assert_settled(&source, &destination, options()).await;
     assert_eq!(destination.contents().await, contents);
 }
@@ -211,9 +169,7 @@ async fn nothing_is_deleted_or_overwritten_unless_requested() {
         source.insert("kept", &[Some("YQ==")], false).await;
         source.insert("removed", &[Some("YQ==")], false).await;
         complete(&source, &destination, options()).await;
-        source
-            .send("DELETE", "removed", &[("versionId", id.as_str())], &[], "")
-            .await;
+        source.send("DELETE", "removed", &[("versionId", id.as_str())], &[], "").await;
         source.insert("removed", &[None], true).await;
         destination.put("shared", &[], "new").await;
         let contents = destination.contents().await;
@@ -221,10 +177,7 @@ async fn nothing_is_deleted_or_overwritten_unless_requested() {
         let report = mirror(&source.profile, &destination.profile, options()).await;
         assert_eq!(losses(&report), ["conflicts"]);
         let forcing = with(|options| (options.delete, options.overwrite) = (true, true));
-        let dry_run = Options {
-            dry_run: true,
-            ..forcing.clone()
-        };
+        let dry_run = Options { dry_run: true, ..forcing.clone() };
         let preview = complete(&source, &destination, dry_run).await;
         assert_eq!(destination.contents().await, contents);
 
@@ -243,35 +196,24 @@ async fn locked_version_that_cannot_be_deleted_is_superseded() {
     for copied in [1, 0] {
         let forcing = with(|options| (options.delete, options.overwrite) = (true, true));
         let report = complete(&source, &destination, forcing).await;
-        assert_eq!(
-            (report.counts.versions, destination.text("a", &[]).await.as_str()),
-            (copied, "old")
-        );
+        assert_eq!((report.counts.versions, destination.text("a", &[]).await.as_str()), (copied, "old"));
     }
 }
 
 #[tokio::test]
 async fn empty_unreadable_or_identical_source_is_refused() {
-    let (source, destination) = (
-        Store::start("source").await,
-        Store::with_bucket("destination", false).await,
-    );
+    let (source, destination) = (Store::start("source").await, Store::with_bucket("destination", false).await);
     destination.put("a", &[], "a").await;
     let contents = destination.contents().await;
     let assert_refused = async |source: &Profile, cause: &str| {
         let report = mirror(source, &destination.profile, with(|options| options.delete = true)).await;
-        assert!(
-            report.failures.iter().any(|failure| failure.detail.contains(cause)),
-            "{report:#?}"
-        );
+        assert!(report.failures.iter().any(|failure| failure.detail.contains(cause)), "{report:#?}");
         assert_eq!(destination.contents().await, contents);
     };
     assert_refused(&source.profile, "has no buckets").await;
     source.send("PUT", "", &[], &[], "").await;
     assert_refused(&source.profile, "bucket is empty").await;
-    let unreadable = source
-        .behind_proxy(|_, uri| Fault::Reject(403).only_if(uri.contains("max-keys")))
-        .await;
+    let unreadable = source.behind_proxy(|_, uri| Fault::Reject(403).only_if(uri.contains("max-keys"))).await;
     assert_refused(&unreadable, "403").await;
     assert_refused(&destination.profile, "are the same").await;
     assert_refused(&destination.behind_proxy(|_, _| Fault::None).await, "are the same").await;
@@ -296,47 +238,28 @@ async fn object_is_not_copied_without_its_encryption_until_that_loss_is_accepted
     assert_eq!(losses(&report), ["encryption", "customer-keys", "k2v"]);
     assert_eq!((report.counts.settings, destination.contents().await.len()), (0, 0));
 
-    options
-        .accepted
-        .extend([Loss::Encryption, Loss::CustomerKeys, Loss::K2v]);
+    options.accepted.extend([Loss::Encryption, Loss::CustomerKeys, Loss::K2v]);
     for copied in [2, 0] {
         let report = complete(&source, &destination, options.clone()).await;
-        assert_eq!(
-            (report.counts.versions, report.losses.len()),
-            (copied, 4),
-            "{report:#?}"
-        );
+        assert_eq!((report.counts.versions, report.losses.len()), (copied, 4), "{report:#?}");
     }
     assert!(destination.contents().await[0].contains("AES256"));
 }
 
 #[tokio::test]
 async fn destination_without_versions_gets_the_current_objects_and_every_run_reports_the_loss() {
-    let (source, destination) = (
-        Store::with_bucket("source", true).await,
-        Store::with_bucket("destination", false).await,
-    );
+    let (source, destination) =
+        (Store::with_bucket("source", true).await, Store::with_bucket("destination", false).await);
     source.put("a", &[], "one").await;
     source.put("a", &LEGAL_HOLD, "two").await;
     source.put("b", &[], "one").await;
     source.send("DELETE", "b", &[], &[], "").await;
-    let profile = destination
-        .behind_proxy(|_, uri| Fault::Reject(501).only_if(uri.contains("versions")))
-        .await;
+    let profile = destination.behind_proxy(|_, uri| Fault::Reject(501).only_if(uri.contains("versions"))).await;
     for copied in [1, 0] {
         let report = mirror(&source.profile, &profile, options()).await;
-        assert_eq!(
-            (losses(&report), report.counts.versions),
-            (vec!["versions", "locks"], copied)
-        );
+        assert_eq!((losses(&report), report.counts.versions), (vec!["versions", "locks"], copied));
     }
-    assert_eq!(
-        (
-            destination.contents().await.len(),
-            destination.text("a", &[]).await.as_str()
-        ),
-        (1, "two")
-    );
+    assert_eq!((destination.contents().await.len(), destination.text("a", &[]).await.as_str()), (1, "two"));
 }
 
 #[tokio::test]

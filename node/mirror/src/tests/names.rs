@@ -33,18 +33,13 @@ fn source_fault(is_garage: bool, listing: &'static str) -> impl Fn(&Method, &str
 
 #[tokio::test]
 async fn bucket_that_only_the_destination_lists_is_named_and_is_a_loss_if_garage_may_hide_it() {
-    for (is_garage, is_empty, is_backup, is_loss) in [
-        (true, true, false, true),
-        (true, false, false, false),
-        (true, true, true, false),
-        (false, true, false, false),
-    ] {
+    for (is_garage, is_empty, is_backup, is_loss) in
+        [(true, true, false, true), (true, false, false, false), (true, true, true, false), (false, true, false, false)]
+    {
         let (source, destination) = stores(false).await;
         source.add_bucket("thesis", false).await;
         destination.add_bucket("thesis", is_empty).await;
-        let hiding = source
-            .behind_proxy(source_fault(is_garage, listing!("photos" "001")))
-            .await;
+        let hiding = source.behind_proxy(source_fault(is_garage, listing!("photos" "001"))).await;
         let options = || with(|options| options.backup = is_backup);
         let report = mirror(&hiding, &destination.profile, options()).await;
         assert_eq!(losses(&report), is_loss.then_some("buckets").as_slice());

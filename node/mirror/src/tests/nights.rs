@@ -51,12 +51,7 @@ struct Destination {
 
 impl Destination {
     async fn new() -> Destination {
-        Destination {
-            disk: Disk::new().await,
-            uploaded: 0,
-            hidden: BTreeMap::new(),
-            found: BTreeSet::new(),
-        }
+        Destination { disk: Disk::new().await, uploaded: 0, hidden: BTreeMap::new(), found: BTreeSet::new() }
     }
 
     /// Corrupts the pack that has the start of the video.
@@ -85,15 +80,9 @@ impl Destination {
         let data = lasting + kept * DUMP_BYTES;
         assert!(packs * 10 <= data * 12, "night {night}: {packs} bytes in packs");
         // Each move rewrites the catalogue.
-        assert!(
-            metadata * 100 <= data * 3,
-            "night {night}: {metadata} bytes of metadata"
-        );
+        assert!(metadata * 100 <= data * 3, "night {night}: {metadata} bytes of metadata");
         let uploaded = self.uploaded;
-        assert!(
-            uploaded * 10 <= (lasting + night * DUMP_BYTES) * 12,
-            "night {night}: {uploaded} bytes"
-        );
+        assert!(uploaded * 10 <= (lasting + night * DUMP_BYTES) * 12, "night {night}: {uploaded} bytes");
     }
 }
 
@@ -163,17 +152,11 @@ async fn corrupt_file_is_found_within_a_cycle_and_reported_until_it_is_replaced(
             day += 1;
             assert!(day <= 1 + CYCLE, "{area}");
         }
-        assert!(
-            day == 2 || area == "backup/packs",
-            "every run reads the newest catalogue"
-        );
+        assert!(day == 2 || area == "backup/packs", "every run reads the newest catalogue");
         assert_eq!(disk.restore_all(day).await.0.contents().await, source.contents().await);
 
         let (check, summary, _) = run_night(&disk, &source, day + 1, retention).await;
-        assert!(
-            !check.is_newest_in_doubt(Damage::Old) && check.problems.len() == 1,
-            "{check:#?}"
-        );
+        assert!(!check.is_newest_in_doubt(Damage::Old) && check.problems.len() == 1, "{check:#?}");
         assert_eq!(summary.added_bytes, 0);
         std::fs::write(&path, intact).unwrap();
         assert_eq!(disk.repository().await.check(0).await.unwrap().damage(), None);
@@ -196,20 +179,10 @@ async fn backup_follows_a_check_that_cannot_read_or_cannot_mark_a_pack() {
         provider.put(&pack, &[], &"x".repeat(size as usize)).await;
 
         let backup = disk.open(options()).await;
-        assert_eq!(
-            backup
-                .check_sample(Some(size - 1), Damage::None)
-                .await
-                .unwrap()
-                .bytes_read,
-            0
-        );
+        assert_eq!(backup.check_sample(Some(size - 1), Damage::None).await.unwrap().bytes_read, 0);
         assert_eq!(backup.check_sample(None, Damage::None).await.is_ok(), can_read);
         backup.create(&all_buckets(&source.profile, 2)).await.unwrap();
         let report = backup.report();
-        assert!(
-            report.complete && report.counts.versions == u64::from(can_read),
-            "{report:#?}"
-        );
+        assert!(report.complete && report.counts.versions == u64::from(can_read), "{report:#?}");
     }
 }

@@ -30,20 +30,14 @@ async fn source_with_anna(id: &str) -> (Disk, Store, String) {
     source.put("secret", &[], "").await;
     add_key(&source, id, "anna");
     let principal = "arn:aws:iam:::user/anna";
-    let text = policy(&[
-        statement("Allow", principal, "*"),
-        statement("Deny", principal, "secret"),
-    ]);
+    let text = policy(&[statement("Allow", principal, "*"), statement("Deny", principal, "secret")]);
     source.set("", "policy", &text).await;
     (disk, source, text)
 }
 
 /// The statuses with which the key `guest` reads an ordinary object and the secret one.
 async fn guest_statuses(store: &Store) -> [u16; 2] {
-    [
-        store.foreign_statuses("00").await[1],
-        store.foreign_statuses("secret").await[1],
-    ]
+    [store.foreign_statuses("00").await[1], store.foreign_statuses("secret").await[1]]
 }
 
 /// A proxy through which the store reports no IDs.
@@ -123,19 +117,13 @@ async fn snapshot_without_ids_does_not_change_what_a_current_name_refers_to() {
         let report = disk.restore_through(1, with_settings(), &profile, overwriting).await;
         assert!(report.complete, "{report:#?}");
         let restored = source.text("", &[("policy", "")]).await;
-        assert!(
-            restored == text || restored.matches("user/old").count() == 2,
-            "{restored}"
-        );
+        assert!(restored == text || restored.matches("user/old").count() == 2, "{restored}");
         assert_eq!(guest_statuses(&source).await, [403, 403]);
 
         let target = Store::start("target").await;
         add_key(&target, "guest", "anna");
         let report = disk.restore(1, Scope::default(), &target, options()).await;
-        assert!(
-            has_note(&report, r#"which keys the principals {"anna"}"#),
-            "{report:#?}"
-        );
+        assert!(has_note(&report, r#"which keys the principals {"anna"}"#), "{report:#?}");
         assert_eq!(guest_statuses(&target).await, [200, 403]);
     }
 }
@@ -153,10 +141,7 @@ async fn owner_restores_again_after_importing_the_only_key_that_the_policy_admit
     let (target, report) = disk.restore_all(1).await;
     assert!(has_note(&report, "has no grant or exemption for it"), "{report:#?}");
     let report = disk.restore(1, with_settings(), &target, options()).await;
-    assert!(
-        report.failures[0].detail.contains("a key that the policy admits"),
-        "{report:#?}"
-    );
+    assert!(report.failures[0].detail.contains("a key that the policy admits"), "{report:#?}");
 
     add_key(&target, "old", "anna");
     add_key(&target, "source", "backup");

@@ -73,10 +73,7 @@ async fn assert_private(destination: &Store, report: &Report, case: &str) {
         assert_eq!(destination.foreign_statuses(path).await, PRIVATE, "{case}: {report:#?}");
     }
     let mut findings = report.losses.iter().flat_map(|loss| &loss.examples);
-    assert!(
-        findings.any(|finding| finding.detail.contains("are omitted")),
-        "{case}: {report:#?}"
-    );
+    assert!(findings.any(|finding| finding.detail.contains("are omitted")), "{case}: {report:#?}");
 }
 
 #[tokio::test]
@@ -117,10 +114,7 @@ async fn block_that_cannot_be_read_is_assumed_to_override_everything() {
     let denied = source.behind_proxy(|_, uri| Fault::Reject(403).only_if(uri.contains(BLOCK)));
     let denied = denied.await;
     let backup = Store::start("backup").await;
-    let as_backup = Options {
-        backup: true,
-        ..without_block()
-    };
+    let as_backup = Options { backup: true, ..without_block() };
     assert!(mirror(&denied, &backup.profile, as_backup).await.complete);
     let disk = Disk::new().await;
     let repository = disk.open(without_block()).await;
@@ -203,9 +197,7 @@ async fn public_acls_wait_for_the_denials_of_the_policy() {
     complete(&source, &destination, options()).await;
     assert_eq!(destination.foreign_statuses("secret").await, PRIVATE);
     // A new statement does not close the objects that are already public.
-    source
-        .set("", "policy", &policy(&[denial, statement("Deny", "other")]))
-        .await;
+    source.set("", "policy", &policy(&[denial, statement("Deny", "other")])).await;
     assert_eq!(losses(&rerun(&source, &destination, options()).await), ["acls"]);
     assert_eq!(destination.foreign_statuses("a").await, [200, 200]);
 }

@@ -19,18 +19,10 @@ async fn keys_that_only_list_objects_shows_are_copied() {
         source.put("a", &[], "one").await;
         source.put("a", &[], "two").await;
         let omit = |_: &Method, uri: &str| {
-            if is_version_listing(uri) {
-                Fault::EmptyListing
-            } else {
-                Fault::Foreign
-            }
+            if is_version_listing(uri) { Fault::EmptyListing } else { Fault::Foreign }
         };
-        let report = mirror(
-            &source.behind_proxy(omit).await,
-            &destination.profile,
-            with(|options| options.verify = true),
-        )
-        .await;
+        let report =
+            mirror(&source.behind_proxy(omit).await, &destination.profile, with(|options| options.verify = true)).await;
         assert_eq!(losses(&report), expected);
         assert_eq!(destination.contents().await, source.contents().await);
     }
@@ -40,28 +32,18 @@ async fn keys_that_only_list_objects_shows_are_copied() {
 async fn verification_fails_if_a_listed_object_was_not_copied() {
     let (source, destination) = stores(true).await;
     source.put("a", &[], "a").await;
-    let profile = source
-        .behind_proxy(|_, uri| Fault::EmptyListing.only_if(is_version_listing(uri)))
-        .await;
+    let profile = source.behind_proxy(|_, uri| Fault::EmptyListing.only_if(is_version_listing(uri))).await;
     let report = mirror(&profile, &destination.profile, with(|options| options.verify = true)).await;
-    assert!(
-        report.failures[0].detail.contains("but not in the destination"),
-        "{report:#?}"
-    );
+    assert!(report.failures[0].detail.contains("but not in the destination"), "{report:#?}");
 }
 
 #[tokio::test]
 async fn only_known_errors_mean_that_a_setting_is_unsupported() {
     let (source, destination) = stores(false).await;
     for (code, failures) in [("ExpiredToken", 1), ("Unheard", 1), ("NotImplemented", 0)] {
-        let profile = source
-            .behind_proxy(move |_, uri| Fault::BadRequest(code, "").only_if(uri.ends_with("?policy")))
-            .await;
-        assert_eq!(
-            mirror(&profile, &destination.profile, options()).await.failure_count,
-            failures,
-            "{code}"
-        );
+        let profile =
+            source.behind_proxy(move |_, uri| Fault::BadRequest(code, "").only_if(uri.ends_with("?policy"))).await;
+        assert_eq!(mirror(&profile, &destination.profile, options()).await.failure_count, failures, "{code}");
     }
 }
 
@@ -69,9 +51,7 @@ async fn only_known_errors_mean_that_a_setting_is_unsupported() {
 async fn tags_without_a_count_and_decompressed_objects_are_preserved() {
     for fault in [Fault::Foreign, Fault::Decompress("gzip")] {
         let (source, destination) = stores(false).await;
-        source
-            .put("a", &[("x-amz-tagging", "a=b"), ("content-encoding", "gzip")], "a")
-            .await;
+        source.put("a", &[("x-amz-tagging", "a=b"), ("content-encoding", "gzip")], "a").await;
         let profile = source.behind_proxy(move |_, _| fault).await;
         for _ in 0..2 {
             let report = mirror(&profile, &destination.profile, destination.with_ledger(options())).await;
@@ -112,12 +92,7 @@ async fn rejected_part_sizes_are_changed_only_if_that_loss_is_accepted() {
             Fault::BadRequest("InvalidPart", "All non-trailing parts must have the same length.")
                 .only_if(is_completion && is_first.swap(false, Ordering::Relaxed))
         };
-        let report = mirror(
-            &source.profile,
-            &destination.behind_proxy(reject).await,
-            options.clone(),
-        )
-        .await;
+        let report = mirror(&source.profile, &destination.behind_proxy(reject).await, options.clone()).await;
         assert_eq!((losses(&report), report.counts.versions), (expected, copied));
         options.accepted.insert(Loss::Parts);
     }

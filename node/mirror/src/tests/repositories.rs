@@ -84,15 +84,8 @@ async fn advice_for_a_full_destination_keeps_all_snapshots_and_states_if_it_is_t
         source.put("mistake", &[], &"m".repeat(8 * MIB + 1)).await;
         let (_, report) = disk.try_create(&source.profile, 2).await;
         let detail = &report.failures[0].detail;
-        assert!(
-            detail.contains("`trellis backup prune`") && !detail.contains("version"),
-            "{detail}"
-        );
-        assert_eq!(
-            has_note(&report, "The destination is too small"),
-            is_too_small,
-            "{report:#?}"
-        );
+        assert!(detail.contains("`trellis backup prune`") && !detail.contains("version"), "{detail}");
+        assert_eq!(has_note(&report, "The destination is too small"), is_too_small, "{report:#?}");
 
         let report = repository.prune(None, false).await.unwrap();
         assert_eq!(report.kept, snapshots);
@@ -107,12 +100,9 @@ async fn advice_for_a_full_destination_keeps_all_snapshots_and_states_if_it_is_t
 async fn only_the_response_to_get_bucket_versioning_causes_a_warning() {
     let provider = Store::with_bucket("provider", true).await;
     // The responses to writes have version IDs in all cases.
-    for (fault, is_versioned) in [
-        (Fault::None, true),
-        (Fault::Reject(200), false),
-        (Fault::Reject(403), false),
-        (Fault::Reject(501), false),
-    ] {
+    for (fault, is_versioned) in
+        [(Fault::None, true), (Fault::Reject(200), false), (Fault::Reject(403), false), (Fault::Reject(501), false)]
+    {
         let proxy = provider.behind_proxy(move |_, uri| fault.only_if(uri.contains("?versioning")));
         let disk = Disk::at(Some(proxy.await)).await;
         let report = disk.repository().await.prune(NEWEST, true).await.unwrap();
@@ -152,9 +142,7 @@ async fn restored_store_is_not_copied_again() {
     let packs = files(&disk.path("backup/packs")).len();
     let restored = Store::start("source").await;
     // This shifts the version IDs that the store assigns.
-    restored
-        .send("PUT", "", &[], &[("x-amz-bucket-object-lock-enabled", "true")], "")
-        .await;
+    restored.send("PUT", "", &[], &[("x-amz-bucket-object-lock-enabled", "true")], "").await;
     restored.put("empty", &[], "").await;
     assert!(disk.restore(1, Default::default(), &restored, options()).await.complete);
     disk.create(&restored, 2).await;
@@ -187,10 +175,7 @@ async fn interrupted_backup_continues_within_the_versions_of_a_key() {
     }
     assert_eq!(disk.abandon(&source, 1, 30, false).await, None);
     let counts = disk.create(&source, 1).await.1.counts;
-    assert!(
-        counts.unchanged >= 20 && counts.unchanged + counts.versions == 40,
-        "{counts:?}"
-    );
+    assert!(counts.unchanged >= 20 && counts.unchanged + counts.versions == 40, "{counts:?}");
     assert_eq!(disk.restore_all(1).await.0.contents().await, source.contents().await);
 }
 
@@ -199,12 +184,7 @@ async fn only_the_files_of_a_repository_are_left_out_of_a_backup_of_all_buckets(
     let (disk, source) = fill(false, 1).await;
     let (_, neighbour) = fill(false, 1).await;
     Disk::at(Some(source.profile.clone())).await.create(&neighbour, 1).await;
-    let others = [
-        "00",
-        "backup/notes",
-        "backup/packs/a/b",
-        "other/packs/00000001-00000000-0/1",
-    ];
+    let others = ["00", "backup/notes", "backup/packs/a/b", "other/packs/00000001-00000000-0/1"];
     for key in others {
         source.put(key, &[], "").await;
     }
@@ -216,10 +196,7 @@ async fn only_the_files_of_a_repository_are_left_out_of_a_backup_of_all_buckets(
     one_bucket.bucket = Some("photos".to_owned());
     let other_disk = Disk::new().await;
     let summary = other_disk.open(options()).await.create(&one_bucket).await.unwrap();
-    assert_eq!(
-        (summary.objects, summary.failures),
-        (source.objects().await.len() as u64, 0)
-    );
+    assert_eq!((summary.objects, summary.failures), (source.objects().await.len() as u64, 0));
 }
 
 #[tokio::test]
@@ -227,17 +204,15 @@ async fn errors_in_transit_are_retried_and_an_undeletable_file_stops_no_other_de
     let (_, source) = fill(false, 1).await;
     let provider = Store::with_bucket("provider", true).await;
     let uploads = AtomicU32::new(0);
-    let proxy = provider.behind_proxy(
-        move |method, uri| match (method.as_str(), uri.contains("/packs/00000001")) {
-            ("PUT", true) => match uploads.fetch_add(1, Ordering::Relaxed) {
-                0 => Fault::Reject(522),
-                1 => Fault::BadRequest("BadDigest", "The Content-MD5 did not match."),
-                _ => Fault::None,
-            },
-            ("DELETE", true) => Fault::Reject(403),
+    let proxy = provider.behind_proxy(move |method, uri| match (method.as_str(), uri.contains("/packs/00000001")) {
+        ("PUT", true) => match uploads.fetch_add(1, Ordering::Relaxed) {
+            0 => Fault::Reject(522),
+            1 => Fault::BadRequest("BadDigest", "The Content-MD5 did not match."),
             _ => Fault::None,
         },
-    );
+        ("DELETE", true) => Fault::Reject(403),
+        _ => Fault::None,
+    });
     let disk = Disk::at(Some(proxy.await)).await;
     let backup = disk.open(with(|options| options.retries = 2)).await;
     assert!(backup.create(&all_buckets(&source.profile, 1)).await.is_some());

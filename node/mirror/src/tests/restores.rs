@@ -16,10 +16,7 @@ use crate::{Profile, Report};
 const KEYS: [&str; 6] = ["a", "b", "c", "secret/a", "secret/b", "secret/c"];
 
 pub(super) fn with_settings() -> Scope {
-    Scope {
-        with_settings: true,
-        ..Scope::default()
-    }
+    Scope { with_settings: true, ..Scope::default() }
 }
 
 pub(super) fn policy(statements: &[Value]) -> String {
@@ -50,10 +47,7 @@ impl Outage {
             let cost = i32::from(is_write(method, uri));
             Fault::Reject(503).only_if(remaining.fetch_sub(cost, Ordering::Relaxed) - cost < 0)
         });
-        Outage {
-            profile: proxy.await,
-            remaining_writes,
-        }
+        Outage { profile: proxy.await, remaining_writes }
     }
 
     /// Runs a restore, and returns its report unless the outage has ended it.
@@ -70,11 +64,7 @@ async fn exposure(store: &Store) -> BTreeSet<(&'static str, usize)> {
     let mut readable = BTreeSet::new();
     for key in KEYS {
         let statuses = store.foreign_statuses(key).await.into_iter().enumerate();
-        readable.extend(
-            statuses
-                .filter(|(_, status)| *status == 200)
-                .map(|(reader, _)| (key, reader)),
-        );
+        readable.extend(statuses.filter(|(_, status)| *status == 200).map(|(reader, _)| (key, reader)));
     }
     readable
 }
@@ -111,10 +101,7 @@ async fn change_access(store: &Store, random: &mut fastrand::Rng) {
 async fn check_recovery(seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let is_versioned = seed.is_multiple_of(3);
-    let scope = Scope {
-        with_settings: seed % 4 != 3,
-        ..Scope::default()
-    };
+    let scope = Scope { with_settings: seed % 4 != 3, ..Scope::default() };
     let source = Store::with_bucket("source", is_versioned).await;
     let provider = Store::with_bucket("provider", false).await;
     let free_files = Arc::new(AtomicI32::new(i32::MAX));
@@ -125,12 +112,7 @@ async fn check_recovery(seed: u64) {
     });
     let disk = Disk::at(Some(proxy.await)).await;
     let repository = disk.repository().await;
-    let prune = async || {
-        repository
-            .prune(Some(Retention { daily: 3, monthly: 0 }), false)
-            .await
-            .unwrap()
-    };
+    let prune = async || repository.prune(Some(Retention { daily: 3, monthly: 0 }), false).await.unwrap();
     let outage = Outage::before(&source).await;
     for day in 1..5 {
         for _ in 0..10 {
@@ -155,26 +137,15 @@ async fn check_recovery(seed: u64) {
             );
             assert_eq!(data_files().await, before + 1, "seed {seed}");
             assert!(prune().await.problems.is_empty());
-            assert!(
-                data_files().await <= before,
-                "seed {seed}: the failed run keeps its files"
-            );
+            assert!(data_files().await <= before, "seed {seed}: the failed run keeps its files");
             free_files.store(i32::MAX, Ordering::Relaxed);
         }
         disk.create(&source, day).await;
         assert_eq!(prune().await.problems, Vec::<String>::new(), "seed {seed}");
         if random.bool() {
-            let (pack, _) = provider
-                .objects()
-                .await
-                .into_iter()
-                .rfind(|(key, _)| key.contains("/packs/"))
-                .unwrap();
+            let (pack, _) = provider.objects().await.into_iter().rfind(|(key, _)| key.contains("/packs/")).unwrap();
             provider.send("DELETE", &pack, &[], &[], "").await;
-            assert!(
-                prune().await.problems.iter().any(|problem| problem.contains(&pack)),
-                "seed {seed}"
-            );
+            assert!(prune().await.problems.iter().any(|problem| problem.contains(&pack)), "seed {seed}");
             disk.create(&source, day).await;
             assert_eq!(prune().await.problems, Vec::<String>::new(), "seed {seed}");
         }
@@ -259,11 +230,7 @@ async fn restore_that_is_interrupted_at_any_write_finishes_and_never_publishes_a
         assert_eq!(target.text("a", &annotation("labels")).await, "cat", "{writes} writes");
         for setting in ["versioning", "website", "policy"] {
             let query = [(setting, "")];
-            assert_eq!(
-                target.text("", &query).await,
-                source.text("", &query).await,
-                "{writes} writes"
-            );
+            assert_eq!(target.text("", &query).await, source.text("", &query).await, "{writes} writes");
         }
         if first.is_some() {
             break;
@@ -377,10 +344,7 @@ async fn key_that_no_longer_exists_costs_only_its_own_grants() {
     source.set("", "policy", &policy(&[secrecy()])).await;
     disk.create(&source, 1).await;
     let (target, report) = disk.restore_all(1).await;
-    assert!(
-        report.complete && has_note(&report, r#""source" does not exist"#),
-        "{report:#?}"
-    );
+    assert!(report.complete && has_note(&report, r#""source" does not exist"#), "{report:#?}");
     assert_eq!(exposure(&target).await, exposure(&source).await);
 }
 
@@ -391,10 +355,7 @@ async fn version_that_a_client_has_made_current_again_stays_current() {
     disk.create(&source, 1).await;
     let id = marker.header("x-amz-version-id").unwrap();
     source.send("DELETE", "00", &[("versionId", id)], &[], "").await;
-    assert_eq!(
-        losses(&disk.restore(1, Scope::default(), &source, options()).await),
-        ["conflicts"]
-    );
+    assert_eq!(losses(&disk.restore(1, Scope::default(), &source, options()).await), ["conflicts"]);
     assert_eq!(source.text("00", &[]).await, "content 0");
 }
 
@@ -407,29 +368,19 @@ async fn due_rule_comes_back_disabled_and_the_others_as_they_were() {
              <Date>2020-01-01T00:00:00Z</Date></Expiration></Rule>"
         )
     };
-    let rules = [
-        rule("due", "Enabled", "0"),
-        rule("other", "Enabled", "x"),
-        rule("mirror-paused:a", "Disabled", "0"),
-    ];
+    let rules = [rule("due", "Enabled", "0"), rule("other", "Enabled", "x"), rule("mirror-paused:a", "Disabled", "0")];
     let document = format!("<LifecycleConfiguration>{}</LifecycleConfiguration>", rules.concat());
     source.set("", "lifecycle", &document).await;
     disk.create(&source, 1).await;
     let (target, report) = disk.restore_all(1).await;
-    assert!(
-        report.complete && has_note(&report, r#""due" of photos is disabled"#),
-        "{report:#?}"
-    );
+    assert!(report.complete && has_note(&report, r#""due" of photos is disabled"#), "{report:#?}");
     let query = [("lifecycle", "")];
     let expected = source.text("", &query).await.replacen("Enabled", "Disabled", 1);
     assert_eq!(target.text("", &query).await, expected);
     assert!(disk.restore(1, with_settings(), &target, options()).await.complete);
 
     let report = disk.restore(1, with_settings(), &source, options()).await;
-    assert!(
-        report.complete && has_note(&report, r#""due" of photos will expire"#),
-        "{report:#?}"
-    );
+    assert!(report.complete && has_note(&report, r#""due" of photos will expire"#), "{report:#?}");
 }
 
 #[tokio::test]
@@ -443,8 +394,5 @@ async fn restore_stops_when_its_snapshot_is_pruned() {
         Fault::None
     });
     let report = disk.restore_through(1, Scope::default(), &proxy.await, options()).await;
-    assert!(
-        report.failures[0].detail.contains("a prune has deleted snapshot"),
-        "{report:#?}"
-    );
+    assert!(report.failures[0].detail.contains("a prune has deleted snapshot"), "{report:#?}");
 }

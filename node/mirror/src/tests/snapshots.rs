@@ -12,9 +12,7 @@ use crate::backup::{Retention, Scope, Selector};
 pub(super) async fn fill(is_versioned: bool, count: u32) -> (Disk, Store) {
     let source = Store::with_bucket("source", is_versioned).await;
     for number in 0..count {
-        source
-            .put(&format!("{number:02}"), &[], &format!("content {number}"))
-            .await;
+        source.put(&format!("{number:02}"), &[], &format!("content {number}")).await;
     }
     (Disk::new().await, source)
 }
@@ -35,23 +33,15 @@ pub(super) async fn change(source: &Store, random: &mut fastrand::Rng, versions:
         3 if !versions.is_empty() => {
             let (key, id) = &versions[random.usize(..versions.len())];
             let tags = format!("<Tagging><TagSet><Tag><Key>n</Key><Value>{value}</Value></Tag></TagSet></Tagging>");
-            source
-                .send("PUT", key, &[("tagging", ""), ("versionId", id)], &[], tags)
-                .await;
+            source.send("PUT", key, &[("tagging", ""), ("versionId", id)], &[], tags).await;
         }
         4..=6 => {
             let text = value.repeat(400);
-            source
-                .insert(&key, &[(value != "0").then_some(text.as_str())], random.bool())
-                .await;
+            source.insert(&key, &[(value != "0").then_some(text.as_str())], random.bool()).await;
         }
         7 => source.put_with_customer_key("sse-c", &value).await,
         _ => {
-            let headers = [
-                ("x-amz-meta-colour", "gr\u{fc}n"),
-                ("x-amz-acl", "public-read"),
-                ("x-amz-tagging", "a=b"),
-            ];
+            let headers = [("x-amz-meta-colour", "gr\u{fc}n"), ("x-amz-acl", "public-read"), ("x-amz-tagging", "a=b")];
             let id = source.put(&key, &headers[..random.usize(..4)], &value).await;
             versions.retain(|version| version.0 != key || version.1 != id);
             versions.push((key, id));
@@ -76,10 +66,7 @@ async fn check_random_history(seed: u64) {
             states.insert(day, source.contents().await);
         }
         if random.bool() {
-            let report = repository
-                .prune(Some(Retention { daily: 2, monthly: 3 }), false)
-                .await
-                .unwrap();
+            let report = repository.prune(Some(Retention { daily: 2, monthly: 3 }), false).await.unwrap();
             states.retain(|day, _| report.kept.iter().any(|kept| kept.time_ms == day * DAY_S * 1000));
         }
     }
@@ -115,10 +102,7 @@ async fn interrupted_backup_continues_and_unchanged_one_adds_nothing() {
     let (disk, source) = fill(false, 40).await;
     assert_eq!(disk.abandon(&source, 1, 30, false).await, None);
     let counts = disk.create(&source, 1).await.1.counts;
-    assert!(
-        counts.unchanged >= 25 && counts.unchanged + counts.versions == 40,
-        "{counts:?}"
-    );
+    assert!(counts.unchanged >= 25 && counts.unchanged + counts.versions == 40, "{counts:?}");
     assert_eq!(disk.create(&source, 2).await.0.added_bytes, 0);
 
     let segments = files(&disk.path("backup/catalogue")).len();
@@ -136,9 +120,7 @@ async fn long_history_and_parts_are_restored_once() {
             source.send("DELETE", "history", &[], &[], "").await;
         }
     }
-    source
-        .put_parts("composite", &[("x-amz-checksum-algorithm", "CRC32")], &[5 * MIB + 1, 3])
-        .await;
+    source.put_parts("composite", &[("x-amz-checksum-algorithm", "CRC32")], &[5 * MIB + 1, 3]).await;
     source.put_parts("empty", &[], &[0]).await;
     disk.create(&source, 1).await;
     let (target, _) = disk.restore_all(1).await;
@@ -157,11 +139,7 @@ async fn unreadable_data_is_named_by_backup_and_restore_and_is_read_again() {
     });
     assert_eq!(disk.try_create(&faulty.await, 1).await.0.unwrap().failures, 2);
     let (target, report) = disk.restore_all(1).await;
-    let mut named: Vec<_> = report
-        .failures
-        .iter()
-        .filter_map(|failure| failure.key.as_deref())
-        .collect();
+    let mut named: Vec<_> = report.failures.iter().filter_map(|failure| failure.key.as_deref()).collect();
     named.sort_unstable();
     assert_eq!((named, target.contents().await.len()), (vec!["00", "01"], 1));
 
@@ -190,17 +168,9 @@ async fn later_lifecycle_rule_is_a_conflict_and_is_removed_on_request() {
     disk.create(&source, 1).await;
     source.set("", "lifecycle", LIFECYCLE).await;
     for overwrite in [false, true] {
-        let scope = Scope {
-            with_settings: true,
-            ..Scope::default()
-        };
-        let report = disk
-            .restore(1, scope, &source, with(|options| options.overwrite = overwrite))
-            .await;
-        assert_eq!(
-            (report.complete, source.has_setting("lifecycle").await),
-            (overwrite, !overwrite)
-        );
+        let scope = Scope { with_settings: true, ..Scope::default() };
+        let report = disk.restore(1, scope, &source, with(|options| options.overwrite = overwrite)).await;
+        assert_eq!((report.complete, source.has_setting("lifecycle").await), (overwrite, !overwrite));
     }
 }
 
@@ -213,10 +183,7 @@ async fn other_or_empty_source_is_rejected() {
         (Store::start("source").await, "has no buckets"),
     ] {
         let (summary, report) = disk.try_create(&other.profile, 2).await;
-        assert!(
-            summary.is_none() && report.failures[0].detail.contains(cause),
-            "{report:#?}"
-        );
+        assert!(summary.is_none() && report.failures[0].detail.contains(cause), "{report:#?}");
     }
 }
 
@@ -233,20 +200,14 @@ async fn damage_costs_only_the_versions_in_the_damaged_files() {
     std::fs::remove_file(first_pack).unwrap();
     std::fs::remove_file(first_segment).unwrap();
     let (target, report) = disk.restore_all(2).await;
-    assert_eq!(
-        (report.failure_count, report.failures[0].key.as_deref()),
-        (1, Some("00"))
-    );
+    assert_eq!((report.failure_count, report.failures[0].key.as_deref()), (1, Some("00")));
     assert_eq!(target.contents().await, source.contents().await[1..]);
 
     std::fs::write(files(&disk.path("backup/catalogue")).iter().max().unwrap(), "damage").unwrap();
     let (target, report) = disk.restore_all(2).await;
     let missing = 40 - target.contents().await.len();
     let range = report.failures.iter().find(|failure| failure.key.is_none()).unwrap();
-    assert!(
-        range.detail.starts_with(&format!("{missing} versions with keys from")),
-        "{report:#?}"
-    );
+    assert!(range.detail.starts_with(&format!("{missing} versions with keys from")), "{report:#?}");
 
     disk.create(&source, 3).await;
     assert_eq!(disk.restore_all(3).await.0.contents().await, source.contents().await);
@@ -265,27 +226,11 @@ async fn prefix_is_restored_over_newer_objects_only_on_request() {
         source.put(key, &[], "encrypted").await;
     }
     disk.create(&source, 5).await;
-    let scope = Scope {
-        bucket: Some("photos".to_owned()),
-        prefix: "1".to_owned(),
-        with_settings: false,
-    };
-    assert_eq!(
-        losses(&disk.restore(3, scope.clone(), &source, options()).await),
-        ["conflicts"]
-    );
+    let scope = Scope { bucket: Some("photos".to_owned()), prefix: "1".to_owned(), with_settings: false };
+    assert_eq!(losses(&disk.restore(3, scope.clone(), &source, options()).await), ["conflicts"]);
     assert_eq!(source.text("1/9", &[]).await, "encrypted");
-    assert!(
-        disk.restore(3, scope, &source, with(|options| options.overwrite = true))
-            .await
-            .complete
-    );
-    for (key, text) in [
-        ("09", "encrypted"),
-        ("1/0", "content 1/0"),
-        ("1/9", "content 1/9"),
-        ("10", "encrypted"),
-    ] {
+    assert!(disk.restore(3, scope, &source, with(|options| options.overwrite = true)).await.complete);
+    for (key, text) in [("09", "encrypted"), ("1/0", "content 1/0"), ("1/9", "content 1/9"), ("10", "encrypted")] {
         assert_eq!(source.text(key, &[]).await, text);
     }
     assert!(!source.has_setting("lifecycle").await);
@@ -294,19 +239,7 @@ async fn prefix_is_restored_over_newer_objects_only_on_request() {
 #[tokio::test]
 async fn every_key_gets_its_own_file_inside_the_directory() {
     let ((disk, source), long) = (fill(false, 0).await, "\u{e9}".repeat(200));
-    let keys = [
-        ".",
-        "..",
-        "../../a",
-        "/a",
-        "a",
-        "a-b",
-        "a/",
-        "a//b",
-        "a/b",
-        "plain/file",
-        long.as_str(),
-    ];
+    let keys = [".", "..", "../../a", "/a", "a", "a-b", "a/", "a//b", "a/b", "plain/file", long.as_str()];
     for key in keys.into_iter().chain(["link/file"]) {
         source.put(key, &[], key).await;
     }
@@ -318,22 +251,13 @@ async fn every_key_gets_its_own_file_inside_the_directory() {
     std::os::unix::fs::symlink(disk.path("outside"), disk.path("files/photos/link")).unwrap();
     for written in [12, 0] {
         let backup = disk.open(with(|options| options.concurrency = 1)).await;
-        let restore = backup
-            .select(&Selector::Newest, Scope::default(), |_| ())
-            .await
-            .unwrap();
+        let restore = backup.select(&Selector::Newest, Scope::default(), |_| ()).await.unwrap();
         restore.write_directory(&disk.path("files")).await;
         let report = backup.report();
-        assert_eq!(
-            (report.counts.versions, report.failure_count, report.losses.len()),
-            (written, 1, 0),
-            "{report:#?}"
-        );
+        assert_eq!((report.counts.versions, report.failure_count, report.losses.len()), (written, 1, 0), "{report:#?}");
     }
-    let mut contents: Vec<String> = files(&disk.path("files/photos"))
-        .iter()
-        .map(|path| std::fs::read_to_string(path).unwrap())
-        .collect();
+    let mut contents: Vec<String> =
+        files(&disk.path("files/photos")).iter().map(|path| std::fs::read_to_string(path).unwrap()).collect();
     contents.sort();
     assert_eq!(contents, keys);
     assert!(disk.path("files/photos/plain/file").is_file());

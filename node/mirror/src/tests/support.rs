@@ -127,10 +127,7 @@ impl Store {
     /// A store with the bucket, which has no public access block, and Object Lock and versioning if `is_versioned`.
     pub(super) async fn with_bucket(name: &str, is_versioned: bool) -> Store {
         let store = Store::start(name).await;
-        let lock = [(
-            "x-amz-bucket-object-lock-enabled",
-            if is_versioned { "true" } else { "false" },
-        )];
+        let lock = [("x-amz-bucket-object-lock-enabled", if is_versioned { "true" } else { "false" })];
         store.send("PUT", "", &[], &lock, "").await;
         store.send("DELETE", "", &[("publicAccessBlock", "")], &[], "").await;
         store
@@ -154,10 +151,7 @@ impl Store {
 
     pub(super) fn with_ledger(&self, options: Options) -> Options {
         let ledger_directory = Some(self.ledgers.path().to_owned());
-        Options {
-            ledger_directory,
-            ..options
-        }
+        Options { ledger_directory, ..options }
     }
 
     /// Sends a request to the bucket or to a key, which must succeed.
@@ -171,9 +165,7 @@ impl Store {
     ) -> Reply {
         let call = Call::new("a test request", method.parse().unwrap(), BUCKET).key(key);
         let call = query.iter().fold(call, |call, (name, value)| call.query(name, value));
-        Box::pin(self.s3.send(call.headers(headers.iter().copied()).body(body)))
-            .await
-            .unwrap()
+        Box::pin(self.s3.send(call.headers(headers.iter().copied()).body(body))).await.unwrap()
     }
 
     /// Writes an object, and returns its version ID.
@@ -189,8 +181,7 @@ impl Store {
     }
 
     pub(super) async fn set(&self, key: &str, subresource: &'static str, document: &str) {
-        self.send("PUT", key, &[(subresource, "")], &[], document.to_owned())
-            .await;
+        self.send("PUT", key, &[(subresource, "")], &[], document.to_owned()).await;
     }
 
     pub(super) async fn text(&self, key: &str, query: &[(&'static str, &str)]) -> String {
@@ -202,10 +193,7 @@ impl Store {
         let url = format!("http://{}/{BUCKET}/{path}", self.profile.s3_endpoint().authority);
         let client = HttpClient::new(&Env::real(), Authorities::None).unwrap();
         let anonymous = client.send(Request::get(&url).body(Full::default()).unwrap()).await;
-        let guest = Profile {
-            access_key: "guest".to_owned(),
-            ..self.profile.clone()
-        };
+        let guest = Profile { access_key: "guest".to_owned(), ..self.profile.clone() };
         let signed = crate::send_signed(&Env::real(), &guest, "GET", &url, Vec::new()).await;
         [anonymous.unwrap().status().as_u16(), signed.unwrap().0]
     }
@@ -250,19 +238,14 @@ impl Store {
         let items = self.items().await;
         let item = items.iter().find(|item| item["sk"] == sort_key && replaces);
         let token = item.map(|item| &item["ct"]);
-        let writes = values
-            .iter()
-            .map(|value| json!({"pk": "a/b", "sk": sort_key, "ct": token, "v": value}));
+        let writes = values.iter().map(|value| json!({"pk": "a/b", "sk": sort_key, "ct": token, "v": value}));
         let call = Call::new("InsertBatch", Method::POST, BUCKET).body(Value::from_iter(writes).to_string());
         self.k2v.send(call).await.unwrap();
     }
 
     async fn items(&self) -> Vec<Value> {
         let call = Call::new("ReadBatch", Method::POST, BUCKET).query("search", "");
-        let reply = self
-            .k2v
-            .send(call.body(json!([{"partitionKey": "a/b"}]).to_string()))
-            .await;
+        let reply = self.k2v.send(call.body(json!([{"partitionKey": "a/b"}]).to_string())).await;
         let pages: Value = serde_json::from_slice(&reply.unwrap().body).unwrap();
         pages[0]["items"].as_array().unwrap().clone()
     }
@@ -293,11 +276,7 @@ impl Store {
     async fn describe(&self, bucket: &Bucket, version: Version<'_>) -> String {
         let customer_key = version.key.starts_with("sse-c").then_some(0);
         let call = bucket.call_content(Method::GET, version, customer_key);
-        let reply = self
-            .s3
-            .send(call.header("x-amz-checksum-mode", "ENABLED"))
-            .await
-            .unwrap();
+        let reply = self.s3.send(call.header("x-amz-checksum-mode", "ENABLED")).await.unwrap();
         let is_kept = |name: &str| match name {
             "date" | "last-modified" | "x-amz-version-id" | "x-amz-request-id" | "x-amz-id-2" | "x-amz-expiration" => {
                 false
@@ -308,15 +287,9 @@ impl Store {
         let headers = reply.headers.iter().filter(|(name, _)| is_kept(name.as_str()));
         let mut headers: Vec<String> = headers.map(|(name, value)| format!("{name}: {value:?}")).collect();
         headers.sort();
-        let mut line = format!(
-            "{:?} {:?} {headers:?}",
-            version.key,
-            Checksum::of(Algorithm::Crc32, &reply.body)
-        );
+        let mut line = format!("{:?} {:?} {headers:?}", version.key, Checksum::of(Algorithm::Crc32, &reply.body));
         for subresource in ["tagging", "acl"] {
-            let call = bucket
-                .call_version("a test request", Method::GET, version)
-                .query(subresource, "");
+            let call = bucket.call_version("a test request", Method::GET, version).query(subresource, "");
             let document = self.s3.send(call).await.unwrap().body;
             line += &String::from_utf8_lossy(&document).replace(&self.profile.access_key, "OWNER");
         }
@@ -343,10 +316,7 @@ impl Store {
             }
         };
         env.spawner.spawn("proxy", Box::pin(accept));
-        Profile {
-            endpoint,
-            ..self.profile.clone()
-        }
+        Profile { endpoint, ..self.profile.clone() }
     }
 }
 
@@ -443,15 +413,11 @@ impl Proxy {
         }
         if let Fault::Minio(origin) = fault {
             head.headers.insert("server", "MinIO".parse().unwrap());
-            head.headers
-                .insert("access-control-allow-origin", origin.parse().unwrap());
+            head.headers.insert("access-control-allow-origin", origin.parse().unwrap());
         }
         if fault == Fault::Foreign {
-            let is_omitted = |name: &str| {
-                ["checksum", "tagging-count", "trellis"]
-                    .iter()
-                    .any(|part| name.contains(part))
-            };
+            let is_omitted =
+                |name: &str| ["checksum", "tagging-count", "trellis"].iter().any(|part| name.contains(part));
             let kept = head.headers.iter().filter(|(name, _)| !is_omitted(name.as_str()));
             head.headers = kept.map(|(name, value)| (name.clone(), value.clone())).collect();
         }

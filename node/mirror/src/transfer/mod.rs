@@ -98,12 +98,8 @@ impl Job {
             Some(description) => description,
             None => self.describe(version, attributes).await?,
         };
-        let transfer = Transfer {
-            job: self,
-            version,
-            original: &original,
-            replaces: replaces.map(|entry| &*entry.version),
-        };
+        let transfer =
+            Transfer { job: self, version, original: &original, replaces: replaces.map(|entry| &*entry.version) };
         let is_sendable = |time_ms: &u64| self.policy().keeps_times && !self.policy().is_in_future(*time_ms);
         let mut request = WriteRequest::new(self, &original, modified_ms.filter(is_sendable));
         if let Some((loss, cause)) = request.avoid_known_rejections(self) {
@@ -170,8 +166,7 @@ impl Job {
                 return Err(error);
             }
         };
-        self.rejects_trailers
-            .fetch_or(request.suspects_checksums, Ordering::Relaxed);
+        self.rejects_trailers.fetch_or(request.suspects_checksums, Ordering::Relaxed);
         if is_conditional && request.condition.is_none() {
             self.rejects_conditions.store(true, Ordering::Relaxed);
         }
@@ -232,13 +227,9 @@ impl Transfer<'_> {
         };
         let attributes = &request.attributes;
         let md5 = attributes.md5.filter(|_| request.checks_source);
-        let checksum = attributes
-            .checksum
-            .filter(|checksum| request.checks_source && checksum.kind == ChecksumKind::FullObject);
-        let mut call = request.apply(
-            job,
-            job.destination.call("PutObject", Method::PUT).key(self.version.key),
-        );
+        let checksum =
+            attributes.checksum.filter(|checksum| request.checks_source && checksum.kind == ChecksumKind::FullObject);
+        let mut call = request.apply(job, job.destination.call("PutObject", Method::PUT).key(self.version.key));
         call = call.headers(request.condition.clone());
         call = call.headers(job.destination.lists_tokens.then_some((INSPECT, "true")));
         call = call.headers(md5.map(|md5| ("content-md5", base64_simd::STANDARD.encode_to_string(md5))));
@@ -251,10 +242,7 @@ impl Transfer<'_> {
             trailer: (needs_trailer && request.allows_trailers).then_some(Algorithm::Crc32),
         };
         if digests.trailer.is_some() {
-            let codings = [
-                Some(&b"aws-chunked"[..]),
-                attributes.headers.get("content-encoding").map(Vec::as_slice),
-            ];
+            let codings = [Some(&b"aws-chunked"[..]), attributes.headers.get("content-encoding").map(Vec::as_slice)];
             let codings = codings.into_iter().flatten().collect::<Vec<_>>().join(&b',');
             call = call.header("content-encoding", codings);
         }
@@ -279,13 +267,9 @@ impl Transfer<'_> {
         let mut has_time =
             modified_ms.is_none() || (request.modified_ms.is_some() && written.modified_ms == modified_ms);
         if !is_multipart && !request.attributes.encryption.is_preserved_by(&written.encryption) {
-            let (value, cause) = (
-                request.attributes.encryption.describe(),
-                "the destination ignores the request for encryption",
-            );
-            job.rejections
-                .lock()
-                .insert((Loss::Encryption, value), cause.to_owned());
+            let (value, cause) =
+                (request.attributes.encryption.describe(), "the destination ignores the request for encryption");
+            job.rejections.lock().insert((Loss::Encryption, value), cause.to_owned());
         }
 
         // The shape of the original request, because a reduced one is a loss however the destination treats it.
@@ -298,10 +282,7 @@ impl Transfer<'_> {
         let shape = shape.filter(|shape| is_routine && request.shape().as_ref() == Some(shape));
         let destination = Version { key, entry: &entry };
         let mut has_acl = self.original.attributes.may_have_acl;
-        let is_faithful = if shape
-            .as_ref()
-            .is_some_and(|shape| job.confirmed_shapes.lock().contains(shape))
-        {
+        let is_faithful = if shape.as_ref().is_some_and(|shape| job.confirmed_shapes.lock().contains(shape)) {
             job.record_initial_attributes(self.version, self.original, Stage::Confirmation);
             true
         } else {
@@ -316,13 +297,8 @@ impl Transfer<'_> {
             has_time |= is_multipart
                 && request.modified_ms.is_some()
                 && copy.modified_s == modified_ms.map(|time_ms| time_ms / 1000);
-            let comparison = Comparison {
-                source: self.version,
-                original: self.original,
-                destination,
-                copy: &copy,
-                is_new: true,
-            };
+            let comparison =
+                Comparison { source: self.version, original: self.original, destination, copy: &copy, is_new: true };
             let differences = fixed_differences(comparison);
             let is_faithful = job.update(comparison).await? == (false, false) && differences.is_empty();
             for (loss, detail) in differences {

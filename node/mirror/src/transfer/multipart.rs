@@ -43,9 +43,7 @@ pub(super) struct Part {
 
 impl Bucket {
     pub(crate) fn call_upload(&self, operation: &'static str, method: Method, upload: &Upload) -> Call {
-        self.call(operation, method)
-            .key(&upload.key)
-            .query("uploadId", &upload.id)
+        self.call(operation, method).key(&upload.key).query("uploadId", &upload.id)
     }
 
     /// The sizes of a multipart object's parts; `None` if the store does not report them.
@@ -80,33 +78,20 @@ impl Job {
         let destination = &self.destination;
         let reply = destination.client.send(call.key(key).query("uploads", "")).await?;
         let document = reply.xml(&["InitiateMultipartUploadResult"])?;
-        let upload = Upload {
-            key: key.to_owned(),
-            id: document.get("UploadId").ok_or_else(|| reply.malformed())?.to_owned(),
-        };
+        let upload =
+            Upload { key: key.to_owned(), id: document.get("UploadId").ok_or_else(|| reply.malformed())?.to_owned() };
         self.uploads.lock().insert(upload.clone());
 
-        let list = destination
-            .call("ListMultipartUploads", Method::GET)
-            .query("uploads", "");
+        let list = destination.call("ListMultipartUploads", Method::GET).query("uploads", "");
         let listing = match destination.client.send(list.query("prefix", key)).await {
             Ok(reply) => reply.xml(&["ListMultipartUploadsResult"]).unwrap_or_default(),
             Err(_) => Element::default(),
         };
-        let uploads: Vec<&Element> = listing
-            .all("Upload")
-            .filter(|listed| listed.get("Key") == Some(key))
-            .collect();
+        let uploads: Vec<&Element> = listing.all("Upload").filter(|listed| listed.get("Key") == Some(key)).collect();
         let is_new = |listed: &Element| listed.get("UploadId") == Some(upload.id.as_str());
-        let initiator = uploads
-            .iter()
-            .find(|listed| is_new(listed))
-            .map(|listed| listed.child("Initiator"));
+        let initiator = uploads.iter().find(|listed| is_new(listed)).map(|listed| listed.child("Initiator"));
         let is_abandoned = |listed: &&&Element| !is_new(listed) && Some(listed.child("Initiator")) == initiator;
-        let abandoned = uploads
-            .iter()
-            .filter(is_abandoned)
-            .filter_map(|listed| listed.get("UploadId"));
+        let abandoned = uploads.iter().filter(is_abandoned).filter_map(|listed| listed.get("UploadId"));
         let abandoned: Vec<String> = abandoned.map(str::to_owned).collect();
         for id in abandoned {
             let key = key.to_owned();
@@ -145,9 +130,7 @@ impl Job {
 
     /// Aborts an upload. If that fails, the next copy of its key aborts it.
     pub(crate) async fn abort_upload(&self, upload: &Upload) {
-        let call = self
-            .destination
-            .call_upload("AbortMultipartUpload", Method::DELETE, upload);
+        let call = self.destination.call_upload("AbortMultipartUpload", Method::DELETE, upload);
         let _ = self.destination.client.send_with_retries(call, 1).await;
         self.uploads.lock().remove(upload);
     }
@@ -172,12 +155,7 @@ impl Transfer<'_> {
                 && sizes.iter().all(|size| *size <= PUT_MAX_BYTES)
         };
         if keeps_parts
-            && let Some(sizes) = self
-                .job
-                .source
-                .part_sizes(self.version, customer_key)
-                .await?
-                .filter(is_valid)
+            && let Some(sizes) = self.job.source.part_sizes(self.version, customer_key).await?.filter(is_valid)
         {
             return Ok((sizes, true));
         }
@@ -260,10 +238,7 @@ impl Transfer<'_> {
         let trailer = checksum.map(|checksum| checksum.value.algorithm());
         let trailer = trailer.or(needs_checksum.then_some(Algorithm::Crc32));
         // The checksum covers both connections and is much cheaper than the MD5, but other stores may ignore it.
-        let digests = Digests {
-            md5: checksum.is_none() || !self.job.destination.is_trellis(),
-            trailer,
-        };
+        let digests = Digests { md5: checksum.is_none() || !self.job.destination.is_trellis(), trailer };
         let (mut ranges, mut offset) = (Vec::new(), 0);
         for size in sizes {
             ranges.push(offset..offset + size);
@@ -291,9 +266,7 @@ impl Transfer<'_> {
             }
         };
         let concurrency = self.job.options().concurrency as usize;
-        let parts = stream::iter(ranges.into_iter().enumerate())
-            .map(put)
-            .buffer_unordered(concurrency);
+        let parts = stream::iter(ranges.into_iter().enumerate()).map(put).buffer_unordered(concurrency);
         let mut parts: Vec<(usize, Part)> = parts.try_collect().await?;
         parts.sort_unstable_by_key(|(index, _)| *index);
         Ok(parts.into_iter().map(|(_, part)| part).collect())
@@ -310,20 +283,13 @@ impl Transfer<'_> {
         let (source, destination, size) = (&self.job.source, &self.job.destination, range.end - range.start);
         let mut download = None;
         if size > 0 {
-            let call = source.call_content(
-                Method::GET,
-                self.version,
-                self.original.attributes.encryption.customer_key(),
-            );
+            let call =
+                source.call_content(Method::GET, self.version, self.original.attributes.encryption.customer_key());
             let bytes = format!("{}-{}", range.start, range.end - 1);
             let call = call.header("range", format!("bytes={bytes}"));
             // A store that decompresses objects would ignore the range.
-            let coding = self
-                .original
-                .attributes
-                .headers
-                .get("content-encoding")
-                .filter(|coding| coding.as_slice() == b"gzip");
+            let coding =
+                self.original.attributes.headers.get("content-encoding").filter(|coding| coding.as_slice() == b"gzip");
             let call = call.headers(coding.map(|coding| ("accept-encoding", coding)));
             let response = source.client.open(&call).await.map_err(Error::or_changed)?;
             if header(&response.headers, "etag").map(bare_etag).unwrap_or_default() != self.original.attributes.etag {
@@ -332,15 +298,11 @@ impl Transfer<'_> {
             let is_range = header(&response.headers, "content-range")
                 .is_some_and(|text| text.starts_with(&format!("bytes {bytes}/")));
             if !is_range && size != self.version.entry.size {
-                return Err(Error::Other(
-                    "the source ignored the Range header of a request".to_owned(),
-                ));
+                return Err(Error::Other("the source ignored the Range header of a request".to_owned()));
             }
             download = Some(response);
         }
-        let call = destination
-            .call_upload("UploadPart", Method::PUT, upload)
-            .query("partNumber", &number.to_string());
+        let call = destination.call_upload("UploadPart", Method::PUT, upload).query("partNumber", &number.to_string());
         let call = call.headers(destination.customer_headers(request.attributes.encryption.customer_key()));
         let call = call.headers(digests.trailer.map(|_| ("content-encoding", "aws-chunked")));
         let Sent { reply, md5, checksum } = match stream_body(&destination.client, call, download, size, digests).await
@@ -363,13 +325,8 @@ impl Transfer<'_> {
             None if is_original && self.original.attributes.encryption == Encryption::None => {
                 let digests: Vec<u8> = parts.iter().flat_map(|part| part.md5.iter().copied()).collect();
                 // Garage hashes the digests in hexadecimal.
-                let etag = |bytes: &[u8]| {
-                    format!(
-                        "{}-{}",
-                        hex(&Checksum::of(Algorithm::Md5, bytes).to_bytes()),
-                        parts.len()
-                    )
-                };
+                let etag =
+                    |bytes: &[u8]| format!("{}-{}", hex(&Checksum::of(Algorithm::Md5, bytes).to_bytes()), parts.len());
                 let etags = [etag(&digests), etag(hex(&digests).as_bytes())];
                 etags.contains(&self.original.attributes.etag)
             }
@@ -377,9 +334,7 @@ impl Transfer<'_> {
         };
         match is_intact {
             true => Ok(()),
-            false => Err(Error::Corrupt(
-                "the parts do not match the object's checksum or ETag".to_owned(),
-            )),
+            false => Err(Error::Corrupt("the parts do not match the object's checksum or ETag".to_owned())),
         }
     }
 
@@ -391,18 +346,13 @@ impl Transfer<'_> {
         checksum: Option<StoredChecksum>,
     ) -> Result<Written> {
         let element = |(index, part): (usize, &Part)| {
-            let mut children = vec![
-                Element::value("PartNumber", (index + 1).to_string()),
-                Element::value("ETag", part.etag.as_str()),
-            ];
+            let mut children =
+                vec![Element::value("PartNumber", (index + 1).to_string()), Element::value("ETag", part.etag.as_str())];
             let value = part.checksum.filter(|_| checksum.is_some());
             children.extend(value.map(|value| Element::value(value.algorithm().element(), value.to_base64())));
             Element::group("Part", children)
         };
-        let document = Element::group(
-            "CompleteMultipartUpload",
-            parts.iter().enumerate().map(element).collect(),
-        );
+        let document = Element::group("CompleteMultipartUpload", parts.iter().enumerate().map(element).collect());
         let destination = &self.job.destination;
         let mut call = destination
             .call_upload("CompleteMultipartUpload", Method::POST, upload)
@@ -426,14 +376,10 @@ fn combine(parts: &[Part], expected: StoredChecksum) -> Option<Checksum> {
     match expected.kind {
         ChecksumKind::FullObject => {
             let (first, rest) = parts.split_first()?;
-            rest.iter()
-                .try_fold(first.checksum?, |sum, part| sum.combine(part.checksum?, part.size))
+            rest.iter().try_fold(first.checksum?, |sum, part| sum.combine(part.checksum?, part.size))
         }
         ChecksumKind::Composite => {
-            let digests = parts
-                .iter()
-                .filter_map(|part| part.checksum)
-                .flat_map(|checksum| checksum.to_bytes());
+            let digests = parts.iter().filter_map(|part| part.checksum).flat_map(|checksum| checksum.to_bytes());
             Some(Checksum::of(expected.value.algorithm(), &digests.collect::<Vec<u8>>()))
         }
     }

@@ -14,29 +14,13 @@ use crate::object::{Attributes, Description, Encryption, Signature, acl, encode_
 /// Words in the code or the message of an error, and the attribute that they concern. Stores share no codes for this.
 const CAUSES: [(Loss, &[&str]); 8] = [
     (Loss::Parts, &["same length", "same size"]),
-    (
-        Loss::StorageClasses,
-        &["storageclass", "storage class", "storage-class"],
-    ),
+    (Loss::StorageClasses, &["storageclass", "storage class", "storage-class"]),
     (Loss::Encryption, &["kms", "encrypt", "sse-c"]),
-    (
-        Loss::Locks,
-        &[
-            "objectlock",
-            "object lock",
-            "object-lock",
-            "retain",
-            "retention",
-            "legal",
-        ],
-    ),
+    (Loss::Locks, &["objectlock", "object lock", "object-lock", "retain", "retention", "legal"]),
     (Loss::Tags, &["invalidtag", "tagging", " tag"]),
     (Loss::Metadata, &["metadata", "x-amz-meta"]),
     (Loss::Headers, &["redirect", "expires", "content-"]),
-    (
-        Loss::Checksums,
-        &["checksum", "trailer", "chunk", "streaming", "sha256"],
-    ),
+    (Loss::Checksums, &["checksum", "trailer", "chunk", "streaming", "sha256"]),
 ];
 
 /// The attributes with which a version is written.
@@ -99,12 +83,7 @@ impl WriteRequest {
         let attributes = &self.attributes;
         call.headers(&attributes.headers)
             .headers(&attributes.metadata)
-            .headers(
-                attributes
-                    .storage_class
-                    .as_ref()
-                    .map(|class| ("x-amz-storage-class", class)),
-            )
+            .headers(attributes.storage_class.as_ref().map(|class| ("x-amz-storage-class", class)))
             .headers(self.tags.as_ref().map(|tags| ("x-amz-tagging", tags)))
             .headers(&self.acl)
             .headers(lock_headers(attributes, job.session.now_ms()))
@@ -136,10 +115,7 @@ impl WriteRequest {
         } else if loss == Loss::Checksums {
             attributes.checksum.map(|checksum| format!("{:?}", checksum.method()))
         } else {
-            attributes
-                .storage_class
-                .clone()
-                .filter(|_| loss == Loss::StorageClasses)
+            attributes.storage_class.clone().filter(|_| loss == Loss::StorageClasses)
         }
     }
 
@@ -209,20 +185,13 @@ impl WriteRequest {
 
     /// Reduces the request after the destination has rejected it.
     pub(super) fn fall_back(&mut self, job: &Job, error: &Error) -> Fallback {
-        let Some(rejection) = error
-            .rejection()
-            .filter(|rejection| !rejection.operation.starts_with("Get"))
-        else {
+        let Some(rejection) = error.rejection().filter(|rejection| !rejection.operation.starts_with("Get")) else {
             return Fallback::Fail;
         };
         let text = format!("{} {}", rejection.code, rejection.message).to_ascii_lowercase();
         if text.contains("signature") {
             let is_first_attempt = !std::mem::replace(&mut self.keeps_spaces, true);
-            return if is_first_attempt {
-                Fallback::Retry
-            } else {
-                self.retry_without_checksums()
-            };
+            return if is_first_attempt { Fallback::Retry } else { self.retry_without_checksums() };
         }
         // The object is then written with a private ACL, and the attempt to change that reports the loss.
         let may_concern_acl =
@@ -241,11 +210,9 @@ impl WriteRequest {
             if !matches!(fallback, Fallback::Fail) {
                 // A checksum may be rejected only for multipart uploads, or only for this object.
                 let is_general = loss != Loss::Checksums || rejection.operation == "PutObject";
-                job.rejections.lock().extend(
-                    value
-                        .filter(|_| is_general)
-                        .map(|value| ((loss, value), error.to_string())),
-                );
+                job.rejections
+                    .lock()
+                    .extend(value.filter(|_| is_general).map(|value| ((loss, value), error.to_string())));
                 return fallback;
             }
         }
@@ -276,11 +243,7 @@ impl WriteRequest {
             || attributes.has_legal_hold
             || attributes.has_hidden_metadata
             || attributes.headers.contains_key("expires")
-            || !attributes
-                .headers
-                .values()
-                .chain(attributes.metadata.values())
-                .all(is_plain)
+            || !attributes.headers.values().chain(attributes.metadata.values()).all(is_plain)
             || self.tags.as_ref().is_some_and(|tags| tags.contains('%'));
         let names: Vec<&String> = attributes.headers.keys().chain(attributes.metadata.keys()).collect();
         let shared = [Loss::StorageClasses, Loss::Encryption, Loss::Checksums].map(|loss| self.shared_value(loss));

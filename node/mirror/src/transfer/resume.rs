@@ -96,15 +96,10 @@ impl Job {
         let call = call.query("uploads", "").optional("prefix", key);
         let listing = self.read_listing(call, "ListMultipartUploadsResult").await?;
         let parse = |listed: &Element| {
-            Some(Upload {
-                key: listed.get("Key")?.to_owned(),
-                id: listed.get("UploadId")?.to_owned(),
-            })
+            Some(Upload { key: listed.get("Key")?.to_owned(), id: listed.get("UploadId")?.to_owned() })
         };
         let uploads = listing.all("Upload").filter_map(parse);
-        Ok(uploads
-            .filter(|upload| key.is_none_or(|key| upload.key == key))
-            .collect())
+        Ok(uploads.filter(|upload| key.is_none_or(|key| upload.key == key)).collect())
     }
 
     /// The parts of an upload whose numbers are greater than `marker`.

@@ -67,9 +67,7 @@ pub(super) async fn stream(
     let etag = reply.header("etag").map(bare_etag).and_then(unhex::<16>);
     let etag = etag.filter(|_| Encryption::parse(&reply.headers).shows_md5());
     if md5.as_ref().zip(etag).is_some_and(|(md5, etag)| *md5 != etag) {
-        return Err(Error::Other(format!(
-            "the ETag from {name} does not match the data that was sent"
-        )));
+        return Err(Error::Other(format!("the ETag from {name} does not match the data that was sent")));
     }
     Ok(Sent { reply, md5, checksum })
 }
@@ -79,21 +77,13 @@ fn chunk_header(size: u64) -> String {
 }
 
 fn trailer(checksum: Checksum) -> String {
-    format!(
-        "0\r\n{}:{}\r\n\r\n",
-        checksum.algorithm().header(),
-        checksum.to_base64()
-    )
+    format!("0\r\n{}:{}\r\n\r\n", checksum.algorithm().header(), checksum.to_base64())
 }
 
 /// The length of a body in the `aws-chunked` encoding.
 fn framed_length(size: u64, algorithm: Algorithm) -> u64 {
     let framing = |bytes: u64| {
-        if bytes == 0 {
-            0
-        } else {
-            chunk_header(bytes).len() as u64 + 2
-        }
+        if bytes == 0 { 0 } else { chunk_header(bytes).len() as u64 + 2 }
     };
     let trailer_bytes = trailer(Checksum::of(algorithm, b"")).len() as u64;
     size + size / CHUNK_BYTES * framing(CHUNK_BYTES) + framing(size % CHUNK_BYTES) + trailer_bytes
@@ -115,22 +105,12 @@ async fn pump(
         if offset == chunk_end {
             chunk_end = size.min(offset + CHUNK_BYTES);
             let separator = if offset == 0 { "" } else { "\r\n" };
-            if !send(
-                client,
-                &sender,
-                format!("{separator}{}", chunk_header(chunk_end - offset)).into(),
-            )
-            .await?
-            {
+            if !send(client, &sender, format!("{separator}{}", chunk_header(chunk_end - offset)).into()).await? {
                 return Ok(None);
             }
         }
         let bytes = match &mut source {
-            Some(source) => {
-                source
-                    .chunk(usize::try_from(chunk_end - offset).unwrap_or(usize::MAX))
-                    .await?
-            }
+            Some(source) => source.chunk(usize::try_from(chunk_end - offset).unwrap_or(usize::MAX)).await?,
             None => None,
         };
         let bytes = bytes.ok_or_else(|| Error::Network("the source sent fewer bytes than it listed".to_owned()))?;

@@ -38,18 +38,10 @@ impl DirSyncs {
         let mut state = self.state.lock();
         state.running.remove(dir);
         // If the directory could not be opened, no sync was attempted, so a retry is safe.
-        if let Some(error) = failure
-            .as_ref()
-            .filter(|error| StorageFault::temporary(error).is_none())
-        {
+        if let Some(error) = failure.as_ref().filter(|error| StorageFault::temporary(error).is_none()) {
             state.failure.get_or_insert_with(|| error.to_string());
         }
         self.sync_finished.notify_all();
-        state
-            .failure
-            .clone()
-            .map(io::Error::other)
-            .or(failure)
-            .map_or(Ok(()), Err)
+        state.failure.clone().map(io::Error::other).or(failure).map_or(Ok(()), Err)
     }
 }

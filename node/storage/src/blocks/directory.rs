@@ -53,9 +53,7 @@ pub const QUARANTINE_DIR: &str = "damaged";
 /// Created and removed again to force the next sync of a directory to write it.
 const SCRATCH_FILE: &str = "folder.new";
 /// The second-level directories, each named by one hexadecimal digit.
-const LEAVES: [&str; 16] = [
-    "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "a", "b", "c", "d", "e", "f",
-];
+const LEAVES: [&str; 16] = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "a", "b", "c", "d", "e", "f"];
 const LEAF_COUNT: usize = 256 * LEAVES.len();
 
 /// The number of the block's subdirectory: the first three hexadecimal digits of its hash.
@@ -301,10 +299,7 @@ impl BlockDir {
         let result = self.load(name);
         match &result {
             Ok(Some(_)) => self.record_read(name),
-            Err(BlocksError::Unreadable {
-                fault: StorageFault::NoDescriptors,
-                ..
-            }) => {}
+            Err(BlocksError::Unreadable { fault: StorageFault::NoDescriptors, .. }) => {}
             Err(BlocksError::Unreadable { .. }) => {
                 self.failed_reads.lock().insert(name);
                 self.pending_repair.lock().entry(name).or_insert(Defect::Unreadable);
@@ -402,10 +397,7 @@ impl BlockDir {
             listed.dedup();
         }
         listed.truncate(limit);
-        BlockNames {
-            found: listed,
-            unread: list_error,
-        }
+        BlockNames { found: listed, unread: list_error }
     }
 
     /// The free space for new blocks. It is 0 if no inodes are left for their files.
@@ -413,11 +405,7 @@ impl BlockDir {
         if self.is_out_of_inodes() {
             return Ok(0);
         }
-        Ok(self
-            .files
-            .free_bytes(&self.dir)
-            .map_err(read_error)?
-            .saturating_sub(self.min_free_bytes))
+        Ok(self.files.free_bytes(&self.dir).map_err(read_error)?.saturating_sub(self.min_free_bytes))
     }
 
     /// The directory that contains the block's file.
@@ -440,11 +428,8 @@ impl BlockDir {
     fn unique_path(&self, dir: &str, name: BlockName, form: Form) -> PathBuf {
         let parent_dir = self.dir.join(dir);
         loop {
-            let path = parent_dir.join(format!(
-                "{name}{}-{}",
-                form.suffix(),
-                self.counter.fetch_add(1, Ordering::Relaxed)
-            ));
+            let path =
+                parent_dir.join(format!("{name}{}-{}", form.suffix(), self.counter.fetch_add(1, Ordering::Relaxed)));
             // Skip names that are taken, because an earlier process may have quarantined a file under the same name.
             if !matches!(self.files.size(&path), Ok(Some(_))) {
                 return path;
@@ -477,8 +462,6 @@ impl BlockDir {
     }
 
     fn sync(&self, dir: &Path) -> Result<(), BlocksError> {
-        self.syncs
-            .sync(self.files.as_ref(), dir)
-            .map_err(|error| self.handle_write_error(error))
+        self.syncs.sync(self.files.as_ref(), dir).map_err(|error| self.handle_write_error(error))
     }
 }

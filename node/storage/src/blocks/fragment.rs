@@ -70,9 +70,7 @@ impl<'a> FragmentFile<'a> {
         let (rest, &[k, m, slot]) = checked.split_last_chunk()?;
         let (rest, block_bytes) = rest.split_last_chunk()?;
         let (rest, block) = rest.split_last_chunk()?;
-        let code = Code::ALL
-            .into_iter()
-            .find(|code| (code.data(), code.parity()) == (k, m))?;
+        let code = Code::ALL.into_iter().find(|code| (code.data(), code.parity()) == (k, m))?;
         let block_bytes = u32::from_le_bytes(*block_bytes);
         let (data, hashes) = rest.split_at_checked(length(code, block_bytes) as usize)?;
         let is_valid = hashes.len() == usize::from(code.width()) * HASH_BYTES
@@ -109,9 +107,7 @@ pub fn encode(code: Code, block: &[u8]) -> Vec<Vec<u8>> {
     for (fragment, range) in fragments.iter_mut().zip(block.chunks(bytes)) {
         fragment[..range.len()].copy_from_slice(range);
     }
-    codec(code)
-        .encode(&mut fragments)
-        .expect("the fragments have equal lengths");
+    codec(code).encode(&mut fragments).expect("the fragments have equal lengths");
     fragments
 }
 
@@ -121,10 +117,7 @@ fn block_length(block: &[u8]) -> u32 {
 
 /// Computes the file of one fragment, in the form in which it is stored.
 pub fn cut(block: &Block, fragment: Fragment) -> Block {
-    assert!(
-        block.is_verified(),
-        "a fragment of corrupt data would pass its own checks"
-    );
+    assert!(block.is_verified(), "a fragment of corrupt data would pass its own checks");
     let code = fragment.code();
     let fragments = encode(code, block.data());
     let mut trailer: Vec<u8> = hash_blocks(&fragments).into_iter().flat_map(|name| name.0).collect();
@@ -188,9 +181,7 @@ mod tests {
         ];
         for (code, expected) in Code::ALL.into_iter().zip(expected) {
             let files = code.fragments().map(|fragment| cut(&sample(1001), fragment));
-            let all: Vec<u8> = files
-                .flat_map(|file| [&file.name().0[..], file.data()].concat())
-                .collect();
+            let all: Vec<u8> = files.flat_map(|file| [&file.name().0[..], file.data()].concat()).collect();
             assert_eq!(hash_block(&all).to_string(), expected, "{code}");
         }
     }
@@ -223,9 +214,6 @@ mod tests {
             assert!(!is_intact(file.name(), &changed) && !is_intact(file.name(), &file.data()[..index]));
         }
         assert!(!is_intact(block.name(), file.data()) && !is_intact(name_of(block.name(), other), file.data()));
-        assert!(
-            is_intact(hash_block(file.data()), file.data()),
-            "the file can be uploaded as an object"
-        );
+        assert!(is_intact(hash_block(file.data()), file.data()), "the file can be uploaded as an object");
     }
 }

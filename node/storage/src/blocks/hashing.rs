@@ -81,10 +81,7 @@ impl BlockHasher {
             Builder::new().name("blocks-name".to_owned()).spawn(work)
         };
         let cpus = available_parallelism().map_or(1, |count| count.get());
-        Ok(Self {
-            threads: (0..cpus.div_ceil(2)).map(start).collect::<io::Result<_>>()?,
-            shared,
-        })
+        Ok(Self { threads: (0..cpus.div_ceil(2)).map(start).collect::<io::Result<_>>()?, shared })
     }
 
     /// Queues `data` for hashing.
@@ -110,12 +107,8 @@ impl Drop for BlockHasher {
 impl Shared {
     /// Waits for a batch and hashes it. Returns `false` once the queue is closed.
     fn hash_next_batch(&self) -> bool {
-        let queue = self
-            .changed
-            .wait_while(self.queue.lock(), |queue| queue.blocks.is_empty() && !queue.is_closed);
-        let mut queue = self
-            .changed
-            .wait_timeout_while(queue, BATCH_DELAY, |queue| queue.may_wait());
+        let queue = self.changed.wait_while(self.queue.lock(), |queue| queue.blocks.is_empty() && !queue.is_closed);
+        let mut queue = self.changed.wait_timeout_while(queue, BATCH_DELAY, |queue| queue.may_wait());
         let count = queue.blocks.len().min(MAX_DEGREE);
         let jobs: Vec<Job> = queue.blocks.drain(..count).collect();
         let is_open = !queue.is_closed;

@@ -44,41 +44,23 @@ enum HashedBy {
 impl Block {
     /// Creates a block, and computes its hash.
     pub fn from_data(data: Bytes) -> Self {
-        Self {
-            name: hash_block(&data),
-            data,
-            hashed_by: HashedBy::ThisNode,
-            uses_reserve: false,
-        }
+        Self { name: hash_block(&data), data, hashed_by: HashedBy::ThisNode, uses_reserve: false }
     }
 
     /// Creates a block with a hash supplied by another node. [`Blocks::put`] verifies it.
     pub fn received(name: BlockName, data: Bytes) -> Self {
-        Self {
-            name,
-            data,
-            hashed_by: HashedBy::AnotherNode,
-            uses_reserve: false,
-        }
+        Self { name, data, hashed_by: HashedBy::AnotherNode, uses_reserve: false }
     }
 
     /// Creates a block whose hash this node has just computed or verified.
     pub fn verified(name: BlockName, data: Bytes) -> Self {
-        Self {
-            name,
-            data,
-            hashed_by: HashedBy::ThisNode,
-            uses_reserve: false,
-        }
+        Self { name, data, hashed_by: HashedBy::ThisNode, uses_reserve: false }
     }
 
     /// Lets the block use half of a disk's reserve, because storing it will free more space.
     #[must_use]
     pub fn using_reserve(self) -> Self {
-        Self {
-            uses_reserve: true,
-            ..self
-        }
+        Self { uses_reserve: true, ..self }
     }
 
     /// The hash of the data.

@@ -47,10 +47,7 @@ pub enum Compression {
 
 impl Default for BlocksConfig {
     fn default() -> Self {
-        Self {
-            compression: Compression::default(),
-            compression_level: 1,
-        }
+        Self { compression: Compression::default(), compression_level: 1 }
     }
 }
 
@@ -215,14 +212,8 @@ mod tests {
     fn poorly_compressible_data_is_stored_raw() {
         let mostly_noise = [noise(7 << 17), text(1 << 17)].concat();
         let noise_in_text = [text(SAMPLE_BYTES), noise(1 << 20), text(SAMPLE_BYTES)].concat();
-        for data in [
-            text(UNCOMPRESSED_MAX_BYTES),
-            noise(64 << 10),
-            noise(1 << 20),
-            mostly_noise,
-            noise_in_text,
-            vec![],
-        ] {
+        for data in [text(UNCOMPRESSED_MAX_BYTES), noise(64 << 10), noise(1 << 20), mostly_noise, noise_in_text, vec![]]
+        {
             let (form, file) = ZSTD.pack(&data);
             assert_eq!((form, file.as_ref()), (Form::Raw, data.as_slice()));
         }
@@ -234,16 +225,8 @@ mod tests {
         let bomb = bulk::compress(&vec![0; 4 * BLOCK_MAX_BYTES], 1).unwrap();
         assert!(bomb.len() < 10_000);
         assert_eq!(Form::Zstd.unpack(bomb), None, "larger than the maximum block size");
-        let two_frames = [
-            bulk::compress(&[1; 100], 1).unwrap(),
-            bulk::compress(&[2; 100], 1).unwrap(),
-        ]
-        .concat();
-        assert_eq!(
-            Form::Zstd.unpack(two_frames),
-            None,
-            "larger than the first frame declares"
-        );
+        let two_frames = [bulk::compress(&[1; 100], 1).unwrap(), bulk::compress(&[2; 100], 1).unwrap()].concat();
+        assert_eq!(Form::Zstd.unpack(two_frames), None, "larger than the first frame declares");
         let good = ZSTD.pack(&text(1 << 20)).1.into_owned();
         for length in [0, 1, 5, good.len() / 2, good.len() - 1] {
             assert_eq!(Form::Zstd.unpack(good[..length].to_vec()), None, "cut to {length}");
@@ -253,11 +236,7 @@ mod tests {
             let mut corrupt = good.clone();
             corrupt[bit / 8] ^= 1 << (bit % 8);
             // The result is no larger than a block, and the hash check would detect the corruption.
-            assert!(
-                Form::Zstd
-                    .unpack(corrupt)
-                    .is_none_or(|data| data.len() <= BLOCK_MAX_BYTES)
-            );
+            assert!(Form::Zstd.unpack(corrupt).is_none_or(|data| data.len() <= BLOCK_MAX_BYTES));
         }
     }
 }

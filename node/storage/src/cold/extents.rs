@@ -63,12 +63,7 @@ impl Miss {
     pub(super) fn load(self) -> Loaded {
         match self {
             Miss::Task(task) => Loaded::Task(task()),
-            Miss::Read {
-                file,
-                offset,
-                bytes,
-                bytes_with_read_ahead,
-            } => {
+            Miss::Read { file, offset, bytes, bytes_with_read_ahead } => {
                 let read = |bytes| Extent {
                     _file: Arc::downgrade(&file),
                     bytes,
@@ -164,7 +159,5 @@ impl Extents {
 
 fn copy_of(error: &io::Error) -> io::Error {
     let from_kind = || io::Error::new(error.kind(), error.to_string());
-    error
-        .raw_os_error()
-        .map_or_else(from_kind, io::Error::from_raw_os_error)
+    error.raw_os_error().map_or_else(from_kind, io::Error::from_raw_os_error)
 }

@@ -110,10 +110,7 @@ impl Attempts {
             self.swap_with(thread);
             thread.mode.replace(Mode::Trying)
         });
-        ActiveAttempt {
-            attempts: self,
-            outer_mode,
-        }
+        ActiveAttempt { attempts: self, outer_mode }
     }
 
     fn swap_with(&mut self, thread: &ThreadState) {

@@ -155,8 +155,6 @@ impl TryFrom<String> for DirectoryId {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        unhex(&text)
-            .map(DirectoryId)
-            .ok_or("an ID must have 32 hexadecimal digits")
+        unhex(&text).map(DirectoryId).ok_or("an ID must have 32 hexadecimal digits")
     }
 }

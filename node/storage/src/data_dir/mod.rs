@@ -113,10 +113,7 @@ impl DataDirectory {
         }
         // Make all visible entries durable, so that later code can rely on the files that it finds.
         force_dir_sync(&RealFiles, &path.join(TEMP_FORMAT_FILE)).map_err(OpenError::io(path))?;
-        Ok(Self {
-            path: path.to_owned(),
-            _lock: lock,
-        })
+        Ok(Self { path: path.to_owned(), _lock: lock })
     }
 
     /// The path of the directory.
@@ -126,22 +123,13 @@ impl DataDirectory {
 }
 
 fn lock(dir: &Path) -> Result<File, OpenError> {
-    let file = File::options()
-        .create(true)
-        .truncate(false)
-        .write(true)
-        .open(dir.join(LOCK_FILE));
+    let file = File::options().create(true).truncate(false).write(true).open(dir.join(LOCK_FILE));
     let file = file.map_err(OpenError::io(dir))?;
     inherit_owner(&file, || stat(dir));
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(OpenError::Locked {
-            directory: dir.to_owned(),
-        }),
-        Err(TryLockError::Error(error)) => Err(OpenError::Io {
-            directory: dir.to_owned(),
-            error,
-        }),
+        Err(TryLockError::WouldBlock) => Err(OpenError::Locked { directory: dir.to_owned() }),
+        Err(TryLockError::Error(error)) => Err(OpenError::Io { directory: dir.to_owned(), error }),
     }
 }
 
@@ -160,16 +148,10 @@ pub fn check_format(dir: &Path) -> Result<bool, OpenError> {
     };
     match parse_format(&text) {
         Some(FIRST_FORMAT..=DATA_FORMAT) => Ok(true),
-        Some(format) if format < FIRST_FORMAT => Err(OpenError::Older {
-            directory: dir.to_owned(),
-            found: format,
-            known: FIRST_FORMAT,
-        }),
-        Some(format) => Err(OpenError::Newer {
-            directory: dir.to_owned(),
-            found: format,
-            known: DATA_FORMAT,
-        }),
+        Some(format) if format < FIRST_FORMAT => {
+            Err(OpenError::Older { directory: dir.to_owned(), found: format, known: FIRST_FORMAT })
+        }
+        Some(format) => Err(OpenError::Newer { directory: dir.to_owned(), found: format, known: DATA_FORMAT }),
         None => Err(OpenError::Damaged {
             directory: dir.to_owned(),
             what: format!(
@@ -202,10 +184,8 @@ fn parse_format(text: &[u8]) -> Option<u32> {
 
 /// Durably creates a directory and its missing parents.
 fn create_durably(dir: &Path) -> io::Result<()> {
-    let missing: Vec<&Path> = dir
-        .ancestors()
-        .take_while(|path| !path.as_os_str().is_empty() && !path.exists())
-        .collect();
+    let missing: Vec<&Path> =
+        dir.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists()).collect();
     create_dirs(dir)?;
     let sync = |created: &&Path| {
         let parent = created.parent().filter(|path| !path.as_os_str().is_empty());
@@ -269,9 +249,6 @@ mod tests {
     fn empty_format_file_is_reported_as_damage() {
         let home = tempfile::tempdir().unwrap();
         fs::write(home.path().join(FORMAT_FILE), "").unwrap();
-        assert!(matches!(
-            DataDirectory::open(home.path()),
-            Err(OpenError::Damaged { .. })
-        ));
+        assert!(matches!(DataDirectory::open(home.path()), Err(OpenError::Damaged { .. })));
     }
 }

@@ -18,10 +18,7 @@ pub(super) struct DirFormat {
 
 impl DirFormat {
     pub(super) fn read(dir: &Path) -> io::Result<Self> {
-        Ok(DirFormat {
-            dir: Mutex::new(dir.to_owned()),
-            durable: AtomicU32::new(format_of(dir)?),
-        })
+        Ok(DirFormat { dir: Mutex::new(dir.to_owned()), durable: AtomicU32::new(format_of(dir)?) })
     }
 
     pub(super) fn get(&self) -> u32 {
@@ -35,10 +32,7 @@ impl DirFormat {
             data_dir::enter_format(&dir, format).map_err(|error| {
                 RowsError::Closed(format!("cannot record the new format of {}: {error}", dir.display()))
             })?;
-            tracing::info!(
-                format,
-                "data directory upgraded to a new format; older versions can no longer read it"
-            );
+            tracing::info!(format, "data directory upgraded to a new format; older versions can no longer read it");
             self.durable.store(format, Ordering::Release);
         }
         Ok(())

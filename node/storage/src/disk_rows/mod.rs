@@ -114,10 +114,7 @@ impl DiskRows {
 
     /// The progress of commits. One that waits for free space or for a writable disk does not count as pending.
     pub fn write_progress(&self) -> WriteProgress {
-        WriteProgress {
-            finished: self.engine.durable_so_far().0,
-            is_pending: self.engine.is_commit_pending(),
-        }
+        WriteProgress { finished: self.engine.durable_so_far().0, is_pending: self.engine.is_commit_pending() }
     }
 
     /// Fails if the disk of the data directory `dir` has too little free space for the first commits of a new store.
@@ -135,10 +132,7 @@ impl DiskRows {
             needed.div_ceil(MIB),
             config.min_free_bytes.div_ceil(MIB)
         );
-        Err(OpenError::io(dir)(std::io::Error::new(
-            std::io::ErrorKind::StorageFull,
-            message,
-        )))
+        Err(OpenError::io(dir)(std::io::Error::new(std::io::ErrorKind::StorageFull, message)))
     }
 
     /// The bytes that compaction is going to free because the disk is full, each with the estimated time until then.

@@ -51,9 +51,7 @@ fn copy(from: &Path, to: &Path, config: &RowsConfig, checkpoint: &Checkpoint) ->
     let db = sled.flush_every_ms(None).open().map_err(IndexError::new)?;
     let recorded_position = db.open_tree(NOTES_TREE).and_then(|notes| notes.get(CLOSED_AT));
     if recorded_position.map_err(IndexError::new)?.as_deref() != Some(&checkpoint.position.to_le_bytes()) {
-        return Err(IndexError::new(
-            "the index does not match the log position at the last shutdown",
-        ));
+        return Err(IndexError::new("the index does not match the log position at the last shutdown"));
     }
     let entries = db.iter().map(|row| {
         let (key, value) = row.map_err(IndexError::new)?;

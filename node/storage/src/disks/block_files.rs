@@ -96,17 +96,12 @@ impl BlockFiles {
             }
         };
         let thread = Builder::new().name("block-disks".to_owned()).spawn(watch)?;
-        let mut watch = DiskWatch {
-            stop,
-            threads: vec![thread],
-        };
+        let mut watch = DiskWatch { stop, threads: vec![thread] };
         // Each disk has its own thread, because one that stalls must not delay the others or the polls.
         for number in 0..self.disks.count() {
             let (disks, stop) = (self.disks.clone(), watch.stop.clone());
             let maintain = move || maintain_usage(&disks.disks[number], &stop);
-            watch
-                .threads
-                .push(Builder::new().name("block-usage".to_owned()).spawn(maintain)?);
+            watch.threads.push(Builder::new().name("block-usage".to_owned()).spawn(maintain)?);
         }
         Ok(watch)
     }
@@ -119,9 +114,7 @@ impl BlockFiles {
         }
         let name = block.name();
         let hashed = self.name(block.into_data(), Urgency::Now).await?;
-        (hashed.name() == name)
-            .then_some(hashed)
-            .ok_or(BlocksError::Mismatch { name })
+        (hashed.name() == name).then_some(hashed).ok_or(BlocksError::Mismatch { name })
     }
 
     fn run<T: Send + 'static>(
@@ -131,22 +124,16 @@ impl BlockFiles {
     ) -> impl Future<Output = Result<T, BlocksError>> + Send {
         let disks = self.disks.clone();
         let result = pool.run(move || job(&disks));
-        async move {
-            result
-                .await
-                .map_err(|unfinished| BlocksError::failed_write(unfinished.to_string()))?
-        }
+        async move { result.await.map_err(|unfinished| BlocksError::failed_write(unfinished.to_string()))? }
     }
 }
 
 impl Blocks for BlockFiles {
     fn name(&self, data: Bytes, urgency: Urgency) -> Boxed<'_, Result<Block, BlocksError>> {
         let hashed = self.hasher.hash(data, urgency);
-        Box::pin(async move {
-            hashed
-                .await
-                .map_err(|_| BlocksError::failed_write("block hashing has stopped".to_owned()))
-        })
+        Box::pin(
+            async move { hashed.await.map_err(|_| BlocksError::failed_write("block hashing has stopped".to_owned())) },
+        )
     }
 
     fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>> {
@@ -303,9 +290,7 @@ struct StopSignal {
 impl StopSignal {
     /// Waits up to `time`, and returns whether a stop was requested.
     fn wait(&self, time: Duration) -> bool {
-        let guard = self
-            .changed
-            .wait_timeout_while(self.requested.lock(), time, |requested| !*requested);
+        let guard = self.changed.wait_timeout_while(self.requested.lock(), time, |requested| !*requested);
         *guard
     }
 }

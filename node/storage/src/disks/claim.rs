@@ -134,9 +134,7 @@ pub fn claim(
     record.in_data_dir = None;
     for claimed in &claims {
         ensure_marker(claimed)?;
-        record
-            .directories
-            .insert(claimed.marker.directory, claimed.path.clone());
+        record.directories.insert(claimed.marker.directory, claimed.path.clone());
         if claimed.location != Location::Disk {
             record.in_data_dir = Some(claimed.marker.directory);
         }
@@ -163,16 +161,9 @@ pub fn declare_block_directory_lost(
     let file = data.join(RECORD_FILE);
     let (mut record, path) = (read::<Record>(&RealFiles, &file)?.unwrap_or_default(), absolute(path)?);
     let Some(id) = record.id_at(&path) else {
-        let recorded_paths: Vec<String> = record
-            .directories
-            .values()
-            .map(|path| path.display().to_string())
-            .collect();
+        let recorded_paths: Vec<String> = record.directories.values().map(|path| path.display().to_string()).collect();
         let recorded_paths = recorded_paths.join(", ");
-        return Err(BlockDirectoryError::NotOnRecord {
-            path,
-            known: recorded_paths,
-        });
+        return Err(BlockDirectoryError::NotOnRecord { path, known: recorded_paths });
     };
     if allowed_loss == AllowedLoss::Nothing && may_hold_blocks(&path, id) {
         return Err(BlockDirectoryError::HoldsBlocks { path });
@@ -194,9 +185,7 @@ fn may_hold_blocks(path: &Path, id: DirectoryId) -> bool {
         Ok(Some(marker)) if marker.directory == id => {}
         Ok(Some(_)) => return false,
         Ok(None) => {
-            let is_empty = files
-                .list(path)
-                .is_ok_and(|names| names.iter().all(|name| is_system_dir(name)));
+            let is_empty = files.list(path).is_ok_and(|names| names.iter().all(|name| is_system_dir(name)));
             return !is_empty;
         }
         Err(_) => return true,
@@ -300,10 +289,7 @@ fn inspect_all(
     record: Option<&Record>,
 ) -> Result<Vec<InspectedDir>, BlockDirectoryError> {
     let empty_record = Record::default();
-    let (default_dir, current_record) = (
-        absolute(&data.join(DEFAULT_BLOCK_DIR))?,
-        record.unwrap_or(&empty_record),
-    );
+    let (default_dir, current_record) = (absolute(&data.join(DEFAULT_BLOCK_DIR))?, record.unwrap_or(&empty_record));
     let mut inspected = Vec::new();
     if configured.is_empty() {
         let mut default = inspect(default_dir.clone(), None)?;
@@ -317,11 +303,8 @@ fn inspect_all(
     for dir in configured {
         inspected.push(inspect(absolute(&dir.path)?, Some(dir.capacity.0))?);
     }
-    let present: BTreeSet<DirectoryId> = inspected
-        .iter()
-        .filter_map(|inspected| inspected.marker)
-        .map(|marker| marker.directory)
-        .collect();
+    let present: BTreeSet<DirectoryId> =
+        inspected.iter().filter_map(|inspected| inspected.marker).map(|marker| marker.directory).collect();
     let data = || data.to_owned();
     for (position, dir) in inspected.iter().enumerate() {
         let InspectedDir { path, marker, .. } = dir;
@@ -343,9 +326,7 @@ fn inspect_all(
                 None => {
                     check_new(path.clone(), &default_dir)?;
                     let capacity = Capacity(dir.capacity_bytes.unwrap_or_default());
-                    capacity
-                        .check()
-                        .map_err(|error| BlockDirectoryError::Capacity { path, error })?;
+                    capacity.check().map_err(|error| BlockDirectoryError::Capacity { path, error })?;
                 }
             },
         }
@@ -363,12 +344,7 @@ fn inspect(path: PathBuf, capacity_bytes: Option<u64>) -> Result<InspectedDir, B
         Err(error) => return Err(BlockDirectoryError::Io { path, error }),
         Ok(files) => read_marker(&files, &path)?,
     };
-    Ok(InspectedDir {
-        path,
-        capacity_bytes,
-        marker,
-        was_emptied: false,
-    })
+    Ok(InspectedDir { path, capacity_bytes, marker, was_emptied: false })
 }
 
 /// Checks that a new directory is empty. Only the default one may be missing: any other must already exist, as evidence
@@ -389,9 +365,7 @@ fn check_new(path: PathBuf, default_dir: &Path) -> Result<(), BlockDirectoryErro
 fn ensure_marker(claimed: &ClaimedDir) -> Result<(), BlockDirectoryError> {
     let path = &claimed.path;
     if !path.exists() {
-        let created = RealFiles
-            .create_dir(path)
-            .and_then(|()| RealFiles.sync_dir(parent(path)));
+        let created = RealFiles.create_dir(path).and_then(|()| RealFiles.sync_dir(parent(path)));
         created.map_err(io_error(path))?;
     }
     let file = path.join(MARKER_FILE);
@@ -401,10 +375,7 @@ fn ensure_marker(claimed: &ClaimedDir) -> Result<(), BlockDirectoryError> {
             Err(BlockDirectoryError::Foreign { path: path.clone() })
         }
         // The marker was just written through another path to the same directory.
-        Some(_) => Err(BlockDirectoryError::Twice {
-            path: path.clone(),
-            other: path.clone(),
-        }),
+        Some(_) => Err(BlockDirectoryError::Twice { path: path.clone(), other: path.clone() }),
         None => write(&RealFiles, &file, &claimed.marker),
     }
 }
@@ -450,10 +421,7 @@ mod tests {
     }
 
     fn marker(choices: &mut Choices) -> Marker {
-        Marker {
-            node: id(choices),
-            directory: id(choices),
-        }
+        Marker { node: id(choices), directory: id(choices) }
     }
 
     fn record(choices: &mut Choices) -> Record {

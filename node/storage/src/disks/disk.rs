@@ -159,10 +159,7 @@ impl Disk {
     }
 
     pub(super) fn weighted(&self) -> WeightedDisk {
-        WeightedDisk {
-            id: self.claimed.marker.directory,
-            weight: self.claimed.capacity_bytes.unwrap_or(1),
-        }
+        WeightedDisk { id: self.claimed.marker.directory, weight: self.claimed.capacity_bytes.unwrap_or(1) }
     }
 
     pub(super) fn dir_state(&self) -> DirectoryState {
@@ -171,11 +168,7 @@ impl Disk {
                 Some(reason) => DirectoryState::ReadOnly(reason),
                 None => DirectoryState::InUse,
             },
-            State::Offline(Outage {
-                reason,
-                return_condition,
-                ..
-            }) => match return_condition {
+            State::Offline(Outage { reason, return_condition, .. }) => match return_condition {
                 ReturnCondition::AfterDeletion(_) => DirectoryState::Emptied(reason.clone()),
                 ReturnCondition::WhenPresent | ReturnCondition::AfterRemount => DirectoryState::Offline(reason.clone()),
             },
@@ -191,22 +184,12 @@ impl Disk {
         };
         let Some(after) = after else {
             let has_resumed = matches!(&before, State::InUse(dir) if dir.refresh_mount_state());
-            return if has_resumed {
-                PollOutcome::Changed
-            } else {
-                PollOutcome::Unchanged
-            };
+            return if has_resumed { PollOutcome::Changed } else { PollOutcome::Unchanged };
         };
-        let is_change = matches!(
-            (&before, &after),
-            (State::InUse(_), State::Offline(_)) | (State::Offline(_), State::InUse(_))
-        );
+        let is_change =
+            matches!((&before, &after), (State::InUse(_), State::Offline(_)) | (State::Offline(_), State::InUse(_)));
         *self.state.lock() = after;
-        if is_change {
-            PollOutcome::Changed
-        } else {
-            PollOutcome::Unchanged
-        }
+        if is_change { PollOutcome::Changed } else { PollOutcome::Unchanged }
     }
 
     /// Why a directory in use must go offline, if it must.
@@ -217,11 +200,7 @@ impl Disk {
         let (reason, return_condition) = match self.check(dir.files()) {
             Err(MountError::Missing(reason)) => (reason, ReturnCondition::WhenPresent),
             Err(MountError::Unmarked) if dir.closed_reason().is_none() && !is_unreadable => {
-                let emptied = Emptied {
-                    files: dir.files().clone(),
-                    names: Vec::new(),
-                    unchanged_polls: 0,
-                };
+                let emptied = Emptied { files: dir.files().clone(), names: Vec::new(), unchanged_polls: 0 };
                 let reason = "it was emptied, and will be used again once its contents stop changing".to_owned();
                 (reason, ReturnCondition::AfterDeletion(emptied))
             }
@@ -233,22 +212,14 @@ impl Disk {
             Ok(()) | Err(MountError::Unknown(_)) => return None,
         };
         tracing::error!(%path, why = %reason, "block directory is out of use; its blocks are unavailable on this node");
-        Some(Outage {
-            reason,
-            old_dir: Arc::downgrade(dir),
-            return_condition,
-        })
+        Some(Outage { reason, old_dir: Arc::downgrade(dir), return_condition })
     }
 
     /// The new state of an offline disk, or `None` if it is unchanged.
     fn try_reopen(&self, outage: &Outage) -> Option<State> {
         let opened = (self.open)(self.path()).map_err(|error| {
             let is_missing = error.kind() == io::ErrorKind::NotFound;
-            let mount_error = if is_missing {
-                MountError::Missing
-            } else {
-                MountError::Unknown
-            };
+            let mount_error = if is_missing { MountError::Missing } else { MountError::Unknown };
             mount_error(error.to_string())
         });
         let files = match opened.and_then(|files| self.check(&files).map(|()| files)) {
@@ -297,11 +268,7 @@ impl Disk {
             tracing::error!(path = %self.path().display(), why = %reason, "block directory remains out of use");
         }
         let old_dir = outage.old_dir.clone();
-        Some(Outage {
-            reason,
-            old_dir,
-            return_condition,
-        })
+        Some(Outage { reason, old_dir, return_condition })
     }
 
     /// Rewrites the marker of an emptied directory once the deletion appears to have finished, so that the next poll
@@ -310,25 +277,14 @@ impl Disk {
         let files = emptied.files.clone();
         let mut names = files.list(self.path()).ok()?;
         names.retain(|name| !is_system_dir(name));
-        let unchanged_polls = if names == emptied.names {
-            emptied.unchanged_polls + 1
-        } else {
-            0
-        };
+        let unchanged_polls = if names == emptied.names { emptied.unchanged_polls + 1 } else { 0 };
         let required_polls = if names.is_empty() { 1 } else { UNCHANGED_POLLS_MIN };
         let is_done = unchanged_polls >= required_polls && outage.old_dir.strong_count() == 0;
         let reason = match is_done.then(|| self.claimed.mark_emptied(files.as_ref())) {
             Some(Err(error)) => unusable_reason(&error),
             Some(Ok(())) | None => outage.reason.clone(),
         };
-        Some((
-            reason,
-            ReturnCondition::AfterDeletion(Emptied {
-                files,
-                names,
-                unchanged_polls,
-            }),
-        ))
+        Some((reason, ReturnCondition::AfterDeletion(Emptied { files, names, unchanged_polls })))
     }
 
     /// Checks that `files` is the claimed directory, and that the host still has it mounted at the same path.
@@ -349,15 +305,11 @@ fn unusable_reason(error: &BlockDirectoryError) -> String {
 fn check(claimed: &ClaimedDir, files: &Arc<dyn Files>) -> Result<(), MountError> {
     let is_at_its_path = files.is_at_its_path();
     if !is_at_its_path.map_err(|error| MountError::Unknown(error.to_string()))? {
-        return Err(MountError::Missing(
-            "its file system is no longer mounted at its path".to_owned(),
-        ));
+        return Err(MountError::Missing("its file system is no longer mounted at its path".to_owned()));
     }
     match read_marker(files.as_ref(), &claimed.path) {
         Ok(Some(marker)) if marker == claimed.marker => Ok(()),
-        Ok(Some(_)) => Err(MountError::Missing(
-            "a different block directory is at its path".to_owned(),
-        )),
+        Ok(Some(_)) => Err(MountError::Missing("a different block directory is at its path".to_owned())),
         Ok(None) => Err(MountError::Unmarked),
         Err(error) => Err(MountError::Unknown(error.to_string())),
     }

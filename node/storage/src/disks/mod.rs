@@ -73,11 +73,7 @@ impl Disks {
     fn new(disks: Vec<Disk>) -> Self {
         let weighted_disks = disks.iter().map(Disk::weighted).collect();
         let open_blocks = OpenBlocks::new();
-        Disks {
-            disks,
-            weighted_disks,
-            open_blocks,
-        }
+        Disks { disks, weighted_disks, open_blocks }
     }
 
     /// The number of disks.
@@ -91,9 +87,7 @@ impl Disks {
 
     /// The disks in the block's order of preference.
     fn ordered(&self, name: BlockName) -> impl Iterator<Item = &Disk> {
-        order(name, &self.weighted_disks)
-            .into_iter()
-            .map(|position| &self.disks[position])
+        order(name, &self.weighted_disks).into_iter().map(|position| &self.disks[position])
     }
 
     /// The online directories in the block's order of preference.
@@ -142,11 +136,7 @@ impl Disks {
         match errors.and_then(|errors| errors.into_iter().min_by_key(ToString::to_string)) {
             Some(error) => Err(error),
             None if targets.is_empty() => Err(BlocksError::Offline {
-                directory: self
-                    .disks
-                    .first()
-                    .map(|disk| disk.path().to_owned())
-                    .unwrap_or_default(),
+                directory: self.disks.first().map(|disk| disk.path().to_owned()).unwrap_or_default(),
             }),
             None => Ok(()),
         }
@@ -246,10 +236,7 @@ impl Disks {
             list_error = names.unread.or(list_error);
         }
         let listed = listed.into_iter().take(limit).collect();
-        BlockNames {
-            found: listed,
-            unread: list_error,
-        }
+        BlockNames { found: listed, unread: list_error }
     }
 
     pub(crate) fn list_present(&self, after: Option<BlockName>) -> PresentBlocks {
@@ -325,9 +312,7 @@ impl Disks {
 
     fn offline_error(&self, name: BlockName) -> BlocksError {
         let offline = self.ordered(name).find(|disk| disk.dir().is_none());
-        BlocksError::Offline {
-            directory: offline.map(|disk| disk.path().to_owned()).unwrap_or_default(),
-        }
+        BlocksError::Offline { directory: offline.map(|disk| disk.path().to_owned()).unwrap_or_default() }
     }
 }
 

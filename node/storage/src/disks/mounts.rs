@@ -34,9 +34,7 @@ fn parse(line: &str) -> Option<MountInfo> {
 /// Decodes the octal escapes for spaces, tabs, newlines and backslashes in a path.
 fn unescape(field: &str) -> String {
     let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    escapes.iter().fold(field.to_owned(), |text, (octal, character)| {
-        text.replace(octal, character)
-    })
+    escapes.iter().fold(field.to_owned(), |text, (octal, character)| text.replace(octal, character))
 }
 
 /// Resolves a path to a device and a path on that device. Like the kernel, it starts at the root and enters each mount
@@ -44,11 +42,8 @@ fn unescape(field: &str) -> String {
 fn resolve(mountinfo: &str, path: &Path) -> Option<(String, PathBuf)> {
     let mounts: Vec<MountInfo> = mountinfo.lines().filter_map(parse).collect();
     // `pid` is the ID of the parent mount.
-    let is_root = |mount: &&MountInfo| {
-        mounts
-            .iter()
-            .all(|other| other.mnt_id != mount.pid || other.mnt_id == mount.mnt_id)
-    };
+    let is_root =
+        |mount: &&MountInfo| mounts.iter().all(|other| other.mnt_id != mount.pid || other.mnt_id == mount.mnt_id);
     let mut current = mounts.iter().find(is_root)?;
     // Each step descends one mount. The bound protects against a cyclic list.
     for _ in 0..mounts.len() {

@@ -23,10 +23,7 @@ pub(super) struct OpenBlocks {
 impl OpenBlocks {
     pub(super) fn new() -> Self {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-        OpenBlocks {
-            blocks: Mutex::default(),
-            capacity: OPEN_MAX.min(files / FILE_LIMIT_DIVISOR),
-        }
+        OpenBlocks { blocks: Mutex::default(), capacity: OPEN_MAX.min(files / FILE_LIMIT_DIVISOR) }
     }
 
     /// Returns the block if it is open, unless its file was removed.
@@ -73,10 +70,7 @@ mod tests {
         let files = Arc::new(RootedFiles::open(home.path()).unwrap());
         let dir = BlockDir::open(files, home.path(), 0, Packing::Uncompressed).unwrap();
         let [first, second] = ["first", "other"].map(|data| Block::from_data(data.into()));
-        let blocks = OpenBlocks {
-            capacity: 1,
-            ..OpenBlocks::new()
-        };
+        let blocks = OpenBlocks { capacity: 1, ..OpenBlocks::new() };
         let open = |block: &Block| {
             let opened = dir.cached(block.name(), 5, &(0..5));
             opened.inspect(|opened| blocks.insert(block.name(), opened))

@@ -17,11 +17,8 @@ pub(super) struct WeightedDisk {
 
 /// The indices of the disks, in the block's order of preference.
 pub(crate) fn order(name: BlockName, weighted_disks: &[WeightedDisk]) -> Vec<usize> {
-    let mut scores: Vec<(f64, usize)> = weighted_disks
-        .iter()
-        .enumerate()
-        .map(|(position, weighted)| (score(name, weighted), position))
-        .collect();
+    let mut scores: Vec<(f64, usize)> =
+        weighted_disks.iter().enumerate().map(|(position, weighted)| (score(name, weighted), position)).collect();
     scores.sort_by(|(left, _), (right, _)| right.total_cmp(left));
     scores.into_iter().map(|(_, position)| position).collect()
 }
@@ -57,10 +54,7 @@ mod tests {
     }
 
     fn weighted_disks(weights: &[u64]) -> Vec<WeightedDisk> {
-        let weighted = |(number, weight): (u8, &u64)| WeightedDisk {
-            id: DirectoryId([number; 16]),
-            weight: *weight,
-        };
+        let weighted = |(number, weight): (u8, &u64)| WeightedDisk { id: DirectoryId([number; 16]), weight: *weight };
         (1..).zip(weights).map(weighted).collect()
     }
 

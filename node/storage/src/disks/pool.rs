@@ -37,14 +37,9 @@ impl Pool {
         let workers = Workers {
             name: name.to_owned(),
             queue: Mutex::new(queue),
-            counts: Mutex::new(Counts {
-                idle: 1,
-                unstarted: threads_max.saturating_sub(1),
-            }),
+            counts: Mutex::new(Counts { idle: 1, unstarted: threads_max.saturating_sub(1) }),
         };
-        let first = workers
-            .builder()
-            .spawn(move || thread::scope(|scope| workers.work(scope)))?;
+        let first = workers.builder().spawn(move || thread::scope(|scope| workers.work(scope)))?;
         Ok(Self {
             jobs: Some(jobs),
             slots: Arc::new(Semaphore::new(threads_max * (1 + WAITING_PER_THREAD))),
@@ -65,11 +60,7 @@ impl Pool {
             // The caller may have been cancelled.
             let _ = sender.send(result);
         });
-        self.jobs
-            .as_ref()
-            .ok_or(Unfinished)?
-            .send(job)
-            .map_err(|_| Unfinished)?;
+        self.jobs.as_ref().ok_or(Unfinished)?.send(job).map_err(|_| Unfinished)?;
         receiver.await.map_err(|_| Unfinished)
     }
 }

@@ -130,12 +130,7 @@ impl Files for RootedFiles {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        Ok(renameat(
-            &self.handle,
-            self.relative(from)?,
-            &self.handle,
-            self.relative(to)?,
-        )?)
+        Ok(renameat(&self.handle, self.relative(from)?, &self.handle, self.relative(to)?)?)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -194,9 +189,7 @@ mod tests {
         file.write_at(0, b"data").unwrap();
         files.create_dir(&path.join("dir")).unwrap();
         files.create_dir(&path.join("dir")).unwrap();
-        files
-            .rename(&path.join("file"), &path.join("dir").join("file"))
-            .unwrap();
+        files.rename(&path.join("file"), &path.join("dir").join("file")).unwrap();
         files.sync_dir(&path.join("dir")).unwrap();
         files.sync_dir(&path).unwrap();
         assert_eq!(fs::read_dir(&path).unwrap().count(), 0);

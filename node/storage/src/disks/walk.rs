@@ -25,18 +25,12 @@ pub struct BlockWalk {
 impl BlockWalk {
     /// A pass that continues after `position`.
     pub fn after(position: WalkPosition) -> Self {
-        BlockWalk {
-            disk: position.disk,
-            order: InodeOrder::after(position.last, RUN_ENTRIES),
-        }
+        BlockWalk { disk: position.disk, order: InodeOrder::after(position.last, RUN_ENTRIES) }
     }
 
     /// The position after the blocks that have been returned.
     pub fn position(&self) -> WalkPosition {
-        WalkPosition {
-            disk: self.disk,
-            last: self.order.last,
-        }
+        WalkPosition { disk: self.disk, last: self.order.last }
     }
 
     /// Whether all blocks have been returned.
@@ -70,11 +64,7 @@ impl Disks {
             }
             None => walk.order.is_finished = true,
         }
-        let later_disks = self
-            .weighted_disks
-            .iter()
-            .map(|disk| disk.id.0)
-            .filter(|id| *id > walk.disk);
+        let later_disks = self.weighted_disks.iter().map(|disk| disk.id.0).filter(|id| *id > walk.disk);
         if let Some(disk) = later_disks.min().filter(|_| walk.is_finished()) {
             *walk = BlockWalk::after(WalkPosition { disk, last: None });
         }

@@ -107,9 +107,7 @@ impl Engine {
     #[cfg(test)]
     pub(crate) fn wasted_bytes(&self) -> u64 {
         let segments = self.log.segments();
-        let wasted = segments
-            .iter()
-            .map(|segment| segment.used().saturating_sub(segment.live()));
+        let wasted = segments.iter().map(|segment| segment.used().saturating_sub(segment.live()));
         wasted.sum()
     }
 
@@ -142,10 +140,7 @@ impl Engine {
 
     /// Ends the only segment, so that it can be cleaned. Returns whether an empty batch was queued to start the next.
     fn start_successor(&self, only: &Segment) -> bool {
-        if !self
-            .free_bytes()
-            .is_ok_and(|free| self.can_copy(only, free, START_MARGIN_STEPS))
-        {
+        if !self.free_bytes().is_ok_and(|free| self.can_copy(only, free, START_MARGIN_STEPS)) {
             return false;
         }
         self.tail.lock().end_segment(only.header.segment);
@@ -166,11 +161,7 @@ impl Engine {
         }
         if copying.segment.live() > 0 {
             let is_started = copying.offset > format::SEGMENT_HEADER_BYTES as u64 || copying.sweep_key.is_some();
-            let margin_steps = if is_started {
-                FINISH_MARGIN_STEPS
-            } else {
-                START_MARGIN_STEPS
-            };
+            let margin_steps = if is_started { FINISH_MARGIN_STEPS } else { START_MARGIN_STEPS };
             let free = self.free_bytes()?;
             if !self.can_copy(&copying.segment, free, margin_steps) {
                 return Ok(None);
@@ -195,10 +186,7 @@ impl Engine {
                 return self.rewrite_and_continue(copying, candidates, sweep_key).map(Some);
             };
             let group_rows = self.live_rows(&copying, header, payload)?;
-            bytes += group_rows
-                .iter()
-                .map(|(.., location)| location.bytes as usize)
-                .sum::<usize>();
+            bytes += group_rows.iter().map(|(.., location)| location.bytes as usize).sum::<usize>();
             candidates.extend(group_rows);
             copying.offset += GROUP_HEADER_BYTES as u64 + u64::from(header.payload_bytes);
             copying.next = header.last() + 1;
@@ -222,10 +210,7 @@ impl Engine {
         // The barrier is read after the last copy, because it must also cover the writes for which rows were skipped.
         let barrier = self.table.lock().dirty.visible();
         assert!(copying.copied <= barrier, "a segment outlasts the commit of its copies");
-        Ok(Cleaning::Copied {
-            segment: copying.segment,
-            barrier,
-        })
+        Ok(Cleaning::Copied { segment: copying.segment, barrier })
     }
 
     /// The rows of a group that the index still points to.
@@ -242,10 +227,7 @@ impl Engine {
             let Change::Put(value) = row.change else { continue };
             let location =
                 RecordLocation::new(segment, start, row.offset, row.bytes).map_err(|error| self.fail(error))?;
-            if self
-                .with_index(|index| index.get(&row.key))?
-                .is_some_and(|entry| entry.location == location)
-            {
+            if self.with_index(|index| index.get(&row.key))?.is_some_and(|entry| entry.location == location) {
                 let change = Change::Put(Bytes::copy_from_slice(&value));
                 live_rows.push((Bytes::copy_from_slice(&row.key), change, location));
             }
@@ -278,11 +260,7 @@ impl Engine {
                 return Err(self.read_error(error));
             }
         };
-        let position = if batch.is_empty() {
-            Position::default()
-        } else {
-            table.dirty.copy(batch)
-        };
+        let position = if batch.is_empty() { Position::default() } else { table.dirty.copy(batch) };
         drop(table);
         self.to_write.notify_one();
         Ok(position)
@@ -310,19 +288,13 @@ impl Engine {
         };
         // A stalled writer may need this segment's space to reach the barrier. Only durable rows are indexed, so a
         // segment without live rows is obsolete as soon as the log continues after it.
-        let is_continued = || {
-            self.log
-                .segment(number + 1)
-                .is_some_and(|next| next.header.first <= indexed.0)
-        };
+        let is_continued = || self.log.segment(number + 1).is_some_and(|next| next.header.first <= indexed.0);
         if indexed < barrier && !(is_stalled && segment.live() == 0 && is_continued()) {
             return Ok(None);
         }
         // This is an error instead of an assertion, because corruption can hide a row from the cleaner.
         if segment.live() != 0 {
-            return Err(self.fail(format!(
-                "log segment {number} is still needed after cleaning; this is a bug"
-            )));
+            return Err(self.fail(format!("log segment {number} is still needed after cleaning; this is a bug")));
         }
         match self.log.remove_oldest(number, self.indexed()) {
             Ok(()) => Ok(Some(Cleaning::Idle)),

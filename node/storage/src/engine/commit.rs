@@ -145,10 +145,7 @@ impl Engine {
         let Some((last_position, rows)) = self.table.lock().take_rows_to_index() else {
             return Step::Idle;
         };
-        if let Err(error) = self
-            .add_to_index(&rows)
-            .and_then(|()| self.checkpoint_if_due(last_position, &rows))
-        {
+        if let Err(error) = self.add_to_index(&rows).and_then(|()| self.checkpoint_if_due(last_position, &rows)) {
             self.fail(error);
             return Step::Idle;
         }
@@ -163,11 +160,7 @@ impl Engine {
     /// additions.
     fn checkpoint_if_due(&self, last_position: Position, rows: &RowsToIndex) -> Result<(), IndexError> {
         let due_segment = self.index.checkpoint_segment() + CHECKPOINT_SEGMENTS;
-        if self.index.is_memtable_full()
-            || rows
-                .values()
-                .flatten()
-                .any(|(location, _)| location.segment >= due_segment)
+        if self.index.is_memtable_full() || rows.values().flatten().any(|(location, _)| location.segment >= due_segment)
         {
             self.index.checkpoint(self.checkpoint_at(last_position))?;
         }

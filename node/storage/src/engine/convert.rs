@@ -98,10 +98,7 @@ impl Engine {
         };
         let rows = format::decode_payload(payload, batches).into_iter().flatten();
         let wide_rows = rows.filter_map(|row| {
-            let value = row
-                .change
-                .into_value()
-                .filter(|value| value.len() > SMALL_VALUE_MAX_BYTES)?;
+            let value = row.change.into_value().filter(|value| value.len() > SMALL_VALUE_MAX_BYTES)?;
             let location = RecordLocation::new(segment.header.segment, start, row.offset, row.bytes).ok()?;
             let value = self.index.entry(&row.key, location, &value).value?;
             Some((row.key, value, location))
@@ -112,9 +109,7 @@ impl Engine {
     /// Waits for `duration`, or until the store closes.
     pub(crate) fn pause(&self, duration: Duration) {
         let is_open = |table: &mut Table| table.state == State::Open;
-        let table = self
-            .capacity_changed
-            .wait_timeout_while(self.table.lock(), duration, is_open);
+        let table = self.capacity_changed.wait_timeout_while(self.table.lock(), duration, is_open);
         drop(table);
     }
 }

@@ -83,11 +83,7 @@ impl Engine {
             }
         }
         if successor.map_or(pass.offset < end, |first| first != pass.next) {
-            tracing::warn!(
-                segment = number,
-                offset = pass.offset,
-                "a log segment is corrupt; checking its rows"
-            );
+            tracing::warn!(segment = number, offset = pass.offset, "a log segment is corrupt; checking its rows");
             pass.damaged.insert(number);
         }
         let bytes_read = pass.offset - start;

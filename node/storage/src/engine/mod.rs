@@ -127,8 +127,7 @@ impl RowsConfig {
     /// The effective segment length. Recovery from a crash rewrites the last segment, so `min_free_bytes` must hold
     /// several segments. The length is below 8 MiB only if it is configured that way.
     pub(crate) fn log_segment_bytes(&self) -> u64 {
-        self.segment_bytes
-            .min((self.min_free_bytes / 8).max(SHORT_SEGMENT_BYTES))
+        self.segment_bytes.min((self.min_free_bytes / 8).max(SHORT_SEGMENT_BYTES))
     }
 
     /// The space that a restart after a crash needs: a copy of the last segment, which can end with a batch of any
@@ -221,10 +220,7 @@ impl Engine {
     fn find(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
         for _ in 0..LOOKUPS_MAX {
             if let Some(change) = self.open_table()?.dirty.get(key) {
-                return Ok(Versioned {
-                    value: change.value.into_value(),
-                    written_at: change.written_at,
-                });
+                return Ok(Versioned { value: change.value.into_value(), written_at: change.written_at });
             }
             let entry = self.with_index(|index| index.get(key))?;
             let Some(entry) = entry else {
@@ -250,10 +246,7 @@ impl Engine {
         for _ in 0..LOOKUPS_MAX {
             let snapshot = self.snapshot(from, to, limit)?;
             if let Some(value) = self.load_all(snapshot.value)? {
-                return Ok(Versioned {
-                    value,
-                    written_at: snapshot.written_at,
-                });
+                return Ok(Versioned { value, written_at: snapshot.written_at });
             }
         }
         Err(self.fail("the index points to missing segments"))
@@ -277,10 +270,7 @@ impl Engine {
             let _table = self.table.lock();
             self.to_clean.notify_one();
         }
-        let indexed = indexed
-            .into_iter()
-            .map(|(key, entry)| (key, Row::Indexed(entry)))
-            .collect();
+        let indexed = indexed.into_iter().map(|(key, entry)| (key, Row::Indexed(entry))).collect();
         Ok(merge(indexed, dirty, limit, Row::Dirty))
     }
 
@@ -328,8 +318,5 @@ enum Row {
 }
 
 fn already_durable<T>(value: T) -> Versioned<T> {
-    Versioned {
-        value,
-        written_at: Position::default(),
-    }
+    Versioned { value, written_at: Position::default() }
 }

@@ -94,10 +94,7 @@ impl Engine {
         random: Arc<dyn Random>,
         (starts, last): (u64, u64),
     ) -> Result<(Self, OpenReport), OpenError> {
-        let io = |error| OpenError::Io {
-            directory: dir.to_owned(),
-            error,
-        };
+        let io = |error| OpenError::Io { directory: dir.to_owned(), error };
         config.check().map_err(io)?;
         let (log_dir, index_dir) = (dir.join(LOG_DIR), dir.join(INDEX_DIR));
         files.create_dir(&log_dir).map_err(io)?;
@@ -138,11 +135,7 @@ impl Engine {
         tail.seal(&log).map_err(io)?;
         // The log has passed every check without these segments, and the record that excludes them is durable.
         remove_cleaned(files.as_ref(), &log_dir, previous.oldest).map_err(io)?;
-        let report = OpenReport {
-            start_counter: tail.starts,
-            commit_counter: tail.next - 1,
-            index: index_start,
-        };
+        let report = OpenReport { start_counter: tail.starts, commit_counter: tail.next - 1, index: index_start };
         let last = Position(report.commit_counter);
         let table = Table {
             dirty: Dirty::new(last),
@@ -191,10 +184,7 @@ impl Engine {
         };
         self.tail.lock().sync_seal().map_err(|error| self.fail(error))?;
         let checkpoint = self.checkpoint_at(last);
-        let record = ShutdownRecord {
-            last: last.0,
-            live: checkpoint.live.clone().into_iter().collect(),
-        };
+        let record = ShutdownRecord { last: last.0, live: checkpoint.live.clone().into_iter().collect() };
         self.with_index(|index| index.checkpoint(checkpoint))?;
         let (path, data) = (self.dir.join(CLOSED_FILE), encode_small_file(CLOSED_FORMAT, &record));
         replace_file(self.log.files.as_ref(), &path, &data).map_err(|error| self.fail(error))
@@ -223,12 +213,7 @@ fn check_newest_segments(dir: &Path, extent: Option<&Extent>, recovered: &Recove
 
 fn fail_if_missing(dir: &Path, missing: Option<String>) -> Result<(), OpenError> {
     let dir = dir.join(LOG_DIR);
-    missing.map_or(Ok(()), |description| {
-        Err(OpenError::Damaged {
-            directory: dir,
-            what: description,
-        })
-    })
+    missing.map_or(Ok(()), |description| Err(OpenError::Damaged { directory: dir, what: description }))
 }
 
 /// The position at which the store in `dir` was closed, or `None` after a crash. Fails if the log has changed since.
@@ -239,10 +224,7 @@ pub(crate) fn closed_at(files: &dyn Files, dir: &Path) -> Result<Option<Checkpoi
     let recovered = recover(files, &dir.join(LOG_DIR), Scan::LastSegment, &mut |_| Ok(()))?;
     if let Some(description) = record.describe_mismatch(&recovered) {
         let dir = dir.to_owned();
-        return Err(OpenError::Damaged {
-            directory: dir,
-            what: description,
-        });
+        return Err(OpenError::Damaged { directory: dir, what: description });
     }
     let last = recovered.segments.values().next_back();
     Ok(last.map(|last| Checkpoint::new(record.last, &last.header, record.live.into_iter().collect())))
@@ -279,9 +261,7 @@ pub fn check_row_store(dir: &Path, rows_max_bytes: u64) -> Result<CheckCoverage,
         let bytes: u64 = commit.rows.iter().map(|row| u64::from(row.bytes)).sum();
         bytes_left = bytes_left.and_then(|bytes_left| bytes_left.checked_sub(bytes));
         // This error only stops the scan, and is not returned.
-        bytes_left
-            .map(drop)
-            .ok_or_else(|| OpenError::io(dir)(io::ErrorKind::Interrupted.into()))
+        bytes_left.map(drop).ok_or_else(|| OpenError::io(dir)(io::ErrorKind::Interrupted.into()))
     });
     if bytes_left.is_none() {
         return Ok(CheckCoverage::Partial);
@@ -289,10 +269,7 @@ pub fn check_row_store(dir: &Path, rows_max_bytes: u64) -> Result<CheckCoverage,
     let recovered = recovered?;
     if let Some(description) = record.and_then(|record| record.describe_mismatch(&recovered)) {
         let dir = dir.to_owned();
-        return Err(OpenError::Damaged {
-            directory: dir,
-            what: description,
-        });
+        return Err(OpenError::Damaged { directory: dir, what: description });
     }
     check_newest_segments(dir, extent.as_ref(), &recovered)?;
     check_end(&files, &log_dir, &recovered)?;
@@ -317,16 +294,9 @@ impl ShutdownRecord {
     /// record exists, so they must match exactly.
     fn describe_mismatch(&self, recovered: &Recovered) -> Option<String> {
         if recovered.last != self.last {
-            return Some(format!(
-                "the log ends at commit {}, but was closed at {}",
-                recovered.last, self.last
-            ));
+            return Some(format!("the log ends at commit {}, but was closed at {}", recovered.last, self.last));
         }
-        let has_same_segments = self
-            .live
-            .iter()
-            .map(|(segment, _)| segment)
-            .eq(recovered.segments.keys());
+        let has_same_segments = self.live.iter().map(|(segment, _)| segment).eq(recovered.segments.keys());
         (!has_same_segments).then(|| {
             format!(
                 "the log has the segments {:?}, which differ from those at the last shutdown",

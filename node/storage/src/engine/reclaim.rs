@@ -64,11 +64,7 @@ impl Engine {
         };
         let threshold = worthwhile_bytes.clamp(segment_bytes.div_ceil(GARBAGE_MIN_FRACTION), segment_bytes);
         // Rows that are appended but not yet indexed look like garbage.
-        let unindexed = if table.is_stalled {
-            0
-        } else {
-            table.dirty.unindexed_bytes() as u64
-        };
+        let unindexed = if table.is_stalled { 0 } else { table.dirty.unindexed_bytes() as u64 };
         let (mut garbage, mut last) = (0, 0);
         for segment in segments.iter().rev() {
             garbage += segment.garbage();

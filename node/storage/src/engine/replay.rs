@@ -19,13 +19,7 @@ use crate::sync::Ordering;
 
 /// Replays the log in `dir` from the index's checkpoint, or from the start if it has no usable one.
 pub(super) fn replay(files: &dyn Files, dir: &Path, index: &Index) -> Result<(Recovered, IndexStart), OpenError> {
-    let replay_from = |checkpoint| Replay {
-        files,
-        dir,
-        index,
-        checkpoint,
-        rows: 0,
-    };
+    let replay_from = |checkpoint| Replay { files, dir, index, checkpoint, rows: 0 };
     if let Some(checkpoint) = index.last_checkpoint() {
         match replay_from(checkpoint).resume()? {
             Ok((recovered, 0)) => return Ok((recovered, IndexStart::Kept)),
@@ -53,12 +47,7 @@ type ReplayResult = Result<(Recovered, u64), IndexError>;
 
 impl Replay<'_> {
     fn resume(self) -> Result<ReplayResult, OpenError> {
-        let Checkpoint {
-            segment,
-            salt,
-            position: indexed,
-            ..
-        } = self.checkpoint;
+        let Checkpoint { segment, salt, position: indexed, .. } = self.checkpoint;
         match header_from(self.files, self.dir, segment)? {
             Some(header) if (header.segment, header.salt) == (segment, salt) => {
                 self.read(Scan::From { segment, indexed })
@@ -70,10 +59,7 @@ impl Replay<'_> {
 
     fn damaged(&self, description: String) -> OpenError {
         let dir = self.dir.to_owned();
-        OpenError::Damaged {
-            directory: dir,
-            what: description,
-        }
+        OpenError::Damaged { directory: dir, what: description }
     }
 
     fn read(mut self, scan: Scan) -> Result<ReplayResult, OpenError> {
@@ -137,10 +123,7 @@ pub(crate) fn index_entries(index: &Index, commit: Commit) -> io::Result<Vec<(By
     let mut entries = Vec::with_capacity(commit.rows.len());
     for row in commit.rows {
         let location = location(row.offset, row.bytes)?;
-        let entry = row
-            .change
-            .into_value()
-            .map(|value| index.entry(&row.key, location, &value));
+        let entry = row.change.into_value().map(|value| index.entry(&row.key, location, &value));
         entries.push((row.key, entry));
     }
     for record in commit.corrupt {

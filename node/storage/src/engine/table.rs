@@ -162,10 +162,7 @@ impl Engine {
 /// The size of a batch. Rejects those over [`BATCH_MAX_BYTES`].
 fn checked_size(batch: &Batch) -> Result<usize, RowsError> {
     match content_bytes(batch) {
-        bytes if bytes > BATCH_MAX_BYTES => Err(RowsError::TooLarge {
-            bytes,
-            limit: BATCH_MAX_BYTES,
-        }),
+        bytes if bytes > BATCH_MAX_BYTES => Err(RowsError::TooLarge { bytes, limit: BATCH_MAX_BYTES }),
         bytes => Ok(bytes),
     }
 }

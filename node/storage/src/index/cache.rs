@@ -26,10 +26,7 @@ impl Cache {
     /// A cache with fewer pages than one set stores nothing.
     pub(super) fn new(bytes: u64, page_bytes: usize) -> Self {
         let sets = (bytes / page_bytes as u64).min(PAGES_MAX) / SET_PAGES as u64;
-        Self {
-            sets: (0..sets).map(|_| Mutex::default()).collect(),
-            set_bytes: SET_PAGES * page_bytes,
-        }
+        Self { sets: (0..sets).map(|_| Mutex::default()).collect(), set_bytes: SET_PAGES * page_bytes }
     }
 
     pub(super) fn get(&self, id: PageId) -> Option<Page> {
@@ -58,8 +55,7 @@ impl Cache {
 }
 
 fn position(set: &Set, id: PageId) -> Option<usize> {
-    set.iter()
-        .position(|entry| entry.as_ref().is_some_and(|(cached_id, _)| *cached_id == id))
+    set.iter().position(|entry| entry.as_ref().is_some_and(|(cached_id, _)| *cached_id == id))
 }
 
 #[cfg(test)]
@@ -76,10 +72,6 @@ mod tests {
         insert(5);
         assert_eq!([1, 2, 3, 4, 5].map(get), [Some(1), None, Some(3), Some(4), Some(5)]);
         cache.insert((6, 0, 0), Page(vec![6; SET_PAGES - 1].into()));
-        assert_eq!(
-            [4, 5, 6].map(get),
-            [None, Some(5), Some(6)],
-            "a large page replaces several"
-        );
+        assert_eq!([4, 5, 6].map(get), [None, Some(5), Some(6)], "a large page replaces several");
     }
 }

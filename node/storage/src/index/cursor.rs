@@ -117,11 +117,7 @@ impl<'a> MergingCursor<'a> {
         }
         for (run, age) in runs.iter().rev().zip(1..) {
             let from = from.max(&run.from);
-            let mut cursor = InRun {
-                tables: run.tables_from(from),
-                path: Vec::new(),
-                key: Vec::new(),
-            };
+            let mut cursor = InRun { tables: run.tables_from(from), path: Vec::new(), key: Vec::new() };
             if cursor.descend(from, ReadHint::Again)? {
                 cursors.push((Box::new(cursor), age));
             }
@@ -156,9 +152,7 @@ impl<'a> MergingCursor<'a> {
                 continue;
             }
             let rank = |at: usize| (self.0[at].0.key(), self.0[at].1);
-            let overtaken = (at + 1..self.0.len())
-                .take_while(|other| rank(*other) < rank(at))
-                .count();
+            let overtaken = (at + 1..self.0.len()).take_while(|other| rank(*other) < rank(at)).count();
             self.0[at..=at + overtaken].rotate_left(1);
         }
         Ok(sources - 1)

@@ -33,10 +33,7 @@ impl Entry {
             Some(&ITEM_VALUES) => value.len() <= SMALL_VALUE_MAX_BYTES,
             Some(_) | None => value.len() <= metadata_max_bytes,
         };
-        Self {
-            location,
-            value: is_stored_in_index.then(|| value.clone()),
-        }
+        Self { location, value: is_stored_in_index.then(|| value.clone()) }
     }
 }
 

@@ -54,12 +54,7 @@ impl Checkpoint {
     }
 
     pub(crate) fn new(position: u64, segment: &SegmentHeader, live: BTreeMap<u64, u64>) -> Self {
-        Self {
-            position,
-            segment: segment.segment,
-            salt: segment.salt,
-            live,
-        }
+        Self { position, segment: segment.segment, salt: segment.salt, live }
     }
 }
 
@@ -95,8 +90,7 @@ impl Index {
                 remove_leftover(files, &path)?;
             }
         }
-        self.next_table
-            .store(numbers.last().map_or(1, |last| last + 1), Ordering::Relaxed);
+        self.next_table.store(numbers.last().map_or(1, |last| last + 1), Ordering::Relaxed);
         *self.manifest() = Some(checkpoint);
         self.layers_mut().runs = runs.into();
         Ok(())
@@ -123,11 +117,7 @@ impl Index {
             .ok_or_else(|| io::Error::other("its manifest is corrupt or from another version"))?;
         let extended = decode_small_file::<(Option<Checkpoint>, Vec<Run<Summary>>, Range<u64>)>(INDEX_FORMAT, &data);
         let unconverted = extended.map(|(.., unconverted)| unconverted);
-        self.set_unconverted(
-            unconverted
-                .or(checkpoint.as_ref().map(Checkpoint::segments))
-                .unwrap_or_default(),
-        );
+        self.set_unconverted(unconverted.or(checkpoint.as_ref().map(Checkpoint::segments)).unwrap_or_default());
         let open = |run: &Run<Summary>| {
             let tables = run.tables.iter().map(|table| Table::open(&self.dir, table.clone()));
             Ok(run.with_tables(tables.collect::<io::Result<Vec<Arc<Table>>>>()?))
@@ -164,10 +154,8 @@ impl Index {
     }
 
     pub(super) fn write_manifest(&self, checkpoint: Option<&Checkpoint>, runs: &[Run]) -> io::Result<()> {
-        let runs: Vec<Run<&Summary>> = runs
-            .iter()
-            .map(|run| run.with_tables(run.tables.iter().map(|table| &table.summary).collect()))
-            .collect();
+        let runs: Vec<Run<&Summary>> =
+            runs.iter().map(|run| run.with_tables(run.tables.iter().map(|table| &table.summary).collect())).collect();
         let data = encode_small_file(INDEX_FORMAT, &(checkpoint, runs, self.unconverted()));
         replace_file(self.dir.files.as_ref(), &self.dir.path.join(MANIFEST_FILE), &data)
     }

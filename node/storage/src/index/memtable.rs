@@ -24,11 +24,7 @@ pub(super) struct Memtable {
 impl Memtable {
     /// A memtable whose filter has at least one byte per key until it holds `full_bytes`.
     pub(super) fn new(full_bytes: u64) -> Self {
-        Memtable {
-            slots: BTreeMap::new(),
-            bytes: 0,
-            filter: vec![0; full_bytes as usize / SLOT_OVERHEAD_BYTES + 1],
-        }
+        Memtable { slots: BTreeMap::new(), bytes: 0, filter: vec![0; full_bytes as usize / SLOT_OVERHEAD_BYTES + 1] }
     }
 
     /// The memory that the slots take.

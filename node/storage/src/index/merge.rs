@@ -85,11 +85,7 @@ impl Index {
         if in_progress.is_none() && self.is_wasteful(runs, spare_bytes) {
             oldest = Some(0);
         }
-        let new = oldest.map(|output| Merge {
-            output,
-            inputs: runs.len() - output,
-            is_new: true,
-        });
+        let new = oldest.map(|output| Merge { output, inputs: runs.len() - output, is_new: true });
         new.or(in_progress)
     }
 
@@ -113,10 +109,7 @@ impl Index {
         merge.advance(&mut runs, written, next);
         let remaining = table_numbers(&runs);
         let obsolete = &before - &remaining;
-        assert!(
-            obsolete.is_subset(&table_numbers(inputs)),
-            "a merge drops only tables that it has read"
-        );
+        assert!(obsolete.is_subset(&table_numbers(inputs)), "a merge drops only tables that it has read");
         // The new tables are durable before the manifest lists them, and the old ones are removed after it has stopped
         // listing them, so a crash leaves all tables of either manifest. Readers keep removed tables open.
         self.write_manifest(checkpoint.as_ref(), &runs)?;

@@ -103,11 +103,7 @@ struct Layers {
 
 impl Layers {
     fn new(sizes: IndexSizes) -> Self {
-        Layers {
-            memtable: Memtable::new(sizes.memtable_bytes),
-            runs: Arc::default(),
-            gaps: Gaps::default(),
-        }
+        Layers { memtable: Memtable::new(sizes.memtable_bytes), runs: Arc::default(), gaps: Gaps::default() }
     }
 }
 
@@ -168,11 +164,7 @@ impl Index {
     pub(crate) fn previous(&self, key: &[u8]) -> Result<Previous, IndexError> {
         let key_hash = KeyHash::of(key);
         let (entry, shadows) = self.find(key, key_hash)?;
-        Ok(Previous {
-            entry,
-            shadows,
-            key_hash,
-        })
+        Ok(Previous { entry, shadows, key_hash })
     }
 
     /// The second half of [`Self::set`], which only changes memory.
@@ -212,11 +204,7 @@ impl Index {
             let mut slots = layers.memtable.slots_from(&[]);
             Ok(slots.try_for_each(|(key, slot)| writer.add(key, Slot(slot)))?)
         });
-        if may_wait {
-            unless_postponed(added)
-        } else {
-            added.map(|()| true)
-        }
+        if may_wait { unless_postponed(added) } else { added.map(|()| true) }
     }
 
     /// Fills an empty index from that of an earlier release. The entries must be in key order, and complete up to the

@@ -26,11 +26,7 @@ pub(super) struct Run<T = Arc<Table>> {
 impl<T> Run<T> {
     /// The same run with its tables in another form.
     pub(super) fn with_tables<U>(&self, tables: Vec<U>) -> Run<U> {
-        Run {
-            tables,
-            from: self.from.clone(),
-            inputs: self.inputs,
-        }
+        Run { tables, from: self.from.clone(), inputs: self.inputs }
     }
 }
 
@@ -72,12 +68,7 @@ pub(super) struct RunWriter<'a> {
 
 impl<'a> RunWriter<'a> {
     pub(super) fn new(index: &'a Index) -> Self {
-        Self {
-            index,
-            unfinished: None,
-            tables: Vec::new(),
-            created: Vec::new(),
-        }
+        Self { index, unfinished: None, tables: Vec::new(), created: Vec::new() }
     }
 
     pub(super) fn files_created(&self) -> u64 {
@@ -86,9 +77,7 @@ impl<'a> RunWriter<'a> {
 
     pub(super) fn add(&mut self, key: &[u8], slot: Slot<'_>) -> io::Result<()> {
         let sizes = self.index.sizes;
-        let table = self
-            .unfinished
-            .get_or_insert_with(|| TableWriter::new(sizes.page_bytes));
+        let table = self.unfinished.get_or_insert_with(|| TableWriter::new(sizes.page_bytes));
         table.add(key, slot);
         if table.bytes() >= sizes.table_bytes {
             self.finish_table()?;

@@ -64,11 +64,7 @@ impl Link {
     fn decode(value: &[u8]) -> Self {
         let (numbers, _) = value.as_chunks();
         let [offset, bytes, checksum] = [0, 1, 2].map(|number| u32::from_le_bytes(numbers[number]));
-        Self {
-            offset,
-            bytes,
-            checksum,
-        }
+        Self { offset, bytes, checksum }
     }
 }
 
@@ -109,12 +105,7 @@ impl Table {
     }
 
     pub(super) fn from_file(dir: &Arc<TableDir>, summary: Summary, file: Arc<dyn FileHandle>) -> io::Result<Arc<Self>> {
-        Ok(Arc::new(Self {
-            root: read(&file, summary.root, Access::Random)?,
-            summary,
-            file,
-            dir: dir.clone(),
-        }))
+        Ok(Arc::new(Self { root: read(&file, summary.root, Access::Random)?, summary, file, dir: dir.clone() }))
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -250,13 +241,7 @@ impl TableWriter {
             depth += 1;
         }
         let (last, root) = self.finish_page(depth);
-        let summary = Summary {
-            number,
-            last,
-            root,
-            depth,
-            ..self.summary
-        };
+        let summary = Summary { number, last, root, depth, ..self.summary };
         (summary, self.data)
     }
 }

@@ -92,12 +92,8 @@ impl Extent {
             let expected = self.newest_bytes;
             Some(format!("{last:08}.log was truncated from {expected} to {bytes} bytes"))
         } else {
-            (log.last < self.durable).then(|| {
-                format!(
-                    "the log ends at commit {}, but commit {} was durable",
-                    log.last, self.durable
-                )
-            })
+            (log.last < self.durable)
+                .then(|| format!("the log ends at commit {}, but commit {} was durable", log.last, self.durable))
         })
     }
 

@@ -250,26 +250,13 @@ pub(crate) fn decode_row(data: &Bytes, offset: usize) -> Option<RowRecord> {
     let (checksum, key_bytes, value_bytes) = (reader.u32()?, reader.u32()? as usize, reader.u32()?);
     let key_start = offset + ROW_HEADER_BYTES;
     let value_start = key_start.checked_add(key_bytes)?;
-    let end = value_start.checked_add(if value_bytes == REMOVED {
-        0
-    } else {
-        value_bytes as usize
-    })?;
+    let end = value_start.checked_add(if value_bytes == REMOVED { 0 } else { value_bytes as usize })?;
     if crc32fast::hash(data.get(offset + 4..end)?) != checksum {
         return None;
     }
-    let change = if value_bytes == REMOVED {
-        Change::Remove
-    } else {
-        Change::Put(data.slice(value_start..end))
-    };
+    let change = if value_bytes == REMOVED { Change::Remove } else { Change::Put(data.slice(value_start..end)) };
     let bytes = u32::try_from(end - offset).ok()?;
-    Some(RowRecord {
-        key: data.slice(key_start..value_start),
-        change,
-        offset,
-        bytes,
-    })
+    Some(RowRecord { key: data.slice(key_start..value_start), change, offset, bytes })
 }
 
 /// Whether the lengths or the key in a corrupt record of `key` are intact. If neither is, more than a few bits were
@@ -346,13 +333,7 @@ mod tests {
     use super::*;
 
     const SALT: [u8; 16] = [7; 16];
-    const HEADER: SegmentHeader = SegmentHeader {
-        segment: 3,
-        salt: SALT,
-        starts: 2,
-        first: 9,
-        previous_bytes: 0,
-    };
+    const HEADER: SegmentHeader = SegmentHeader { segment: 3, salt: SALT, starts: 2, first: 9, previous_bytes: 0 };
 
     fn sample() -> Batch {
         vec![
@@ -375,19 +356,10 @@ mod tests {
             parity_bytes: 0,
         }
         .encode(&SALT);
-        assert_eq!(
-            &group[..28],
-            b"TGrp\x09\0\0\0\0\0\0\0\x01\0\0\0\x01\0\0\0\x05\0\0\0\x06\0\0\0"
-        );
+        assert_eq!(&group[..28], b"TGrp\x09\0\0\0\0\0\0\0\x01\0\0\0\x01\0\0\0\x05\0\0\0\x06\0\0\0");
         let mut out = Vec::new();
-        encode_batch(
-            &vec![(Bytes::from_static(b"k"), Change::Put(Bytes::from_static(b"v")))],
-            &mut out,
-        );
-        assert_eq!(
-            out,
-            [1, 0, 0, 0, 136, 182, 123, 248, 1, 0, 0, 0, 1, 0, 0, 0, b'k', b'v']
-        );
+        encode_batch(&vec![(Bytes::from_static(b"k"), Change::Put(Bytes::from_static(b"v")))], &mut out);
+        assert_eq!(out, [1, 0, 0, 0, 136, 182, 123, 248, 1, 0, 0, 0, 1, 0, 0, 0, b'k', b'v']);
     }
 
     fn batch(choices: &mut Choices) -> Batch {

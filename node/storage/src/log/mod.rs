@@ -104,12 +104,8 @@ impl Segment {
 
     /// The value of `key`, whose record is at `location`.
     pub(crate) fn read(&self, location: RecordLocation, key: &[u8]) -> io::Result<LogRead> {
-        let corrupt = |reason: &str| {
-            LogRead::Corrupt(format!(
-                "{:08}.log, byte {}: {reason}",
-                location.segment, location.offset
-            ))
-        };
+        let corrupt =
+            |reason: &str| LogRead::Corrupt(format!("{:08}.log, byte {}: {reason}", location.segment, location.offset));
         let record = match self.read_durable(u64::from(location.offset), location.bytes as usize) {
             Ok(record) => record,
             Err(error) if is_bad_sector(&error) => return Ok(corrupt(&error.to_string())),
@@ -124,9 +120,7 @@ impl Segment {
         }
         let rebuilt =
             format::is_recognisable(&record, key).then(|| self.rebuild_row(location).ok()?.and_then(value_of));
-        Ok(rebuilt
-            .flatten()
-            .map_or_else(|| corrupt("checksum mismatch"), LogRead::Rebuilt))
+        Ok(rebuilt.flatten().map_or_else(|| corrupt("checksum mismatch"), LogRead::Rebuilt))
     }
 }
 
@@ -152,11 +146,7 @@ pub(crate) enum AppendError {
 
 impl From<io::Error> for AppendError {
     fn from(error: io::Error) -> Self {
-        if is_temporary(&error) {
-            Self::Temporary(error)
-        } else {
-            Self::Failed(error)
-        }
+        if is_temporary(&error) { Self::Temporary(error) } else { Self::Failed(error) }
     }
 }
 
@@ -182,10 +172,7 @@ pub(crate) enum LogRead {
 
 /// Whether a read failed because the disk or the file system cannot return that part of the file.
 pub(crate) fn is_bad_sector(error: &io::Error) -> bool {
-    matches!(
-        Errno::from_io_error(error),
-        Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN)
-    )
+    matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
 }
 
 pub(crate) fn segment_path(dir: &Path, segment: u64) -> PathBuf {
@@ -204,13 +191,7 @@ impl Log {
         segments: BTreeMap<u64, Arc<Segment>>,
         extent: ExtentFile,
     ) -> Self {
-        Self {
-            files,
-            dir,
-            segments: RwLock::new(segments),
-            extent,
-            newest_created: AtomicU64::new(0),
-        }
+        Self { files, dir, segments: RwLock::new(segments), extent, newest_created: AtomicU64::new(0) }
     }
 
     /// The value of `key`, whose record is at `location`.
@@ -319,13 +300,7 @@ impl Log {
             });
         }
         let end = AtomicU64::new(SEGMENT_HEADER_BYTES as u64);
-        let segment = Arc::new(Segment {
-            header,
-            file,
-            end,
-            live: AtomicU64::new(0),
-            framing: AtomicU64::new(0),
-        });
+        let segment = Arc::new(Segment { header, file, end, live: AtomicU64::new(0), framing: AtomicU64::new(0) });
         self.segments.write().insert(header.segment, segment.clone());
         Ok(segment)
     }

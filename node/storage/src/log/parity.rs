@@ -154,10 +154,7 @@ fn rebuild_without_parity(payload: &Bytes, batches: u32, parity_offset: usize) -
     key.resize((payload.len() - parity_offset).checked_sub(ROW_HEADER_BYTES)?, 0);
     let mut repaired = payload[..parity_offset].to_vec();
     format::encode_row(&key, &Change::Remove, &mut repaired);
-    Some(Rebuilt {
-        rows: format::decode_payload(&repaired.into(), batches)?,
-        corrupt: Vec::new(),
-    })
+    Some(Rebuilt { rows: format::decode_payload(&repaired.into(), batches)?, corrupt: Vec::new() })
 }
 
 fn xor_into(parity: &mut Vec<u8>, data: &[u8]) {

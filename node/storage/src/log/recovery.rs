@@ -123,10 +123,7 @@ pub(crate) fn recover_remains(
     scan: Scan,
     visit: &mut Visitor<'_>,
 ) -> Result<(Recovered, Vec<Loss>), OpenError> {
-    let reader = Reader {
-        losses: Some(RefCell::default()),
-        ..Reader::strict(files, dir)
-    };
+    let reader = Reader { losses: Some(RefCell::default()), ..Reader::strict(files, dir) };
     let recovered = reader.recover(oldest, scan, visit)?;
     if let Some(last) = recovered.segments.values().next_back() {
         reader.check_after_end(last, last.used())?;
@@ -152,10 +149,7 @@ pub(crate) fn remove_cleaned(files: &dyn Files, dir: &Path, oldest: u64) -> io::
     if cleaned.is_empty() {
         return Ok(());
     }
-    tracing::info!(
-        count = cleaned.len(),
-        "removing log segments that were already compacted"
-    );
+    tracing::info!(count = cleaned.len(), "removing log segments that were already compacted");
     for number in cleaned {
         remove_leftover(files, &segment_path(dir, number))?;
     }
@@ -182,9 +176,7 @@ pub(crate) fn make_end_durable(files: &dyn Files, dir: &Path, recovered: &mut Re
 /// Checks that no intact group follows the end of the log, which would indicate corruption instead of a torn write.
 pub(crate) fn check_end(files: &dyn Files, dir: &Path, recovered: &Recovered) -> Result<(), OpenError> {
     let last = recovered.segments.values().next_back();
-    last.map_or(Ok(()), |last| {
-        Reader::strict(files, dir).check_after_end(last, last.used())
-    })
+    last.map_or(Ok(()), |last| Reader::strict(files, dir).check_after_end(last, last.used()))
 }
 
 struct Reader<'a> {
@@ -201,13 +193,8 @@ impl<'a> Reader<'a> {
     }
 
     fn recover(&self, oldest: u64, scan: Scan, visit: &mut Visitor<'_>) -> Result<Recovered, OpenError> {
-        let mut recovered = Recovered {
-            segments: BTreeMap::new(),
-            last: 0,
-            starts: 0,
-            corrupt: Vec::new(),
-            ending: Ending::default(),
-        };
+        let mut recovered =
+            Recovered { segments: BTreeMap::new(), last: 0, starts: 0, corrupt: Vec::new(), ending: Ending::default() };
         let numbers = self.chain(oldest)?;
         let last = numbers.last().copied();
         let (read_from, indexed) = match scan {
@@ -218,22 +205,14 @@ impl<'a> Reader<'a> {
         for number in numbers {
             let may_be_torn = Some(number) == last && scan != Scan::LastSegment;
             let segment = self.open(number, may_be_torn)?;
-            recovered
-                .segments
-                .extend(segment.map(|segment| (number, Arc::new(segment))));
+            recovered.segments.extend(segment.map(|segment| (number, Arc::new(segment))));
         }
         let segments = recovered.segments.clone();
         for (&number, segment) in &segments {
             let successor = segments.get(&(number + 1)).map(|successor| &successor.header);
-            let (bytes, expected) = (
-                segment.used(),
-                successor.map_or(0, |successor| successor.previous_bytes),
-            );
+            let (bytes, expected) = (segment.used(), successor.map_or(0, |successor| successor.previous_bytes));
             if bytes < expected {
-                self.report_loss(
-                    number,
-                    &format!("the file was truncated from {expected} to {bytes} bytes"),
-                )?;
+                self.report_loss(number, &format!("the file was truncated from {expected} to {bytes} bytes"))?;
             }
             recovered.last = segment.header.first - 1;
             recovered.starts = segment.header.starts;
@@ -259,10 +238,7 @@ impl<'a> Reader<'a> {
         let description = format!("{segment:08}.log: {description}");
         let Some(losses) = &self.losses else {
             let dir = self.dir.to_owned();
-            return Err(OpenError::Damaged {
-                directory: dir,
-                what: description,
-            });
+            return Err(OpenError::Damaged { directory: dir, what: description });
         };
         losses.borrow_mut().push((segment, description));
         Ok(())
@@ -279,10 +255,9 @@ impl<'a> Reader<'a> {
         for pair in numbers.windows(2).filter(|pair| pair[0] + 1 != pair[1]) {
             match pair[1] - pair[0] - 2 {
                 0 => self.report_loss(pair[0] + 1, "the file is missing")?,
-                earlier => self.report_loss(
-                    pair[1] - 1,
-                    &format!("the file and the {earlier} before it are missing"),
-                )?,
+                earlier => {
+                    self.report_loss(pair[1] - 1, &format!("the file and the {earlier} before it are missing"))?
+                }
             }
         }
         Ok(numbers)
@@ -296,22 +271,12 @@ impl<'a> Reader<'a> {
         match SegmentHeader::decode_correcting(&header_bytes) {
             Ok(header) if header.segment == number && header.first > 0 => {
                 let end = AtomicU64::new(self.io(file.size())?);
-                Ok(Some(Segment {
-                    header,
-                    file,
-                    end,
-                    live: AtomicU64::new(0),
-                    framing: AtomicU64::new(0),
-                }))
+                Ok(Some(Segment { header, file, end, live: AtomicU64::new(0), framing: AtomicU64::new(0) }))
             }
-            Ok(_) => self
-                .report_loss(number, "the header does not match this segment")
-                .map(|()| None),
-            Err(BadHeader::Newer(format)) => Err(OpenError::Newer {
-                directory: self.dir.to_owned(),
-                found: format,
-                known: SEGMENT_FORMAT,
-            }),
+            Ok(_) => self.report_loss(number, "the header does not match this segment").map(|()| None),
+            Err(BadHeader::Newer(format)) => {
+                Err(OpenError::Newer { directory: self.dir.to_owned(), found: format, known: SEGMENT_FORMAT })
+            }
             // Groups are written only after the header is durable, and this file has only zeros in their place.
             Err(BadHeader::Torn) if may_be_torn && self.is_zero(file.as_ref(), SEGMENT_HEADER_BYTES as u64)? => {
                 self.io(self.files.remove(&path))?;
@@ -362,16 +327,8 @@ impl<'a> Reader<'a> {
             match content {
                 Content::Start(starts) => recovered.starts = starts.map_or(recovered.starts + 1, u64::from),
                 Content::Rows(Rebuilt { rows, corrupt }) => {
-                    recovered
-                        .corrupt
-                        .extend(corrupt.iter().map(|record| record.key.clone()));
-                    visit(Commit {
-                        segment: segment.header,
-                        first,
-                        start,
-                        rows,
-                        corrupt,
-                    })?;
+                    recovered.corrupt.extend(corrupt.iter().map(|record| record.key.clone()));
+                    visit(Commit { segment: segment.header, first, start, rows, corrupt })?;
                 }
                 Content::Unknown if next - 1 <= indexed => {}
                 Content::Unknown => {

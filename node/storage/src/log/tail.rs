@@ -95,12 +95,7 @@ impl Tail {
             last_batch = self.group.len();
             let offsets = format::encode_batch(batch, &mut self.group);
             for ((key, change), (offset, bytes)) in batch.iter().zip(offsets) {
-                parity.add(
-                    &self.group[GROUP_HEADER_BYTES..],
-                    key,
-                    offset - GROUP_HEADER_BYTES,
-                    bytes,
-                );
+                parity.add(&self.group[GROUP_HEADER_BYTES..], key, offset - GROUP_HEADER_BYTES, bytes);
                 record_bytes += u64::from(bytes);
                 let location = RecordLocation::new(self.segment.header.segment, start, offset, bytes)?;
                 appended_rows.push(AppendedRow {
@@ -139,13 +134,8 @@ impl Tail {
     fn write_group(&mut self, log: &Log, kind: GroupKind, parity_bytes: u32) -> Result<(), AppendError> {
         let payload = &self.group[GROUP_HEADER_BYTES..];
         let payload_bytes = u32::try_from(payload.len()).map_err(io::Error::other)?;
-        let header = GroupHeader {
-            first: self.next,
-            kind,
-            payload_bytes,
-            payload_sum: crc32fast::hash(payload),
-            parity_bytes,
-        };
+        let header =
+            GroupHeader { first: self.next, kind, payload_bytes, payload_sum: crc32fast::hash(payload), parity_bytes };
         self.group[..GROUP_HEADER_BYTES].copy_from_slice(&header.encode(&self.segment.header.salt));
         let start = self.segment.used();
         let end = start + self.group.len() as u64;
@@ -250,13 +240,7 @@ impl Tail {
 
 /// The seal of a log whose next position is `next`.
 pub(super) fn seal_header(next: u64) -> GroupHeader {
-    GroupHeader {
-        first: next,
-        kind: GroupKind::Seal,
-        payload_bytes: 0,
-        payload_sum: 0,
-        parity_bytes: 0,
-    }
+    GroupHeader { first: next, kind: GroupKind::Seal, payload_bytes: 0, payload_sum: 0, parity_bytes: 0 }
 }
 
 /// The batches of a group, without the changes that a later change in the group overwrites. A group is atomic, so
@@ -286,13 +270,7 @@ fn new_segment_header(
 ) -> SegmentHeader {
     let mut salt = [0; 16];
     random.fill(&mut salt);
-    SegmentHeader {
-        segment,
-        salt,
-        starts,
-        first,
-        previous_bytes,
-    }
+    SegmentHeader { segment, salt, starts, first, previous_bytes }
 }
 
 #[cfg(test)]

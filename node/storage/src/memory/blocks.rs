@@ -48,10 +48,7 @@ impl MemoryBlockDisk {
     /// An independent disk with the blocks that this one has now.
     #[must_use]
     pub fn copy(&self) -> Self {
-        Self(Arc::new(Mutex::new(Contents {
-            blocks: self.contents().blocks.clone(),
-            ..Contents::default()
-        })))
+        Self(Arc::new(Mutex::new(Contents { blocks: self.contents().blocks.clone(), ..Contents::default() })))
     }
 
     /// Sets whether the disk is full.
@@ -145,9 +142,7 @@ impl Contents {
 
     fn check_online(&self) -> Result<(), BlocksError> {
         match self.offline {
-            true => Err(BlocksError::Offline {
-                directory: PathBuf::from("memory"),
-            }),
+            true => Err(BlocksError::Offline { directory: PathBuf::from("memory") }),
             false => Ok(()),
         }
     }
@@ -157,11 +152,7 @@ impl Contents {
         if std::mem::take(&mut self.next_write_fails) {
             self.closed = true;
         }
-        if self.closed {
-            Err(BlocksError::failed_write("an injected fault".into()))
-        } else {
-            Ok(())
-        }
+        if self.closed { Err(BlocksError::failed_write("an injected fault".into())) } else { Ok(()) }
     }
 }
 
@@ -179,11 +170,7 @@ impl MemoryBlocks {
         (contents.closed, contents.next_write_fails) = (false, false);
         contents.busy_until = Duration::ZERO;
         drop(contents);
-        Self {
-            disk: disk.clone(),
-            env,
-            write_time,
-        }
+        Self { disk: disk.clone(), env, write_time }
     }
 
     /// Waits for one access to a disk that has a seek time.
@@ -206,10 +193,7 @@ impl MemoryBlocks {
         self.seek().await;
         if !self.write_time.is_zero() {
             let width = u64::try_from(self.write_time.as_nanos()).unwrap_or(u64::MAX);
-            self.env
-                .clock
-                .sleep(self.write_time + Duration::from_nanos(self.env.random_u64() % width))
-                .await;
+            self.env.clock.sleep(self.write_time + Duration::from_nanos(self.env.random_u64() % width)).await;
         }
     }
 
@@ -221,10 +205,7 @@ impl MemoryBlocks {
         let bytes = block.data().len() as u64;
         if !is_stored && !contents.has_space_for(bytes, block.uses_reserve) {
             contents.rejected_bytes = bytes;
-            return Err(BlocksError::Full {
-                directory: PathBuf::from("memory"),
-                min_free_bytes: 0,
-            });
+            return Err(BlocksError::Full { directory: PathBuf::from("memory"), min_free_bytes: 0 });
         }
         contents.before_write()?;
         contents.blocks.insert(block.name(), block.into_data());
@@ -242,10 +223,7 @@ impl MemoryBlocks {
         }
         contents.blocks.remove(&name);
         contents.quarantined.push((name, data));
-        Err(BlocksError::Damaged {
-            name,
-            kept: PathBuf::from("memory"),
-        })
+        Err(BlocksError::Damaged { name, kept: PathBuf::from("memory") })
     }
 }
 
@@ -291,12 +269,7 @@ impl Blocks for MemoryBlocks {
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>> {
         let contents = self.disk.contents();
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let found = contents
-            .blocks
-            .range((from, Bound::Unbounded))
-            .take(limit)
-            .map(|(name, _)| *name)
-            .collect();
+        let found = contents.blocks.range((from, Bound::Unbounded)).take(limit).map(|(name, _)| *name).collect();
         let names = BlockNames { found, unread: None };
         Box::pin(std::future::ready(Ok(names)))
     }

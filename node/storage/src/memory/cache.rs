@@ -48,8 +48,7 @@ impl PageCache {
     /// Draws whether a read finds its data.
     pub(super) fn is_hit(&self) -> bool {
         let mut cold = self.cold.lock();
-        cold.as_mut()
-            .is_none_or(|(cache, random)| random.u8(..100) >= cache.miss_percent)
+        cold.as_mut().is_none_or(|(cache, random)| random.u8(..100) >= cache.miss_percent)
     }
 
     pub(super) fn count_disk_read(&self) {

@@ -155,16 +155,10 @@ impl MemoryDisk {
             }
             rows => rows,
         };
-        let rows = rows.map_err(|error| OpenError::Damaged {
-            directory: "/".into(),
-            what: error.to_string(),
-        })?;
+        let rows = rows.map_err(|error| OpenError::Damaged { directory: "/".into(), what: error.to_string() })?;
         contents.durable = rows.value.into_iter().collect();
         contents.files.compact_steps();
-        let process = Arc::new(Process {
-            engine,
-            writing: Mutex::new(None),
-        });
+        let process = Arc::new(Process { engine, writing: Mutex::new(None) });
         contents.process = Some(process.clone());
         Ok((process, report))
     }
@@ -291,10 +285,7 @@ impl MemoryDisk {
         let contents = self.contents();
         let process = contents.process.as_ref();
         process.is_some_and(|process| {
-            process
-                .engine
-                .with_index(|index| index.set(key, None))
-                .is_ok_and(|removed| removed.is_some())
+            process.engine.with_index(|index| index.set(key, None)).is_ok_and(|removed| removed.is_some())
         })
     }
 

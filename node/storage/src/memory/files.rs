@@ -194,10 +194,7 @@ impl SimDisk {
         let mut inner = self.inner();
         let failed = sync_outcomes(&inner.steps).failed;
         let steps = std::mem::take(&mut inner.steps).into_iter().enumerate();
-        inner.steps = steps
-            .filter(|(at, _)| !failed.contains(at))
-            .map(|(_, step)| step)
-            .collect();
+        inner.steps = steps.filter(|(at, _)| !failed.contains(at)).map(|(_, step)| step).collect();
         inner.reload_cache();
     }
 
@@ -307,8 +304,7 @@ impl Inner {
     fn write(&mut self, file: usize, offset: usize, data: Bytes) -> io::Result<()> {
         let overwritten_bits = 8 * offset..8 * (offset + data.len());
         self.step(Step::Write { file, offset, data })?;
-        self.flipped
-            .retain(|(at, bit)| *at != file || !overwritten_bits.contains(bit));
+        self.flipped.retain(|(at, bit)| *at != file || !overwritten_bits.contains(bit));
         Ok(())
     }
 }
@@ -346,10 +342,7 @@ impl Files for SimDisk {
             inner.step(Step::Entry(EntryChange::Created(path.to_owned(), Node::File(file))))?;
         }
         let file = inner.live.file(path)?;
-        Ok(Arc::new(SimFile {
-            disk: self.clone(),
-            file,
-        }))
+        Ok(Arc::new(SimFile { disk: self.clone(), file }))
     }
 
     fn size(&self, path: &Path) -> io::Result<Option<u64>> {
@@ -364,11 +357,7 @@ impl Files for SimDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut inner = self.inner();
         let file = inner.live.file(from)?;
-        inner.step(Step::Entry(EntryChange::Moved(
-            from.to_owned(),
-            to.to_owned(),
-            Node::File(file),
-        )))
+        inner.step(Step::Entry(EntryChange::Moved(from.to_owned(), to.to_owned(), Node::File(file))))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {

@@ -29,15 +29,8 @@ pub(crate) enum Loss {
     Scattered,
 }
 
-pub(crate) const LOSSES: [Loss; 7] = [
-    Loss::Nothing,
-    Loss::Everything,
-    Loss::Data,
-    Loss::Names,
-    Loss::Suffix,
-    Loss::Torn,
-    Loss::Scattered,
-];
+pub(crate) const LOSSES: [Loss; 7] =
+    [Loss::Nothing, Loss::Everything, Loss::Data, Loss::Names, Loss::Suffix, Loss::Torn, Loss::Scattered];
 
 #[derive(Debug, Clone)]
 pub(crate) enum Step {
@@ -138,12 +131,7 @@ pub(crate) fn surviving_steps(steps: &[Step], loss: Loss, random: &mut Rng) -> V
                         surviving.push(step.clone());
                     } else {
                         cut_files.insert(*file);
-                        surviving.extend(
-                            (loss == Loss::Torn)
-                                .then(|| sectors(step, random))
-                                .into_iter()
-                                .flatten(),
-                        );
+                        surviving.extend((loss == Loss::Torn).then(|| sectors(step, random)).into_iter().flatten());
                     }
                 }
                 Loss::Scattered => surviving.extend(sectors(step, random)),
@@ -187,17 +175,13 @@ pub(super) fn sync_outcomes(steps: &[Step]) -> SyncOutcomes {
             }
             Step::SyncDir(dir) => {
                 if unsynced.iter().any(|at| is_in(*at, dir)) {
-                    sync_outcomes
-                        .synced
-                        .extend(sync_outcomes.failed.extract_if(.., |at| is_in(*at, dir)));
+                    sync_outcomes.synced.extend(sync_outcomes.failed.extract_if(.., |at| is_in(*at, dir)));
                 }
                 let is_covered =
                     |at: &mut usize| matches!(&steps[*at], Step::Entry(change) if change.is_synced_with(dir));
                 sync_outcomes.synced.extend(unsynced.extract_if(.., is_covered));
             }
-            Step::FailedSyncDir(dir) => sync_outcomes
-                .failed
-                .extend(unsynced.extract_if(.., |at| is_in(*at, dir))),
+            Step::FailedSyncDir(dir) => sync_outcomes.failed.extend(unsynced.extract_if(.., |at| is_in(*at, dir))),
         }
     }
     sync_outcomes
@@ -211,15 +195,9 @@ fn sectors(step: &Step, random: &mut Rng) -> Vec<Step> {
     let mut surviving = Vec::new();
     let mut at = 0;
     while at < data.len() {
-        let end = data
-            .len()
-            .min((offset + at + 1).next_multiple_of(SECTOR_BYTES) - offset);
+        let end = data.len().min((offset + at + 1).next_multiple_of(SECTOR_BYTES) - offset);
         if random.bool() {
-            surviving.push(Step::Write {
-                file: *file,
-                offset: offset + at,
-                data: data.slice(at..end),
-            });
+            surviving.push(Step::Write { file: *file, offset: offset + at, data: data.slice(at..end) });
         }
         at = end;
     }

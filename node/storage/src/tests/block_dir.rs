@@ -40,21 +40,14 @@ fn cut_the_power_at_every_step(packing: Packing) {
         let block = block(random.below(12) as u64);
         let is_removal = random.below(3) == 0;
         started.entry(block.name()).or_default().push(disk.steps());
-        if is_removal {
-            dir.remove(block.name())
-        } else {
-            dir.put(&block)
-        }
-        .unwrap();
+        if is_removal { dir.remove(block.name()) } else { dir.put(&block) }.unwrap();
         acks.entry(block.name()).or_default().push((disk.steps(), !is_removal));
     }
     for steps in 0..=disk.steps() {
         let loss = LOSSES[steps % LOSSES.len()];
         let recovered = open_dir(&disk.after_power_cut(steps, loss, steps as u64), 0);
         for (name, acks) in &acks {
-            let found = recovered
-                .get(*name)
-                .unwrap_or_else(|error| panic!("{steps} steps, {loss:?}: {error}"));
+            let found = recovered.get(*name).unwrap_or_else(|error| panic!("{steps} steps, {loss:?}: {error}"));
             let acknowledged = acks.iter().rposition(|(at, _)| *at <= steps);
             let is_in_flight =
                 started[name].iter().filter(|at| **at < steps).count() > acknowledged.map_or(0, |at| at + 1);
@@ -63,15 +56,7 @@ fn cut_the_power_at_every_step(packing: Packing) {
                 assert_eq!(found.is_some(), expected, "{steps} steps, {loss:?}, {name}");
             }
         }
-        assert_eq!(
-            recovered
-                .list(None, 100)
-                .found
-                .iter()
-                .filter(|name| !acks.contains_key(name))
-                .count(),
-            0
-        );
+        assert_eq!(recovered.list(None, 100).found.iter().filter(|name| !acks.contains_key(name)).count(), 0);
     }
 }
 
@@ -127,15 +112,9 @@ fn failed_write_closes_directory_for_writes_but_not_reads() {
         let dir = open_dir(&disk, 0);
         dir.put(&block(1)).unwrap();
         // Use the same first-level directory, so that the fault hits the put and not the creation of directories.
-        let sibling = (2..)
-            .map(block)
-            .find(|sibling| sibling.name().0[0] == block(1).name().0[0])
-            .unwrap();
+        let sibling = (2..).map(block).find(|sibling| sibling.name().0[0] == block(1).name().0[0]).unwrap();
         disk.fail_after(fails_after);
-        assert!(
-            matches!(dir.put(&sibling), Err(BlocksError::Closed { .. })),
-            "step {fails_after}"
-        );
+        assert!(matches!(dir.put(&sibling), Err(BlocksError::Closed { .. })), "step {fails_after}");
         assert!(matches!(dir.put(&block(1)), Err(BlocksError::Closed { .. })));
         assert!(matches!(dir.remove(block(1).name()), Err(BlocksError::Closed { .. })));
         assert_eq!(dir.get(block(1).name()).unwrap().as_ref(), Some(block(1).data()));
@@ -208,13 +187,7 @@ fn full_disk_rejects_only_puts() {
     disk.set_capacity(5000);
     dir.put(&block(1)).unwrap();
     let rejection = (2..100).find_map(|number| dir.put(&block(number)).err()).unwrap();
-    assert_eq!(
-        rejection,
-        BlocksError::Full {
-            directory: "/".into(),
-            min_free_bytes: 1000
-        }
-    );
+    assert_eq!(rejection, BlocksError::Full { directory: "/".into(), min_free_bytes: 1000 });
     // Another process may use up the reserve as well.
     disk.set_capacity(0);
     let unreserved = open_dir(&disk, 0);
@@ -230,21 +203,14 @@ fn both_forms_are_readable_under_any_compression_setting() {
     let (raw, zstd) = (Packing::Uncompressed, Packing::Zstd { level: 1 });
     let count = |suffix: &str| {
         let files = disk.files(Path::new("/"));
-        files
-            .iter()
-            .filter(|path| path.to_string_lossy().ends_with(suffix))
-            .count()
+        files.iter().filter(|path| path.to_string_lossy().ends_with(suffix)).count()
     };
     open_with_packing(&disk, 0, raw).put(&block(3)).unwrap();
     let dir = open_with_packing(&disk, 0, zstd);
     for number in [3, 4, 6] {
         dir.put(&block(number)).unwrap();
     }
-    assert_eq!(
-        (count(""), count(".zst")),
-        (3, 1),
-        "existing blocks and short blocks stay uncompressed"
-    );
+    assert_eq!((count(""), count(".zst")), (3, 1), "existing blocks and short blocks stay uncompressed");
     let dir = open_with_packing(&disk, 0, raw);
     let mut names = [3, 4, 6].map(|number| block(number).name());
     names.sort();
@@ -271,15 +237,9 @@ fn corrupt_compressed_block_is_quarantined_and_repaired() {
         let file = files.iter().find(|file| file.extension().is_some()).unwrap();
         disk.flip_bit(file, bit).unwrap();
         let found = dir.get(block.name());
-        assert!(
-            matches!(found, Err(BlocksError::Damaged { .. })),
-            "bit {bit}: {found:?}"
-        );
+        assert!(matches!(found, Err(BlocksError::Damaged { .. })), "bit {bit}: {found:?}");
         assert_eq!(dir.get(block.name()), Ok(None));
-        let quarantined = disk
-            .files(Path::new("/damaged"))
-            .into_iter()
-            .map(|quarantined| disk.remove(&quarantined));
+        let quarantined = disk.files(Path::new("/damaged")).into_iter().map(|quarantined| disk.remove(&quarantined));
         assert_eq!(quarantined.filter(Result::is_ok).count(), 1);
         dir.put(&block).unwrap();
         assert_eq!(dir.get(block.name()).unwrap().as_ref(), Some(block.data()));

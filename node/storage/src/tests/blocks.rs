@@ -77,15 +77,8 @@ impl OnDisk {
     }
 
     fn with_dirs(home: TempDir, dirs: Vec<BlockDirectoryConfig>) -> Self {
-        let setup = BlockSetup {
-            directories: dirs,
-            ..BlockSetup::default()
-        };
-        let mut store = Self {
-            home,
-            setup,
-            open: None,
-        };
+        let setup = BlockSetup { directories: dirs, ..BlockSetup::default() };
+        let mut store = Self { home, setup, open: None };
         store.crash();
         store
     }
@@ -94,12 +87,7 @@ impl OnDisk {
         let text = name.to_string();
         let leaf: PathBuf = [&text[..2], &text[2..3]].iter().collect();
         let default_dir = self.home.path().join("blocks");
-        let dirs = self
-            .setup
-            .directories
-            .iter()
-            .map(|dir| dir.path.clone())
-            .chain([default_dir]);
+        let dirs = self.setup.directories.iter().map(|dir| dir.path.clone()).chain([default_dir]);
         let leaves = dirs.map(|dir| dir.join(&leaf));
         let mut files = leaves.flat_map(|leaf| [leaf.join(&text), leaf.join(format!("{text}.zst"))]);
         files.find(|file| file.exists()).unwrap()
@@ -136,11 +124,7 @@ fn for_each_store(suite: impl Fn(&mut dyn StoreUnderTest)) {
 
 /// A test block. Every third one is long enough to be compressed.
 pub(crate) fn block(number: u64) -> Block {
-    let times = if number.is_multiple_of(3) {
-        1000
-    } else {
-        1 + number as usize % 90
-    };
+    let times = if number.is_multiple_of(3) { 1000 } else { 1 + number as usize % 90 };
     Block::from_data(Bytes::from(format!("block {number}").repeat(times)))
 }
 
@@ -164,11 +148,7 @@ fn puts_and_removals_survive_crash() {
             assert_eq!(store.blocks().remove(first.name()).await, Ok(()));
             store.blocks().put(first.clone()).await.unwrap();
             store.blocks().put(first.clone()).await.unwrap();
-            store
-                .blocks()
-                .put(Block::received(second.name(), second.data().clone()))
-                .await
-                .unwrap();
+            store.blocks().put(Block::received(second.name(), second.data().clone())).await.unwrap();
             for urgency in [Urgency::Now, Urgency::WithOthers] {
                 let hashed = store.blocks().name(second.data().clone(), urgency).await;
                 assert_eq!(hashed.unwrap(), second);
@@ -176,10 +156,7 @@ fn puts_and_removals_survive_crash() {
         });
         store.crash();
         block_on(async {
-            assert_eq!(
-                store.blocks().get(first.name()).await.unwrap().as_ref(),
-                Some(first.data())
-            );
+            assert_eq!(store.blocks().get(first.name()).await.unwrap().as_ref(), Some(first.data()));
             assert_eq!(store.blocks().has(second.name()).await, Ok(true));
             store.blocks().remove(second.name()).await.unwrap();
         });
@@ -198,10 +175,7 @@ fn blocks_are_accepted_only_up_to_maximum_size() {
             for size in [0, 1, 65_536, BLOCK_MAX_BYTES] {
                 let block = Block::from_data(vec![3; size].into());
                 store.blocks().put(block.clone()).await.unwrap();
-                assert_eq!(
-                    store.blocks().get(block.name()).await.unwrap().as_ref(),
-                    Some(block.data())
-                );
+                assert_eq!(store.blocks().get(block.name()).await.unwrap().as_ref(), Some(block.data()));
             }
             let large = Block::from_data(vec![3; BLOCK_MAX_BYTES + 1].into());
             let bytes = BLOCK_MAX_BYTES + 1;
@@ -237,10 +211,7 @@ fn corrupt_block_is_quarantined_and_can_be_stored_again() {
                     assert!(matches!(found, Err(BlocksError::Damaged { name, .. }) if name == block.name()));
                     assert_eq!(store.blocks().get(block.name()).await, Ok(None));
                     store.blocks().put(block.clone()).await.unwrap();
-                    assert_eq!(
-                        store.blocks().get(block.name()).await.unwrap().as_ref(),
-                        Some(block.data())
-                    );
+                    assert_eq!(store.blocks().get(block.name()).await.unwrap().as_ref(), Some(block.data()));
                 });
             }
         }
@@ -294,21 +265,14 @@ fn concurrent_puts_are_all_stored() {
                     std::task::Poll::Ready(result) => result.map(|()| false).unwrap(),
                     std::task::Poll::Pending => true,
                 });
-                if puts.is_empty() {
-                    std::task::Poll::Ready(())
-                } else {
-                    std::task::Poll::Pending
-                }
+                if puts.is_empty() { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
             })
             .await;
         });
         store.crash();
         for number in 0..150 {
             let block = block(number);
-            assert_eq!(
-                block_on(store.blocks().get(block.name())).unwrap().as_ref(),
-                Some(block.data())
-            );
+            assert_eq!(block_on(store.blocks().get(block.name())).unwrap().as_ref(), Some(block.data()));
         }
     });
 }
@@ -330,9 +294,7 @@ fn partial_files_are_removed_or_replaced() {
         "truncated files are replaced"
     );
     let quarantined = fs::read_dir(store.home.path().join("blocks/damaged")).unwrap();
-    let quarantined: Vec<_> = quarantined
-        .map(|entry| fs::read(entry.unwrap().path()).unwrap())
-        .collect();
+    let quarantined: Vec<_> = quarantined.map(|entry| fs::read(entry.unwrap().path()).unwrap()).collect();
     assert_eq!(quarantined, [b"cut"], "the truncated file is kept for inspection");
 }
 
@@ -376,16 +338,8 @@ fn check(store: &mut dyn StoreUnderTest, actions: &[Action]) {
             }
             Action::List(after, limit) => {
                 let after = block(after).name();
-                let expected: Vec<_> = model
-                    .keys()
-                    .filter(|name| **name > after)
-                    .take(limit)
-                    .copied()
-                    .collect();
-                assert_eq!(
-                    block_on(store.blocks().list(Some(after), limit)).unwrap().found,
-                    expected
-                );
+                let expected: Vec<_> = model.keys().filter(|name| **name > after).take(limit).copied().collect();
+                assert_eq!(block_on(store.blocks().list(Some(after), limit)).unwrap().found, expected);
             }
             Action::Crash => store.crash(),
         }

@@ -68,10 +68,7 @@ fn log_behind_its_checkpoint_is_rejected_until_index_is_removed() {
         for path in newer.files(Path::new("/index")) {
             replace_file(&older, &path, &content(&newer, &path)).unwrap();
         }
-        assert!(matches!(
-            open_engine(&older, small_config()),
-            Err(OpenError::Damaged { .. })
-        ));
+        assert!(matches!(open_engine(&older, small_config()), Err(OpenError::Damaged { .. })));
         older.remove(Path::new("/index/manifest")).unwrap();
         assert_eq!(rows(&open_engine(&older, small_config()).unwrap().0).len(), 10);
     }
@@ -82,10 +79,7 @@ fn lost_oldest_segment_is_detected_after_crash() {
     let disk = disk_with_rows(20, 5000);
     disk.remove(Path::new("/log/00000001.log")).unwrap();
     for _ in 0..2 {
-        assert!(matches!(
-            open_engine(&disk, small_config()),
-            Err(OpenError::Damaged { .. })
-        ));
+        assert!(matches!(open_engine(&disk, small_config()), Err(OpenError::Damaged { .. })));
     }
 }
 
@@ -94,12 +88,8 @@ fn lost_oldest_segment_is_detected_after_crash() {
 #[test]
 fn deleting_newest_small_rows_frees_space_on_full_disk() {
     let disk = SimDisk::new();
-    let config = RowsConfig {
-        min_free_bytes: 256 << 10,
-        reserve_bytes: 192 << 10,
-        segment_bytes: 32 << 10,
-        ..small_config()
-    };
+    let config =
+        RowsConfig { min_free_bytes: 256 << 10, reserve_bytes: 192 << 10, segment_bytes: 32 << 10, ..small_config() };
     let (engine, _) = open_engine(&disk, config).unwrap();
     disk.set_capacity(2 << 20);
     let keys = |batch: u32| (0..10).map(move |row| format!("{:08x}", (batch * 10 + row).reverse_bits()));
@@ -108,27 +98,15 @@ fn deleting_newest_small_rows_frees_space_on_full_disk() {
         disk.compact_steps();
     };
     let (mut batches, random) = (0, SeededRandom::new(1));
-    while engine
-        .apply(
-            keys(batches)
-                .map(|key| put(key, [0; 200].map(|_: u8| random.next() as u8)))
-                .collect(),
-        )
-        .is_ok()
-    {
+    while engine.apply(keys(batches).map(|key| put(key, [0; 200].map(|_: u8| random.next() as u8))).collect()).is_ok() {
         batches += 1;
         work();
     }
     for batch in batches / 2..batches {
-        engine
-            .apply_within(keys(batch).map(remove).collect(), SpaceClass::Upkeep)
-            .unwrap();
+        engine.apply_within(keys(batch).map(remove).collect(), SpaceClass::Upkeep).unwrap();
         engine.write_step();
     }
     work();
     assert_eq!(engine.admission(), WriteAdmission::Everything);
-    assert_eq!(
-        engine.scan(b"", b"z", usize::MAX).unwrap().value.len(),
-        batches as usize / 2 * 10
-    );
+    assert_eq!(engine.scan(b"", b"z", usize::MAX).unwrap().value.len(), batches as usize / 2 * 10);
 }

@@ -37,10 +37,7 @@ fn start_with_missing_disk_fails_and_changes_nothing() {
 fn foreign_or_invalid_block_directory_is_rejected() {
     let mut fixture = Fixture::new(1);
     drop(fixture.open());
-    assert!(matches!(
-        fixture.open_as([8; 16]),
-        Err(OpenError::BlockDirectory(BlockDirectoryError::Foreign { .. }))
-    ));
+    assert!(matches!(fixture.open_as([8; 16]), Err(OpenError::BlockDirectory(BlockDirectoryError::Foreign { .. }))));
     fixture.dirs.push(fixture.dirs[0].clone());
     assert!(matches!(fixture.rejection(), BlockDirectoryError::Twice { .. }));
     fixture.dirs.pop();
@@ -64,12 +61,7 @@ fn unreadable_disk_is_declared_lost_only_with_its_blocks() {
     put_all(&fixture.open(), 0..4);
     let path = fixture.path("a");
     let declare = |loss| declare_block_directory_lost(&fixture.path("data"), &path, loss);
-    let is_rejected = || {
-        matches!(
-            declare(AllowedLoss::Nothing),
-            Err(BlockDirectoryError::HoldsBlocks { .. })
-        )
-    };
+    let is_rejected = || matches!(declare(AllowedLoss::Nothing), Err(BlockDirectoryError::HoldsBlocks { .. }));
     fs::write(path.join("block-folder.json"), b"{").unwrap();
     assert!(is_rejected());
     // Unlike permissions, a loop of links also stops root.
@@ -134,10 +126,7 @@ fn default_block_directory_needs_no_configuration() {
     fixture.add("b");
     assert!(matches!(fixture.rejection(), BlockDirectoryError::NotConfigured { .. }));
     let capacity = Capacity(0);
-    fixture.dirs.push(BlockDirectoryConfig {
-        path: default_dir,
-        capacity,
-    });
+    fixture.dirs.push(BlockDirectoryConfig { path: default_dir, capacity });
     let disks = fixture.open();
     rebalance_all(&disks);
     assert_eq!((fixture.blocks_in("data"), fixture.blocks_in("b")), (0, 10));
@@ -146,10 +135,7 @@ fn default_block_directory_needs_no_configuration() {
 #[test]
 fn emptied_default_block_directory_is_recreated() {
     let fixture = Fixture::new(0);
-    let (default_dir, marker) = (
-        fixture.path("data/blocks"),
-        fixture.path("data/blocks/block-folder.json"),
-    );
+    let (default_dir, marker) = (fixture.path("data/blocks"), fixture.path("data/blocks/block-folder.json"));
     let disks = fixture.open();
     put_all(&disks, 0..10);
     let marker_content = fs::read(&marker).unwrap();
@@ -186,10 +172,7 @@ fn failed_default_block_directory_stays_offline_when_emptied() {
     assert!(disks.poll());
     fixture.faults.reads_fail.store(false, Ordering::Relaxed);
     fs::remove_dir_all(fixture.path("data/blocks")).unwrap();
-    assert!(
-        (0..3).all(|_| !disks.poll()),
-        "the directory is still on the failed disk"
-    );
+    assert!((0..3).all(|_| !disks.poll()), "the directory is still on the failed disk");
     drop(disks);
     put_all(&fixture.open(), 0..10);
 }

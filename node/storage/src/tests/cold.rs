@@ -30,12 +30,7 @@ fn cold_store(miss_percent: u8) -> (MemoryDisk, MemoryRows, BTreeMap<Bytes, Byte
         rows.apply(batch).unwrap();
         rows.flush();
     }
-    disk.set_cold_cache(Some(ColdCache {
-        miss_percent,
-        seek: Duration::ZERO,
-        seed: 1,
-        is_strict: false,
-    }));
+    disk.set_cold_cache(Some(ColdCache { miss_percent, seek: Duration::ZERO, seed: 1, is_strict: false }));
     (disk, rows, expected)
 }
 

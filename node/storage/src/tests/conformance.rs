@@ -21,10 +21,7 @@ fn value(subject: &dyn StoreUnderTest, key: &str) -> Option<Bytes> {
 #[test]
 fn a_batch_is_visible_at_once_and_durable_after_its_flush() {
     for_each_store(|subject| {
-        let position = subject
-            .rows()
-            .apply(vec![put("a", "1"), put("b", "2"), remove("c")])
-            .unwrap();
+        let position = subject.rows().apply(vec![put("a", "1"), put("b", "2"), remove("c")]).unwrap();
         assert_eq!(value(subject, "a").unwrap(), "1");
         subject.flush();
         block_on(subject.rows().durable(position)).unwrap();
@@ -50,18 +47,11 @@ fn reads_return_position_of_change_until_it_is_durable() {
         let empty = subject.rows().scan(b"", b"z", 10).unwrap();
         assert_eq!((absent.value, empty.value.len()), (None, 0));
         if subject.flushes_manually() {
-            assert_eq!(
-                (absent.written_at, empty.written_at),
-                (removed_at, removed_at),
-                "removals are dirty too"
-            );
+            assert_eq!((absent.written_at, empty.written_at), (removed_at, removed_at), "removals are dirty too");
         }
         subject.flush();
         assert_eq!(subject.rows().get(b"a").unwrap().written_at, Position::default());
-        assert_eq!(
-            subject.rows().scan(b"", b"z", 10).unwrap().written_at,
-            Position::default()
-        );
+        assert_eq!(subject.rows().scan(b"", b"z", 10).unwrap().written_at, Position::default());
     });
 }
 
@@ -74,11 +64,7 @@ fn scans_are_ordered_bounded_and_exclusive_at_the_end() {
         subject.flush();
         subject.rows().apply(vec![put("bb", "bb"), remove("c")]).unwrap();
         let keys = |from: &str, to: &str, limit| -> Vec<Bytes> {
-            let rows = subject
-                .rows()
-                .scan(from.as_bytes(), to.as_bytes(), limit)
-                .unwrap()
-                .value;
+            let rows = subject.rows().scan(from.as_bytes(), to.as_bytes(), limit).unwrap().value;
             rows.into_iter()
                 .map(|(key, value)| {
                     assert_eq!(key, value);
@@ -101,18 +87,11 @@ fn values_of_every_size_round_trip() {
     for_each_store(|subject| {
         let sizes = [0, 1, 511, 512, 513, 4096, 65_536, 300_000];
         for size in sizes {
-            subject
-                .rows()
-                .apply(vec![put(format!("{size:07}"), vec![7; size])])
-                .unwrap();
+            subject.rows().apply(vec![put(format!("{size:07}"), vec![7; size])]).unwrap();
         }
         for round in 0..3 {
             let rows = subject.rows().scan(b"", b"9", 100).unwrap().value;
-            assert_eq!(
-                rows.iter().map(|(_, value)| value.len()).collect::<Vec<_>>(),
-                sizes,
-                "round {round}"
-            );
+            assert_eq!(rows.iter().map(|(_, value)| value.len()).collect::<Vec<_>>(), sizes, "round {round}");
             subject.flush();
             if round == 1 {
                 subject.restart();
@@ -165,10 +144,7 @@ fn key(number: u8) -> Bytes {
 fn change() -> impl Strategy<Value = (Bytes, Change)> {
     let value = prop_oneof![3 => 0..40usize, 1 => 500..2000usize];
     let value = (any::<u8>(), value).prop_map(|(byte, size)| Change::Put(Bytes::from(vec![byte; size])));
-    (
-        any::<u8>().prop_map(key),
-        prop_oneof![4 => value, 1 => Just(Change::Remove)],
-    )
+    (any::<u8>().prop_map(key), prop_oneof![4 => value, 1 => Just(Change::Remove)])
 }
 
 fn action() -> impl Strategy<Value = Action> {
@@ -214,10 +190,7 @@ impl Model {
 }
 
 fn check(subject: &mut dyn StoreUnderTest, actions: &[Action]) {
-    let mut model = Model {
-        states: vec![State::new()],
-        ..Model::default()
-    };
+    let mut model = Model { states: vec![State::new()], ..Model::default() };
     for action in actions {
         match action {
             Action::Apply(batch) => {
@@ -235,11 +208,7 @@ fn check(subject: &mut dyn StoreUnderTest, actions: &[Action]) {
                 let found = subject.rows().scan(b"", b"z", 100).unwrap();
                 assert_eq!(found.written_at, Position::default());
                 let found: State = found.value.into_iter().collect();
-                assert!(
-                    model.states.contains(&found),
-                    "after a crash: {found:?}, not one of {:?}",
-                    model.states
-                );
+                assert!(model.states.contains(&found), "after a crash: {found:?}, not one of {:?}", model.states);
                 model.set_durable(found);
             }
             Action::Restart => {
@@ -262,33 +231,15 @@ fn check_get(subject: &dyn StoreUnderTest, model: &Model, key: &Bytes) {
 fn check_scan(subject: &dyn StoreUnderTest, model: &Model, from: &[u8], to: &[u8], limit: usize) {
     let found = subject.rows().scan(from, to, limit).unwrap();
     let is_in_range = |key: &[u8]| key >= from && key < to;
-    let expected: Vec<_> = model
-        .current()
-        .iter()
-        .filter(|(key, _)| is_in_range(key))
-        .take(limit)
-        .collect();
-    assert_eq!(
-        found.value.iter().map(|(key, value)| (key, value)).collect::<Vec<_>>(),
-        expected
-    );
+    let expected: Vec<_> = model.current().iter().filter(|(key, _)| is_in_range(key)).take(limit).collect();
+    assert_eq!(found.value.iter().map(|(key, value)| (key, value)).collect::<Vec<_>>(), expected);
     if subject.flushes_manually() {
         // A full page covers the range up to its last row. Any other page covers the entire range.
-        let end = if expected.len() == limit {
-            expected.last().map_or(from, |(key, _)| key)
-        } else {
-            to
-        };
-        let covered_changes = model
-            .changed
-            .iter()
-            .filter(|(key, _)| limit > 0 && is_in_range(key) && (&key[..] <= end));
+        let end = if expected.len() == limit { expected.last().map_or(from, |(key, _)| key) } else { to };
+        let covered_changes =
+            model.changed.iter().filter(|(key, _)| limit > 0 && is_in_range(key) && (&key[..] <= end));
         let min_position = covered_changes.map(|(_, at)| *at).max().unwrap_or_default();
-        assert!(
-            found.written_at >= min_position,
-            "{:?} does not cover {min_position:?}",
-            found.written_at
-        );
+        assert!(found.written_at >= min_position, "{:?} does not cover {min_position:?}", found.written_at);
         assert!(model.changed.values().any(|at| *at == found.written_at) || found.written_at == Position::default());
     }
 }

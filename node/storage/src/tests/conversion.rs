@@ -22,10 +22,7 @@ fn finish_work(engine: &Engine) {
 
 /// A disk with several segments of wide heads and of bodies, whose index has no values.
 fn earlier_disk() -> SimDisk {
-    let config = RowsConfig {
-        segment_bytes: 32 << 10,
-        ..small_config()
-    };
+    let config = RowsConfig { segment_bytes: 32 << 10, ..small_config() };
     let disk = SimDisk::new();
     let (engine, _) = open_engine(&disk, config).unwrap();
     for number in 0..ROWS {
@@ -41,10 +38,7 @@ fn earlier_disk() -> SimDisk {
 
 /// Opens the store with pages that are large enough for the heads.
 fn open(disk: &SimDisk) -> Engine {
-    let config = RowsConfig {
-        segment_bytes: 1 << 20,
-        ..small_config()
-    };
+    let config = RowsConfig { segment_bytes: 1 << 20, ..small_config() };
     open_engine(disk, config).unwrap().0
 }
 
@@ -62,11 +56,7 @@ fn convert(engine: &Engine, steps: usize) {
 /// The number of rows of a table that a scan has to read from the log.
 fn rows_only_in_log(engine: &Engine, table: u8) -> usize {
     let entries = engine.with_index(|index| index.range(&[table], &[table + 1], usize::MAX));
-    entries
-        .unwrap()
-        .iter()
-        .filter(|(_, entry)| entry.value.is_none())
-        .count()
+    entries.unwrap().iter().filter(|(_, entry)| entry.value.is_none()).count()
 }
 
 #[test]

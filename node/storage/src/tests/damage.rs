@@ -20,10 +20,7 @@ type State = BTreeMap<Bytes, Bytes>;
 
 /// Segments that are large enough for parity to protect the metadata rows entirely.
 fn config() -> RowsConfig {
-    RowsConfig {
-        segment_bytes: 16 << 10,
-        ..small_config()
-    }
+    RowsConfig { segment_bytes: 16 << 10, ..small_config() }
 }
 
 fn finish_work(engine: &Engine) {
@@ -43,10 +40,7 @@ fn filled_store(objects: u8, body_bytes: usize) -> (SimDisk, Engine, State) {
     let (disk, mut state) = (SimDisk::new(), State::new());
     let (engine, _) = open_engine(&disk, config()).unwrap();
     for number in 1..=objects {
-        let batch = vec![
-            put(body_key(number), vec![number; body_bytes]),
-            put([b'h', number], vec![!number; 600]),
-        ];
+        let batch = vec![put(body_key(number), vec![number; body_bytes]), put([b'h', number], vec![!number; 600])];
         super::apply_to(&mut state, &batch);
         engine.apply(batch).unwrap();
         finish_work(&engine);
@@ -81,12 +75,7 @@ fn used_bytes(disk: &SimDisk, path: &Path) -> usize {
 
 /// Overwrites `bytes` bytes from the start of the first run of `byte` in the log.
 fn overwrite(disk: &SimDisk, byte: u8, bytes: usize) {
-    let find = |path: PathBuf| {
-        Some((
-            content(disk, &path).windows(64).position(|run| run == [byte; 64])?,
-            path,
-        ))
-    };
+    let find = |path: PathBuf| Some((content(disk, &path).windows(64).position(|run| run == [byte; 64])?, path));
     let (at, path) = segments(disk).into_iter().find_map(find).unwrap();
     let file = disk.open(&path, OpenFor::Write).unwrap();
     file.write_at(at as u64, &vec![0x55; bytes]).unwrap();
@@ -131,11 +120,7 @@ fn any_truncation_that_loses_a_commit_prevents_a_start_even_after_a_power_cut() 
         let boundaries = (0..end).filter(|at| data[*at..].starts_with(b"TGrp"));
         for bytes in boundaries.chain((0..end).step_by(997)) {
             let damaged_disk = crashed();
-            damaged_disk
-                .open(&path, OpenFor::Write)
-                .unwrap()
-                .truncate(bytes as u64)
-                .unwrap();
+            damaged_disk.open(&path, OpenFor::Write).unwrap().truncate(bytes as u64).unwrap();
             assert_rejected(&damaged_disk, ".log");
         }
     }
@@ -174,9 +159,8 @@ fn segments_cleaned_by_a_version_without_the_list_are_not_reported_as_lost() {
 fn a_corrupt_or_missing_list_of_segments_is_rebuilt() {
     let (disk, _, state) = filled_store(15, 2000);
     let path = Path::new("/segments");
-    let damages: [&dyn Fn(&SimDisk); 2] = [&|disk| disk.remove(path).unwrap(), &|disk| {
-        disk.flip_bit(path, 60).unwrap()
-    }];
+    let damages: [&dyn Fn(&SimDisk); 2] =
+        [&|disk| disk.remove(path).unwrap(), &|disk| disk.flip_bit(path, 60).unwrap()];
     for damage in damages {
         let damaged_disk = copy(&disk);
         damage(&damaged_disk);
@@ -199,10 +183,7 @@ fn a_flipped_bit_anywhere_in_the_log_affects_one_body_at_most() {
         let (engine, _) = open_engine(&damaged_disk, config()).unwrap_or_else(|error| panic!("byte {byte}: {error}"));
         let listed = listed_corrupt_keys(&engine);
         assert_eq!(corrupt_rows(&engine, &state), listed, "byte {byte}");
-        assert!(
-            listed.len() <= 1 && listed.iter().all(|key| key[0] == INLINE_BODIES),
-            "byte {byte}"
-        );
+        assert!(listed.len() <= 1 && listed.iter().all(|key| key[0] == INLINE_BODIES), "byte {byte}");
         bodies += listed.len();
     }
     assert_eq!(bodies, 3 * 40, "only the bytes of bodies are unprotected");

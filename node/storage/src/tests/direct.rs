@@ -13,18 +13,7 @@ fn numbers() -> Vec<u8> {
 #[test]
 fn direct_write_of_any_length_round_trips() {
     let (home, direct, numbers) = (tempfile::tempdir().unwrap(), DirectWriter::default(), numbers());
-    for length in [
-        0,
-        1,
-        4095,
-        4096,
-        4097,
-        300_000,
-        2 << 20,
-        (2 << 20) + 5000,
-        4 << 20,
-        8192,
-    ] {
+    for length in [0, 1, 4095, 4096, 4097, 300_000, 2 << 20, (2 << 20) + 5000, 4 << 20, 8192] {
         let (path, data) = (home.path().join(length.to_string()), &numbers[length % 7..][..length]);
         let file = RealFiles.open(&path, OpenFor::Create).unwrap();
         file.write_uncached(data, &direct).unwrap();

@@ -20,16 +20,10 @@ fn filled_store(config: RowsConfig) -> (OnDisk, Vec<(Bytes, Bytes)>) {
     for round in 0..3 {
         for row in 0..300 {
             let size = 10 + (row * 37 + round * 11) % 1500;
-            subject
-                .store()
-                .apply(vec![put(format!("key{row:03}"), vec![round as u8; size])])
-                .unwrap();
+            subject.store().apply(vec![put(format!("key{row:03}"), vec![round as u8; size])]).unwrap();
         }
     }
-    subject
-        .store()
-        .apply((0..300).step_by(7).map(|row| remove(format!("key{row:03}"))).collect())
-        .unwrap();
+    subject.store().apply((0..300).step_by(7).map(|row| remove(format!("key{row:03}"))).collect()).unwrap();
     subject.flush();
     let rows = content(&subject);
     assert_eq!(rows.len(), 257);
@@ -45,9 +39,7 @@ fn index_dir(subject: &OnDisk) -> PathBuf {
 }
 
 fn index_files(subject: &OnDisk) -> Vec<PathBuf> {
-    let entries = fs::read_dir(index_dir(subject))
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
+    let entries = fs::read_dir(index_dir(subject)).unwrap().map(|entry| entry.unwrap().path());
     entries.filter(|path| path.is_file()).collect()
 }
 
@@ -67,10 +59,7 @@ fn start_replays_only_rows_after_checkpoint() {
     let (mut subject, _) = filled_store(RowsConfig::default());
     assert_eq!(subject.restart().index, IndexStart::Kept);
     assert_eq!(subject.crash().index, IndexStart::Kept);
-    subject
-        .store()
-        .apply(vec![put("key100", "newest"), remove("key101")])
-        .unwrap();
+    subject.store().apply(vec![put("key100", "newest"), remove("key101")]).unwrap();
     subject.flush();
     let rows = content(&subject);
     assert_eq!(rows.len(), 256);
@@ -87,11 +76,7 @@ fn write_sled(subject: &OnDisk, omitted: usize) {
     fs::remove_dir_all(&dir).unwrap();
     // sled's threads hold its lock briefly after it is dropped, so build it elsewhere and copy it.
     let scratch = tempfile::tempdir().unwrap();
-    let db = sled::Config::new()
-        .path(scratch.path())
-        .flush_every_ms(None)
-        .open()
-        .unwrap();
+    let db = sled::Config::new().path(scratch.path()).flush_every_ms(None).open().unwrap();
     for (key, Entry { location, value }) in index.range(b"", b"z", usize::MAX).unwrap().into_iter().skip(omitted) {
         let mut entry = location.segment.to_le_bytes().to_vec();
         entry.extend([location.offset, location.bytes].map(u32::to_le_bytes).as_flattened());
@@ -114,10 +99,7 @@ fn the_index_of_earlier_versions_is_converted_if_it_can_be_trusted() {
         if !was_closed {
             fs::remove_file(subject.path().join("rows/closed")).unwrap();
         }
-        assert_eq!(
-            subject.start().unwrap().index == IndexStart::Kept,
-            omitted == 0 && was_closed
-        );
+        assert_eq!(subject.start().unwrap().index == IndexStart::Kept, omitted == 0 && was_closed);
         assert_eq!(content(&subject), rows);
         assert!(!subject.path().join("rows/index.old").exists() && !index_dir(&subject).join("db").exists());
     }
@@ -134,21 +116,9 @@ fn rows_survive_any_damage_to_index() {
     subject.flush();
     let damages: [&dyn Fn(&OnDisk); 6] = [
         &|subject| fs::remove_dir_all(index_dir(subject)).unwrap(),
-        &|subject| {
-            index_files(subject)
-                .iter()
-                .for_each(|file| fs::remove_file(file).unwrap())
-        },
-        &|subject| {
-            index_files(subject)
-                .iter()
-                .for_each(|file| fs::write(file, vec![0x5a; 100_000]).unwrap())
-        },
-        &|subject| {
-            index_files(subject)
-                .iter()
-                .for_each(|file| fs::write(file, b"").unwrap())
-        },
+        &|subject| index_files(subject).iter().for_each(|file| fs::remove_file(file).unwrap()),
+        &|subject| index_files(subject).iter().for_each(|file| fs::write(file, vec![0x5a; 100_000]).unwrap()),
+        &|subject| index_files(subject).iter().for_each(|file| fs::write(file, b"").unwrap()),
         &|subject| fs::write(index_dir(subject).join("manifest.new"), b"half a manif").unwrap(),
         &|subject| {
             fs::remove_dir_all(index_dir(subject)).unwrap();
@@ -200,11 +170,8 @@ fn second_open_fails_and_names_locked_directory() {
 
 #[test]
 fn damaged_log_is_rejected_with_its_path() {
-    let (mut subject, _) = filled_store(RowsConfig {
-        segment_bytes: 1 << 24,
-        compaction_min_garbage_bytes: 1 << 30,
-        ..small_config()
-    });
+    let (mut subject, _) =
+        filled_store(RowsConfig { segment_bytes: 1 << 24, compaction_min_garbage_bytes: 1 << 30, ..small_config() });
     // One more commit, which proves that those before it were on disk.
     subject.flush();
     subject.kill();
@@ -216,19 +183,13 @@ fn damaged_log_is_rejected_with_its_path() {
     data[200..middle].fill(1);
     fs::write(&names[0], data).unwrap();
     let error = subject.start().unwrap_err();
-    assert!(
-        matches!(&error, OpenError::Damaged { directory: dir, .. } if *dir == log),
-        "{error}"
-    );
+    assert!(matches!(&error, OpenError::Damaged { directory: dir, .. } if *dir == log), "{error}");
 }
 
 #[test]
 fn corrupt_row_does_not_affect_other_rows() {
-    let (mut subject, _) = filled_store(RowsConfig {
-        segment_bytes: 1 << 24,
-        compaction_min_garbage_bytes: 1 << 30,
-        ..small_config()
-    });
+    let (mut subject, _) =
+        filled_store(RowsConfig { segment_bytes: 1 << 24, compaction_min_garbage_bytes: 1 << 30, ..small_config() });
     subject.store().apply(vec![put("broken", vec![0xaa; 9000])]).unwrap();
     subject.restart();
     let path = subject.path().join("rows/log/00000001.log");
@@ -246,18 +207,9 @@ fn corrupt_row_does_not_affect_other_rows() {
 fn full_disk_rejects_writes_and_serves_reads() {
     let (mut subject, rows) = filled_store(small_config());
     subject.kill();
-    let mut full = OnDisk {
-        config: RowsConfig {
-            min_free_bytes: u64::MAX,
-            ..small_config()
-        },
-        ..subject
-    };
+    let mut full = OnDisk { config: RowsConfig { min_free_bytes: u64::MAX, ..small_config() }, ..subject };
     full.start().unwrap();
-    assert!(matches!(
-        full.store().apply(vec![put("a", "1")]),
-        Err(RowsError::Full { .. })
-    ));
+    assert!(matches!(full.store().apply(vec![put("a", "1")]), Err(RowsError::Full { .. })));
     assert_eq!(content(&full), rows);
 }
 
@@ -271,10 +223,8 @@ fn many_threads_share_commits_while_the_log_is_cleaned() {
             scope.spawn(move || {
                 for round in 0..150u32 {
                     let key = format!("thread{thread}key{}", round % 10);
-                    let at = rows.apply(vec![
-                        put(&key, round.to_be_bytes()),
-                        put(format!("{key}body"), vec![thread; 700]),
-                    ]);
+                    let at =
+                        rows.apply(vec![put(&key, round.to_be_bytes()), put(format!("{key}body"), vec![thread; 700])]);
                     block_on(rows.durable(at.unwrap())).unwrap();
                     let found = rows.get(key.as_bytes()).unwrap();
                     assert_eq!(found.value.unwrap(), round.to_be_bytes().as_slice());
@@ -287,10 +237,7 @@ fn many_threads_share_commits_while_the_log_is_cleaned() {
     subject.flush();
     subject.crash();
     assert_eq!(content(&subject), rows);
-    assert!(
-        !oldest.exists(),
-        "600 rounds of 700 bytes in segments of 4096 are cleaned"
-    );
+    assert!(!oldest.exists(), "600 rounds of 700 bytes in segments of 4096 are cleaned");
 }
 
 #[test]
@@ -309,12 +256,7 @@ fn scan_sees_batches_atomically_while_index_changes() {
         });
         while !writer.is_finished() {
             let scanned = rows.scan(b"", b"zz", 1000).unwrap().value;
-            let value_at = |end: &str| {
-                scanned
-                    .iter()
-                    .find(|(key, _)| key == end)
-                    .map(|(_, value)| value.clone())
-            };
+            let value_at = |end: &str| scanned.iter().find(|(key, _)| key == end).map(|(_, value)| value.clone());
             assert_eq!(value_at("a"), value_at("z"));
         }
     });
@@ -324,10 +266,7 @@ fn scan_sees_batches_atomically_while_index_changes() {
 fn memory_store_flushes_after_delay_and_injects_faults() {
     block_on(async {
         let disk = MemoryDisk::new();
-        let flush = Flush::After {
-            least: std::time::Duration::ZERO,
-            most: std::time::Duration::from_micros(50),
-        };
+        let flush = Flush::After { least: std::time::Duration::ZERO, most: std::time::Duration::from_micros(50) };
         let (rows, _) = MemoryRows::open(&disk, env(), flush).unwrap();
         for round in 0..20u8 {
             let position = rows.apply(vec![put("a", [round])]).unwrap();
@@ -344,19 +283,13 @@ fn memory_store_flushes_after_delay_and_injects_faults() {
         assert!(matches!(rows.get(b"a"), Err(RowsError::Closed(_))));
         let (restarted, report) = MemoryRows::open(&disk, env(), flush).unwrap();
         assert_eq!(restarted.get(b"a").unwrap().value.unwrap(), [19].as_slice());
-        assert!(
-            matches!(rows.apply(vec![]), Err(RowsError::Closed(_))),
-            "the crashed store rejects writes"
-        );
+        assert!(matches!(rows.apply(vec![]), Err(RowsError::Closed(_))), "the crashed store rejects writes");
         let (_, older) = MemoryRows::open(&copy, env(), flush).unwrap();
         assert!(older.commit_counter <= report.commit_counter);
         disk.set_full(true);
         let position = restarted.apply(vec![put("a", "notices")]).unwrap();
         restarted.durable(position).await.unwrap();
-        assert!(matches!(
-            restarted.apply(vec![put("b", "")]),
-            Err(RowsError::Full { .. })
-        ));
+        assert!(matches!(restarted.apply(vec![put("b", "")]), Err(RowsError::Full { .. })));
         let position = restarted.apply_within(vec![remove("a")], SpaceClass::Upkeep).unwrap();
         restarted.durable(position).await.unwrap();
     });
@@ -382,20 +315,12 @@ fn memory_store_rejects_corrupt_log_until_bits_are_restored() {
 #[test]
 fn last_change_wins_if_batch_repeats_a_key() {
     let mut subject = OnDisk::new(small_config());
-    let batch = vec![
-        put("a", "1"),
-        remove("a"),
-        put("a", "3"),
-        put("b", "1"),
-        (Bytes::from_static(b"b"), Change::Remove),
-    ];
+    let batch =
+        vec![put("a", "1"), remove("a"), put("a", "3"), put("b", "1"), (Bytes::from_static(b"b"), Change::Remove)];
     subject.store().apply(batch).unwrap();
     subject.flush();
     subject.crash();
-    assert_eq!(
-        content(&subject),
-        [(Bytes::from_static(b"a"), Bytes::from_static(b"3"))]
-    );
+    assert_eq!(content(&subject), [(Bytes::from_static(b"a"), Bytes::from_static(b"3"))]);
 }
 
 #[test]
@@ -413,9 +338,6 @@ fn a_store_whose_log_was_removed_acknowledges_nothing_more() {
             let written = subject.store().apply(vec![put("b", "2")]).unwrap();
             block_on(subject.store().durable(written)).unwrap_err();
         }
-        assert!(
-            subject.store().get(b"a").is_err(),
-            "peers must not rely on removed data"
-        );
+        assert!(subject.store().get(b"a").is_err(), "peers must not rely on removed data");
     }
 }

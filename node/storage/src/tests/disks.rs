@@ -33,12 +33,7 @@ impl Fixture {
     pub(crate) fn new(disks: usize) -> Self {
         let home = tempfile::tempdir().unwrap();
         fs::create_dir(home.path().join("data")).unwrap();
-        let mut fixture = Fixture {
-            home,
-            dirs: Vec::new(),
-            faults: Arc::default(),
-            random: SeededRandom::new(1),
-        };
+        let mut fixture = Fixture { home, dirs: Vec::new(), faults: Arc::default(), random: SeededRandom::new(1) };
         NAMES[..disks].iter().for_each(|name| fixture.add(name));
         fixture
     }
@@ -55,21 +50,12 @@ impl Fixture {
     }
 
     pub(super) fn open_as(&self, node: [u8; 16]) -> Result<Disks, OpenError> {
-        let setup = BlockSetup {
-            node,
-            directories: self.dirs.clone(),
-            min_free_bytes: 1,
-            ..BlockSetup::default()
-        };
+        let setup = BlockSetup { node, directories: self.dirs.clone(), min_free_bytes: 1, ..BlockSetup::default() };
         let (first, faults) = (self.path("a"), self.faults.clone());
         let is_only = self.dirs.is_empty();
         let open = move |path: &Path| -> io::Result<Arc<dyn Files>> {
             let inner = RootedFiles::open(path)?;
-            let faults = if is_only || path == first {
-                faults.clone()
-            } else {
-                Arc::default()
-            };
+            let faults = if is_only || path == first { faults.clone() } else { Arc::default() };
             Ok(Arc::new(FaultyFiles { inner, faults }))
         };
         Disks::open_with(Arc::new(open), &self.path("data"), &setup, &self.random)
@@ -155,15 +141,8 @@ fn listing_skips_and_reports_unreadable_directory() {
     fs::remove_dir_all(&leaf).unwrap();
     fs::write(&leaf, "not a directory").unwrap();
     let rest = disks.list(None, usize::MAX);
-    assert!(
-        matches!(rest.unread, Some(BlocksError::Unreadable { .. })),
-        "{:?}",
-        rest.unread
-    );
-    let others = all
-        .found
-        .iter()
-        .filter(|other| !other.to_string().starts_with(&name[..3]));
+    assert!(matches!(rest.unread, Some(BlocksError::Unreadable { .. })), "{:?}", rest.unread);
+    let others = all.found.iter().filter(|other| !other.to_string().starts_with(&name[..3]));
     assert!(others.eq(&rest.found));
 }
 
@@ -208,11 +187,7 @@ fn blocks_are_spread_and_found_again() {
     assert!((0..60).all(|number| is_readable(&disks, number)));
     assert_eq!(disks.list(None, usize::MAX).found.len(), 60);
     rebalance_all(&disks);
-    assert_eq!(
-        NAMES.map(|name| fixture.blocks_in(name)),
-        counts,
-        "all blocks are already on their preferred disks"
-    );
+    assert_eq!(NAMES.map(|name| fixture.blocks_in(name)), counts, "all blocks are already on their preferred disks");
 }
 
 #[test]
@@ -266,23 +241,13 @@ fn unmounted_disk_goes_offline_and_returns_when_mounted() {
     assert!(matches!(disks.statuses()[0].how, DirectoryState::Offline(_)));
     let (readable, unavailable): (Vec<u32>, Vec<u32>) = (0..40).partition(|number| is_readable(&disks, *number));
     assert_eq!(unavailable.len(), blocks_on_a);
-    assert!(matches!(
-        disks.has(block(unavailable[0]).name()),
-        Err(BlocksError::Offline { .. })
-    ));
+    assert!(matches!(disks.has(block(unavailable[0]).name()), Err(BlocksError::Offline { .. })));
     put_all(&disks, 0..60);
     assert_eq!(fixture.blocks_in("b"), 60);
-    assert_eq!(
-        walk(&fixture.path("a")),
-        [""; 0],
-        "nothing is written below the mount point"
-    );
+    assert_eq!(walk(&fixture.path("a")), [""; 0], "nothing is written below the mount point");
     // The removal fails, because the block may still be on the offline disk.
     let (removed, retained) = (unavailable[0], unavailable[1]);
-    assert!(matches!(
-        disks.remove(block(removed).name()),
-        Err(BlocksError::Offline { .. })
-    ));
+    assert!(matches!(disks.remove(block(removed).name()), Err(BlocksError::Offline { .. })));
 
     fixture.mount("a");
     assert!(disks.poll());
@@ -291,11 +256,7 @@ fn unmounted_disk_goes_offline_and_returns_when_mounted() {
     disks.remove(block(removed).name()).unwrap();
     disks.remove(block(readable[0]).name()).unwrap();
     rebalance_all(&disks);
-    assert_eq!(
-        fixture.blocks_in("a") + fixture.blocks_in("b"),
-        58,
-        "duplicates are removed"
-    );
+    assert_eq!(fixture.blocks_in("a") + fixture.blocks_in("b"), 58, "duplicates are removed");
     assert!(!is_readable(&disks, removed));
 }
 
@@ -308,10 +269,7 @@ fn disk_unmounted_on_host_goes_offline_although_still_visible() {
     fixture.faults.detached.store(true, Ordering::Relaxed);
     assert!(disks.poll());
     let state = &disks.statuses()[0].how;
-    assert!(
-        matches!(state, DirectoryState::Offline(reason) if reason.contains("ReadWritePaths=")),
-        "{state}"
-    );
+    assert!(matches!(state, DirectoryState::Offline(reason) if reason.contains("ReadWritePaths=")), "{state}");
     put_all(&disks, 0..60);
     assert_eq!((fixture.blocks_in("a"), fixture.blocks_in("b")), (on_a, 60));
     assert!(!disks.poll(), "a detached disk stays offline although it is visible");
@@ -322,10 +280,7 @@ fn disk_unmounted_on_host_goes_offline_although_still_visible() {
 
     fixture.faults.detached.store(true, Ordering::Relaxed);
     let disks = fixture.open();
-    assert!(
-        !disks.poll(),
-        "a disk that never matched the host, as in a container, stays online"
-    );
+    assert!(!disks.poll(), "a disk that never matched the host, as in a container, stays online");
     assert!((0..60).all(|number| is_readable(&disks, number)));
 }
 
@@ -348,10 +303,7 @@ fn directory_emptied_while_in_use_is_used_again() {
     assert!(!disks.poll() && !disks.poll(), "the marker is rewritten");
     assert!(disks.poll(), "the directory is back in use");
     assert_eq!(disks.statuses()[0].how, DirectoryState::InUse);
-    assert_eq!(
-        (0..40).filter(|number| !is_readable(&disks, *number)).count(),
-        blocks_on_a
-    );
+    assert_eq!((0..40).filter(|number| !is_readable(&disks, *number)).count(), blocks_on_a);
     put_all(&disks, 0..40);
     assert!(blocks_on_a > 0 && fixture.blocks_in("a") == blocks_on_a);
 }

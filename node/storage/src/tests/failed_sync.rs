@@ -39,12 +39,7 @@ fn check_power_cut_at_every_step(run: &Run, recovered_position: u64, context: &s
         let loss = LOSSES[steps % LOSSES.len()];
         let crashed_disk = run.disk.after_power_cut(steps, loss, steps as u64);
         let context = format!("{context}, then {steps} steps, {loss:?}");
-        check(
-            run,
-            &crashed_disk,
-            run.acknowledged(steps).max(recovered_position),
-            &context,
-        );
+        check(run, &crashed_disk, run.acknowledged(steps).max(recovered_position), &context);
     }
 }
 
@@ -126,11 +121,7 @@ fn end_of_full_segment_is_durable_before_next_one_starts() {
     let unsynced = disk.steps() - 2;
     let killed = disk.after_kill(unsynced);
     assert_eq!(keys(&killed), ["killed before the sync"]);
-    assert_eq!(
-        killed.files(Path::new("/log")).len(),
-        2,
-        "the start created a new segment"
-    );
+    assert_eq!(killed.files(Path::new("/log")).len(), 2, "the start created a new segment");
     let crashed_disk = killed.after_power_cut(killed.steps(), Loss::Everything, 1);
     assert_eq!(keys(&crashed_disk), ["killed before the sync"]);
 }

@@ -92,10 +92,7 @@ impl Files for FaultyFiles {
 
     fn inodes(&self) -> Option<Inodes> {
         let (total, free) = (1000, Inodes::RESERVE - 1);
-        self.faults
-            .no_inodes
-            .load(Ordering::Relaxed)
-            .then_some(Inodes { total, free })
+        self.faults.no_inodes.load(Ordering::Relaxed).then_some(Inodes { total, free })
     }
 
     fn is_read_only(&self) -> bool {

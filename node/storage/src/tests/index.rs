@@ -16,19 +16,12 @@ use crate::log::RecordLocation;
 use crate::memory::{LOSSES, SimDisk};
 
 fn open(disk: &SimDisk) -> Index {
-    let sizes = IndexSizes {
-        cache_bytes: 0,
-        ..small_config().index_sizes()
-    };
+    let sizes = IndexSizes { cache_bytes: 0, ..small_config().index_sizes() };
     Index::open(Arc::new(disk.clone()), Path::new("/"), sizes).unwrap()
 }
 
 fn entry(number: u64) -> Entry {
-    let location = RecordLocation {
-        segment: number,
-        offset: 1,
-        bytes: 2,
-    };
+    let location = RecordLocation { segment: number, offset: 1, bytes: 2 };
     Entry::new(b"", location, &vec![7; (number % 20) as usize].into(), 512)
 }
 
@@ -125,10 +118,7 @@ fn keys_may_be_empty_longer_than_pages_and_prefixes_of_each_other() {
     }
     checkpoint(&index);
     assert_eq!(all_entries(&index), map);
-    assert!(
-        map.iter()
-            .all(|(key, entry)| index.get(key).unwrap().as_ref() == Some(entry))
-    );
+    assert!(map.iter().all(|(key, entry)| index.get(key).unwrap().as_ref() == Some(entry)));
     assert_eq!(index.get(b"aaa").unwrap(), None);
 }
 
@@ -195,10 +185,7 @@ fn scan_reads_range_of_removals_only_once() {
     disk.flip_bit(&tables[tables.len() / 2], 0).unwrap();
     index.set(&key(100), Some(&entry(1))).unwrap();
     assert!(all_entries(&index).into_keys().eq([key(100), key(999)]));
-    assert!(
-        open(&disk).range(b"", b"z", 1).is_err(),
-        "reading the corrupt table would have failed"
-    );
+    assert!(open(&disk).range(b"", b"z", 1).is_err(), "reading the corrupt table would have failed");
 }
 
 #[test]

@@ -64,10 +64,7 @@ fn blocks_are_listed_by_inode_in_memory_with_a_temporary_file_and_on_a_full_disk
 fn listing_starts_over_only_if_its_last_block_has_another_inode() {
     let home = tempfile::tempdir().unwrap();
     let (entries, dir) = (create_files(home.path(), 10), open_dir(home.path(), 0));
-    let before_copy = Entry {
-        inode: u64::MAX,
-        ..entries[4]
-    };
+    let before_copy = Entry { inode: u64::MAX, ..entries[4] };
     assert_eq!(list(&dir, Some(before_copy), RUN_ENTRIES), names(&entries));
     fs::remove_file(path(home.path(), entries[4].name)).unwrap();
     assert_eq!(list(&dir, Some(entries[4]), RUN_ENTRIES), names(&entries[5..]));

@@ -32,21 +32,14 @@ struct Home {
 
 impl Home {
     fn with(packing: Packing, blocks: &[Block]) -> Self {
-        let home = Home {
-            dir: tempfile::tempdir().unwrap(),
-            faults: Arc::default(),
-            packing,
-        };
+        let home = Home { dir: tempfile::tempdir().unwrap(), faults: Arc::default(), packing };
         let dir = home.open();
         blocks.iter().for_each(|block| dir.put(block).unwrap());
         home
     }
 
     fn open(&self) -> BlockDir {
-        let files = FaultyFiles {
-            inner: RootedFiles::open(self.dir.path()).unwrap(),
-            faults: self.faults.clone(),
-        };
+        let files = FaultyFiles { inner: RootedFiles::open(self.dir.path()).unwrap(), faults: self.faults.clone() };
         BlockDir::open(Arc::new(files), self.dir.path(), 0, self.packing).unwrap()
     }
 
@@ -75,12 +68,7 @@ fn two_blocks() -> [Block; 2] {
 fn pairs() -> [[Block; 2]; 4] {
     let [first, second] = two_blocks();
     let cut = |block, slot| fragment::cut(block, Code::TwoOne.fragment(slot).unwrap());
-    [
-        two_blocks(),
-        [cut(&first, 0), cut(&first, 1)],
-        [first.clone(), cut(&first, 1)],
-        [cut(&first, 0), cut(&second, 0)],
-    ]
+    [two_blocks(), [cut(&first, 0), cut(&first, 1)], [first.clone(), cut(&first, 1)], [cut(&first, 0), cut(&second, 0)]]
 }
 
 fn swap(first: &Path, second: &Path) {
@@ -175,10 +163,7 @@ fn range_read_does_not_hash_a_file_with_or_without_a_tag() {
 fn attribute_extends_that_of_earlier_releases_and_fits_into_an_inode() {
     /// The space for the value in a 256-byte inode of ext4.
     const INODE_SPACE_BYTES: usize = 68;
-    let files = [
-        sample(1, 1 << 20),
-        fragment::cut(&sample(2, 4 << 20), Code::FourTwo.fragment(0).unwrap()),
-    ];
+    let files = [sample(1, 1 << 20), fragment::cut(&sample(2, 4 << 20), Code::FourTwo.fragment(0).unwrap())];
     let home = Home::with(Packing::Uncompressed, &files);
     for file in &files {
         let stored = attribute(&home.file(file)).unwrap();
@@ -262,9 +247,7 @@ fn unbound_misplaced_file_is_closed_when_a_scrub_or_a_put_quarantines_it() {
     let disks = fixture.open();
     pair.iter().for_each(|block| disks.put(block).unwrap());
     drop(disks);
-    let files = pair
-        .each_ref()
-        .map(|block| find_file(&fixture.path("a"), block).unwrap());
+    let files = pair.each_ref().map(|block| find_file(&fixture.path("a"), block).unwrap());
     files.iter().zip(&pair).for_each(|(file, block)| unbind(file, block));
     swap(&files[0], &files[1]);
     let disks = fixture.open();

@@ -50,10 +50,7 @@ impl SeededRandom {
     }
 
     fn next(&self) -> u64 {
-        let mut z = self
-            .0
-            .fetch_add(0x9E37_79B9_7F4A_7C15, Ordering::Relaxed)
-            .wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mut z = self.0.fetch_add(0x9E37_79B9_7F4A_7C15, Ordering::Relaxed).wrapping_add(0x9E37_79B9_7F4A_7C15);
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         z ^ (z >> 31)
@@ -96,11 +93,7 @@ impl Spawn for TokioRuntime {
 }
 
 fn env() -> Env {
-    Env {
-        clock: Arc::new(TokioRuntime),
-        random: Arc::new(SeededRandom::new(1)),
-        spawner: Arc::new(TokioRuntime),
-    }
+    Env { clock: Arc::new(TokioRuntime), random: Arc::new(SeededRandom::new(1)), spawner: Arc::new(TokioRuntime) }
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -113,10 +106,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> (Bytes, Change) {
-    (
-        Bytes::copy_from_slice(key.as_ref()),
-        Change::Put(Bytes::copy_from_slice(value.as_ref())),
-    )
+    (Bytes::copy_from_slice(key.as_ref()), Change::Put(Bytes::copy_from_slice(value.as_ref())))
 }
 
 fn remove(key: impl AsRef<[u8]>) -> (Bytes, Change) {

@@ -23,19 +23,12 @@ fn acknowledged_rows_survive_power_failure_at_every_step() {
         for steps in 0..=run.disk.steps() {
             for loss in LOSSES {
                 let crashed_disk = run.disk.after_power_cut(steps, loss, seed ^ steps as u64);
-                check(
-                    &run,
-                    &crashed_disk,
-                    run.acknowledged(steps),
-                    &format!("seed {seed}, {steps} steps, {loss:?}"),
-                );
+                check(&run, &crashed_disk, run.acknowledged(steps), &format!("seed {seed}, {steps} steps, {loss:?}"));
             }
         }
         assert!(run.disk.files(Path::new("/log")).len() < 12, "the log is cleaned");
         assert!(
-            !run.disk
-                .files(Path::new("/log"))
-                .contains(&PathBuf::from("/log/00000001.log")),
+            !run.disk.files(Path::new("/log")).contains(&PathBuf::from("/log/00000001.log")),
             "the oldest segment is removed"
         );
     }
@@ -89,20 +82,12 @@ fn failed_write_closes_store_and_loses_no_acknowledged_rows() {
             run.engine.write_step();
             run.record_acks();
         }
-        assert!(
-            matches!(run.engine.get(b"key1"), Err(RowsError::Closed(_))),
-            "the injected fault did not occur"
-        );
+        assert!(matches!(run.engine.get(b"key1"), Err(RowsError::Closed(_))), "the injected fault did not occur");
         assert!(matches!(run.engine.apply(Batch::new()), Err(RowsError::Closed(_))));
         assert_eq!(run.engine.write_step(), Step::Idle, "the write is not retried");
         for loss in LOSSES {
             let crashed_disk = run.disk.after_power_cut(run.disk.steps(), loss, 1);
-            check(
-                &run,
-                &crashed_disk,
-                run.acknowledged(usize::MAX),
-                &format!("fault after {fails_after}, {loss:?}"),
-            );
+            check(&run, &crashed_disk, run.acknowledged(usize::MAX), &format!("fault after {fails_after}, {loss:?}"));
         }
     }
 }
@@ -110,11 +95,7 @@ fn failed_write_closes_store_and_loses_no_acknowledged_rows() {
 #[test]
 fn full_disk_rejects_batches_before_writes_fail_and_serves_reads() {
     let disk = SimDisk::new();
-    let config = RowsConfig {
-        min_free_bytes: 20_000,
-        reserve_bytes: 15_000,
-        ..small_config()
-    };
+    let config = RowsConfig { min_free_bytes: 20_000, reserve_bytes: 15_000, ..small_config() };
     let (engine, _) = open_engine(&disk, config).unwrap();
     disk.set_capacity(60_000);
     let mut written = 0;
@@ -126,16 +107,7 @@ fn full_disk_rejects_batches_before_writes_fail_and_serves_reads() {
         engine.write_step();
         engine.index_step();
     };
-    assert!(
-        matches!(
-            rejection,
-            RowsError::Full {
-                min_free_bytes: 20_000,
-                ..
-            }
-        ),
-        "{rejection}"
-    );
+    assert!(matches!(rejection, RowsError::Full { min_free_bytes: 20_000, .. }), "{rejection}");
     assert!(written > 50);
     assert_eq!(engine.get(b"key7").unwrap().value.unwrap(), vec![1; 300]);
     assert_eq!(engine.admission(), WriteAdmission::Upkeep);
@@ -147,11 +119,7 @@ fn full_disk_rejects_batches_before_writes_fail_and_serves_reads() {
 #[test]
 fn maintenance_uses_reserve_and_cleaner_uses_remaining_space() {
     let disk = SimDisk::new();
-    let config = RowsConfig {
-        min_free_bytes: 40_000,
-        reserve_bytes: 20_000,
-        ..small_config()
-    };
+    let config = RowsConfig { min_free_bytes: 40_000, reserve_bytes: 20_000, ..small_config() };
     let (engine, _) = open_engine(&disk, config).unwrap();
     disk.set_capacity(120_000);
     let work = || [engine.write_step(), engine.index_step(), engine.clean_step()].contains(&Step::Worked);
@@ -186,11 +154,7 @@ fn maintenance_uses_reserve_and_cleaner_uses_remaining_space() {
 fn large_batch_does_not_exceed_its_part_of_the_reserve() {
     for class in [SpaceClass::WriteBack, SpaceClass::Migration, SpaceClass::Deletion] {
         let disk = SimDisk::new();
-        let config = RowsConfig {
-            min_free_bytes: 80_000,
-            reserve_bytes: 60_000,
-            ..small_config()
-        };
+        let config = RowsConfig { min_free_bytes: 80_000, reserve_bytes: 60_000, ..small_config() };
         let (engine, _) = open_engine(&disk, config).unwrap();
         disk.set_capacity(disk.in_use() + engine.least_free_bytes(class) + 10_000);
         // A store notices the free space after its next commit.
@@ -207,18 +171,12 @@ fn large_batch_does_not_exceed_its_part_of_the_reserve() {
 fn a_store_that_was_killed_on_a_disk_that_it_filled_starts_again() {
     const ROW_BYTES: usize = 1 << 20;
     let disk = SimDisk::new();
-    let config = RowsConfig {
-        min_free_bytes: 64 << 20,
-        ..RowsConfig::default()
-    };
+    let config = RowsConfig { min_free_bytes: 64 << 20, ..RowsConfig::default() };
     let (engine, _) = open_engine(&disk, config.clone()).unwrap();
     disk.set_capacity(80 << 20);
     let mut written = 0;
     for class in [SpaceClass::New, SpaceClass::Upkeep] {
-        while engine
-            .apply_within(vec![put(format!("key{written}"), vec![1; ROW_BYTES])], class)
-            .is_ok()
-        {
+        while engine.apply_within(vec![put(format!("key{written}"), vec![1; ROW_BYTES])], class).is_ok() {
             written += 1;
             while [engine.write_step(), engine.index_step(), engine.clean_step()].contains(&Step::Worked) {}
             disk.compact_steps();
@@ -237,12 +195,7 @@ fn a_store_that_was_killed_on_a_disk_that_it_filled_starts_again() {
 fn completely_full_disk_stalls_commits_without_data_loss() {
     for free in (0..6_000).step_by(97) {
         let mut run = run_workload(free, 40);
-        let in_use: usize = run
-            .disk
-            .files(Path::new("/"))
-            .iter()
-            .map(|file| content(&run.disk, file).len())
-            .sum();
+        let in_use: usize = run.disk.files(Path::new("/")).iter().map(|file| content(&run.disk, file).len()).sum();
         run.disk.set_capacity(in_use as u64 + free);
         let mut stalled = false;
         for _ in 0..40 {
@@ -258,33 +211,17 @@ fn completely_full_disk_stalls_commits_without_data_loss() {
         assert_eq!(rows(&run.engine), run.state_at(u64::MAX), "reads continue");
         for loss in LOSSES {
             let crashed_disk = run.disk.after_power_cut(run.disk.steps(), loss, free);
-            check(
-                &run,
-                &crashed_disk,
-                run.acknowledged(usize::MAX),
-                &format!("{free} bytes were left, {loss:?}"),
-            );
+            check(&run, &crashed_disk, run.acknowledged(usize::MAX), &format!("{free} bytes were left, {loss:?}"));
         }
         run.disk.set_capacity(1 << 40);
-        while [
-            run.engine.write_step(),
-            run.engine.index_step(),
-            run.engine.clean_step(),
-        ]
-        .contains(&Step::Worked)
-        {}
+        while [run.engine.write_step(), run.engine.index_step(), run.engine.clean_step()].contains(&Step::Worked) {}
         run.apply();
         run.engine.write_step();
         run.record_acks();
         let last = run.applied.last().unwrap().0;
         assert_eq!(run.acknowledged(usize::MAX), last.0, "the stalled batches are durable");
         let crashed_disk = run.disk.after_power_cut(run.disk.steps(), Loss::Everything, free);
-        check(
-            &run,
-            &crashed_disk,
-            last.0,
-            &format!("{free} bytes were free, and space was added"),
-        );
+        check(&run, &crashed_disk, last.0, &format!("{free} bytes were free, and space was added"));
     }
 }
 
@@ -339,10 +276,7 @@ fn missing_segment_is_detected_after_clean_shutdown() {
         let report = open_engine(&crashed_disk, small_config());
         assert!(matches!(report, Err(OpenError::Damaged { .. })), "{path:?} is missing");
         assert!(
-            matches!(
-                open_engine(&crashed_disk, small_config()),
-                Err(OpenError::Damaged { .. })
-            ),
+            matches!(open_engine(&crashed_disk, small_config()), Err(OpenError::Damaged { .. })),
             "the loss is detected again at the next start"
         );
     }
@@ -351,14 +285,7 @@ fn missing_segment_is_detected_after_clean_shutdown() {
 #[test]
 fn torn_tail_is_distinguished_from_corruption() {
     let disk = SimDisk::new();
-    let (engine, _) = open_engine(
-        &disk,
-        RowsConfig {
-            segment_bytes: 1 << 20,
-            ..small_config()
-        },
-    )
-    .unwrap();
+    let (engine, _) = open_engine(&disk, RowsConfig { segment_bytes: 1 << 20, ..small_config() }).unwrap();
     let path = Path::new("/log/00000001.log");
     let used = |disk: &SimDisk| content(disk, path).iter().rposition(|byte| *byte != 0).unwrap() + 1;
     let mut ends = Vec::new();
@@ -366,14 +293,7 @@ fn torn_tail_is_distinguished_from_corruption() {
         // A body that imitates a group header must not be accepted as one. A client cannot know the random salt in the
         // checksums of real headers.
         let kind = GroupKind::Rows { batches: 1 };
-        let forged = GroupHeader {
-            first: 9,
-            kind,
-            payload_bytes: 0,
-            payload_sum: 0,
-            parity_bytes: 0,
-        }
-        .encode(&[9; 16]);
+        let forged = GroupHeader { first: 9, kind, payload_bytes: 0, payload_sum: 0, parity_bytes: 0 }.encode(&[9; 16]);
         engine.apply(vec![put(format!("key{round}"), forged)]).unwrap();
         engine.write_step();
         ends.push(used(&disk) - GROUP_HEADER_BYTES);
@@ -389,16 +309,8 @@ fn torn_tail_is_distinguished_from_corruption() {
         let file = Files::open(disk, path, OpenFor::Write).unwrap();
         file.write_at(from as u64, &vec![0; used(disk) - from]).unwrap();
     };
-    assert_eq!(
-        rows_with(&|disk| write_zeros(disk, ends[2] - 5)).unwrap(),
-        2,
-        "the last commit is torn"
-    );
-    assert_eq!(
-        rows_with(&|disk| disk.flip_bit(path, ends[2] * 8).unwrap()).unwrap(),
-        3,
-        "only the seal is torn"
-    );
+    assert_eq!(rows_with(&|disk| write_zeros(disk, ends[2] - 5)).unwrap(), 2, "the last commit is torn");
+    assert_eq!(rows_with(&|disk| disk.flip_bit(path, ends[2] * 8).unwrap()).unwrap(), 3, "only the seal is torn");
     for end in ends {
         let rows = rows_with(&|disk| disk.flip_bit(path, (end - 3) * 8).unwrap());
         assert_eq!(rows.unwrap(), 3, "a corrupt commit is not cut off");

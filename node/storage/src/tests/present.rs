@@ -44,12 +44,7 @@ fn unreadable_and_misplaced_files_are_not_listed() {
     let [unreadable, misplaced, intact] = [0, 1, 2].map(|number| block(number).name());
     fixture.faults.reads_fail.store(true, Ordering::Relaxed);
     assert!(disks.scrub(unreadable).is_err());
-    let leaf = |name: BlockName| {
-        fixture
-            .path("a")
-            .join(&name.to_string()[..2])
-            .join(&name.to_string()[2..3])
-    };
+    let leaf = |name: BlockName| fixture.path("a").join(&name.to_string()[..2]).join(&name.to_string()[2..3]);
     let file = misplaced.to_string();
     fs::rename(leaf(misplaced).join(&file), leaf(intact).join(&file)).unwrap();
     assert_eq!(list_present(&disks), [intact]);

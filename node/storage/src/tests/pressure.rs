@@ -22,9 +22,7 @@ fn ready_waits_asynchronously_at_memory_limit() {
     let (engine, _) = open_engine(&SimDisk::new(), small_config()).unwrap();
     let mut applied = 0;
     while ready(&engine).is_some() {
-        engine
-            .apply(vec![put(format!("key{applied}"), vec![1; 1 << 20])])
-            .unwrap();
+        engine.apply(vec![put(format!("key{applied}"), vec![1; 1 << 20])]).unwrap();
         applied += 1;
     }
     assert_eq!(applied, 32, "each batch is slightly larger than 1 MiB");

@@ -88,12 +88,7 @@ fn power_cut_does_not_restore_the_preallocation_of_finished_segments() {
     let Store { disk, config, .. } = &Store::with_rows(100, 5000);
     let crashed = disk.after_power_cut(disk.steps(), Loss::Everything, 0);
     open_engine(&crashed, config.clone()).unwrap();
-    assert!(
-        crashed.in_use() <= disk.in_use() + SEGMENT_BYTES,
-        "{} instead of {}",
-        crashed.in_use(),
-        disk.in_use()
-    );
+    assert!(crashed.in_use() <= disk.in_use() + SEGMENT_BYTES, "{} instead of {}", crashed.in_use(), disk.in_use());
 }
 
 #[test]

@@ -46,10 +46,7 @@ fn evict(path: &Path) {
     file.sync_all().unwrap();
     fadvise(&file, 0, None, Advice::DontNeed).unwrap();
     let pages = MappedFile::new(file).resident(0..FILE_BYTES / page_size());
-    assert!(
-        !pages.is_empty() && !pages.contains(&true),
-        "cannot evict {path:?}; set TMPDIR to a directory on a disk"
-    );
+    assert!(!pages.is_empty() && !pages.contains(&true), "cannot evict {path:?}; set TMPDIR to a directory on a disk");
 }
 
 fn attempt(file: &Arc<dyn FileHandle>, offset: u64) -> Option<()> {
@@ -141,10 +138,7 @@ fn mincore_is_not_called_under_a_systemd_filter_that_may_forbid_it() {
     assert!(!is_fatal(&[], 2), "a container");
 
     let unit = include_str!("../../../../deploy/trellis.service");
-    for setting in [
-        "SystemCallFilter=@system-service mincore",
-        "Environment=MINCORE_ALLOWED=1",
-    ] {
+    for setting in ["SystemCallFilter=@system-service mincore", "Environment=MINCORE_ALLOWED=1"] {
         assert!(unit.lines().any(|line| line == setting), "{setting}");
     }
 }

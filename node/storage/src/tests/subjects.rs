@@ -34,11 +34,7 @@ impl InMemory {
     pub(crate) fn new(seed: u64) -> Self {
         let disk = MemoryDisk::with_config(small_config());
         let (rows, _) = MemoryRows::open(&disk, env(), Flush::ByHand).unwrap();
-        Self {
-            disk,
-            rows,
-            random: SeededRandom::new(seed),
-        }
+        Self { disk, rows, random: SeededRandom::new(seed) }
     }
 
     fn open(&mut self) -> OpenReport {
@@ -92,11 +88,7 @@ pub(crate) fn small_config() -> RowsConfig {
 
 impl OnDisk {
     pub(crate) fn new(config: RowsConfig) -> Self {
-        let mut subject = Self {
-            home: tempfile::tempdir().unwrap(),
-            open: None,
-            config,
-        };
+        let mut subject = Self { home: tempfile::tempdir().unwrap(), open: None, config };
         subject.start().unwrap();
         subject
     }

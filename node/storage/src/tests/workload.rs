@@ -26,13 +26,7 @@ pub(super) struct Run {
 
 impl Run {
     pub(crate) fn new(disk: SimDisk, engine: Engine, seed: u64) -> Self {
-        Self {
-            disk,
-            engine,
-            random: SeededRandom::new(seed),
-            applied: Vec::new(),
-            acknowledged: Vec::new(),
-        }
+        Self { disk, engine, random: SeededRandom::new(seed), applied: Vec::new(), acknowledged: Vec::new() }
     }
 
     /// A run after a restart, on a store that has recovered everything up to `recovered_position`.

@@ -14,20 +14,14 @@ const SEGMENT: &str = "/log/00000001.log";
 
 fn start(segment_bytes: u64) -> Run {
     let disk = SimDisk::new();
-    let config = RowsConfig {
-        segment_bytes,
-        ..small_config()
-    };
+    let config = RowsConfig { segment_bytes, ..small_config() };
     let (engine, _) = open_engine(&disk, config).unwrap();
     Run::new(disk, engine, 1)
 }
 
 /// Commits one row, and returns the disk's steps for it.
 fn commit(run: &mut Run, bytes: usize) -> Range<usize> {
-    let (before, batch) = (
-        run.disk.steps(),
-        vec![put(format!("key{}", run.applied.len()), vec![7; bytes])],
-    );
+    let (before, batch) = (run.disk.steps(), vec![put(format!("key{}", run.applied.len()), vec![7; bytes])]);
     run.applied.push((run.engine.apply(batch.clone()).unwrap(), batch));
     run.engine.write_step();
     run.record_acks();
@@ -76,9 +70,7 @@ fn workload_of_the_power_failure_tests_writes_zeros() {
 fn power_failure_while_zeros_are_written_loses_no_acknowledged_rows() {
     let mut run = start(16 << 10);
     let commits: Vec<Range<usize>> = (0..20).map(|_| commit(&mut run, 700)).collect();
-    let with_zeros = commits
-        .into_iter()
-        .filter(|steps| !zeroed(&run.disk, steps.clone()).is_empty());
+    let with_zeros = commits.into_iter().filter(|steps| !zeroed(&run.disk, steps.clone()).is_empty());
     let with_zeros: Vec<Range<usize>> = with_zeros.collect();
     assert!(with_zeros.len() >= 3);
     for steps in with_zeros.into_iter().flatten() {
@@ -110,10 +102,7 @@ fn commit_that_reverts_to_zeros_prevents_a_start() {
 fn segment_length_outside_its_range_is_rejected_before_anything_is_written() {
     for segment_bytes in [0, (1 << 30) + 1, u64::MAX] {
         let disk = SimDisk::new();
-        let config = RowsConfig {
-            segment_bytes,
-            ..small_config()
-        };
+        let config = RowsConfig { segment_bytes, ..small_config() };
         let error = open_engine(&disk, config).map(drop).unwrap_err();
         assert!(error.to_string().contains("1 GiB"), "{error}");
         assert_eq!(disk.steps(), 0);

@@ -25,11 +25,7 @@ fn acknowledged_rows_survive_power_failure_at_every_step() {
 
 #[test]
 fn disk_that_clients_have_filled_allows_a_restart_and_deletions() {
-    let config = RowsConfig {
-        min_free_bytes: 60_000,
-        reserve_bytes: 30_000,
-        ..small_config()
-    };
+    let config = RowsConfig { min_free_bytes: 60_000, reserve_bytes: 30_000, ..small_config() };
     let disk = SimDisk::like_zfs();
     disk.set_capacity(200_000);
     let (engine, _) = open_engine(&disk, config.clone()).unwrap();

@@ -196,9 +196,7 @@ impl ClusterStore {
 
     /// Fails if this secret cannot be imported, because a revoked node may know it.
     pub async fn check_imported_secret(&self, key: &NewKey, arrival: Arrival) -> Result<(), StoreError> {
-        let generation = self
-            .access_keys
-            .import_generation(key.id.as_str(), &key.secret, arrival);
+        let generation = self.access_keys.import_generation(key.id.as_str(), &key.secret, arrival);
         generation.await.map(drop)
     }
 }

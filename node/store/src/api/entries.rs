@@ -29,21 +29,14 @@ pub(crate) async fn list(coordinator: &Coordinator, kind: &str) -> Result<Vec<(S
         let name = std::str::from_utf8(key.strip_prefix(&prefix[..])?).ok()?;
         Some((name.to_owned(), text))
     };
-    Ok(system_table(coordinator, &prefix)
-        .await?
-        .into_iter()
-        .filter_map(to_entry)
-        .collect())
+    Ok(system_table(coordinator, &prefix).await?.into_iter().filter_map(to_entry).collect())
 }
 
 /// Reads an entry; `None` if it does not exist.
 pub(crate) async fn get(coordinator: &Coordinator, kind: &str, name: &str) -> Result<Option<StoredEntry>, StoreError> {
     let found = read_control(coordinator, Address::entry(kind, name), Fetch::Metadata).await?;
     let stored = found.accepted.and_then(|accepted| match accepted.content {
-        Content::Value(Row::Entry(Entry { text })) => Some(StoredEntry {
-            text,
-            written_by: accepted.op,
-        }),
+        Content::Value(Row::Entry(Entry { text })) => Some(StoredEntry { text, written_by: accepted.op }),
         Content::Value(_) | Content::Tombstone => None,
     });
     Ok(stored)
@@ -65,8 +58,6 @@ pub(crate) async fn swap(
         guard: expected_op.map_or(Guard::Absent, Guard::WrittenBy),
         content: text.map_or(Content::Tombstone, |text| Content::Value(Row::Entry(Entry { text }))),
     };
-    let swap_result = coordinator
-        .swap_row(&target, coordinator.fresh_op(), swap, u64::MAX)
-        .await;
+    let swap_result = coordinator.swap_row(&target, coordinator.fresh_op(), swap, u64::MAX).await;
     Ok(matches!(swap_result.map_err(write_failed)?, Swapped::Written(_)))
 }

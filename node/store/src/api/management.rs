@@ -46,9 +46,7 @@ impl ClusterStore {
     pub async fn require_all_shards(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         let map = self.sharding.map(bucket).await?;
         let starts = map.shards().iter().map(|shard| &shard.start);
-        let starts: Vec<_> = starts
-            .chain(map.current_move().map(|moving| &moving.keys.from))
-            .collect();
+        let starts: Vec<_> = starts.chain(map.current_move().map(|moving| &moving.keys.from)).collect();
         for start in starts {
             let scan = Scan {
                 prefix: String::new(),
@@ -68,10 +66,7 @@ impl ClusterStore {
 
     /// Creates an access key, with or without the permission to create buckets.
     pub fn create_key(&self, name: &str, creates_buckets: bool) -> impl Future<Output = Result<NewKey, KeyError>> {
-        let rights = KeyRights {
-            creates_buckets,
-            operator: false,
-        };
+        let rights = KeyRights { creates_buckets, operator: false };
         self.access_keys.create_key(name, rights, Provenance::default())
     }
 

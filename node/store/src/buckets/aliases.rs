@@ -21,12 +21,7 @@ impl Buckets {
         let id = bucket_id(bucket);
         self.active_bucket(id).await?;
         let existing = self.read_name_row(alias).await?;
-        if existing
-            .as_ref()
-            .and_then(|existing| existing.content.live())
-            .and_then(name_row)
-            == Some(id)
-        {
+        if existing.as_ref().and_then(|existing| existing.content.live()).and_then(name_row) == Some(id) {
             return Ok(());
         }
         let guard = match self.guard_for_name(&bucket.owner, existing).await {
@@ -49,10 +44,7 @@ impl Buckets {
 
     async fn swap_name(&self, name: &BucketName, swap: Swap) -> Result<(), StoreError> {
         let target = Target::of(Address::name(name.as_str()));
-        let swap_result = self
-            .coordinator
-            .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
-            .await;
+        let swap_result = self.coordinator.swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX).await;
         // Evict the entry even after a failure, because the swap may have taken effect.
         self.cache.remove(name);
         match swap_result.map_err(write_failed)? {

@@ -43,9 +43,7 @@ pub(crate) async fn read_control(
                 matches!(found, Err(ClusterError::NoQuorum | ClusterError::Corrupt))
             };
             let quorum_read = coordinator.read_row(&target, fetch);
-            coordinator
-                .or_offline(&target.address, quorum_read, has_no_quorum, offline)
-                .await
+            coordinator.or_offline(&target.address, quorum_read, has_no_quorum, offline).await
         }
     };
     let found = found.map_err(read_failed)?;
@@ -58,9 +56,7 @@ pub(super) async fn is_readable_offline(coordinator: &Coordinator, name: BucketN
     let target = Target::of(Address::name(name.as_str()));
     let (names, is_signed) = (vec![name], false);
     match offline_limit_ms(coordinator, &Candidate { names, is_signed }).await {
-        Some(limit_ms) => read_offline(coordinator, &target, Fetch::Metadata, limit_ms)
-            .await
-            .is_some(),
+        Some(limit_ms) => read_offline(coordinator, &target, Fetch::Metadata, limit_ms).await.is_some(),
         None => false,
     }
 }
@@ -87,9 +83,7 @@ async fn offline_limit_ms(coordinator: &Coordinator, candidate: &Candidate) -> O
 
 async fn read_offline(coordinator: &Coordinator, target: &Target, fetch: Fetch, limit_ms: u64) -> Option<Report<Row>> {
     let mode = Mode::Offline { max_stale_ms: limit_ms };
-    let row = coordinator
-        .read_local(target, fetch, (mode, mode), Replicas::Connected)
-        .await?;
+    let row = coordinator.read_local(target, fetch, (mode, mode), Replicas::Connected).await?;
     Some(row.report)
 }
 

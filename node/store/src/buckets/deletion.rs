@@ -91,15 +91,8 @@ impl Buckets {
         let current_views = || {
             let shards = self.coordinator.shard_maps.of(id).gates().into_iter();
             let index_views = shards.map(|shard| self.coordinator.place(&BucketIndex::from_id(shard).placement()).view);
-            let item_places = self
-                .coordinator
-                .item_places(id)
-                .into_iter()
-                .filter(|_| self.marked.contains(id));
-            item_places
-                .map(|(_, place)| place.view)
-                .chain(index_views)
-                .collect::<Vec<_>>()
+            let item_places = self.coordinator.item_places(id).into_iter().filter(|_| self.marked.contains(id));
+            item_places.map(|(_, place)| place.view).chain(index_views).collect::<Vec<_>>()
         };
         let mut views_at_close = current_views();
         let (mut step, mut contents) = (deletion.step(), Contents::default());
@@ -146,10 +139,7 @@ impl Buckets {
                 return Err(StoreError::NoSuchBucket.into());
             }
             stored.row.claim(deletion_op, self.coordinator.now_ms());
-            contents = Contents {
-                open_gate: open_gate(&stored.row.settings),
-                has_items: stored.row.has_items(),
-            };
+            contents = Contents { open_gate: open_gate(&stored.row.settings), has_items: stored.row.has_items() };
             Ok(replacement(stored.op, stored.row))
         };
         let outcome = self.swap_when(id, deletion_op, Box::pin(claim)).await?;
@@ -194,9 +184,7 @@ impl Buckets {
     ) -> Result<SwapOutcome, StoreError> {
         let target = Target::of(Address::bucket(id));
         match self.coordinator.swap_row_when(&target, op, u64::MAX, change).await {
-            Ok(swapped) => Ok(self
-                .ballot_of_swap(swapped)
-                .map_or(SwapOutcome::Lost, SwapOutcome::Under)),
+            Ok(swapped) => Ok(self.ballot_of_swap(swapped).map_or(SwapOutcome::Lost, SwapOutcome::Under)),
             Err(NoSwap::Lost) => Ok(SwapOutcome::Lost),
             Err(NoSwap::Failed(error)) => Err(error),
         }
@@ -248,10 +236,7 @@ impl Buckets {
     ) -> Result<Option<Vec<RowKey>>, StoreError> {
         let mut span = index.span(table, self.coordinator.limits.scan_max_rows);
         loop {
-            let listing = self
-                .coordinator
-                .list_unrepaired(&span, ReplyFilter::GateClosedUnder(ballot))
-                .await;
+            let listing = self.coordinator.list_unrepaired(&span, ReplyFilter::GateClosedUnder(ballot)).await;
             let page = listing.map_err(read_failed)?.page;
             if page.emptiness::<NodeRules>() == Emptiness::Live {
                 let unconfirmed = page.live().filter(|(key, _)| page.suspects.contains(key));
@@ -278,9 +263,7 @@ impl Buckets {
         if self.marked.contains(id) {
             // Reading the index repairs the partition keys on which the replicas disagree.
             let range = ItemRange::new(id.0.to_vec(), &KeyRange::default());
-            let _ = ItemClient::new(&self.coordinator)
-                .read_index(&range, UNCONFIRMED_MAX)
-                .await;
+            let _ = ItemClient::new(&self.coordinator).read_index(&range, UNCONFIRMED_MAX).await;
         }
     }
 
@@ -291,16 +274,9 @@ impl Buckets {
             return;
         };
         if named_bucket == id {
-            let swap = Swap {
-                guard: Guard::WrittenBy(op),
-                content: Content::Tombstone,
-            };
+            let swap = Swap { guard: Guard::WrittenBy(op), content: Content::Tombstone };
             let target = Target::of(Address::name(bucket.name.as_str()));
-            if let Err(error) = self
-                .coordinator
-                .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
-                .await
-            {
+            if let Err(error) = self.coordinator.swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX).await {
                 tracing::info!(%error, bucket = %bucket.name, "failed to release the name of a deleted bucket");
             }
         }

@@ -65,10 +65,9 @@ impl Buckets {
             for (key, version) in page {
                 let Some(object) = version.body.object() else { continue };
                 for (grantee, changes_acl) in object_grantees(&attributes::to_metadata(&object.headers)) {
-                    let objects = by_grantee.entry(grantee).or_insert_with(|| SharedObjects {
-                        first: key.clone(),
-                        changes_acls: false,
-                    });
+                    let objects = by_grantee
+                        .entry(grantee)
+                        .or_insert_with(|| SharedObjects { first: key.clone(), changes_acls: false });
                     objects.changes_acls |= changes_acl;
                 }
             }

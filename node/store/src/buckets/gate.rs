@@ -128,10 +128,8 @@ impl Buckets {
     }
 
     async fn open_gate(&self, id: BucketId, open_state: Gate, ballot: Stamp) -> Result<BucketStatus, StoreError> {
-        let (index_result, items_result) = tokio::join!(
-            self.set_gate(id, open_state, ballot),
-            self.set_item_gates(id, false, ballot)
-        );
+        let (index_result, items_result) =
+            tokio::join!(self.set_gate(id, open_state, ballot), self.set_item_gates(id, false, ballot));
         match index_result.and(items_result) {
             // If a newer gate rejected this one, the next check sees it.
             Ok(()) | Err(ClusterError::Unknown) => Ok(BucketStatus::Active),
@@ -152,15 +150,8 @@ impl Buckets {
     async fn set_shard_gate(&self, shard: ShardId, gate: Gate, ballot: Stamp) -> Result<(), ClusterError> {
         let target = Target::of(BucketIndex::from_id(shard).gate());
         let content = Content::Value(Row::Gate(gate));
-        let op = if gate.is_versioned() {
-            GATE_OP
-        } else {
-            self.coordinator.fresh_op()
-        };
-        self.coordinator
-            .write_row_under(&target, op, content, ballot)
-            .await
-            .map(|_| ())
+        let op = if gate.is_versioned() { GATE_OP } else { self.coordinator.fresh_op() };
+        self.coordinator.write_row_under(&target, op, content, ballot).await.map(|_| ())
     }
 }
 

@@ -39,11 +39,7 @@ pub(super) struct MarkedBuckets {
 
 impl MarkedBuckets {
     pub(super) fn new(recovery: Arc<RecoveryState>) -> Self {
-        MarkedBuckets {
-            ids: RwLock::default(),
-            recovery,
-            mark_lock: tokio::sync::Mutex::default(),
-        }
+        MarkedBuckets { ids: RwLock::default(), recovery, mark_lock: tokio::sync::Mutex::default() }
     }
 
     /// Records that a bucket is marked, if its row shows that. A quorum must have returned the row.
@@ -98,10 +94,7 @@ impl Buckets {
                 return Err(self.closed_gate_error(bucket).await);
             }
             let marked_row = stored.row.with_items();
-            match self
-                .swap_bucket(stored.op, coordinator.fresh_op(), marked_row.clone())
-                .await
-            {
+            match self.swap_bucket(stored.op, coordinator.fresh_op(), marked_row.clone()).await {
                 Ok(Some(_)) => {
                     self.marked.observe(&marked_row.write());
                     return Ok(());
@@ -131,24 +124,11 @@ impl Buckets {
             return Ok(());
         }
         let gate = if is_closed { Gate::Closed } else { Gate::Open };
-        let shards: Vec<u16> = self
-            .coordinator
-            .item_places(id)
-            .into_iter()
-            .map(|(shard, _)| shard)
-            .collect();
+        let shards: Vec<u16> = self.coordinator.item_places(id).into_iter().map(|(shard, _)| shard).collect();
         let writes = shards.into_iter().map(|shard| async move {
-            let (target, content) = (
-                Target::of(Address::item_gate(id, shard)),
-                Content::Value(Row::Gate(gate)),
-            );
-            self.coordinator
-                .write_row_under(&target, GATE_OP, content, ballot)
-                .await
+            let (target, content) = (Target::of(Address::item_gate(id, shard)), Content::Value(Row::Gate(gate)));
+            self.coordinator.write_row_under(&target, GATE_OP, content, ballot).await
         });
-        join_all(writes)
-            .await
-            .into_iter()
-            .try_for_each(|result| result.map(drop))
+        join_all(writes).await.into_iter().try_for_each(|result| result.map(drop))
     }
 }

@@ -31,10 +31,7 @@ impl Buckets {
     /// The buckets that may have lifecycle rules, because they have settings.
     pub(crate) async fn configured_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
         let buckets = self.listed_buckets().await?.into_iter();
-        Ok(buckets
-            .filter(|bucket| bucket.has_settings)
-            .map(|bucket| bucket.info)
-            .collect())
+        Ok(buckets.filter(|bucket| bucket.has_settings).map(|bucket| bucket.info).collect())
     }
 
     /// The cached settings of a bucket, or `None` if its lifecycle rules are paused.
@@ -46,9 +43,7 @@ impl Buckets {
         if cached.info.id != bucket.id {
             return Err(StoreError::NoSuchBucket);
         }
-        Ok(self
-            .allows_rules(cached.lifecycle_confirmation)
-            .then_some(cached.settings))
+        Ok(self.allows_rules(cached.lifecycle_confirmation).then_some(cached.settings))
     }
 
     /// Whether the bucket has rules that are paused, according to a quorum.

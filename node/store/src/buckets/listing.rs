@@ -62,15 +62,13 @@ impl Buckets {
     ) -> Result<Vec<(BucketInfo, Arc<Settings>)>, StoreError> {
         let mut buckets = self.listed_buckets().await?;
         buckets.retain(|bucket| filter(&bucket.info));
-        let reads = buckets
-            .into_iter()
-            .map(|ListedBucket { info, has_settings, .. }| async move {
-                let settings = match has_settings {
-                    true => self.settings_uncached(&info).await?,
-                    false => Arc::default(),
-                };
-                Ok((info, settings))
-            });
+        let reads = buckets.into_iter().map(|ListedBucket { info, has_settings, .. }| async move {
+            let settings = match has_settings {
+                true => self.settings_uncached(&info).await?,
+                false => Arc::default(),
+            };
+            Ok((info, settings))
+        });
         stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
     }
 
@@ -82,10 +80,7 @@ impl Buckets {
 
     /// All buckets, ordered by name. The tables of names and of buckets are read concurrently.
     pub(super) async fn listed_buckets(&self) -> Result<Vec<ListedBucket>, StoreError> {
-        let (names, rows) = tokio::join!(
-            system_table(&self.coordinator, b"n"),
-            existing_buckets(&self.coordinator)
-        );
+        let (names, rows) = tokio::join!(system_table(&self.coordinator, b"n"), existing_buckets(&self.coordinator));
         let named_ids: BTreeSet<BucketId> = names?.iter().filter_map(|(_, row)| name_row(row)).collect();
         let buckets = rows?.into_iter().filter_map(|(_, row)| {
             self.observe(&row);
@@ -139,10 +134,7 @@ impl Buckets {
     async fn first_names(&self, scan: &BucketScan) -> Result<(Vec<(RowKey, BucketId)>, Rest), StoreError> {
         let prefix = Address::name(&scan.prefix).key;
         let to = successor(&prefix).expect("table tags are below 0xff");
-        let after = scan
-            .after
-            .as_ref()
-            .map(|after| Address::name(&format!("{after}\0")).key);
+        let after = scan.after.as_ref().map(|after| Address::name(&format!("{after}\0")).key);
         let from = after.unwrap_or_default().max(prefix);
         if from >= to {
             return Ok((Vec::new(), Rest::End));

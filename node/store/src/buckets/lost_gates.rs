@@ -83,10 +83,7 @@ impl Buckets {
             gates.extend(places.map(|(shard, _)| (Address::item_gate(id, shard), Gate::Closed)));
         }
         gates.retain(|(address, _)| self.coordinator.is_damaged(&address.placement));
-        gates
-            .into_iter()
-            .map(|(address, gate)| (Target::of(address), gate))
-            .collect()
+        gates.into_iter().map(|(address, gate)| (Target::of(address), gate)).collect()
     }
 
     async fn abort_deletion(&self, stored: &StoredBucket) -> Result<(), StoreError> {

@@ -99,9 +99,7 @@ impl Buckets {
     /// Looks up a bucket by name, through the cache.
     #[boxed]
     pub(crate) async fn find_bucket(&self, name: &BucketName) -> Result<BucketInfo, StoreError> {
-        self.find_cached(name)
-            .await
-            .map(|cached| Arc::unwrap_or_clone(cached.info))
+        self.find_cached(name).await.map(|cached| Arc::unwrap_or_clone(cached.info))
     }
 
     /// Like [`Self::find_bucket`], but also returns the settings.
@@ -110,10 +108,8 @@ impl Buckets {
             Lookup::Fresh(cached) => Ok(cached),
             Lookup::NeedsRefresh(cached) => {
                 let (this, name) = (self.clone(), name.clone());
-                self.coordinator.spawn_refresh(
-                    "bucket-renewal",
-                    async move { this.look_up_bucket(&name).await.map(drop) },
-                );
+                self.coordinator
+                    .spawn_refresh("bucket-renewal", async move { this.look_up_bucket(&name).await.map(drop) });
                 Ok(cached)
             }
             Lookup::Miss => self.look_up_bucket(name).await,
@@ -123,8 +119,7 @@ impl Buckets {
     #[boxed]
     async fn look_up_bucket(&self, name: &BucketName) -> Result<CachedBucket, StoreError> {
         let (current, reading) = self.cache.read(self.current_bucket(name)).await?;
-        self.offline
-            .record(name, current.as_ref().map(|cached| &*cached.settings));
+        self.offline.record(name, current.as_ref().map(|cached| &*cached.settings));
         let Some(cached) = current else {
             self.cache.remove(name);
             return Err(StoreError::NoSuchBucket);
@@ -173,9 +168,7 @@ impl Buckets {
     pub(crate) async fn bucket_by_id(&self, id: BucketId) -> Result<Option<BucketInfo>, StoreError> {
         let found = read_control(&self.coordinator, Address::bucket(id), Fetch::Metadata).await?;
         let bucket = found.live().inspect(|row| self.observe(row)).and_then(Row::bucket);
-        Ok(bucket
-            .filter(|bucket| bucket.state != BucketState::Deleted)
-            .and_then(info))
+        Ok(bucket.filter(|bucket| bucket.state != BucketState::Deleted).and_then(info))
     }
 
     /// Records whether a bucket has K2V items, and its shard map. Unlike cache entries, these records do not expire. A
@@ -202,9 +195,7 @@ impl Buckets {
         addressing: Option<ContentAddressing>,
     ) -> Result<BucketInfo, StoreError> {
         let settings = Settings::for_new_bucket(block, addressing);
-        let stored = self
-            .create_for(&origin.caller, name, origin.invocation.as_deref(), settings)
-            .await?;
+        let stored = self.create_for(&origin.caller, name, origin.invocation.as_deref(), settings).await?;
         // A retry of an SDK call finds the bucket of its first attempt, which can have other settings than the retry
         // requests.
         if addressing.is_some() && addressing != stored.row.settings.content_addressing() {
@@ -231,13 +222,7 @@ impl Buckets {
     ) -> Result<StoredBucket, StoreError> {
         let op = invocation.map_or_else(
             || self.coordinator.fresh_op(),
-            |invocation| {
-                OpId(digest(&[
-                    owner.as_str().as_bytes(),
-                    invocation.as_bytes(),
-                    name.as_str().as_bytes(),
-                ]))
-            },
+            |invocation| OpId(digest(&[owner.as_str().as_bytes(), invocation.as_bytes(), name.as_str().as_bytes()])),
         );
         let mut guard = match self.read_name_row(name).await? {
             Some(existing) if existing.op != op => self.guard_for_name(owner, Some(existing)).await?,
@@ -264,24 +249,12 @@ impl Buckets {
         const ATTEMPTS: usize = 3;
         for _ in 0..ATTEMPTS {
             let name_content = Content::Value(Row::Name(rows::BucketName { bucket: id }));
-            let swap = Swap {
-                guard,
-                content: name_content,
-            };
+            let swap = Swap { guard, content: name_content };
             let target = Target::of(Address::name(name.as_str()));
-            match self
-                .coordinator
-                .swap_row(&target, op, swap, u64::MAX)
-                .await
-                .map_err(write_failed)?
-            {
+            match self.coordinator.swap_row(&target, op, swap, u64::MAX).await.map_err(write_failed)? {
                 // The bucket became visible during this request, so no other request has changed it before.
                 Swapped::Written(accepted) if accepted.content.live().and_then(name_row) == Some(id) => {
-                    return Ok(StoredBucket {
-                        row,
-                        op: row_op,
-                        ballot,
-                    });
+                    return Ok(StoredBucket { row, op: row_op, ballot });
                 }
                 Swapped::Written(accepted) => return self.created_bucket(&accepted).await,
                 Swapped::Refused(current) => match self.guard_for_name(owner, current).await {
@@ -305,10 +278,8 @@ impl Buckets {
     /// Deletes the row of a bucket that failed to acquire its name. A failure here is invisible to clients.
     async fn delete_unnamed(&self, id: BucketId) {
         let target = Target::of(Address::bucket(id));
-        if let Err(error) = self
-            .coordinator
-            .write_row(&target, self.coordinator.fresh_op(), Content::Tombstone, u64::MAX)
-            .await
+        if let Err(error) =
+            self.coordinator.write_row(&target, self.coordinator.fresh_op(), Content::Tombstone, u64::MAX).await
         {
             tracing::info!(%error, "failed to delete the row of a bucket whose name was already taken");
         }
@@ -344,10 +315,7 @@ impl Buckets {
     /// Resolves a name to the operation that wrote its row and the ID of its bucket.
     pub async fn resolve_name(&self, name: &BucketName) -> Result<Option<(OpId, BucketId)>, StoreError> {
         let existing = self.read_name_row(name).await?;
-        let id = existing
-            .as_ref()
-            .and_then(|accepted| accepted.content.live())
-            .and_then(name_row);
+        let id = existing.as_ref().and_then(|accepted| accepted.content.live()).and_then(name_row);
         Ok(existing.map(|accepted| accepted.op).zip(id))
     }
 
@@ -392,9 +360,7 @@ impl Buckets {
         row: BucketRow,
     ) -> Result<Option<Stamp>, StoreError> {
         let target = Target::of(Address::bucket(row.bucket.id));
-        let swap = self
-            .coordinator
-            .swap_row(&target, op, replacement(current, row), u64::MAX);
+        let swap = self.coordinator.swap_row(&target, op, replacement(current, row), u64::MAX);
         Ok(self.ballot_of_swap(swap.await.map_err(write_failed)?))
     }
 
@@ -410,10 +376,7 @@ impl Buckets {
 
 /// The swap that stores a bucket's row if `current` is still the operation that last wrote it.
 fn replacement(current: OpId, row: BucketRow) -> Swap {
-    Swap {
-        guard: Guard::WrittenBy(current),
-        content: Content::Value(row.write()),
-    }
+    Swap { guard: Guard::WrittenBy(current), content: Content::Value(row.write()) }
 }
 
 /// The ID of the bucket that a name row points to.

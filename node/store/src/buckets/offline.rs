@@ -68,9 +68,8 @@ impl Buckets {
     fn offline_candidates(&self) -> Vec<BucketName> {
         let mut limits_ms = self.offline.limits_ms.lock().clone();
         let rows = stale_system_table(&self.coordinator.replica, b"b").into_iter();
-        let active_rows = rows
-            .filter_map(|(_, row)| BucketRow::read(&row))
-            .filter(|row| row.bucket.state == BucketState::Active);
+        let active_rows =
+            rows.filter_map(|(_, row)| BucketRow::read(&row)).filter(|row| row.bucket.state == BucketState::Active);
         limits_ms.extend(active_rows.filter_map(|row| Some((row.bucket.name, limit_ms(&row.settings)?))));
         let mut candidates: Vec<(String, u64)> = limits_ms.into_iter().collect();
         candidates.sort_by_key(|(_, limit_ms)| Reverse(*limit_ms));

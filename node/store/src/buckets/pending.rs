@@ -73,10 +73,7 @@ impl Quotas {
     /// the bucket's quota check may be in flight on this node, or the count could miss it.
     pub(super) async fn count_parts(&self, pending: &PendingParts, bucket: &BucketInfo, uploads: u64) -> u64 {
         let env = &self.coordinator.env;
-        let (started, previous) = (
-            env.clock.monotonic_with_suspend(),
-            pending.counts().get(&bucket.id).copied(),
-        );
+        let (started, previous) = (env.clock.monotonic_with_suspend(), pending.counts().get(&bucket.id).copied());
         let is_reusable = |count: &Count| count.was_slow && count.uploads == uploads && started < count.expires;
         if let Some(count) = previous.filter(is_reusable) {
             return count.bytes;
@@ -92,12 +89,7 @@ impl Quotas {
         let elapsed = now.saturating_sub(started);
         let lifetime =
             Duration::from_millis(self.coordinator.limits.metadata_cache_ttl_ms).max(elapsed * SLOW_COUNT_REUSE);
-        let count = Count {
-            bytes,
-            uploads,
-            was_slow: elapsed > SLOW_COUNT,
-            expires: now + lifetime,
-        };
+        let count = Count { bytes, uploads, was_slow: elapsed > SLOW_COUNT, expires: now + lifetime };
         let mut counts = pending.counts();
         counts.retain(|_, count| now < count.expires + RETENTION);
         counts.insert(bucket.id, count);
@@ -117,9 +109,8 @@ impl Quotas {
                 index.upload_key(key).filter(|_| is_open).map(|(_, upload)| upload)
             });
             let open_uploads: Vec<UploadId> = open_uploads.collect();
-            let listings = open_uploads
-                .into_iter()
-                .map(|upload| stored_parts(&self.coordinator, upload, 0, usize::MAX));
+            let listings =
+                open_uploads.into_iter().map(|upload| stored_parts(&self.coordinator, upload, 0, usize::MAX));
             let mut listings = stream::iter(listings).buffer_unordered(CONCURRENT_LISTINGS);
             while let Some((parts, _)) = listings.try_next().await? {
                 let current = parts.values().filter_map(|writes| newest_part(writes));

@@ -69,10 +69,7 @@ struct Effect {
 
 impl Effect {
     fn usage_with(&self, part_bytes: u64) -> Usage {
-        self.current.plus(Usage {
-            objects: 0,
-            bytes: part_bytes,
-        })
+        self.current.plus(Usage { objects: 0, bytes: part_bytes })
     }
 }
 
@@ -157,9 +154,7 @@ impl Quotas {
             return Ok(());
         };
         let write = Write::Row(Usage { objects: 1, bytes });
-        self.admit_write(bucket, &BucketIndex::of(bucket).object(key), write)
-            .await
-            .map(drop)
+        self.admit_write(bucket, &BucketIndex::of(bucket).object(key), write).await.map(drop)
     }
 
     /// Rejects a part of the declared size before its body is read. `replaced_bytes` is the size of the part that it
@@ -171,10 +166,8 @@ impl Quotas {
         size: u64,
         replaced_bytes: u64,
     ) -> Result<(), StoreError> {
-        let (target, write) = (
-            BucketIndex::of(bucket).object(&part.key),
-            Write::Part(size.saturating_sub(replaced_bytes)),
-        );
+        let (target, write) =
+            (BucketIndex::of(bucket).object(&part.key), Write::Part(size.saturating_sub(replaced_bytes)));
         self.admit_write(bucket, &target, write).await.map(drop)
     }
 
@@ -188,10 +181,7 @@ impl Quotas {
             return Ok(None);
         };
         let quota = Quota::from_settings(&*self.buckets.last_known_settings(bucket).await?);
-        let growth = Usage {
-            objects: 1,
-            bytes: bytes.saturating_add(self.parts.last_count(bucket.id)),
-        };
+        let growth = Usage { objects: 1, bytes: bytes.saturating_add(self.parts.last_count(bucket.id)) };
         let last_usage = self.last_usage.lock().get(&bucket.id).copied();
         let has_fitted = last_usage.is_some_and(|usage| quota.admits(usage, growth).is_ok());
         let needs_check = !quota.is_none() && (!has_fitted || bytes > UNCHECKED_MAX_BYTES);
@@ -213,12 +203,8 @@ impl Quotas {
         key: &ObjectKey,
         size: u64,
     ) -> Result<QuotaPermit, StoreError> {
-        let row_usage = Usage {
-            objects: 1,
-            bytes: size,
-        };
-        self.admit_row(bucket, &BucketIndex::of(bucket).object(key), row_usage)
-            .await
+        let row_usage = Usage { objects: 1, bytes: size };
+        self.admit_row(bucket, &BucketIndex::of(bucket).object(key), row_usage).await
     }
 
     /// Reserves space for a row whose usage is `row_usage`.
@@ -239,8 +225,7 @@ impl Quotas {
     /// Reserves space for writes of K2V items that add `growth` to the bucket.
     pub(crate) async fn admit_items(&self, bucket: &BucketInfo, growth: Usage) -> Result<QuotaPermit, StoreError> {
         // This write replaces no row, so it names the bucket's gate row, an internal row whose usage is zero.
-        self.admit_row(bucket, &Target::of(BucketIndex::of(bucket).gate()), growth)
-            .await
+        self.admit_row(bucket, &Target::of(BucketIndex::of(bucket).gate()), growth).await
     }
 
     /// Reserves space for the object that a multipart upload becomes.
@@ -251,8 +236,7 @@ impl Quotas {
         bytes: u64,
     ) -> Result<QuotaPermit, StoreError> {
         let write = Write::Completion(Usage { objects: 1, bytes });
-        self.admit_write(bucket, &BucketIndex::of(bucket).object(key), write)
-            .await
+        self.admit_write(bucket, &BucketIndex::of(bucket).object(key), write).await
     }
 
     /// Reserves space for a part until its row is written. `replaced_bytes` is the size of the part that it replaces.
@@ -263,10 +247,7 @@ impl Quotas {
         size: u64,
         replaced_bytes: u64,
     ) -> Result<QuotaPermit, StoreError> {
-        let (target, growth) = (
-            BucketIndex::of(bucket).object(&part.key),
-            size.saturating_sub(replaced_bytes),
-        );
+        let (target, growth) = (BucketIndex::of(bucket).object(&part.key), size.saturating_sub(replaced_bytes));
         let permit = self.admit_write(bucket, &target, Write::Part(growth)).await?;
         self.parts.add(bucket.id, growth);
         Ok(permit)
@@ -332,10 +313,7 @@ impl Quotas {
         let is_replaced = |row: &&Row| found.gate != Gate::Enabled || row.annotation().is_some();
         let replaced = found.live().filter(is_replaced).map(usage_of).unwrap_or_default();
         let usage = usage.values().next().copied().unwrap_or_default();
-        let mut current = Usage {
-            objects: usage.objects,
-            bytes: usage.bytes,
-        };
+        let mut current = Usage { objects: usage.objects, bytes: usage.bytes };
         let growth_for = |row_usage: Usage| Usage {
             objects: row_usage.objects.saturating_sub(replaced.objects),
             bytes: row_usage.bytes.saturating_sub(replaced.bytes),
@@ -352,11 +330,7 @@ impl Quotas {
         };
         self.remember_usage(bucket.id, current.plus(growth));
         let uploads = (counts_parts && growth.bytes > 0 && quota.bytes.is_some()).then_some(usage.uploads);
-        Ok(Effect {
-            current,
-            growth,
-            uploads,
-        })
+        Ok(Effect { current, growth, uploads })
     }
 }
 

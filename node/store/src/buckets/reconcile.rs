@@ -49,10 +49,7 @@ impl Buckets {
         }
         let (map, fences) = (map_of(&stored)?, survey.fences(id));
         let newest_fences = map.newest_fences(&fences);
-        let mut survivors = Survivors {
-            gates: survey.item_gates(id),
-            ..Survivors::default()
-        };
+        let mut survivors = Survivors { gates: survey.item_gates(id), ..Survivors::default() };
         survivors.has_items = !survivors.gates.is_empty();
         if may_hide_items && !survivors.has_items && !stored.row.has_items() {
             // If a client writes the first item meanwhile, it changes the row, and the swap fails.
@@ -62,9 +59,7 @@ impl Buckets {
         survivors.gates.extend(gates);
         let record = record_of(&stored);
         let repaired_record = record.reconciled::<NodeRules>(&survivors);
-        let gate = repaired_record
-            .unwrap_or(record)
-            .inherited_gate(&stored.row.bucket.state);
+        let gate = repaired_record.unwrap_or(record).inherited_gate(&stored.row.bucket.state);
         let rebuilt_map = rebuild(&self.coordinator, &map, &fences, gate).await;
         let rebuilt_map = rebuilt_map.map_err(read_failed)?;
         // Only the map of an active bucket can change, and writing the row makes it active.
@@ -72,22 +67,14 @@ impl Buckets {
         if repaired_record.is_none() && rebuilt_map.is_none() && !must_activate {
             self.repair_closed_gates(&stored).await?;
         }
-        self.repair_row(
-            stored,
-            &survivors,
-            rebuilt_map.as_ref().or(must_activate.then_some(&map)),
-        )
-        .await?;
+        self.repair_row(stored, &survivors, rebuilt_map.as_ref().or(must_activate.then_some(&map))).await?;
         self.restore_fences(rebuilt_map.unwrap_or(map), &newest_fences).await
     }
 
     /// Enables Object Lock in a bucket that has a locked version, unless its row shows that already.
     #[boxed]
     pub(crate) async fn restore_object_lock(&self, id: BucketId) -> Result<(), StoreError> {
-        let survivors = Survivors {
-            has_locks: true,
-            ..Survivors::default()
-        };
+        let survivors = Survivors { has_locks: true, ..Survivors::default() };
         match self.stored_bucket(id).await? {
             Some(stored) if stored.row.bucket.state != BucketState::Deleted => {
                 self.repair_row(stored, &survivors, None).await
@@ -108,10 +95,7 @@ impl Buckets {
             shards: BucketIndex::SHARDS,
             state: BucketState::Active,
         });
-        let swap = Swap {
-            guard: Guard::Absent,
-            content: Content::Value(row.write()),
-        };
+        let swap = Swap { guard: Guard::Absent, content: Content::Value(row.write()) };
         let (target, op) = (Target::of(Address::bucket(id)), self.coordinator.fresh_op());
         let swap_result = self.coordinator.swap_row(&target, op, swap, u64::MAX).await;
         swap_result.map_err(write_failed)?;
@@ -143,13 +127,7 @@ impl Buckets {
         let (id, gate) = (row.bucket.id, record.gate.gate);
         let next = record.reconciled::<NodeRules>(survivors);
         if next.is_none() && map.is_none() {
-            let has_lost_gate = self
-                .coordinator
-                .shard_maps
-                .of(id)
-                .gates()
-                .into_iter()
-                .any(|id| self.is_damaged(id));
+            let has_lost_gate = self.coordinator.shard_maps.of(id).gates().into_iter().any(|id| self.is_damaged(id));
             if has_lost_gate && gate.is_versioned() && row.bucket.state == BucketState::Active {
                 self.open_gates(id, gate, ballot).await;
             }
@@ -179,9 +157,7 @@ impl Buckets {
             "restored the metadata of a bucket that a forced layout had rolled back; check its other settings"
         );
         if ballot <= next.gate.ballot {
-            return Err(StoreError::Unavailable(
-                "cannot raise the ballot of the bucket above its gates".to_owned(),
-            ));
+            return Err(StoreError::Unavailable("cannot raise the ballot of the bucket above its gates".to_owned()));
         }
         self.open_gates(id, next.gate.gate, ballot).await;
         Ok(())
@@ -241,10 +217,7 @@ impl Buckets {
 
 fn record_of(StoredBucket { row, ballot, .. }: &StoredBucket) -> BucketRecord {
     BucketRecord {
-        gate: GateState {
-            gate: open_gate(&row.settings),
-            ballot: *ballot,
-        },
+        gate: GateState { gate: open_gate(&row.settings), ballot: *ballot },
         has_object_lock: row.settings.object_lock().is_some(),
         has_items: row.has_items(),
     }

@@ -22,17 +22,13 @@ impl Buckets {
     /// Lists the coded buckets, ordered by name.
     pub async fn coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
         let buckets = self.listed_buckets().await?.into_iter();
-        Ok(buckets
-            .filter_map(|bucket| bucket.is_coded.then_some(bucket.info))
-            .collect())
+        Ok(buckets.filter_map(|bucket| bucket.is_coded.then_some(bucket.info)).collect())
     }
 
     /// Lists the buckets that were switched back to copies, whether or not their conversion has finished.
     pub async fn formerly_coded_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
         let buckets = self.listed_buckets().await?.into_iter();
-        Ok(buckets
-            .filter_map(|bucket| (bucket.has_been_coded && !bucket.is_coded).then_some(bucket.info))
-            .collect())
+        Ok(buckets.filter_map(|bucket| (bucket.has_been_coded && !bucket.is_coded).then_some(bucket.info)).collect())
     }
 
     /// Sets whether a bucket uses the layout's erasure code. Its blocks are converted in the background. This checks
@@ -53,9 +49,7 @@ impl Buckets {
                 check_codable(&stored.row.settings)?;
             }
             stored.row.set_coded(is_coded);
-            let swap_result = self
-                .swap_bucket(stored.op, self.coordinator.fresh_op(), stored.row)
-                .await;
+            let swap_result = self.swap_bucket(stored.op, self.coordinator.fresh_op(), stored.row).await;
             // Evict the bucket even after a failure, because the swap may have taken effect.
             self.evict_bucket(id);
             if swap_result?.is_some() {

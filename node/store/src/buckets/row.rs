@@ -33,22 +33,14 @@ pub struct BucketRow {
 impl BucketRow {
     /// A bucket without settings.
     pub fn new(bucket: Bucket) -> Self {
-        BucketRow {
-            bucket,
-            settings: Arc::default(),
-            fields: BTreeMap::new(),
-        }
+        BucketRow { bucket, settings: Arc::default(), fields: BTreeMap::new() }
     }
 
     /// A new bucket with its initial settings.
     pub(super) fn with_settings(bucket: Bucket, settings: Settings) -> Self {
         let addressing = settings.get(Setting::ContentAddressing);
         let field = addressing.map(|document| (CONTENT_ADDRESSING_FIELD, Blob::from(document.as_bytes())));
-        BucketRow {
-            bucket,
-            fields: field.into_iter().collect(),
-            settings: Arc::new(settings),
-        }
+        BucketRow { bucket, fields: field.into_iter().collect(), settings: Arc::new(settings) }
     }
 
     /// Decodes a fully fetched row; `None` if it is not a bucket's row, or its settings cannot be decoded.
@@ -61,11 +53,7 @@ impl BucketRow {
             Some(document) => decode_settings(document.text.bytes.as_ref()?)?,
             None => Settings::default(),
         };
-        Some(BucketRow {
-            bucket,
-            settings: Arc::new(settings),
-            fields: extended.fields.clone(),
-        })
+        Some(BucketRow { bucket, settings: Arc::new(settings), fields: extended.fields.clone() })
     }
 
     /// Whether the bucket has, or has had, K2V items.
@@ -124,10 +112,7 @@ impl BucketRow {
     /// Marks the bucket as being deleted by the operation `deletion_op`, and records that this deletion will also check
     /// its K2V items.
     pub(super) fn claim(&mut self, deletion_op: OpId, since_ms: u64) {
-        self.bucket.state = BucketState::Deleting {
-            by: deletion_op,
-            since_ms,
-        };
+        self.bucket.state = BucketState::Deleting { by: deletion_op, since_ms };
         if let Some(field) = self.fields.get_mut(&ITEMS_FIELD) {
             *field = Blob::from(&deletion_op.0[..]);
         }
@@ -142,16 +127,9 @@ impl BucketRow {
             let text = encode_settings(&self.settings);
             Document {
                 size: text.len() as u64,
-                text: Inline {
-                    digest: BlockName::of(&text),
-                    bytes: Some(Blob::from(&text[..])),
-                },
+                text: Inline { digest: BlockName::of(&text), bytes: Some(Blob::from(&text[..])) },
             }
         });
-        Row::Extended(Extended {
-            base: Base::Bucket(self.bucket),
-            document,
-            fields: self.fields,
-        })
+        Row::Extended(Extended { base: Base::Bucket(self.bucket), document, fields: self.fields })
     }
 }

@@ -21,11 +21,7 @@ impl Buckets {
     #[boxed]
     pub(crate) async fn settings_of(&self, bucket: &BucketInfo) -> Result<Arc<Settings>, StoreError> {
         let cached = self.find_cached(&bucket.name).await?;
-        if cached.info.id == bucket.id {
-            Ok(cached.settings)
-        } else {
-            Err(StoreError::NoSuchBucket)
-        }
+        if cached.info.id == bucket.id { Ok(cached.settings) } else { Err(StoreError::NoSuchBucket) }
     }
 
     /// The settings for a write in progress. Uses the cache entry regardless of its age, to avoid a second lookup.
@@ -76,8 +72,7 @@ impl Buckets {
                 // shards.
                 let is_retry = change.contains_key(&Setting::Versioning) || change.contains_key(&Setting::ObjectLock);
                 if is_retry && open_gate(&new_settings).is_versioned() {
-                    self.publish_versioning(id, open_gate(&new_settings), stored.ballot)
-                        .await;
+                    self.publish_versioning(id, open_gate(&new_settings), stored.ballot).await;
                     self.evict_bucket(id);
                 }
                 if names_disabled_compatibility_mode(change, &new_settings) {

@@ -28,18 +28,12 @@ impl Buckets {
     ) -> BTreeMap<BucketId, (Usage, Option<ObjectCounts>)> {
         let ids: Vec<_> = buckets.iter().map(|(bucket, _)| bucket_id(bucket)).collect();
         let with_items = self.marked_among(&ids);
-        let reports = self
-            .coordinator
-            .usage_with_counts(&ids, BucketIndex::SHARDS, &with_items)
-            .await;
+        let reports = self.coordinator.usage_with_counts(&ids, BucketIndex::SHARDS, &with_items).await;
         let describe = |(bucket, settings): &(BucketInfo, Arc<Settings>)| {
             let (usage, mut counts) = *reports.get(&bucket_id(bucket))?;
             // Such a bucket has only current objects, so its counts are known even if no replica reports them.
             if settings.versioning() == Versioning::Unversioned && !with_items.contains(&bucket_id(bucket)) {
-                counts = Some(ObjectCounts {
-                    current_objects: usage.objects,
-                    ..ObjectCounts::default()
-                });
+                counts = Some(ObjectCounts { current_objects: usage.objects, ..ObjectCounts::default() });
             }
             Some((bucket.id, (usage, counts)))
         };

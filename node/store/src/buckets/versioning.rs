@@ -97,11 +97,7 @@ impl Buckets {
     /// returns, no node starts a request with the previous state.
     pub(super) async fn publish_versioning(&self, id: BucketId, gate: Gate, ballot: Stamp) {
         let limits = &self.coordinator.limits;
-        let cache_expiry = self
-            .coordinator
-            .env
-            .clock
-            .sleep(Duration::from_millis(limits.metadata_cache_ttl_ms));
+        let cache_expiry = self.coordinator.env.clock.sleep(Duration::from_millis(limits.metadata_cache_ttl_ms));
         // Replicas that miss this write adopt the gate from the next versioned request.
         if let Err(error) = self.set_gate(id, gate, ballot).await {
             tracing::debug!(%error, "failed to write the gate of a versioned bucket");
@@ -114,9 +110,7 @@ impl Buckets {
     pub(super) fn has_peers(&self) -> bool {
         let layouts = self.coordinator.layouts().now();
         let members = in_use(&layouts.peer.knowledge).flat_map(|layout| &layout.members);
-        let mut nodes = members
-            .map(|member| member.id)
-            .chain(self.coordinator.calls.known_nodes());
+        let mut nodes = members.map(|member| member.id).chain(self.coordinator.calls.known_nodes());
         nodes.any(|node| node != layouts.peer.me)
     }
 }

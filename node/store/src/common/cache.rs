@@ -70,10 +70,7 @@ struct Usage {
 
 impl Usage {
     fn starting_at(time: Duration) -> Self {
-        Usage {
-            first: time,
-            last: time,
-        }
+        Usage { first: time, last: time }
     }
 
     fn is_recent(self, now: Duration, ttl: Duration) -> bool {
@@ -172,10 +169,7 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
         if usage != Use::Revalidate {
             return entry.confirmation.clone().filter(|_| usage == Use::Join);
         }
-        let sources = entry
-            .sources
-            .clone()
-            .expect("an entry without sources is looked up again");
+        let sources = entry.sources.clone().expect("an entry without sources is looked up again");
         let (sender, receiver) = oneshot::channel();
         let (cache, key) = (Arc::clone(self), key.clone());
         // A separate task serves all requests that wait for the entry, even if the first one is cancelled.
@@ -224,9 +218,7 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
     /// The keys that the caller must refresh now, or `None` if no entry is active.
     fn start_refreshes(&self) -> Option<Vec<K>> {
         let (now, mut entries) = (self.now(), self.entries.lock());
-        let active = entries
-            .iter_mut()
-            .filter(|(_, entry)| entry.usage.is_active(now, self.ttl));
+        let active = entries.iter_mut().filter(|(_, entry)| entry.usage.is_active(now, self.ttl));
         let mut active: Vec<_> = active.collect();
         if active.is_empty() {
             return None;
@@ -265,10 +257,7 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
 
     /// Caches a value that is current, and that is looked up again when it has expired.
     pub(crate) fn insert_current(&self, key: K, value: V) {
-        let reading = Reading {
-            started: self.now(),
-            sources: None,
-        };
+        let reading = Reading { started: self.now(), sources: None };
         self.insert(key, value, reading);
     }
 

@@ -48,18 +48,12 @@ pub(crate) struct Trigger<'a> {
 impl ChangeCause {
     /// This operation, requested by a caller.
     pub(crate) fn by(self, origin: &Origin) -> Trigger<'_> {
-        Trigger {
-            cause: self,
-            origin: Some(origin),
-        }
+        Trigger { cause: self, origin: Some(origin) }
     }
 
     /// This operation, performed by a lifecycle rule.
     pub(crate) fn by_rule(self) -> Trigger<'static> {
-        Trigger {
-            cause: self,
-            origin: None,
-        }
+        Trigger { cause: self, origin: None }
     }
 
     /// The cause of a change to the headers of an object. Tags take precedence over the ACL.
@@ -81,10 +75,7 @@ impl ChangeCause {
 
     /// Whether a client requested the change. Background work is throttled while clients are active.
     pub(crate) fn is_from_client(self) -> bool {
-        !matches!(
-            self,
-            ChangeCause::Expire | ChangeCause::ExpireWithMarker | ChangeCause::Transition
-        )
+        !matches!(self, ChangeCause::Expire | ChangeCause::ExpireWithMarker | ChangeCause::Transition)
     }
 
     /// The type of the event notification, if the change causes one.

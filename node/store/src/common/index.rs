@@ -90,12 +90,7 @@ impl BucketIndex {
 
     /// The row of a multipart upload, which is in the same shard as its object.
     pub fn upload(self, key: &ObjectKey, upload: UploadId) -> Target {
-        Target::of(Address::upload(
-            self.bucket,
-            Self::SHARDS,
-            key.as_str().as_bytes(),
-            upload,
-        ))
+        Target::of(Address::upload(self.bucket, Self::SHARDS, key.as_str().as_bytes(), upload))
     }
 
     /// The common prefix of the annotation rows of an object version.
@@ -113,13 +108,7 @@ impl BucketIndex {
 
     /// An object or upload row that a scan returned.
     pub fn row(self, key: RowKey) -> Target {
-        Target {
-            address: Address {
-                placement: self.placement(),
-                key,
-            },
-            gate: Some(self.gate().key),
-        }
+        Target { address: Address { placement: self.placement(), key }, gate: Some(self.gate().key) }
     }
 
     /// A range of at most `limit` rows, whose keys start with `prefix`.

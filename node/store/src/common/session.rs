@@ -12,10 +12,9 @@ use super::ids::digest;
 /// The token that a client receives for a row.
 pub(crate) fn client_token(row: &Address, token: Token) -> SessionToken {
     match token {
-        Token::Ballot(ballot) => SessionToken::Position {
-            key: row_id(row),
-            order: u128::from(ballot.time) << 64 | u128::from(ballot.by.0),
-        },
+        Token::Ballot(ballot) => {
+            SessionToken::Position { key: row_id(row), order: u128::from(ballot.time) << 64 | u128::from(ballot.by.0) }
+        }
         Token::None | Token::Quorum => SessionToken::Quorum,
     }
 }

@@ -56,17 +56,12 @@ impl Sources {
         };
         let is_unchanged = |index: usize| async move {
             let (address, expected) = &self.rows[index];
-            let found = coordinator
-                .read_row(&Target::of(address.clone()), Fetch::Metadata)
-                .await;
+            let found = coordinator.read_row(&Target::of(address.clone()), Fetch::Metadata).await;
             found.is_ok_and(|found| revision(&found) == *expected)
         };
         let reads = stream::iter(0..self.rows.len()).map(is_unchanged);
         let all_unchanged = reads.buffer_unordered(CONCURRENT_READS).all(std::future::ready);
         let without_quorum = async { Some(false) };
-        coordinator
-            .or_offline(first, all_unchanged, |_| false, without_quorum)
-            .await
-            && is_trusted()
+        coordinator.or_offline(first, all_unchanged, |_| false, without_quorum).await && is_trusted()
     }
 }

@@ -81,16 +81,12 @@ impl CoordinatorExt for Coordinator {
         let limits = &self.limits;
         let transfer_s = |bytes: u64| {
             let seconds = (bytes >> 10) / limits.upload_min_rate_kib_s.max(1);
-            let link_rate = (bytes > SMALL_UPLOAD_MAX_BYTES)
-                .then(|| self.calls.slowest_rate())
-                .flatten();
+            let link_rate = (bytes > SMALL_UPLOAD_MAX_BYTES).then(|| self.calls.slowest_rate()).flatten();
             let slowdown = link_rate.map_or(1, |rate| (REFERENCE_LINK_BYTES_PER_S / rate.max(1)).max(1));
             seconds.saturating_mul(slowdown)
         };
         let needed_s = size.map(|bytes| limits.upload_timeout_min_s.saturating_add(transfer_s(bytes)));
-        needed_s.map_or(limits.upload_timeout_max_s, |needed| {
-            needed.min(limits.upload_timeout_max_s)
-        })
+        needed_s.map_or(limits.upload_timeout_max_s, |needed| needed.min(limits.upload_timeout_max_s))
     }
 
     fn spawn_refresh(&self, name: &'static str, lookup: impl Future<Output = Result<(), StoreError>> + Send + 'static) {
@@ -153,10 +149,7 @@ async fn read_table(
 /// Waits briefly until the buckets have been reconciled with the data that survived a forced layout. Nothing may be
 /// deleted before that.
 pub(crate) async fn require_reconciled(coordinator: &Coordinator) -> Result<(), StoreError> {
-    coordinator
-        .await_reconciliation()
-        .await
-        .map_err(|_| unreconciled_error())
+    coordinator.await_reconciliation().await.map_err(|_| unreconciled_error())
 }
 
 /// Like [`require_reconciled`] for a write to a bucket, but waits only if the write could reach the wrong shard.

@@ -41,9 +41,7 @@ pub(super) fn unwrap_version(
     let secret = wrapped.and_then(|wrapped| wrapping.unwrap(&associated_data(name, number), &wrapped));
     let secret = secret.and_then(|secret| unhex(&secret));
     secret.map(SecretKey::new).ok_or_else(|| {
-        StoreError::Internal(format!(
-            "version {number} of the encryption key {name} cannot be decrypted"
-        ))
+        StoreError::Internal(format!("version {number} of the encryption key {name} cannot be decrypted"))
     })
 }
 
@@ -76,10 +74,7 @@ pub(super) fn to_json(document: &Document) -> Blob {
 /// The generation of the cluster secret that wraps the version for new objects. `None` if the key encrypts none.
 pub(crate) fn generation_in_use(wrapping: &SecretWrapping, name: &str, text: &[u8]) -> Result<Option<u32>, StoreError> {
     let document = decode_document(name, text)?;
-    let newest = document
-        .versions
-        .last_key_value()
-        .filter(|_| !document.is_being_deleted);
+    let newest = document.versions.last_key_value().filter(|_| !document.is_being_deleted);
     Ok(newest.and_then(|(number, version)| {
         let wrapped = unhex::<WRAPPED_BYTES>(&version.wrapped)?;
         let (_, generation) = wrapping.unwrap_with_generation(&associated_data(name, *number), &wrapped)?;

@@ -92,9 +92,7 @@ impl EncryptionKeys {
     ) -> Result<Permit, StoreError> {
         let annotation = content.live().and_then(Row::annotation);
         let object = content.live().and_then(Row::object);
-        let headers = object
-            .or(annotation.map(|annotation| &annotation.text))
-            .map(|object| &object.headers);
+        let headers = object.or(annotation.map(|annotation| &annotation.text)).map(|object| &object.headers);
         let Some((headers, key)) = headers.and_then(|headers| Some((headers, deletable_key(headers)?))) else {
             return Ok(Permit::without_intent(until_us));
         };
@@ -113,10 +111,7 @@ impl EncryptionKeys {
         let free_slot = self.free_slots.lock().pop();
         let slot = free_slot.unwrap_or_else(|| hex(&self.coordinator.env.random_id()));
         let target = Target::of(Address::entry(KIND, &slot));
-        let permit = Permit {
-            until_us: intent.until_us,
-            slot: Some((slot, Arc::clone(&self.free_slots))),
-        };
+        let permit = Permit { until_us: intent.until_us, slot: Some((slot, Arc::clone(&self.free_slots))) };
         let mut admission = Admission::default();
         loop {
             match admission.step::<NodeRules>() {
@@ -125,9 +120,7 @@ impl EncryptionKeys {
                     let text = Blob::from(&json[..]);
                     let content = Content::Value(Row::Entry(Entry { text }));
                     // After a failure the slot is abandoned: this write could still replace a later intent in it.
-                    let write = self
-                        .coordinator
-                        .write_row(&target, self.coordinator.fresh_op(), content, u64::MAX);
+                    let write = self.coordinator.write_row(&target, self.coordinator.fresh_op(), content, u64::MAX);
                     write.await.map_err(read_failed)?;
                     admission.on_recorded();
                 }
@@ -196,9 +189,7 @@ impl EncryptionKeys {
             let found = coordinator.read_head(&Target::of(intent.row.clone())).await?;
             let log = found.live().and_then(Row::attempt_log);
             for attempt in log.map_or_else(Vec::new, |log| log.inquiries::<NodeRules>(&intent.row)) {
-                let finding = coordinator
-                    .inquire_attempt(&attempt, version, Contention::Expected)
-                    .await;
+                let finding = coordinator.inquire_attempt(&attempt, version, Contention::Expected).await;
                 self.require_fenced(&attempt.row, version, finding).await?;
             }
         }

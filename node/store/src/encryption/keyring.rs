@@ -51,10 +51,7 @@ impl UnwrappedKey {
         let (version, secret) = match version {
             Some(version) => (version, self.versions.get(&version)?),
             None if self.is_being_deleted => return None,
-            None => self
-                .versions
-                .last_key_value()
-                .map(|(version, secret)| (*version, secret))?,
+            None => self.versions.last_key_value().map(|(version, secret)| (*version, secret))?,
         };
         Some(to_cluster_key(version, secret))
     }
@@ -130,9 +127,8 @@ impl EncryptionKeys {
             Lookup::Fresh(cached) => cached.get(version),
             Lookup::NeedsRefresh(cached) => {
                 let (this, name) = (self.clone(), name.to_owned());
-                self.coordinator.spawn_refresh("encryption-key-renewal", async move {
-                    this.look_up_key(&name).await.map(drop)
-                });
+                self.coordinator
+                    .spawn_refresh("encryption-key-renewal", async move { this.look_up_key(&name).await.map(drop) });
                 cached.get(version)
             }
             Lookup::Miss => None,
@@ -157,10 +153,7 @@ impl KeyRing for EncryptionKeys {
 }
 
 fn to_cluster_key(version: u32, secret: &SecretKey) -> ClusterKey {
-    ClusterKey {
-        version,
-        secret: secret.clone(),
-    }
+    ClusterKey { version, secret: secret.clone() }
 }
 
 impl EncryptionKeys {
@@ -204,10 +197,7 @@ impl EncryptionKeys {
             self.cache.remove(&name.to_owned());
             return Ok(None);
         }
-        let cached = Arc::new(UnwrappedKey {
-            versions,
-            is_being_deleted: document.is_being_deleted,
-        });
+        let cached = Arc::new(UnwrappedKey { versions, is_being_deleted: document.is_being_deleted });
         self.cache.insert(name.to_owned(), Arc::clone(&cached), reading);
         Ok(Some(cached))
     }
@@ -224,13 +214,8 @@ impl EncryptionKeys {
         let mut secret = [0; 32];
         self.fill_random(&mut secret);
         let random = &*self.coordinator.env.random;
-        let wrapped = self
-            .wrapping
-            .wrap(random, &associated_data(name, number), &hex(&secret));
-        Version {
-            since_ms: self.coordinator.now_ms(),
-            wrapped: hex(&wrapped),
-        }
+        let wrapped = self.wrapping.wrap(random, &associated_data(name, number), &hex(&secret));
+        Version { since_ms: self.coordinator.now_ms(), wrapped: hex(&wrapped) }
     }
 
     /// All encryption keys, ordered by name.
@@ -240,10 +225,7 @@ impl EncryptionKeys {
             let document = decode_document(&name, &text)?;
             documents.insert(name, document);
         }
-        Ok(documents
-            .iter()
-            .map(|(name, document)| summary(name, document))
-            .collect())
+        Ok(documents.iter().map(|(name, document)| summary(name, document)).collect())
     }
 
     /// Creates an encryption key.
@@ -275,10 +257,7 @@ impl EncryptionKeys {
             None if name == DEFAULT_KEY => (Document::default(), None),
             None => return Err(SecretError::NoSuchKey(name.to_owned())),
         };
-        let newest = document
-            .versions
-            .last_key_value()
-            .map_or(FIRST_VERSION, |(number, _)| *number);
+        let newest = document.versions.last_key_value().map_or(FIRST_VERSION, |(number, _)| *number);
         let next = newest.saturating_add(1);
         document.versions.insert(next, self.generate_version(name, next));
         self.replace_entry(name, expected_op, Some(to_json(&document))).await?;
@@ -330,8 +309,7 @@ impl EncryptionKeys {
         match self.read_document(name).await? {
             Some((mut document, stored)) if document.is_being_deleted => {
                 document.is_being_deleted = false;
-                self.replace_entry(name, Some(stored.written_by), Some(to_json(&document)))
-                    .await
+                self.replace_entry(name, Some(stored.written_by), Some(to_json(&document))).await
             }
             Some(_) | None => Ok(()),
         }
@@ -358,11 +336,7 @@ impl EncryptionKeys {
         let seal = Seal::from_internal_metadata(headers).map_err(|error| StoreError::Internal(error.to_string()))?;
         // The name may belong to a newer key by now.
         let wraps = |cached: &CachedKey| {
-            seal.is_some_and(|seal| {
-                cached
-                    .get(Some(seal.version))
-                    .is_some_and(|key| seal.is_wrapped_by(&key))
-            })
+            seal.is_some_and(|seal| cached.get(Some(seal.version)).is_some_and(|key| seal.is_wrapped_by(&key)))
         };
         Ok(match cached.filter(wraps) {
             Some(cached) if cached.is_being_deleted => KeyState::Marked,

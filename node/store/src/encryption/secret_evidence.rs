@@ -21,9 +21,7 @@ pub struct SecretEvidence {
 impl SecretEvidence {
     /// Examines this node's own replica, which needs no other node. A node without a replica of the keys finds none.
     pub fn local(replica: &Replica, wrapping: &SecretWrapping) -> Self {
-        let rows = key_tables()
-            .into_iter()
-            .flat_map(|table| stale_system_table(replica, &table));
+        let rows = key_tables().into_iter().flat_map(|table| stale_system_table(replica, &table));
         Self::of(wrapping, rows)
     }
 

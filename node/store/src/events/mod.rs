@@ -66,8 +66,7 @@ impl Notifier {
         object: Option<Object>,
         trigger: Trigger<'_>,
     ) -> Result<ChangeGuard, StoreError> {
-        self.record_change(bucket, (key, Some(version)), op, object.as_ref(), trigger)
-            .await
+        self.record_change(bucket, (key, Some(version)), op, object.as_ref(), trigger).await
     }
 
     pub(crate) async fn record_change(
@@ -146,10 +145,7 @@ impl Notifier {
             let start_stamp = Stamp::new(event.time_ms.saturating_mul(1000), 0);
             return queue.resolve(event_number, pending_change, Some(start_stamp));
         }
-        let Ok(current_row) = self
-            .read_current(BucketIndex::from_id(BucketId(*bucket)), &event.key)
-            .await
-        else {
+        let Ok(current_row) = self.read_current(BucketIndex::from_id(BucketId(*bucket)), &event.key).await else {
             return queue.leave_unresolved(event_number, pending_change);
         };
         let start_stamp = Stamp::new(event.time_ms.saturating_mul(1000), 0);
@@ -168,10 +164,7 @@ impl Notifier {
 
     /// Reads the row that records the last write to a key.
     async fn read_current(&self, index: BucketIndex, key: &str) -> Result<Found, ClusterError> {
-        let object = self
-            .coordinator
-            .read_row(&index.object_named(key), Fetch::Metadata)
-            .await?;
+        let object = self.coordinator.read_row(&index.object_named(key), Fetch::Metadata).await?;
         if !object.gate.is_versioned() {
             return Ok(object);
         }

@@ -111,9 +111,7 @@ impl UploadExpiry {
         self.coordinator.worker_progress().register(Job::UploadExpiry);
         let progress = self.coordinator.progress(Job::UploadExpiry);
         let mut runner = Runner::removing(&self.coordinator, Job::UploadExpiry);
-        runner
-            .after(Duration::from_millis(self.coordinator.limits.gc_interval_ms))
-            .await;
+        runner.after(Duration::from_millis(self.coordinator.limits.gc_interval_ms)).await;
         // This node's last commit before a scan that found no upload. The scan is not repeated until the next commit,
         // so that an idle disk can spin down.
         let mut empty_at = None;
@@ -279,11 +277,7 @@ impl UploadExpiry {
     async fn check_upload(&self, bucket: &BucketInfo, candidate: &Candidate) -> Result<Option<Check>, StoreError> {
         self.coordinator.throttle_steps(2).await;
         let now_us = self.coordinator.due_us();
-        let upload = match self
-            .uploads
-            .stored_upload(bucket, &candidate.key, candidate.upload)
-            .await
-        {
+        let upload = match self.uploads.stored_upload(bucket, &candidate.key, candidate.upload).await {
             Ok(upload) if upload.row.is_unfinished() => upload,
             Ok(_) | Err(StoreError::NoSuchUpload | StoreError::NoSuchBucket) => return Ok(None),
             Err(error) => return Err(error),
@@ -313,11 +307,7 @@ impl UploadExpiry {
         match self.uploads.abort_due(permit, upload).await {
             Ok(()) => {
                 let (bucket, key) = (bucket.name.as_str(), key.as_str());
-                tracing::info!(
-                    bucket,
-                    key,
-                    "aborted a multipart upload that was idle for limits.upload_idle_s"
-                );
+                tracing::info!(bucket, key, "aborted a multipart upload that was idle for limits.upload_idle_s");
                 self.coordinator.progress(Job::UploadExpiry).add_rows(1);
                 true
             }
@@ -338,11 +328,7 @@ pub(crate) async fn skip_finished(
     from: RowKey,
 ) -> Option<RowKey> {
     let end = successor(prefix)?;
-    let skipped = coordinator
-        .replica
-        .rows()
-        .skip_dead_rows(epoch, from.clone(), &end)
-        .await;
+    let skipped = coordinator.replica.rows().skip_dead_rows(epoch, from.clone(), &end).await;
     // The scan reports an unreadable row when it reaches that row.
     Some(skipped.unwrap_or(from)).filter(|from| *from < end)
 }

@@ -22,9 +22,7 @@ pub fn commit(_: TokenStream) -> TokenStream {
     let head = repository::head(&Path::new(&package).join(".."), ARCHIVED_COMMIT);
     // Cargo recompiles the caller when an included file changes. Unused constants are not part of the binary.
     let files = head.files.iter().filter_map(|file| file.to_str());
-    let includes: String = files
-        .map(|file| format!("const _: &[u8] = include_bytes!({file:?});"))
-        .collect();
+    let includes: String = files.map(|file| format!("const _: &[u8] = include_bytes!({file:?});")).collect();
     let expansion = format!("{{ {includes} {:?} }}", head.commit);
     expansion.parse().expect("the expansion is valid Rust")
 }

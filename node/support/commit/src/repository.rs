@@ -19,10 +19,7 @@ pub(crate) struct Head {
 /// may have been imported into another repository. A repository above `root` is ignored for the same reason.
 pub(crate) fn head(root: &Path, archived: &str) -> Head {
     if is_hash(archived) {
-        return Head {
-            commit: Some(archived.to_owned()),
-            files: Vec::new(),
-        };
+        return Head { commit: Some(archived.to_owned()), files: Vec::new() };
     }
     // In a linked worktree or a submodule, `.git` is a file that names the directory.
     let linked = read(&root.join(".git")).and_then(|text| Some(root.join(text.strip_prefix("gitdir: ")?)));
@@ -44,10 +41,7 @@ pub(crate) fn head(root: &Path, archived: &str) -> Head {
         }
     };
     files.retain(|file| fs::File::open(file).is_ok());
-    Head {
-        commit: commit.filter(|commit| is_hash(commit)),
-        files,
-    }
+    Head { commit: commit.filter(|commit| is_hash(commit)), files }
 }
 
 fn find_packed(references: &str, name: &str) -> Option<String> {

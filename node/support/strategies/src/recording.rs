@@ -29,9 +29,7 @@ impl Recording {
     /// Reads the file at `path`.
     pub fn read(path: &str) -> Self {
         let text = std::fs::read_to_string(path).expect("the file is in the repository");
-        let lines = text
-            .lines()
-            .map(|line| line.split_once(": ").expect("each line has a name"));
+        let lines = text.lines().map(|line| line.split_once(": ").expect("each line has a name"));
         Recording {
             unchecked: lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             sampler: Sampler::default(),
@@ -92,8 +90,7 @@ impl Recording {
     fn check(&mut self, name: &str, samples: Vec<String>, round_trip: impl Fn(&str) -> Result<String, String>) {
         let lines: Vec<_> = self.unchecked.extract_if(.., |(other, _)| other == name).collect();
         if lines.is_empty() {
-            self.missing
-                .extend(samples.iter().map(|sample| format!("{name}: {sample}")));
+            self.missing.extend(samples.iter().map(|sample| format!("{name}: {sample}")));
         }
         for (_, recorded) in lines {
             match round_trip(&recorded) {

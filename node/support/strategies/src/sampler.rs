@@ -185,11 +185,7 @@ impl<'de> Deserializer<'de> for &mut Sampler {
         let index = *turn % variants.len();
         *turn += 1;
         self.chosen.insert((self.is_json, full_name, index));
-        visitor.visit_enum(Variant {
-            generator: self,
-            name: variants[index],
-            index,
-        })
+        visitor.visit_enum(Variant { generator: self, name: variants[index], index })
     }
 
     forward_to_deserialize_any! { i8 i16 i32 i64 i128 u128 f32 f64 char str byte_buf unit_struct identifier ignored_any }

@@ -36,11 +36,7 @@ impl Process {
         let file = File::options().create(true).append(true).open(log)?;
         let stderr = stderr.unwrap_or(file.try_clone()?.into());
         let child = command.stdin(Stdio::null()).stdout(file).stderr(stderr).spawn()?;
-        Ok(Process {
-            child,
-            log: log.to_owned(),
-            is_reaped: false,
-        })
+        Ok(Process { child, log: log.to_owned(), is_reaped: false })
     }
 
     /// The process ID, until its exit has been observed.
@@ -82,9 +78,7 @@ impl Process {
 
     /// Waits until `/health` returns 200.
     pub fn wait_until_healthy(&mut self, endpoint: &str) {
-        self.wait_until("the node is healthy", || {
-            health(endpoint).is_some_and(|(code, _)| code == 200)
-        });
+        self.wait_until("the node is healthy", || health(endpoint).is_some_and(|(code, _)| code == 200));
     }
 
     /// Waits until the log contains this text. Lines are written shortly after their events.
@@ -148,9 +142,7 @@ pub fn get(endpoint: &str, path: &str) -> Option<(u16, String)> {
     let address = endpoint.strip_prefix("http://")?.parse().ok()?;
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(1)).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-    stream
-        .write_all(format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").as_bytes())
-        .ok()?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").as_bytes()).ok()?;
     let mut response = String::new();
     stream.read_to_string(&mut response).ok()?;
     let code = response.split(' ').nth(1)?.parse().ok()?;

@@ -77,9 +77,7 @@ pub fn parse_rate(text: &str) -> Result<u64, InvalidQuantity> {
         None => (unit.strip_suffix('B').ok_or(InvalidQuantity::Rate)?, 1),
     };
     let (amount, _) = number.times(multiplier(&prefix.to_ascii_lowercase()).ok_or(InvalidQuantity::Rate)?)?;
-    Some(amount / per_byte)
-        .filter(|rate| *rate > 0)
-        .ok_or(InvalidQuantity::Rate)
+    Some(amount / per_byte).filter(|rate| *rate > 0).ok_or(InvalidQuantity::Rate)
 }
 
 /// Parses a duration: numbers with units in descending order, such as `1h30m`, or `0`. A day has 24 hours.
@@ -91,10 +89,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, InvalidQuantity> {
     let (mut rest, mut units, mut total_ms) = (text.strip_prefix('+').unwrap_or(text), TIME_UNITS.iter(), 0_u64);
     loop {
         let (number, tail) = Number::split(rest, InvalidQuantity::Duration)?;
-        let (unit, tail) = tail.split_at(
-            tail.find(|next: char| !next.is_ascii_alphabetic())
-                .unwrap_or(tail.len()),
-        );
+        let (unit, tail) = tail.split_at(tail.find(|next: char| !next.is_ascii_alphabetic()).unwrap_or(tail.len()));
         let name = unit.to_ascii_lowercase();
         if unit == "M" || ["mo", "month", "months", "y", "year", "years"].contains(&name.as_str()) {
             return Err(InvalidQuantity::CalendarUnit);
@@ -131,15 +126,8 @@ pub fn parse_duration_in(text: &str, unit: Duration, name: &'static str) -> Resu
 
 /// Formats a duration exactly, such as `1d 2m`. [`parse_seconds`] accepts the result.
 pub fn format_seconds(seconds: u64) -> String {
-    let parts = [
-        (seconds / 86_400, 'd'),
-        (seconds / 3600 % 24, 'h'),
-        (seconds / 60 % 60, 'm'),
-        (seconds % 60, 's'),
-    ];
-    let parts = parts
-        .iter()
-        .filter(|(count, unit)| *count > 0 || (seconds, *unit) == (0, 's'));
+    let parts = [(seconds / 86_400, 'd'), (seconds / 3600 % 24, 'h'), (seconds / 60 % 60, 'm'), (seconds % 60, 's')];
+    let parts = parts.iter().filter(|(count, unit)| *count > 0 || (seconds, *unit) == (0, 's'));
     let parts: Vec<String> = parts.map(|(count, unit)| format!("{count}{unit}")).collect();
     parts.join(" ")
 }
@@ -149,9 +137,7 @@ fn multiplier(prefix: &str) -> Option<u64> {
     if prefix.is_empty() {
         return Some(1);
     }
-    let (letter, base) = prefix
-        .strip_suffix('i')
-        .map_or((prefix, 1000_u64), |letter| (letter, 1024));
+    let (letter, base) = prefix.strip_suffix('i').map_or((prefix, 1000_u64), |letter| (letter, 1024));
     let (_, exponent) = PREFIXES.into_iter().zip(1..).find(|(known, _)| *known == letter)?;
     Some(base.pow(exponent))
 }

@@ -35,10 +35,7 @@ const WEBSITE: &str = r#"{"IndexDocument": {"Suffix": "index.html"},
 "#;
 
 fn app(secret: &str) -> Caller {
-    Caller::Key {
-        id: "APPKEY".to_owned(),
-        secret: secret.to_owned(),
-    }
+    Caller::Key { id: "APPKEY".to_owned(), secret: secret.to_owned() }
 }
 
 impl Node {
@@ -68,18 +65,12 @@ impl Node {
 fn apply_sets_updates_and_removes_credentials_and_documents() {
     let node = Node::with_input_files();
     let output = node.converge(FILE);
-    assert!(
-        output.contains("set policy, set cors, set lifecycle, set website"),
-        "{output}"
-    );
+    assert!(output.contains("set policy, set cors, set lifecycle, set website"), "{output}");
     let generated = std::fs::read_to_string(node.home.path().join("cluster.credentials")).unwrap();
     assert!(!output.contains("first-secret") && !generated.contains("first-secret"));
     let send = |secret: &str, request: &str| node.s3.send(&app(secret), request, "");
     for (setting, expected) in [
-        (
-            "cors",
-            "<AllowedMethod>GET</AllowedMethod><AllowedMethod>PUT</AllowedMethod>",
-        ),
+        ("cors", "<AllowedMethod>GET</AllowedMethod><AllowedMethod>PUT</AllowedMethod>"),
         ("lifecycle", "<Prefix>a&amp;b&lt;</Prefix>"),
         ("lifecycle", "<Date>2999-01-01T00:00:00"),
         ("website", "<RoutingRules><RoutingRule><Condition><KeyPrefixEquals>old/"),
@@ -96,10 +87,7 @@ fn apply_sets_updates_and_removes_credentials_and_documents() {
     let auditor = node.key("auditor");
     assert_eq!(node.s3.send(&auditor, "GET /site", "").status, 403);
     node.save("app.secret", "second-secret");
-    assert_eq!(
-        node.converge(FILE),
-        "~ key APPKEY, new secret\n~ bucket site: set policy\n"
-    );
+    assert_eq!(node.converge(FILE), "~ key APPKEY, new secret\n~ bucket site: set policy\n");
     assert_eq!(node.s3.send(&auditor, "GET /site", "").status, 200);
     assert_eq!(send("first-secret", "GET /site").status, 403);
 
@@ -115,10 +103,7 @@ fn apply_sets_updates_and_removes_credentials_and_documents() {
 fn apply_rejects_invalid_credentials_and_documents_before_any_change() {
     let node = Node::with_input_files();
     node.save("short.secret", "hidden");
-    node.save(
-        "private.json",
-        &POLICY.replace("site", "photos").replace("auditor", "owner"),
-    );
+    node.save("private.json", &POLICY.replace("site", "photos").replace("auditor", "owner"));
     let deleted = node.key("deleted");
     node.run("key delete deleted");
     node.run("bucket deny photos --everyone --block-public-access");
@@ -138,11 +123,7 @@ fn apply_rejects_invalid_credentials_and_documents_before_any_change() {
         ("MaxAgeSeconds", "\"<a>\"", "Unknown field"),
         ("Days = 7", "Weeks = 1", "Weeks"),
         ("\"website.json\"", "true", "a file name or a table"),
-        (
-            "policy =",
-            "public = false\npolicy =",
-            "its policy allows anonymous access",
-        ),
+        ("policy =", "public = false\npolicy =", "its policy allows anonymous access"),
         ("[[bucket]]", blocked, "blocks public policies"),
     ] {
         let error = node.error(&node.apply_command(&FILE.replace(from, to)));
@@ -172,10 +153,7 @@ fn apply_skips_a_rotated_secret_but_not_one_that_a_file_has_replaced() {
     assert!(output.status.success(), "{notes}");
     assert_eq!(notes.matches("is skipped").count(), 2, "{notes}");
     assert_eq!(node.s3.send(&rotated, "GET /site", "").status, 200);
-    let other = Caller::Key {
-        id: "OTHER".to_owned(),
-        secret: "leaked-secret".to_owned(),
-    };
+    let other = Caller::Key { id: "OTHER".to_owned(), secret: "leaked-secret".to_owned() };
     assert_eq!([&app("leaked-secret"), &other].map(status), [403, 403]);
     let generated = std::fs::read_to_string(node.home.path().join("cluster.credentials")).unwrap();
     assert!(generated.contains("[OTHER]"), "{generated}");
@@ -183,21 +161,11 @@ fn apply_skips_a_rotated_secret_but_not_one_that_a_file_has_replaced() {
     let operator = node.key("operator --operator");
     for (path, body) in [
         ("APPKEY/import-secret", r#"{"secret": "leaked-secret"}"#),
-        (
-            "import",
-            r#"{"id": "NEW", "secret": "leaked-secret", "key": {"name": "new"}}"#,
-        ),
-        (
-            "import/bucket",
-            r#"{"id": "NEW", "secret": "leaked-secret", "name": "new", "bucket": "site"}"#,
-        ),
+        ("import", r#"{"id": "NEW", "secret": "leaked-secret", "key": {"name": "new"}}"#),
+        ("import/bucket", r#"{"id": "NEW", "secret": "leaked-secret", "name": "new", "bucket": "site"}"#),
     ] {
         let response = node.admin.send(&operator, &format!("POST /v1/keys/{path}"), body);
-        assert!(
-            response.status == 400 && response.body.contains("has replaced"),
-            "{path}: {}",
-            response.body
-        );
+        assert!(response.status == 400 && response.body.contains("has replaced"), "{path}: {}", response.body);
     }
 
     node.save("app.secret", "second-secret");

@@ -53,9 +53,7 @@ fn every_route_and_bucket_operation_that_changes_something_is_logged_with_its_ac
         assert_logged_once(&log, &[&operator_action, &operator_actor, "address=127.0.0.1", &status]);
         assert_logged_once(&log, &[&action, "actor=\"token read\"", "outcome=\"denied\""]);
     }
-    let changes = TABLE
-        .iter()
-        .filter(|row| row.scope == Scope::Bucket && ["PUT", "DELETE"].contains(&row.method));
+    let changes = TABLE.iter().filter(|row| row.scope == Scope::Bucket && ["PUT", "DELETE"].contains(&row.method));
     for operation in changes.filter(|operation| operation.name != "CreateBucket") {
         let target = format!("/photos?{}", operation.selectors.join("&"));
         for (endpoint, prefix, via) in [(&node.s3, "", "via=\"s3\""), (&node.admin, "/s3", "via=\"admin-port\"")] {
@@ -72,18 +70,12 @@ fn every_route_and_bucket_operation_that_changes_something_is_logged_with_its_ac
 fn entries_have_the_parameters_and_results_of_changes_but_no_secrets() {
     let node = Node::start();
     let import = json!({ "id": "imported", "secret": SECRET, "key": { "name": "app" } }).to_string();
-    let (operator, token) = (
-        node.key("operator --operator"),
-        node.json("token create ci --scope all"),
-    );
+    let (operator, token) = (node.key("operator --operator"), node.json("token create ci --scope all"));
     let token = token["token"].as_str().unwrap();
     let bearer = Caller::Token(token.to_owned());
     assert_eq!(node.admin.send(&bearer, "POST /v1/keys/import", &import).status, 200);
     let forged = Caller::of_key(&json!({ "id": operator.id(), "secret": SECRET }));
-    for (caller, request) in [
-        (&forged, "DELETE /v1/keys/app"),
-        (&Caller::Anonymous, "DELETE /v1/keys/owner"),
-    ] {
+    for (caller, request) in [(&forged, "DELETE /v1/keys/app"), (&Caller::Anonymous, "DELETE /v1/keys/owner")] {
         assert!(node.admin.send(caller, request, "").status >= 400);
     }
     node.s3.send(&forged, "DELETE /photos?policy", "");
@@ -103,12 +95,7 @@ fn entries_have_the_parameters_and_results_of_changes_but_no_secrets() {
     let expected: [&[&str]; 9] = [
         &["actor=\"trellis dev\"", "create the first access key"],
         &["actor=\"user ", "via=\"socket\"", "POST /v1/keys\"", &created],
-        &[
-            "actor=\"token ci\"",
-            r#""id":"imported""#,
-            r#""secret":"(hidden)""#,
-            "outcome=\"done\"",
-        ],
+        &["actor=\"token ci\"", r#""id":"imported""#, r#""secret":"(hidden)""#, "outcome=\"done\""],
         &["actor=\"unauthenticated\"", "DELETE /v1/keys/app", "outcome=\"denied\""],
         &["actor=\"unauthenticated\"", "DELETE /v1/keys/owner", "status=401"],
         &["actor=\"unauthenticated\"", "DeleteBucketPolicy", "outcome=\"denied\""],
@@ -117,9 +104,7 @@ fn entries_have_the_parameters_and_results_of_changes_but_no_secrets() {
         &["via=\"socket\"", r#""name":"declared""#],
     ];
     expected.iter().for_each(|parts| assert_logged_once(&log, parts));
-    let Caller::Key { secret, .. } = &operator else {
-        unreachable!()
-    };
+    let Caller::Key { secret, .. } = &operator else { unreachable!() };
     for secret in [SECRET, secret, token, invitation["invitation"].as_str().unwrap()] {
         assert!(!log.contains(secret), "{secret} in:\n{log}");
     }
@@ -130,28 +115,9 @@ fn changes_are_logged_from_the_first_start_and_while_the_node_is_stopped() {
     let (home, port) = (tempfile::tempdir().unwrap(), free_ports(2));
     let (data, log_file) = (home.path().join("data"), home.path().join("up.log"));
     let (s3, links) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1));
-    let mut up = trellis(&[
-        "up",
-        "--foreground",
-        "--machines",
-        "1",
-        "--zone",
-        "home",
-        "--admin",
-        "off",
-    ]);
-    up.args([
-        "--data",
-        text(&data),
-        "--s3",
-        &s3,
-        "--links",
-        &links,
-        "--partitions",
-        "4",
-    ]);
-    up.env("TRELLIS_ACCESS_KEY_ID", "app")
-        .env("TRELLIS_SECRET_ACCESS_KEY", SECRET);
+    let mut up = trellis(&["up", "--foreground", "--machines", "1", "--zone", "home", "--admin", "off"]);
+    up.args(["--data", text(&data), "--s3", &s3, "--links", &links, "--partitions", "4"]);
+    up.env("TRELLIS_ACCESS_KEY_ID", "app").env("TRELLIS_SECRET_ACCESS_KEY", SECRET);
     let mut node = Process::spawn(up.env("TRELLIS_BUCKETS", "files"), &log_file);
     node.wait_until_healthy(&format!("http://{s3}"));
     ok(&["bucket", "quota", "files", "--objects", "7", "--data", text(&data)]);
@@ -170,8 +136,5 @@ fn changes_are_logged_from_the_first_start_and_while_the_node_is_stopped() {
     node.wait_until_healthy(&format!("http://{s3}"));
     let logged = entries(&node.log(), &[]);
     let entry: Value = serde_json::from_str(&logged[0]).unwrap();
-    assert_eq!(
-        (&entry["action"], &entry["outcome"], logged.len()),
-        (&json!("trellis salvage"), &json!("done"), 1)
-    );
+    assert_eq!((&entry["action"], &entry["outcome"], logged.len()), (&json!("trellis salvage"), &json!("done"), 1));
 }

@@ -15,10 +15,8 @@ use tempfile::TempDir;
 use super::client::{Caller, Endpoint};
 use crate::support::{Process, json, ok, text, trellis};
 
-const OLD_FIRST_KEY: [(&str, &str); 2] = [
-    ("TRELLIS_ACCESS_KEY_ID", "app"),
-    ("TRELLIS_SECRET_ACCESS_KEY", "secret-of-the-app"),
-];
+const OLD_FIRST_KEY: [(&str, &str); 2] =
+    [("TRELLIS_ACCESS_KEY_ID", "app"), ("TRELLIS_SECRET_ACCESS_KEY", "secret-of-the-app")];
 
 /// A development node, whose commands run in the directory of a backup disk.
 struct Machine {
@@ -37,12 +35,7 @@ impl Machine {
         process.wait_until("dev has written its endpoints", || endpoints.exists());
         let url = fs::read_to_string(endpoints).unwrap();
         process.wait_until_healthy(url.trim());
-        Machine {
-            _process: process,
-            home,
-            disk: disk.path().to_owned(),
-            s3: Endpoint::new(url.trim()),
-        }
+        Machine { _process: process, home, disk: disk.path().to_owned(), s3: Endpoint::new(url.trim()) }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -61,10 +54,7 @@ impl Machine {
             let (_, value) = settings.find(|(key, _)| key.trim().eq_ignore_ascii_case(name)).unwrap();
             value.trim().to_owned()
         };
-        Caller::Key {
-            id: value("aws_access_key_id"),
-            secret: value("aws_secret_access_key"),
-        }
+        Caller::Key { id: value("aws_access_key_id"), secret: value("aws_secret_access_key") }
     }
 
     fn admin(&self, command: &str) -> Value {
@@ -113,10 +103,7 @@ impl Machine {
 #[test]
 fn nightly_setup_creates_a_read_only_key_and_replaces_nothing() {
     let disk = tempfile::tempdir().unwrap();
-    let node = Machine::start(
-        &disk,
-        &[("TRELLIS_BUCKETS", "photos"), OLD_FIRST_KEY[0], OLD_FIRST_KEY[1]],
-    );
+    let node = Machine::start(&disk, &[("TRELLIS_BUCKETS", "photos"), OLD_FIRST_KEY[0], OLD_FIRST_KEY[1]]);
     node.send(&node.key_in("credentials.env"), "PUT /photos/cat", "cat");
     let namesake = Caller::of_key(&node.admin("key create backup"));
     assert!(node.backup(2, "snapshots ./repository").contains("--key-file"));
@@ -137,11 +124,7 @@ fn nightly_setup_creates_a_read_only_key_and_replaces_nothing() {
         assert_eq!(node.path(name).metadata().unwrap().mode() & 0o777, 0o600);
     }
     assert_eq!(node.send(&key, "GET /photos/cat", ""), "cat");
-    for (caller, request) in [
-        (&key, "DELETE /photos/cat"),
-        (&key, "PUT /other"),
-        (&namesake, "GET /photos/cat"),
-    ] {
+    for (caller, request) in [(&key, "DELETE /photos/cat"), (&key, "PUT /other"), (&namesake, "GET /photos/cat")] {
         assert_eq!(node.s3.send(caller, request, "").status, 403, "{request}");
     }
 
@@ -149,18 +132,11 @@ fn nightly_setup_creates_a_read_only_key_and_replaces_nothing() {
     assert_eq!(node.admin("backup list")[0]["complete_as_of_ms"], Value::Null);
     let line = output.lines().find_map(|line| line.strip_prefix("0 2 * * * ")).unwrap();
     let mut cron = Command::new("/bin/sh");
-    let run = cron
-        .args(["-c", &line.replace(r"\%", "%")])
-        .env_clear()
-        .output()
-        .unwrap();
+    let run = cron.args(["-c", &line.replace(r"\%", "%")]).env_clear().output().unwrap();
     assert!(run.status.success(), "{run:?}");
     let record = &node.admin("backup list")[0];
     assert!(record["complete_as_of_ms"].is_u64() && record["max_age_s"] == 60 * 3600);
-    node.backup(
-        0,
-        &format!("create cluster {repository} --record snapshots --max-age 8d"),
-    );
+    node.backup(0, &format!("create cluster {repository} --record snapshots --max-age 8d"));
     assert_eq!(node.admin("backup list")[0]["max_age_s"], 8 * 86_400);
 
     let files = || ["backup.conf", "backup.key"].map(|name| node.read(name));
@@ -186,10 +162,7 @@ fn nightly_setup_creates_a_read_only_key_and_replaces_nothing() {
     assert!(node.backup(1, &init).contains("would prune"));
     assert_eq!(node.keys("name"), ["backup", "first"]);
     node.backup(0, &format!("{init} --yes"));
-    assert!(
-        node.read("backup.conf")
-            .starts_with("[profile offsite]\nregion = far\n[profile cluster]\n")
-    );
+    assert!(node.read("backup.conf").starts_with("[profile offsite]\nregion = far\n[profile cluster]\n"));
 }
 
 #[test]
@@ -202,21 +175,14 @@ fn restore_without_a_target_keeps_its_key_until_it_is_complete() {
     let large = "x".repeat(300_000);
     node.send(&anna, "PUT /photos", "");
     node.send(&anna, "PUT /photos/large", &large);
-    node.send(
-        &anna,
-        "PUT /photos?policy",
-        &json!({ "Statement": [denial] }).to_string(),
-    );
+    node.send(&anna, "PUT /photos?policy", &json!({ "Statement": [denial] }).to_string());
     node.send(&ben, "PUT /notes", "");
     node.send(&ben, "PUT /notes/a", "a");
     node.back_up();
     let keys = node.keys("id");
 
     let error = node.backup(1, "restore ./repository --only notes/a");
-    assert!(
-        error.contains("The target is this node") && error.contains("--yes"),
-        "{error}"
-    );
+    assert!(error.contains("The target is this node") && error.contains("--yes"), "{error}");
     node.backup(0, "restore ./repository --only notes/a --dry-run");
     node.backup(1, "restore ./repository --only notes/mistyped --yes");
     assert_eq!(node.keys("id"), keys);
@@ -271,17 +237,10 @@ fn denied_restore_advises_a_remedy_that_keeps_newer_objects() {
         "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": ["arn:aws:s3:::photos", "arn:aws:s3:::photos/*"],
         "Condition": {"Bool": {"aws:SecureTransport": "false"}, "StringNotEquals": {"aws:userid": app.id()}},
     });
-    node.send(
-        &app,
-        "PUT /photos?policy",
-        &json!({ "Statement": [denial] }).to_string(),
-    );
+    node.send(&app, "PUT /photos?policy", &json!({ "Statement": [denial] }).to_string());
 
     let error = node.backup(1, "restore ./repository --only photos --yes");
-    assert!(
-        error.contains("https://") && error.contains("aws:userid") && !error.contains("--overwrite"),
-        "{error}"
-    );
+    assert!(error.contains("https://") && error.contains("aws:userid") && !error.contains("--overwrite"), "{error}");
     let profile = format!(
         "[profile admitted]\nendpoint_url = {}\nregion = us-east-1\naws_access_key_id = {}\naws_secret_access_key = {}\n",
         node.read("endpoints.txt").trim(),
@@ -299,20 +258,13 @@ fn new_node_gets_the_old_first_key_whichever_key_it_was_started_with() {
     const RESTORE: &str = "restore ./repository --key-file saved.key --settings";
     let disk = tempfile::tempdir().unwrap();
     let [id, secret] = OLD_FIRST_KEY;
-    let variables = [
-        id,
-        secret,
-        ("TRELLIS_PUBLIC_BUCKETS", "uploads"),
-        ("TRELLIS_CORS_ORIGINS", "*"),
-    ];
+    let variables = [id, secret, ("TRELLIS_PUBLIC_BUCKETS", "uploads"), ("TRELLIS_CORS_ORIGINS", "*")];
     let old = Machine::start(&disk, &variables);
     let app = old.key_in("credentials.env");
     old.send(&app, "PUT /uploads/a", "a");
-    for command in [
-        "bucket deny uploads --everyone",
-        "bucket quota uploads --objects 9",
-        "role create viewers --trust-key first",
-    ] {
+    for command in
+        ["bucket deny uploads --everyone", "bucket quota uploads --objects 9", "role create viewers --trust-key first"]
+    {
         old.admin(command);
     }
     old.back_up();
@@ -321,10 +273,7 @@ fn new_node_gets_the_old_first_key_whichever_key_it_was_started_with() {
     // Neither form would make the bucket private again.
     for options in ["", " --only uploads --settings"] {
         let error = same_key.backup(1, &format!("restore ./repository --key-file saved.key{options}"));
-        assert!(
-            error.contains("public access: uploads.") && error.contains("--settings"),
-            "{error}"
-        );
+        assert!(error.contains("public access: uploads.") && error.contains("--settings"), "{error}");
         assert_eq!(same_key.s3.send(&app, "GET /uploads/a", "").status, 404);
     }
     same_key.backup(0, RESTORE);
@@ -335,11 +284,7 @@ fn new_node_gets_the_old_first_key_whichever_key_it_was_started_with() {
 
     let other_secret = Machine::start(&disk, &[id, (secret.0, "a-new-secret"), ("TRELLIS_BUCKETS", "uploads")]);
     let read = |node: &Machine| node.send(&node.key_in("credentials.env"), "GET /uploads/a", "");
-    assert!(
-        other_secret
-            .backup(3, RESTORE)
-            .contains("not applied: ~ key app, new secret")
-    );
+    assert!(other_secret.backup(3, RESTORE).contains("not applied: ~ key app, new secret"));
     assert_eq!(read(&other_secret), "a");
     other_secret.backup(0, &format!("{RESTORE} --overwrite --yes"));
     assert_eq!(read(&other_secret), other_secret.send(&app, "GET /uploads/a", ""));
@@ -383,11 +328,7 @@ fn restore_accepts_an_operator_role_that_admits_all_users() {
         "Effect": "Allow", "Action": "sts:*", "Principal": { "Federated": "arn:aws:iam:::oidc-provider/id.invalid" },
     } });
     let file = node.path("roles.toml");
-    fs::write(
-        &file,
-        format!("[[role]]\nname = 'admins'\noperator = true\ntrust_policy = '{trust}'"),
-    )
-    .unwrap();
+    fs::write(&file, format!("[[role]]\nname = 'admins'\noperator = true\ntrust_policy = '{trust}'")).unwrap();
     node.admin(&format!("apply {} --for-restore", text(&file)));
     node.send(&node.key_in("credentials.env"), "PUT /photos", "");
     node.back_up();

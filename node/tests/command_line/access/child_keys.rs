@@ -27,10 +27,7 @@ fn owner_can_delete_only_keys_created_for_its_bucket() {
     node.run("bucket deny photos --key app");
     assert_eq!(delete(&node.owner, &child), 200, "it needs no permission to be deleted");
     assert_eq!(delete(&node.token("all"), &foreign), 200);
-    assert_eq!(
-        [list_entry(&node, &foreign), list_entry(&node, &child)],
-        [Value::Null, Value::Null]
-    );
+    assert_eq!([list_entry(&node, &foreign), list_entry(&node, &child)], [Value::Null, Value::Null]);
 }
 
 #[test]
@@ -46,17 +43,11 @@ fn only_operators_create_keys_with_global_names() {
     };
     let owner = node.owner.id();
     assert_eq!(provenance(&child), json!([owner, "photos", "photos/backups", owner]));
-    assert_eq!(
-        provenance(&from_token),
-        json!(["token buckets", "photos", "photos/deploy", null])
-    );
+    assert_eq!(provenance(&from_token), json!(["token buckets", "photos", "photos/deploy", null]));
     assert_eq!(provenance(&from_operator), json!([operator.id(), "photos", null, null]));
 
     let file = "[[key]]\nname = \"backups\"\noperator = true\n[[key]]\nname = \"deploy\"\noperator = true\n";
-    assert_eq!(
-        node.json(&node.apply_command(file))["new_keys"],
-        json!(["backups", "deploy"])
-    );
+    assert_eq!(node.json(&node.apply_command(file))["new_keys"], json!(["backups", "deploy"]));
     for key in [&child, &from_token] {
         assert_eq!(node.admin.send(key, "GET /v1/keys", "").status, 403);
     }
@@ -86,16 +77,8 @@ fn child_is_confined_to_its_bucket_until_it_is_detached() {
         let error = node.error(command);
         assert!(error.contains("trellis key detach"), "{command}: {error}");
     }
-    let put_policy = |principal: &str| {
-        node.s3
-            .send(&other, "PUT /others?policy", &policy("others", principal))
-            .status
-    };
-    assert_eq!(
-        put_policy("app"),
-        400,
-        "the name exists only in the namespace of photos"
-    );
+    let put_policy = |principal: &str| node.s3.send(&other, "PUT /others?policy", &policy("others", principal)).status;
+    assert_eq!(put_policy("app"), 400, "the name exists only in the namespace of photos");
     node.as_owner("PUT /photos?policy", &[], &policy("photos", "app"));
     assert_eq!(put_policy(child.id()), 204);
     assert_eq!(node.s3.send(&child, "GET /others", "").status, 403);
@@ -129,12 +112,7 @@ fn policy_conditions_match_global_names_and_names_of_the_same_bucket() {
         });
         json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
     };
-    assert_eq!(
-        node.s3
-            .send(&other, "PUT /others?policy", &for_anna("Allow", "others"))
-            .status,
-        204
-    );
+    assert_eq!(node.s3.send(&other, "PUT /others?policy", &for_anna("Allow", "others")).status, 204);
     assert_eq!(node.s3.send(&global, "GET /others", "").status, 200);
     assert_eq!(node.s3.send(&namespaced, "GET /others", "").status, 403);
 

@@ -55,10 +55,7 @@ impl Response {
 impl Caller {
     pub(crate) fn of_key(key: &Value) -> Caller {
         let field = |name: &str| key[name].as_str().unwrap().to_owned();
-        Caller::Key {
-            id: field("id"),
-            secret: field("secret"),
-        }
+        Caller::Key { id: field("id"), secret: field("secret") }
     }
 
     pub(super) fn id(&self) -> &str {
@@ -81,10 +78,7 @@ impl Endpoint {
 
     /// The same endpoint, with signatures for another service.
     pub(super) fn for_service(&self, service: &'static str) -> Endpoint {
-        Endpoint {
-            service,
-            ..self.clone()
-        }
+        Endpoint { service, ..self.clone() }
     }
 
     /// The same endpoint, with requests as curl and the SDKs sign them for services other than S3.
@@ -119,27 +113,15 @@ impl Endpoint {
             Caller::Token(token) => format!("authorization: Bearer {token}\r\n"),
             Caller::Key { id, secret } | Caller::Session { id, secret, .. } => {
                 all_headers.insert("x-amz-date", &self.date);
-                all_headers.extend(
-                    self.sends_payload_hash
-                        .then_some(("x-amz-content-sha256", hash.as_str())),
-                );
+                all_headers.extend(self.sends_payload_hash.then_some(("x-amz-content-sha256", hash.as_str())));
                 let (method, target) = request.split_once(' ').unwrap();
                 let (path, query) = target.split_once('?').unwrap_or((target, ""));
                 let headers = all_headers.iter().map(|(&name, &value)| (name.into(), value.into()));
-                let message = Message {
-                    method,
-                    path,
-                    query,
-                    headers: &Vec::from_iter(headers),
-                    payload_hash: &hash,
-                };
+                let message = Message { method, path, query, headers: &Vec::from_iter(headers), payload_hash: &hash };
                 format!("authorization: {}\r\n", self.signer(id, secret).authorization(&message))
             }
         };
-        let headers: String = all_headers
-            .iter()
-            .map(|(name, value)| format!("{name}: {value}\r\n"))
-            .collect();
+        let headers: String = all_headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
         let length = body.len();
         let message = format!(
             "{request} HTTP/1.1\r\n{headers}{authorization}content-length: {length}\r\nconnection: close\r\n\r\n{body}"
@@ -178,13 +160,7 @@ impl Endpoint {
     }
 
     fn signer<'a>(&'a self, key_id: &'a str, secret: &'a str) -> Signer<'a> {
-        Signer {
-            key_id,
-            secret,
-            region: "us-east-1",
-            service: self.service,
-            time: &self.date,
-        }
+        Signer { key_id, secret, region: "us-east-1", service: self.service, time: &self.date }
     }
 }
 

@@ -29,62 +29,35 @@ fn read_mode_options_change_only_their_own_settings() {
     assert_eq!(node.json("bucket consistency photos"), linearizable());
     for (options, expected) in [
         ("--mode session --max-stale 5m", modes("session", false, 300, 0, false)),
-        (
-            "--mode bounded --offline 1d --offline-signed",
-            modes("bounded", false, 300, 86_400, true),
-        ),
+        ("--mode bounded --offline 1d --offline-signed", modes("bounded", false, 300, 86_400, true)),
         ("--no-offline-signed", modes("bounded", false, 300, 86_400, false)),
         ("--offline-signed", modes("bounded", false, 300, 86_400, true)),
         ("--offline none", modes("bounded", false, 300, 0, false)),
-        (
-            "--mode linearizable --per-request --offline 1h",
-            modes("linearizable", true, 120, 3600, false),
-        ),
+        ("--mode linearizable --per-request --offline 1h", modes("linearizable", true, 120, 3600, false)),
         ("--no-per-request", linearizable()),
-        (
-            "--mode bounded --per-request --max-stale 1s --offline 30d",
-            modes("bounded", true, 1, 2_592_000, false),
-        ),
+        ("--mode bounded --per-request --max-stale 1s --offline 30d", modes("bounded", true, 1, 2_592_000, false)),
         ("--mode linearizable", linearizable()),
     ] {
-        assert_eq!(
-            node.json(&format!("bucket consistency photos {options}")),
-            expected,
-            "{options}"
-        );
+        assert_eq!(node.json(&format!("bucket consistency photos {options}")), expected, "{options}");
         assert_eq!(node.json("bucket show photos")["consistency"], expected, "{options}");
     }
-    assert_eq!(
-        node.json("bucket show photos")["settings"],
-        json!(["public-access-block"])
-    );
+    assert_eq!(node.json("bucket show photos")["settings"], json!(["public-access-block"]));
 
-    assert!(
-        node.error("bucket consistency photos --offline 1h")
-            .contains("--mode bounded")
-    );
-    for (options, problem) in [
-        ("--max-stale 2h", "1s and 1h"),
-        ("--offline 31d", "30d"),
-        ("--offline 5", "1w, or none"),
-    ] {
+    assert!(node.error("bucket consistency photos --offline 1h").contains("--mode bounded"));
+    for (options, problem) in
+        [("--max-stale 2h", "1s and 1h"), ("--offline 31d", "30d"), ("--offline 5", "1w, or none")]
+    {
         let error = fails(2, &node.arguments(&format!("bucket consistency photos {options}")));
         assert!(error.contains(problem), "{error}");
     }
     let output = node.run("bucket consistency photos --mode bounded --offline 7d --offline-signed");
-    assert!(
-        output.contains("up to 7d 2m") && output.contains("Revoking an access key"),
-        "{output}"
-    );
+    assert!(output.contains("up to 7d 2m") && output.contains("Revoking an access key"), "{output}");
 }
 
 #[test]
 fn owner_sets_read_modes_through_the_admin_api() {
     let node = Node::start();
-    let set = |body| {
-        node.admin
-            .send(&node.owner, "POST /v1/buckets/photos/consistency", body)
-    };
+    let set = |body| node.admin.send(&node.owner, "POST /v1/buckets/photos/consistency", body);
     assert_eq!(set(r#"{"mode": "session"}"#).status, 200);
     for (body, problem) in [
         (r#"{"mode": "eventual"}"#, "bounded"),
@@ -93,16 +66,9 @@ fn owner_sets_read_modes_through_the_admin_api() {
         (r#"{"offline_s": 5}"#, "local mode"),
     ] {
         let response = set(body);
-        assert!(
-            response.status == 400 && response.body.contains(problem),
-            "{}",
-            response.body
-        );
+        assert!(response.status == 400 && response.body.contains(problem), "{}", response.body);
     }
-    assert_eq!(
-        node.json("bucket list")[0]["consistency"],
-        modes("session", false, 120, 0, false)
-    );
+    assert_eq!(node.json("bucket list")[0]["consistency"], modes("session", false, 120, 0, false));
     assert_eq!(set("{}").status, 200);
     assert_eq!(node.json("bucket consistency photos"), linearizable());
 }
@@ -122,25 +88,15 @@ fn content_addressed_bucket_verifies_writes_and_is_removed_only_by_a_purge() {
     for content in ["hello".to_owned(), "large ".repeat(200_000)] {
         let (put, get) = (put_blob(&content), put_blob(&content).replace("PUT", "GET"));
         let forged = node.s3.send(&node.owner, &put, &content.to_uppercase());
-        assert!(
-            forged.status == 400 && forged.body.contains("BadDigest"),
-            "{}",
-            forged.body
-        );
+        assert!(forged.status == 400 && forged.body.contains("BadDigest"), "{}", forged.body);
         assert_eq!(node.s3.send(&node.owner, &get, "").status, 404);
         node.as_owner(&put, &[("x-amz-server-side-encryption", "AES256")], &content);
         assert!(node.as_owner(&get, &[], "") == content);
     }
     let delete = put_blob("hello").replace("PUT", "DELETE");
     assert_eq!(node.s3.send(&node.owner, &delete, "").status, 403);
-    assert!(
-        node.error("bucket versioning blobs enable")
-            .contains("content-addressed")
-    );
-    assert!(
-        node.error("bucket lock blobs enable --yes")
-            .contains("content-addressed")
-    );
+    assert!(node.error("bucket versioning blobs enable").contains("content-addressed"));
+    assert!(node.error("bucket lock blobs enable --yes").contains("content-addressed"));
     assert!(node.error("bucket delete blobs").contains("--purge"));
     assert!(node.error("bucket delete blobs --purge").contains("--yes"));
     assert!(node.error("bucket delete photos --purge --yes").contains("S3 client"));
@@ -155,17 +111,11 @@ fn content_addressed_bucket_verifies_writes_and_is_removed_only_by_a_purge() {
         node.admin.send(&operator, &request, &body.to_string()).status
     };
     let photos = node.json("bucket show photos");
-    assert_eq!(
-        (purge("photos", &photos["id"]), purge("blobs", &photos["id"])),
-        (409, 409)
-    );
+    assert_eq!((purge("photos", &photos["id"]), purge("blobs", &photos["id"])), (409, 409));
     assert_eq!(purge("blobs", &created["id"]), 200);
     assert_eq!(node.json("bucket consistency blobs"), linearizable());
     assert_eq!(node.json("bucket quota blobs")["quota"]["objects"], 0);
-    assert_eq!(
-        node.json("bucket delete blobs --purge --yes"),
-        json!({ "deleted": "blobs", "objects": 2 })
-    );
+    assert_eq!(node.json("bucket delete blobs --purge --yes"), json!({ "deleted": "blobs", "objects": 2 }));
     assert!(node.error("bucket show blobs").contains("there is no bucket"));
 }
 
@@ -201,11 +151,7 @@ fn apply_creates_content_addressed_buckets_and_sets_read_modes() {
         ("blobs", "allow_delete = true", "cannot be changed"),
         ("blobs", expire, "does not allow deletion"),
         ("new", "allow_delete = true", "applies only with"),
-        (
-            "new",
-            "content_addressed = true\nversioning = true",
-            "cannot have `versioning`",
-        ),
+        ("new", "content_addressed = true\nversioning = true", "cannot have `versioning`"),
         ("new", "consistency.offline = '1d'", "need a local mode"),
         ("new", "consistency.max_stale = 120", "a number and a unit"),
     ] {

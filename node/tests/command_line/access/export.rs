@@ -112,10 +112,7 @@ fn export_reproduces_a_cluster_and_changes_nothing_in_its_own() {
     let without_secrets = fs::read_to_string(old.export("")).unwrap();
     old.run(&format!("apply {} --diff", old.export(" --layout")));
     assert!(!old.home.path().join("export.secrets").exists() && !old.process.log().contains("/v1/export"));
-    assert!(
-        without_secrets.contains("`bearer_token_file` is omitted"),
-        "{without_secrets}"
-    );
+    assert!(without_secrets.contains("`bearer_token_file` is omitted"), "{without_secrets}");
     let file = old.export(" --secrets");
     assert!(old.process.log().contains("POST /v1/export/secrets"));
     old.run(&format!("apply {file} --diff"));
@@ -158,13 +155,9 @@ fn export_names_what_it_omits_and_revives_no_access() {
 
     let file = old.export("");
     let content = fs::read_to_string(&file).unwrap();
-    for omission in [
-        "token read",
-        "photos: the principal former",
-        "helper: the principal former",
-        "omitted: ACL",
-        child.id(),
-    ] {
+    for omission in
+        ["token read", "photos: the principal former", "helper: the principal former", "omitted: ACL", child.id()]
+    {
         let is_named = |line: &str| line.starts_with("# Warning") && line.contains(omission);
         assert!(content.lines().any(is_named), "{omission}: {content}");
     }
@@ -196,10 +189,7 @@ fn apply_rejects_contradictory_keys_before_any_change() {
         (format!("{new_child}\noperator = true"), "a child key cannot"),
         (new_child.replace("photos", "missing"), "does not exist"),
         (new_child.replace("NEW", child.id()), "has the name \"photos/child\""),
-        (
-            format!("{new_child}\n[[bucket]]\nname = 'photos'\nowner = 'dev'"),
-            "changes its owner",
-        ),
+        (format!("{new_child}\n[[bucket]]\nname = 'photos'\nowner = 'dev'"), "changes its owner"),
     ] {
         let file = format!("[[key]]\nname = 'first'\n[[key]]\nname = 'second'\n{fields}");
         let error = node.error(&node.apply_command(&file));

@@ -52,10 +52,7 @@ fn owner_disables_only_keys_of_its_bucket_and_no_key_disables_itself() {
     let operator = node.key("operator --operator");
     node.run("bucket allow photos --key anna --read");
     let post = |caller: &Caller, path: &str| node.admin.send(caller, &format!("POST /v1/{path}"), "").status;
-    assert_eq!(
-        post(&node.owner, &format!("buckets/photos/keys/{}/disable", foreign.id())),
-        409
-    );
+    assert_eq!(post(&node.owner, &format!("buckets/photos/keys/{}/disable", foreign.id())), 409);
     assert_eq!(post(&operator, "keys/operator/disable"), 409);
     assert_eq!(post(&node.owner, "buckets/photos/keys/app/disable"), 200);
     assert_eq!(node.s3.send(&child, "GET /photos", "").status, 403);
@@ -74,11 +71,7 @@ fn owner_disables_only_keys_of_its_bucket_and_no_key_disables_itself() {
 fn bucket_show_prints_the_content_of_every_setting() {
     let node = Node::start();
     let settings = [
-        (
-            "tagging",
-            "<Tagging><TagSet><Tag><Key>team</Key><Value>red</Value></Tag></TagSet></Tagging>",
-            "team=red",
-        ),
+        ("tagging", "<Tagging><TagSet><Tag><Key>team</Key><Value>red</Value></Tag></TagSet></Tagging>", "team=red"),
         (
             "encryption",
             "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
@@ -123,17 +116,10 @@ fn bucket_show_prints_the_content_of_every_setting() {
     }
     node.as_owner("PUT /photos?acl", &[("x-amz-acl", "public-read")], "");
     let description = node.run("bucket show photos");
-    for expected in settings
-        .map(|(.., expected)| expected)
-        .into_iter()
-        .chain(["AllUsers: READ"])
-    {
+    for expected in settings.map(|(.., expected)| expected).into_iter().chain(["AllUsers: READ"]) {
         assert!(description.contains(expected), "{expected}: {description}");
     }
-    assert_eq!(
-        node.json("bucket show photos")["configuration"]["tags"],
-        json!({ "team": "red" })
-    );
+    assert_eq!(node.json("bucket show photos")["configuration"]["tags"], json!({ "team": "red" }));
 }
 
 #[test]

@@ -30,9 +30,8 @@ fn every_development_node_serves_the_same_items() {
     let (urls, owner) = (endpoints(home.path()), create_owner(text(home.path())));
     assert_eq!(urls.len(), 2);
     let log = home.path().join("dev.log");
-    running.wait_until("it has printed the K2V endpoints", || {
-        fs::read_to_string(&log).unwrap().contains(&urls.join(" "))
-    });
+    running
+        .wait_until("it has printed the K2V endpoints", || fs::read_to_string(&log).unwrap().contains(&urls.join(" ")));
     assert_eq!(Endpoint::k2v(&urls[0]).send(&owner, WRITE, "a").status, 204);
     assert_eq!(Endpoint::k2v(&urls[1]).send(&owner, READ, "").body, r#"["YQ=="]"#);
 }
@@ -42,9 +41,7 @@ fn generated_node_serves_k2v_and_counts_its_requests() {
     let (home, first) = (tempfile::tempdir().unwrap(), free_ports(4));
     let [s3, k2v, metrics] = [0, 2, 3].map(|offset| format!("127.0.0.1:{}", first + offset));
     let dir = text(home.path());
-    ok(&[
-        "config", "generate", "--nodes", "1", "--folder", dir, "--s3", &s3, "--k2v", &k2v,
-    ]);
+    ok(&["config", "generate", "--nodes", "1", "--folder", dir, "--s3", &s3, "--k2v", &k2v]);
     let url = format!("http://{k2v}");
     assert_eq!(endpoints(home.path()), [url.as_str()]);
     let config = home.path().join("node-1.toml");
@@ -67,10 +64,7 @@ fn child_key_has_k2v_access_only_while_its_parent_owns_the_bucket() {
     let statuses = [&child, &stranger, &Caller::Anonymous].map(|caller| k2v.send(caller, WRITE, "a").status);
     assert_eq!(statuses, [204, 403, 403]);
     node.run("bucket allow photos --key stranger --owner");
-    assert_eq!(
-        [&child, &stranger].map(|caller| k2v.send(caller, READ, "").status),
-        [403, 200]
-    );
+    assert_eq!([&child, &stranger].map(|caller| k2v.send(caller, READ, "").status), [403, 200]);
 }
 
 #[test]
@@ -105,10 +99,7 @@ fn waiting_poll_ends_when_its_key_grant_or_bucket_is_deleted() {
     assert_eq!(k2v.send(&child, &format!("{poll}&timeout=1"), "").status, 304);
     node.run(&format!("key delete {}", child.id()));
     node.run("bucket deny photos --key reader");
-    assert_eq!(
-        [of_child, of_reader].map(|poll| Response::read(poll).status),
-        [403, 403]
-    );
+    assert_eq!([of_child, of_reader].map(|poll| Response::read(poll).status), [403, 403]);
     node.as_owner("DELETE /photos", &[], "");
     assert_eq!(Response::read(of_owner).status, 404);
 }

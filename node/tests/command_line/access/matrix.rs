@@ -321,22 +321,14 @@ pub(super) fn routes(node: &Node) -> Vec<String> {
 
 fn assert_lists_exactly<'a>(table: &[Rule], existing: impl Iterator<Item = &'a str>) {
     let names: Vec<&str> = table.iter().flat_map(|(_, names)| names.iter().copied()).collect();
-    let (in_table, existing) = (
-        BTreeSet::from_iter(names.iter().copied()),
-        BTreeSet::from_iter(existing),
-    );
+    let (in_table, existing) = (BTreeSet::from_iter(names.iter().copied()), BTreeSet::from_iter(existing));
     assert_eq!(names.len(), in_table.len(), "the table has a duplicate");
     let differences: Vec<_> = existing.symmetric_difference(&in_table).collect();
-    assert!(
-        differences.is_empty(),
-        "add these to the table, or remove them: {differences:?}"
-    );
+    assert!(differences.is_empty(), "add these to the table, or remove them: {differences:?}");
 }
 
 pub(super) fn allows(table: &[Rule], name: &str, role: Role) -> bool {
-    table
-        .iter()
-        .any(|(roles, names)| names.contains(&name) && roles.contains(&role))
+    table.iter().any(|(roles, names)| names.contains(&name) && roles.contains(&role))
 }
 
 /// Whether a response denies access. DeleteObjects reports a denial for each key, with status 200.

@@ -24,13 +24,8 @@ fn stalled_clients_neither_exhaust_memory_nor_starve_others() {
     let k2v = Endpoint::k2v(&endpoints(node.home.path())[0]);
     let (object, value) = ("o".repeat(8 * MIB), base64(&vec![7; MIB]));
     node.as_owner("PUT /photos/large", &[], &object);
-    let items: Vec<_> = (0..8)
-        .map(|key| json!({"pk": "p", "sk": key.to_string(), "v": value}))
-        .collect();
-    assert_eq!(
-        k2v.send(&node.owner, "POST /photos", &json!(items).to_string()).status,
-        204
-    );
+    let items: Vec<_> = (0..8).map(|key| json!({"pk": "p", "sk": key.to_string(), "v": value})).collect();
+    assert_eq!(k2v.send(&node.owner, "POST /photos", &json!(items).to_string()).status, 204);
 
     // Together, these responses have more than 3 GiB.
     let searches = json!(vec![json!({"partitionKey": "p"}); 64]).to_string();
@@ -41,11 +36,7 @@ fn stalled_clients_neither_exhaust_memory_nor_starve_others() {
         stalled.extend((0..15).map(|_| node.s3.start(&node.owner, "GET /photos/large", &[], "")));
     }
     assert!(node.as_owner("GET /photos/large", &[], "") == object);
-    assert!(
-        k2v.send(&node.owner, "GET /photos/p?sort_key=0", "")
-            .body
-            .contains(&value)
-    );
+    assert!(k2v.send(&node.owner, "GET /photos/p?sort_key=0", "").body.contains(&value));
     node.as_owner("PUT /photos/other", &[], &object);
     for stream in &mut stalled {
         // Once this read returns, the node has either started its response or closed the connection to free memory.

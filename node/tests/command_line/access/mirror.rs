@@ -26,14 +26,8 @@ fn mirror(node: &Node, arguments: &str) -> Output {
     );
     std::fs::write(home.join("aws-config"), config).unwrap();
     let mut command = trellis(&["mirror"]);
-    command
-        .args(arguments.split(' '))
-        .env("XDG_STATE_HOME", home)
-        .env("AWS_CONFIG_FILE", home.join("aws-config"));
-    command
-        .env("AWS_SHARED_CREDENTIALS_FILE", home.join("missing"))
-        .output()
-        .unwrap()
+    command.args(arguments.split(' ')).env("XDG_STATE_HOME", home).env("AWS_CONFIG_FILE", home.join("aws-config"));
+    command.env("AWS_SHARED_CREDENTIALS_FILE", home.join("missing")).output().unwrap()
 }
 
 /// The text of each element with this name.
@@ -47,9 +41,7 @@ fn elements<'a>(document: &'a str, name: &str) -> Vec<&'a str> {
 fn upload(node: &Node, path: &str, headers: &[(&str, &str)]) {
     let created = node.as_owner(&format!("POST {path}?uploads"), headers, "");
     let id = elements(&created, "UploadId")[0];
-    let part = node
-        .s3
-        .send(&node.owner, &format!("PUT {path}?partNumber=1&uploadId={id}"), "part");
+    let part = node.s3.send(&node.owner, &format!("PUT {path}?partNumber=1&uploadId={id}"), "part");
     let etag = part.header("etag").unwrap();
     let parts = format!(
         "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
@@ -62,11 +54,7 @@ fn change_token_is_listed_on_request_and_follows_every_attribute() {
     let node = Node::start();
     node.as_owner("PUT /locked", &[("x-amz-bucket-object-lock-enabled", "true")], "");
     let changes = [
-        (
-            "PUT",
-            "tagging",
-            "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>",
-        ),
+        ("PUT", "tagging", "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"),
         ("PUT", "acl", ""),
         ("PUT", "annotation&annotationName=label", "cat"),
         ("PUT", "annotation&annotationName=label", "dog"),
@@ -76,10 +64,7 @@ fn change_token_is_listed_on_request_and_follows_every_attribute() {
     for (bucket, changes) in [("photos", &changes[..5]), ("locked", &changes[..])] {
         let tokens = |headers: &[(&str, &str)]| -> Vec<String> {
             let listing = node.as_owner(&format!("GET /{bucket}?prefix=token&versions"), headers, "");
-            elements(&listing, "ChangeToken")
-                .into_iter()
-                .map(str::to_owned)
-                .collect()
+            elements(&listing, "ChangeToken").into_iter().map(str::to_owned).collect()
         };
         node.allow_public_acls(bucket);
         for key in ["token-a", "token-b"] {
@@ -88,16 +73,10 @@ fn change_token_is_listed_on_request_and_follows_every_attribute() {
         assert!(tokens(&[]).is_empty());
         for (method, query, body) in changes {
             let inspect = [("x-trellis-inspect", "true")];
-            let (before, acl) = (
-                tokens(&inspect),
-                (*query == "acl").then_some(("x-amz-acl", "public-read")),
-            );
+            let (before, acl) = (tokens(&inspect), (*query == "acl").then_some(("x-amz-acl", "public-read")));
             node.as_owner(&format!("{method} /{bucket}/token-a?{query}"), acl.as_slice(), body);
             let after = tokens(&inspect);
-            assert!(
-                before[0] != after[0] && before[1] == after[1],
-                "{bucket}: {method} {query}"
-            );
+            assert!(before[0] != after[0] && before[1] == after[1], "{bucket}: {method} {query}");
         }
     }
 }
@@ -135,20 +114,14 @@ fn rerun_compares_only_the_versions_that_have_changed() {
         let tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
         node.as_owner("PUT /photos/tagged?tagging", &[], tags);
         let report = run("");
-        assert!(
-            report["complete"] == true && report["counts"]["updated"] == 1,
-            "{report:#}"
-        );
+        assert!(report["complete"] == true && report["counts"]["updated"] == 1, "{report:#}");
         let copied_tags = node.as_owner("GET /copy/tagged?tagging", &[], "");
         assert_eq!(elements(&copied_tags, "Value"), ["b"]);
 
         node.as_owner("PUT /copy/tagged-in-copy?tagging", &[], tags);
         for _ in 0..2 {
             let report = run("");
-            assert!(
-                report["failure_count"] == 0 && report["counts"]["unchanged"] == 3,
-                "{report:#}"
-            );
+            assert!(report["failure_count"] == 0 && report["counts"]["unchanged"] == 3, "{report:#}");
         }
         assert_eq!(run(" --verify")["failure_count"], 1);
     }
@@ -185,14 +158,8 @@ fn mirror_keeps_times_only_for_an_operator_and_reports_losses_in_its_exit_code()
     let output = mirror(&node, "owner/photos owner/first");
     let text = String::from_utf8(output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(3), "{text}");
-    assert!(
-        text.contains("3 versions copied") && text.ends_with("--accept-loss modification-times\n"),
-        "{text}"
-    );
-    let output = mirror(
-        &node,
-        "owner/photos owner/first --accept-loss modification-times --quick",
-    );
+    assert!(text.contains("3 versions copied") && text.ends_with("--accept-loss modification-times\n"), "{text}");
+    let output = mirror(&node, "owner/photos owner/first --accept-loss modification-times --quick");
     let text = String::from_utf8(output.stdout).unwrap();
     let conclusion = "Apart from the accepted losses, the mirror is complete, except that --quick has not compared";
     assert!(output.status.success() && text.contains(conclusion), "{text}");
@@ -201,21 +168,15 @@ fn mirror_keeps_times_only_for_an_operator_and_reports_losses_in_its_exit_code()
     for copied in [3, 0] {
         let report: Value =
             serde_json::from_slice(&mirror(&node, "owner/photos owner/second --verify --json").stdout).unwrap();
-        assert!(
-            report["complete"] == true && report["counts"]["versions"] == copied,
-            "{report:#}"
-        );
+        assert!(report["complete"] == true && report["counts"]["versions"] == copied, "{report:#}");
     }
     let [original, copy] =
         ["photos", "second"].map(|bucket| node.as_owner(&format!("GET /{bucket}?versions"), &[], ""));
     assert_eq!(elements(&copy, "LastModified"), elements(&original, "LastModified"));
 
-    for (arguments, code) in [
-        ("owner owner/first", 2),
-        ("owner/photos owner", 1),
-        ("other owner", 1),
-        ("owner/a/b owner", 2),
-    ] {
+    for (arguments, code) in
+        [("owner owner/first", 2), ("owner/photos owner", 1), ("other owner", 1), ("owner/a/b owner", 2)]
+    {
         assert_eq!(mirror(&node, arguments).status.code(), Some(code), "{arguments}");
     }
 }
@@ -224,37 +185,23 @@ fn mirror_keeps_times_only_for_an_operator_and_reports_losses_in_its_exit_code()
 fn imported_time_weakens_neither_locks_nor_the_order_of_versions_nor_a_restore() {
     let node = Node::start();
     let import = |key: &str, time: &str, body: &str| {
-        node.s3
-            .send_with(&node.owner, &format!("PUT /photos/{key}"), &[(TIME, time)], body)
+        node.s3.send_with(&node.owner, &format!("PUT /photos/{key}"), &[(TIME, time)], body)
     };
     assert_eq!(import("a", PAST_MS, "").status, 403);
     node.run("key allow owner --operator");
     node.run("bucket lock photos --mode compliance --days 1 --yes");
-    assert_eq!(
-        [
-            import("a", "yesterday", "").status,
-            import("a", "99999999999999", "").status
-        ],
-        [400, 503]
-    );
+    assert_eq!([import("a", "yesterday", "").status, import("a", "99999999999999", "").status], [400, 503]);
 
     // The default retention starts at the write, and a copy does not inherit the time.
     let response = import("a", PAST_MS, "old");
     assert_eq!(response.header(TIME), Some(PAST_MS));
-    let delete = format!(
-        "DELETE /photos/a?versionId={}",
-        response.header("x-amz-version-id").unwrap()
-    );
+    let delete = format!("DELETE /photos/a?versionId={}", response.header("x-amz-version-id").unwrap());
     assert_eq!(node.s3.send(&node.owner, &delete, "").status, 403);
     upload(&node, "/photos/parts", &[(TIME, PAST_MS)]);
     for key in ["a", "parts"] {
         let original = node.s3.send(&node.owner, &format!("HEAD /photos/{key}"), "");
         assert_eq!(original.header("last-modified"), Some("Wed, 01 Jan 2020 00:00:00 GMT"));
-        let copy = node.as_owner(
-            "PUT /photos/copy",
-            &[("x-amz-copy-source", &format!("photos/{key}"))],
-            "",
-        );
+        let copy = node.as_owner("PUT /photos/copy", &[("x-amz-copy-source", &format!("photos/{key}"))], "");
         assert!(!copy.contains("2020-01-01"), "{copy}");
     }
 
@@ -263,19 +210,12 @@ fn imported_time_weakens_neither_locks_nor_the_order_of_versions_nor_a_restore()
     assert_eq!(import("parts", "1000", "new").header(TIME), Some("1577836800124"));
     let page = node.as_owner("GET /photos?max-keys=1&prefix=parts&versions", &[], "");
     let marker = elements(&page, "NextVersionIdMarker")[0];
-    let page = node.as_owner(
-        &format!("GET /photos?key-marker=parts&version-id-marker={marker}&versions"),
-        &[],
-        "",
-    );
+    let page = node.as_owner(&format!("GET /photos?key-marker=parts&version-id-marker={marker}&versions"), &[], "");
     assert_eq!(elements(&page, "LastModified"), ["2020-01-01T00:00:00.123Z"; 2]);
 
     // A restore undoes an import, although that claims to be older.
     let preview = node.json("bucket restore photos --to 0s --dry-run");
     import("a", "1577836900000", "backdated");
-    node.run(&format!(
-        "bucket restore photos/a --to {} --yes",
-        preview["to"].as_str().unwrap()
-    ));
+    node.run(&format!("bucket restore photos/a --to {} --yes", preview["to"].as_str().unwrap()));
     assert_eq!(node.as_owner("GET /photos/a", &[], ""), "old");
 }

@@ -33,15 +33,9 @@ impl Node {
 
     /// The output of `trellis key check`, whose exit code must match it.
     fn explain(&self, arguments: &str) -> String {
-        let output = trellis(&self.arguments(&format!("key check {arguments}")))
-            .output()
-            .unwrap();
+        let output = trellis(&self.arguments(&format!("key check {arguments}"))).output().unwrap();
         let line = String::from_utf8(output.stdout).unwrap().trim().to_owned();
-        assert_eq!(
-            output.status.code(),
-            Some(if line.starts_with("allowed") { 0 } else { 3 }),
-            "{line}"
-        );
+        assert_eq!(output.status.code(), Some(if line.starts_with("allowed") { 0 } else { 3 }), "{line}");
         line
     }
 
@@ -55,10 +49,7 @@ fn group_gives_each_key_its_folder_and_a_dependent_key_no_more() {
     let node = Node::start();
     let (anna, laptop) = (node.key("anna --no-buckets"), node.key("laptop --no-buckets"));
     node.create_identity_policy("home", HOME);
-    assert!(
-        node.error("group create staff --policy hme")
-            .contains("there is no policy hme")
-    );
+    assert!(node.error("group create staff --policy hme").contains("there is no policy hme"));
     node.run("group create staff --policy home");
     node.run("group add staff anna");
     assert_eq!(node.s3_status(&anna, "PUT /photos/anna/a"), 200);
@@ -67,36 +58,23 @@ fn group_gives_each_key_its_folder_and_a_dependent_key_no_more() {
         node.explain("anna s3:GetObject photos/anna/a"),
         r#"allowed: Statement 1 ("Home") of the policy "home" of the group "staff" allows the request"#
     );
-    assert!(
-        node.explain("anna s3:GetObject arn:aws:s3:::photos/ben/a")
-            .starts_with("denied: no grant")
-    );
+    assert!(node.explain("anna s3:GetObject arn:aws:s3:::photos/ben/a").starts_with("denied: no grant"));
     assert!(node.error("key check anna s3:GetObject photos").contains("BUCKET/KEY"));
     let me: Value = serde_json::from_str(&node.admin.send(&anna, "GET /v1/me", "").body).unwrap();
     let folder = json!({"bucket": "photos", "prefix": "anna/", "reads": true, "writes": true});
-    assert_eq!(
-        (&me["folders"], &me["buckets"][0]["reads"]),
-        (&json!([folder]), &json!(false))
-    );
+    assert_eq!((&me["folders"], &me["buckets"][0]["reads"]), (&json!([folder]), &json!(false)));
 
     node.run("key inherit laptop --from anna");
     assert_eq!(node.s3_status(&laptop, "PUT /photos/anna/b"), 200);
     assert!(node.error("key inherit anna --from laptop").contains("cannot inherit"));
-    node.run(&format!(
-        "key restrict laptop {}",
-        node.save_as_utf16("limit", ONLY_READS)
-    ));
+    node.run(&format!("key restrict laptop {}", node.save_as_utf16("limit", ONLY_READS)));
     assert_eq!(node.s3_status(&laptop, "GET /photos/anna/b"), 200);
     assert_eq!(node.s3_status(&laptop, "PUT /photos/anna/b"), 403);
     assert_eq!(node.s3_status(&laptop, "GET /photos/ben/a"), 403);
 
     node.run("bucket alias photos pictures");
     node.create_identity_policy("home", &HOME.replace("photos", "pictures"));
-    assert!(
-        node.json("policy show home")["warnings"]
-            .to_string()
-            .contains("pictures is an alias")
-    );
+    assert!(node.json("policy show home")["warnings"].to_string().contains("pictures is an alias"));
     node.create_identity_policy("home", HOME);
 
     assert!(node.error("policy delete home").contains("--group staff"));
@@ -121,10 +99,7 @@ fn key_under_a_deny_cannot_obtain_a_wider_credential() {
         assert_eq!(node.s3_status(caller, "PUT /photos/open"), 200);
         assert_eq!(node.s3_status(caller, "PUT /photos/secret"), 403);
     }
-    assert!(
-        node.explain("photos/app s3:PutObject photos/secret")
-            .contains("no-secrets")
-    );
+    assert!(node.explain("photos/app s3:PutObject photos/secret").contains("no-secrets"));
     assert!(node.explain("operator admin:*").starts_with("denied"));
     for route in routes(&node) {
         let is_public = node.admin.send(&Caller::Anonymous, &with_arguments(&route), "").status != 401;
@@ -133,11 +108,7 @@ fn key_under_a_deny_cannot_obtain_a_wider_credential() {
         }
         for caller in [&node.owner, &child, &operator] {
             let response = node.admin.send(caller, &with_arguments(&route), "");
-            assert!(
-                response.status == 403 && response.body.contains("no-secrets"),
-                "{route}: {}",
-                response.body
-            );
+            assert!(response.status == 403 && response.body.contains("no-secrets"), "{route}: {}", response.body);
         }
     }
     node.run("policy detach no-secrets --key operator");
@@ -164,14 +135,8 @@ fn apply_converges_on_policies_groups_and_attachments() {
     assert_eq!(node.json("policy list"), json!([]), "nothing was changed");
     assert!(converge(&file).starts_with("+ policy home\n+ group staff: policies home\n"));
     assert!(node.explain("laptop s3:GetObject photos/anna/a").starts_with("allowed"));
-    assert!(
-        node.explain("laptop s3:PutObject photos/anna/a")
-            .contains("the limit of")
-    );
-    assert!(
-        node.explain("laptop s3:GetObject photos/anna/secret")
-            .contains("inline policy")
-    );
+    assert!(node.explain("laptop s3:PutObject photos/anna/a").contains("the limit of"));
+    assert!(node.explain("laptop s3:GetObject photos/anna/secret").contains("inline policy"));
 
     let output = converge("[[key]]\nname = 'laptop'\ninherits_from = ''\nlimit = {}\n");
     assert_eq!(output.trim(), "~ key laptop: inherits from no key; no limit");

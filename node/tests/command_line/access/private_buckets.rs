@@ -61,18 +61,10 @@ fn writer_cannot_publish_an_object_in_a_new_bucket() {
     node.run("bucket create addressed --owner owner --content-addressed");
     node.run(&node.apply_command("[[bucket]]\nname = 'declared'\nowner = 'owner'\n"));
     for bucket in ["photos", "through-s3", "addressed", "declared"] {
-        assert_eq!(
-            block_of(&node, bucket),
-            json!(["BlockPublicAcls", "IgnorePublicAcls"]),
-            "{bucket}"
-        );
+        assert_eq!(block_of(&node, bucket), json!(["BlockPublicAcls", "IgnorePublicAcls"]), "{bucket}");
     }
     node.run("bucket allow photos --key writer --write");
-    let put = |acl| {
-        node.s3
-            .send_with(&writer, "PUT /photos/cat.jpg", &[("x-amz-acl", acl)], "cat")
-            .status
-    };
+    let put = |acl| node.s3.send_with(&writer, "PUT /photos/cat.jpg", &[("x-amz-acl", acl)], "cat").status;
     assert_eq!([put("private"), put("public-read")], [200, 403]);
     assert_eq!(anonymous_get(&node), 403);
 
@@ -87,17 +79,8 @@ fn writer_cannot_publish_an_object_in_a_new_bucket() {
 fn declared_block_is_applied_and_exported_and_an_undeclared_one_stays() {
     let node = Node::start();
     let apply = |settings: &str| node.apply_command(&format!("[[bucket]]\nname = 'new'\nowner = 'owner'\n{settings}"));
-    let all = [
-        "BlockPublicAcls",
-        "IgnorePublicAcls",
-        "BlockPublicPolicy",
-        "RestrictPublicBuckets",
-    ];
-    for (value, expected) in [
-        ("false", &all[..0]),
-        ("true", &all[..]),
-        ("[\"IgnorePublicAcls\"]", &all[1..2]),
-    ] {
+    let all = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
+    for (value, expected) in [("false", &all[..0]), ("true", &all[..]), ("[\"IgnorePublicAcls\"]", &all[1..2])] {
         let line = format!("block_public_access = {value}");
         assert!(node.run(&apply(&line)).contains("blocks public access"), "{line}");
         node.run(&format!("{} --diff", apply(&line)));
@@ -106,19 +89,10 @@ fn declared_block_is_applied_and_exported_and_an_undeclared_one_stays() {
         assert!(node.run("export").contains(&line), "{line}");
     }
     for (settings, cause) in [
-        (
-            "block_public_access = ['IgnoreAcls']",
-            "use BlockPublicAcls, IgnorePublicAcls",
-        ),
+        ("block_public_access = ['IgnoreAcls']", "use BlockPublicAcls, IgnorePublicAcls"),
         ("block_public_access = 'yes'", "true, false or a list"),
-        (
-            "block_public_access = ['RestrictPublicBuckets']\npublic = true",
-            "cannot have both",
-        ),
-        (
-            "block_public_access = false\npublic = false",
-            "can publish existing objects",
-        ),
+        ("block_public_access = ['RestrictPublicBuckets']\npublic = true", "cannot have both"),
+        ("block_public_access = false\npublic = false", "can publish existing objects"),
     ] {
         let error = node.error(&apply(settings));
         assert!(error.contains(cause), "{settings}: {error}");
@@ -139,10 +113,7 @@ fn public_access_block_overrides_all_causes() {
     node.run("bucket deny photos --everyone --block-public-access");
     assert_eq!(anonymous_get(&node), 403);
     node.run(&format!("{} --diff", node.apply_command(PRIVATE)));
-    assert!(
-        node.error("bucket allow photos --everyone --read")
-            .contains("public access block")
-    );
+    assert!(node.error("bucket allow photos --everyone --read").contains("public access block"));
 
     node.run("bucket allow photos --everyone --read --unblock-public-access");
     assert_eq!(anonymous_get(&node), 200);
@@ -159,9 +130,6 @@ fn apply_and_diff_reject_the_same_files_before_any_change() {
     ] {
         let apply = node.apply_command(&file) + options;
         assert_eq!(node.error(&format!("{apply} --diff")), node.error(&apply));
-        assert!(
-            node.error("key expire new --never").contains("new"),
-            "the key was not created"
-        );
+        assert!(node.error("key expire new --never").contains("new"), "the key was not created");
     }
 }

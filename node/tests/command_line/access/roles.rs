@@ -38,11 +38,7 @@ impl Node {
 
     pub(super) fn assume_with_token(&self, role: &str, token: &str) -> Response {
         let arn = format!("arn:aws:iam::123456789012:role/{role}");
-        let parameters = [
-            ("RoleArn", arn.as_str()),
-            ("RoleSessionName", "job"),
-            ("WebIdentityToken", token),
-        ];
+        let parameters = [("RoleArn", arn.as_str()), ("RoleSessionName", "job"), ("WebIdentityToken", token)];
         self.call("sts", &Caller::Anonymous, "AssumeRoleWithWebIdentity", &parameters)
     }
 
@@ -56,20 +52,14 @@ impl Node {
 #[test]
 fn web_identity_gets_the_policies_of_its_role_and_its_mapped_groups() {
     let (mut node, issuer) = (Node::start(), Issuer::new(ISSUER));
-    for (name, resource) in [
-        ("home", "photos/${jwt:team}/${jwt:sub}/*"),
-        ("shared", "photos/shared/*"),
-    ] {
+    for (name, resource) in [("home", "photos/${jwt:team}/${jwt:sub}/*"), ("shared", "photos/shared/*")] {
         let file = node.input_file("policy.json", &policy("Allow", "s3:PutObject", resource));
         node.run(&format!("policy set {name} {file}"));
     }
     node.run("group create family --policy shared");
     let keys = node.input_file("keys.json", &issuer.key_set().to_string());
     let add = format!("provider add sso --issuer {ISSUER} --audience trellis --keys-file {keys} --keep-claim team");
-    assert!(
-        node.error(&format!("{add} --map-group a=missing"))
-            .contains("no group missing")
-    );
+    assert!(node.error(&format!("{add} --map-group a=missing")).contains("no group missing"));
     node.run(&format!("{add} --map-group cn=family=family"));
     assert!(node.error("group delete family").contains("provider sso"));
     node.run("role create people --trust-provider sso --subject a* --claim team=blue --policy home");
@@ -77,56 +67,24 @@ fn web_identity_gets_the_policies_of_its_role_and_its_mapped_groups() {
     let warning = String::from_utf8(output.unwrap().stderr).unwrap();
     assert!(warning.contains("admits every user and workload"), "{warning}");
 
-    let tokens = [
-        token(&issuer, "anna", &["cn=family"]),
-        token(&issuer, "alex", &["family"]),
-    ];
+    let tokens = [token(&issuer, "anna", &["cn=family"]), token(&issuer, "alex", &["family"])];
     let response = node.assume_with_token("people", &tokens[0]);
     let fields = ["SubjectFromWebIdentityToken", "Audience", "Provider", "Arn"].map(|name| element(&response, name));
-    assert_eq!(
-        fields,
-        ["anna", "trellis", ISSUER, "arn:aws:sts:::assumed-role/people/job"]
-    );
-    let (anna, alex) = (
-        session_of(&response),
-        session_of(&node.assume_with_token("people", &tokens[1])),
-    );
+    assert_eq!(fields, ["anna", "trellis", ISSUER, "arn:aws:sts:::assumed-role/people/job"]);
+    let (anna, alex) = (session_of(&response), session_of(&node.assume_with_token("people", &tokens[1])));
     let statuses = |caller| {
-        let paths = [
-            "photos/blue/anna/a",
-            "photos/blue/alex/a",
-            "photos/shared/a",
-            "new-bucket",
-        ];
+        let paths = ["photos/blue/anna/a", "photos/blue/alex/a", "photos/shared/a", "new-bucket"];
         paths.map(|path| node.s3.send(caller, &format!("PUT /{path}"), "").status)
     };
-    assert_eq!(
-        [statuses(&anna), statuses(&alex)],
-        [[200, 403, 200, 403], [403, 200, 403, 403]]
-    );
+    assert_eq!([statuses(&anna), statuses(&alex)], [[200, 403, 200, 403], [403, 200, 403, 403]]);
 
     let (stranger, forged) = (token(&issuer, "ben", &[]), token(&Issuer::new(ISSUER), "anna", &[]));
     for (role, token, expected, reason) in [
-        (
-            "people",
-            stranger.as_str(),
-            DENIED,
-            "StringLike fails for id.invalid:sub",
-        ),
+        ("people", stranger.as_str(), DENIED, "StringLike fails for id.invalid:sub"),
         ("nobody", &tokens[0], DENIED, "there is no role"),
-        (
-            "people",
-            &forged,
-            (400, "InvalidIdentityToken"),
-            "the signature of the token is invalid",
-        ),
+        ("people", &forged, (400, "InvalidIdentityToken"), "the signature of the token is invalid"),
         ("people", "garbage.of.text", (400, "InvalidIdentityToken"), "not a JWT"),
-        (
-            "people",
-            &"A".repeat(20_001),
-            (400, "InvalidIdentityToken"),
-            "longer than",
-        ),
+        ("people", &"A".repeat(20_001), (400, "InvalidIdentityToken"), "longer than"),
     ] {
         let response = node.assume_with_token(role, token);
         assert_eq!(error(&response), expected, "{}", response.body);
@@ -139,23 +97,14 @@ fn web_identity_gets_the_policies_of_its_role_and_its_mapped_groups() {
     }
     let file = node.input_file("token", &tokens[0]);
     let report = node.json(&format!("provider test sso --token-file {file} --role people"));
-    assert_eq!(
-        (&report["accepted"], &report["groups"]),
-        (&json!(true), &json!(["family"]))
-    );
+    assert_eq!((&report["accepted"], &report["groups"]), (&json!(true), &json!(["family"])));
 
     node.run("role revoke people");
-    assert_eq!(
-        error(&node.s3.send(&anna, "PUT /photos/shared/a", "")),
-        (400, "InvalidToken")
-    );
+    assert_eq!(error(&node.s3.send(&anna, "PUT /photos/shared/a", "")), (400, "InvalidToken"));
     let anna = session_of(&node.assume_with_token("people", &tokens[0]));
     assert_eq!(statuses(&anna)[0], 200);
     node.run("provider remove sso");
-    assert_eq!(
-        error(&node.s3.send(&anna, "PUT /photos/shared/a", "")),
-        (400, "InvalidToken")
-    );
+    assert_eq!(error(&node.s3.send(&anna, "PUT /photos/shared/a", "")), (400, "InvalidToken"));
 }
 
 #[test]
@@ -164,19 +113,13 @@ fn role_trusts_keys_by_id_and_bucket_policies_can_name_it() {
     let (app, child) = (node.key("app"), node.bucket_key(&node.owner, "app"));
     node.run("role create reader --trust-key app --max-duration 20m");
     let everyone = json!({ "Statement": { "Effect": "Allow", "Principal": "*", "Action": "sts:AssumeRole" } });
-    node.run(&format!(
-        "role create open --trust-policy {}",
-        node.input_file("trust.json", &everyone.to_string())
-    ));
+    node.run(&format!("role create open --trust-policy {}", node.input_file("trust.json", &everyone.to_string())));
     let assume = |caller: &Caller, role: &str, extra: (&str, &str)| {
         let arn = format!("arn:aws:iam:::role/{role}");
         node.call("sts", caller, "AssumeRole", &[("RoleArn", &arn), extra])
     };
     let name = |name| ("RoleSessionName", name);
-    assert_eq!(
-        error(&assume(&app, "reader", ("DurationSeconds", "1201"))),
-        (400, "ValidationError")
-    );
+    assert_eq!(error(&assume(&app, "reader", ("DurationSeconds", "1201"))), (400, "ValidationError"));
     for role in ["reader", "open"] {
         assert_eq!(error(&assume(&child, role, name("job"))), DENIED);
     }
@@ -193,15 +136,9 @@ fn role_trusts_keys_by_id_and_bucket_policies_can_name_it() {
     }
 
     let statement = |effect: &str, principal: &str| json!({ "Effect": effect, "Principal": { "AWS": principal }, "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::photos" });
-    let statements = [
-        statement("Allow", "arn:aws:iam:::role/reader"),
-        statement("Deny", "arn:aws:sts:::assumed-role/reader/old"),
-    ];
-    node.as_owner(
-        "PUT /photos?policy",
-        &[],
-        &json!({ "Statement": statements }).to_string(),
-    );
+    let statements =
+        [statement("Allow", "arn:aws:iam:::role/reader"), statement("Deny", "arn:aws:sts:::assumed-role/reader/old")];
+    node.as_owner("PUT /photos?policy", &[], &json!({ "Statement": statements }).to_string());
     for (role, session, status) in [("reader", "job", 200), ("reader", "old", 403), ("open", "job", 403)] {
         let session = session_of(&assume(&app, role, name(session)));
         assert_eq!(node.s3.send(&session, "GET /photos", "").status, status);
@@ -218,10 +155,7 @@ fn role_trusts_keys_by_id_and_bucket_policies_can_name_it() {
         ("role create owner --trust-key app", "already exists"),
         ("role create other --trust-key reader", "reader is a role"),
         ("role create other --trust-key nobody", "no access key nobody"),
-        (
-            "role create other --trust-key app --policy missing",
-            "no policy missing",
-        ),
+        ("role create other --trust-key app --policy missing", "no policy missing"),
         ("role set reader --max-duration 13h", "12 hours"),
         ("role show other", "no role"),
     ] {
@@ -235,11 +169,7 @@ fn role_trusts_keys_by_id_and_bucket_policies_can_name_it() {
 fn node_limits_what_it_reads_from_a_provider() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let (node, issuer, reply) = (
-        Node::start(),
-        Issuer::new(&url),
-        Arc::new(Mutex::new((200, String::new()))),
-    );
+    let (node, issuer, reply) = (Node::start(), Issuer::new(&url), Arc::new(Mutex::new((200, String::new()))));
     let server_reply = reply.clone();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map(Result::unwrap) {
@@ -261,15 +191,9 @@ fn node_limits_what_it_reads_from_a_provider() {
     assert!(added["warning"].as_str().unwrap().contains("bearer token"), "{added}");
     node.run("role create pod --trust-provider k8s");
     let token = token(&issuer, "pod", &[]);
-    assert_eq!(
-        error(&node.assume_with_token("pod", &token)),
-        (400, "IDPCommunicationError")
-    );
+    assert_eq!(error(&node.assume_with_token("pod", &token)), (400, "IDPCommunicationError"));
 
-    node.run(&format!(
-        "provider set k8s --bearer-token-file {}",
-        node.input_file("bearer", "hunter2\n")
-    ));
+    node.run(&format!("provider set k8s --bearer-token-file {}", node.input_file("bearer", "hunter2\n")));
     for (status, body, problem) in [
         (302, String::new(), "redirects are not followed"),
         (200, "<html>".to_owned(), "not JSON"),
@@ -284,11 +208,7 @@ fn node_limits_what_it_reads_from_a_provider() {
     *reply.lock() = (200, document.to_string());
     assert!(node.run("provider test k8s").contains("key-1"));
     session_of(&node.assume_with_token("pod", &token));
-    for output in [
-        node.json("provider show k8s").to_string(),
-        node.run("provider list"),
-        node.process.log(),
-    ] {
+    for output in [node.json("provider show k8s").to_string(), node.run("provider list"), node.process.log()] {
         assert!(!output.contains("hunter2"), "{output}");
     }
 }
@@ -305,33 +225,21 @@ fn only_unrestricted_operators_can_use_the_iam_api() {
     for caller in [&node.owner, &operator_session] {
         assert_eq!(error(&node.call("iam", caller, "CreateRole", &create)), DENIED);
     }
-    assert_eq!(
-        error(&node.call("iam", &app, "ListUserPolicies", &[("UserName", "app")])),
-        DENIED
-    );
+    assert_eq!(error(&node.call("iam", &app, "ListUserPolicies", &[("UserName", "app")])), DENIED);
     let iam = |action: &str, parameters: &[(&str, &str)]| node.call("iam", &operator, action, parameters);
     assert_eq!(element(&iam("CreateRole", &create), "Arn"), "arn:aws:iam:::role/ci");
     assert_eq!(error(&iam("CreateRole", &create)), (409, "EntityAlreadyExists"));
     let session = session_of(&node.call("sts", &app, "AssumeRole", &[("RoleArn", "arn:aws:iam:::role/ci")]));
 
-    for (kind, holder, caller) in [
-        ("Role", ("RoleName", "ci"), &session),
-        ("User", ("UserName", "app"), &app),
-    ] {
+    for (kind, holder, caller) in [("Role", ("RoleName", "ci"), &session), ("User", ("UserName", "app"), &app)] {
         let call = |verb: &str, document: &str| {
-            iam(
-                &format!("{verb}{kind}Policy"),
-                &[holder, ("PolicyName", "list"), ("PolicyDocument", document)],
-            )
+            iam(&format!("{verb}{kind}Policy"), &[holder, ("PolicyName", "list"), ("PolicyDocument", document)])
         };
         assert_eq!(error(&call("Put", "{}")), (400, "MalformedPolicyDocument"));
         assert_eq!(call("Put", &document).status, 200);
         assert_eq!(node.s3.send(caller, "GET /photos", "").status, 200);
         assert!(element(&call("Get", ""), "PolicyDocument").starts_with("%7B%22"));
-        assert_eq!(
-            element(&iam(&format!("List{kind}Policies"), &[holder]), "member"),
-            "list"
-        );
+        assert_eq!(element(&iam(&format!("List{kind}Policies"), &[holder]), "member"), "list");
         assert_eq!(call("Delete", "").status, 200);
         assert_eq!(error(&call("Delete", "")), (404, "NoSuchEntity"));
         assert_eq!(node.s3.send(caller, "GET /photos", "").status, 403);
@@ -342,10 +250,7 @@ fn only_unrestricted_operators_can_use_the_iam_api() {
     assert_eq!(role("UpdateRoleDescription", ("Description", "Builds")).status, 200);
     assert_eq!(role("UpdateRole", ("MaxSessionDuration", "7200")).status, 200);
     let new_trust = trust.replace(app.id(), "owner");
-    assert_eq!(
-        role("UpdateAssumeRolePolicy", ("PolicyDocument", &new_trust)).status,
-        200
-    );
+    assert_eq!(role("UpdateAssumeRolePolicy", ("PolicyDocument", &new_trust)).status, 200);
     for response in [read("GetRole"), iam("ListRoles", &[])] {
         assert_eq!(element(&response, "Description"), "Builds");
         assert_eq!(element(&response, "MaxSessionDuration"), "7200");
@@ -364,19 +269,11 @@ fn only_unrestricted_operators_can_use_the_iam_api() {
     }
 
     let keys = node.input_file("keys.json", &Issuer::new(ISSUER).key_set().to_string());
-    node.run(&format!(
-        "provider add sso --issuer {ISSUER} --audience trellis --keys-file {keys}"
-    ));
-    let duplicate = iam(
-        "CreateOpenIDConnectProvider",
-        &[("Url", ISSUER), ("ClientIDList.member.1", "a")],
-    );
+    node.run(&format!("provider add sso --issuer {ISSUER} --audience trellis --keys-file {keys}"));
+    let duplicate = iam("CreateOpenIDConnectProvider", &[("Url", ISSUER), ("ClientIDList.member.1", "a")]);
     assert_eq!(error(&duplicate), (409, "EntityAlreadyExists"));
     let provider = [("OpenIDConnectProviderArn", "arn:aws:iam:::oidc-provider/id.invalid")];
-    assert_eq!(
-        element(&iam("GetOpenIDConnectProvider", &provider), "member"),
-        "trellis"
-    );
+    assert_eq!(element(&iam("GetOpenIDConnectProvider", &provider), "member"), "trellis");
     for (verb, id) in [("AddClientIDTo", "other"), ("RemoveClientIDFrom", "trellis")] {
         let action = format!("{verb}OpenIDConnectProvider");
         assert_eq!(iam(&action, &[provider[0], ("ClientID", id)]).status, 200);
@@ -384,15 +281,9 @@ fn only_unrestricted_operators_can_use_the_iam_api() {
     assert_eq!(element(&iam("GetOpenIDConnectProvider", &provider), "member"), "other");
     assert_eq!(element(&iam("ListOpenIDConnectProviders", &[]), "Arn"), provider[0].1);
     assert_eq!(iam("DeleteOpenIDConnectProvider", &provider).status, 200);
-    assert_eq!(
-        error(&iam("GetOpenIDConnectProvider", &provider)),
-        (404, "NoSuchEntity")
-    );
+    assert_eq!(error(&iam("GetOpenIDConnectProvider", &provider)), (404, "NoSuchEntity"));
     let log = node.process.log();
-    let is_audited = |outcome| {
-        log.lines()
-            .any(|line| line.contains("iam:CreateRole") && line.contains(outcome))
-    };
+    let is_audited = |outcome| log.lines().any(|line| line.contains("iam:CreateRole") && line.contains(outcome));
     assert!(is_audited("denied") && is_audited("done"), "{log}");
 }
 
@@ -432,10 +323,7 @@ fn apply_creates_and_changes_roles_and_providers_once() {
     };
     let changes =
         |subject, duration_s| -> Value { node.json(&node.apply_command(&file(subject, duration_s)))["changes"].take() };
-    assert!(
-        node.error(&node.apply_command(&file("anna", 1)))
-            .contains("role ci: the maximum duration")
-    );
+    assert!(node.error(&node.apply_command(&file("anna", 1))).contains("role ci: the maximum duration"));
     assert_eq!(node.json("provider list"), json!([]));
     assert_eq!(changes("anna", 3600).as_array().unwrap().len(), 5);
     assert_eq!(changes("anna", 3600), json!([]));
@@ -443,10 +331,7 @@ fn apply_creates_and_changes_roles_and_providers_once() {
     assert_eq!(node.s3.send(&session, "PUT /builds/a", "").status, 200);
 
     node.input_file("secret", "hunter3");
-    assert_eq!(
-        changes("ben", 900),
-        json!(["~ provider sso: secrets", "~ role ci: trust policy, maximum duration"])
-    );
+    assert_eq!(changes("ben", 900), json!(["~ provider sso: secrets", "~ role ci: trust policy, maximum duration"]));
     assert_eq!(changes("ben", 900), json!([]));
     node.run("key delete app");
     assert_eq!(changes("ben", 900), json!(["+ key app", "~ role ci: trust policy"]));
@@ -464,15 +349,9 @@ fn service_account_cannot_assume_a_role_that_denies_its_parent() {
     let statement =
         |effect: &str, key: &str| json!({ "Effect": effect, "Principal": { "AWS": key }, "Action": "sts:AssumeRole" });
     let trust = json!({ "Statement": [statement("Allow", "*"), statement("Deny", "ben")] });
-    node.run(&format!(
-        "role create job --trust-policy {}",
-        node.input_file("trust.json", &trust.to_string())
-    ));
+    node.run(&format!("role create job --trust-policy {}", node.input_file("trust.json", &trust.to_string())));
     let role = [("RoleArn", "arn:aws:iam:::role/job")];
-    assert_eq!(
-        accounts.map(|account| node.call("sts", &account, "AssumeRole", &role).status),
-        [200, 403]
-    );
+    assert_eq!(accounts.map(|account| node.call("sts", &account, "AssumeRole", &role).status), [200, 403]);
     let (code, decision) = node.outcome("key check ben-laptop sts:AssumeRole job");
     assert!(code == Some(3) && decision.contains("Statement 2"), "{decision}");
 }

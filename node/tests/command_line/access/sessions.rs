@@ -114,15 +114,9 @@ fn caller_identity_names_the_key_or_the_role() {
             node.assume_role(&node.owner, &[("RoleArn", "arn:aws:iam::123456789012:role/self")]),
             "arn:aws:sts:::assumed-role/self/session".to_owned(),
         ),
-        (
-            node.assume_role(&node.owner, &role),
-            "arn:aws:sts:::assumed-role/ci/job".to_owned(),
-        ),
+        (node.assume_role(&node.owner, &role), "arn:aws:sts:::assumed-role/ci/job".to_owned()),
     ] {
-        assert_eq!(
-            element(&node.call("sts", &caller, "GetCallerIdentity", &[]), "Arn"),
-            arn
-        );
+        assert_eq!(element(&node.call("sts", &caller, "GetCallerIdentity", &[]), "Arn"), arn);
     }
     let stranger = node.key("stranger");
     let forged = Caller::of_key(&json!({ "id": id, "secret": "wrong" }));
@@ -130,39 +124,14 @@ fn caller_identity_names_the_key_or_the_role() {
     let large = "x".repeat(64 << 10);
     let cases: [(_, _, &[_], _); 9] = [
         (&stranger, "AssumeRole", &role, (403, "AccessDenied")),
-        (
-            &stranger,
-            "AssumeRole",
-            &[("RoleArn", "arn:aws:iam:::role/none")],
-            (403, "AccessDenied"),
-        ),
+        (&stranger, "AssumeRole", &[("RoleArn", "arn:aws:iam:::role/none")], (403, "AccessDenied")),
         (&forged, "AssumeRole", &[], (403, "SignatureDoesNotMatch")),
         (&unknown, "AssumeRole", &[], (403, "InvalidClientTokenId")),
-        (
-            &Caller::Anonymous,
-            "AssumeRole",
-            &[],
-            (403, "MissingAuthenticationToken"),
-        ),
-        (
-            &stranger,
-            "AssumeRole",
-            &[("Policy", "{")],
-            (400, "MalformedPolicyDocument"),
-        ),
-        (
-            &stranger,
-            "GetSessionToken",
-            &[("DurationSeconds", "1")],
-            (400, "ValidationError"),
-        ),
+        (&Caller::Anonymous, "AssumeRole", &[], (403, "MissingAuthenticationToken")),
+        (&stranger, "AssumeRole", &[("Policy", "{")], (400, "MalformedPolicyDocument")),
+        (&stranger, "GetSessionToken", &[("DurationSeconds", "1")], (400, "ValidationError")),
         (&stranger, "GetFederationToken", &[], (400, "InvalidAction")),
-        (
-            &stranger,
-            "AssumeRole",
-            &[("Other", &large)],
-            (400, "MaxMessageLengthExceeded"),
-        ),
+        (&stranger, "AssumeRole", &[("Other", &large)], (400, "MaxMessageLengthExceeded")),
     ];
     for (caller, action, parameters, expected) in cases {
         let response = node.call("sts", caller, action, parameters);
@@ -191,13 +160,8 @@ fn bad_token_gets_the_error_of_aws_and_only_the_failed_check_is_logged() {
     let wrong_secret = Caller::of_key(&json!({ "id": key.id(), "secret": "wrong" }));
     let response = node.s3.send_with(&wrong_secret, "GET /photos", &[(TOKEN, token)], "");
     assert_eq!(error(&response), (403, "SignatureDoesNotMatch"));
-    assert_eq!(
-        error(&node.s3.send(&key, "GET /photos", "")),
-        (403, "InvalidAccessKeyId")
-    );
-    let response = node
-        .s3
-        .send_with(&Caller::Anonymous, "GET /photos", &[(TOKEN, token)], "");
+    assert_eq!(error(&node.s3.send(&key, "GET /photos", "")), (403, "InvalidAccessKeyId"));
+    let response = node.s3.send_with(&Caller::Anonymous, "GET /photos", &[(TOKEN, token)], "");
     assert_eq!(error(&response), (403, "AccessDenied"));
 
     node.run("key rotate owner");
@@ -225,16 +189,9 @@ fn waiting_poll_ends_when_its_session_expires_or_is_revoked() {
     node.run("key rotate owner");
     for (poll, code) in polls.into_iter().zip(["InvalidToken", "ExpiredToken"]) {
         let response = Response::read(poll);
-        assert!(
-            response.status == 400 && response.body.contains(code),
-            "{}",
-            response.body
-        );
+        assert!(response.status == 400 && response.body.contains(code), "{}", response.body);
     }
-    assert_eq!(
-        error(&node.s3.send(&expiring, "GET /photos", "")),
-        (400, "ExpiredToken")
-    );
+    assert_eq!(error(&node.s3.send(&expiring, "GET /photos", "")), (400, "ExpiredToken"));
     let response = node.call("sts", &expiring, "GetCallerIdentity", &[]);
     assert_eq!(error(&response), (403, "ExpiredToken"));
     node.await_log_line(&["the session has expired"]);
@@ -251,19 +208,13 @@ fn sessions_share_the_rate_limit_and_the_denials_of_their_key() {
     node.run("policy attach deny --key owner");
     assert_eq!(node.s3.send(&sessions[0], "PUT /photos/a", "").status, 403);
     for action in ["AssumeRole", "GetSessionToken"] {
-        assert_eq!(
-            error(&node.call("sts", &node.owner, action, &[])),
-            (403, "AccessDenied")
-        );
+        assert_eq!(error(&node.call("sts", &node.owner, action, &[])), (403, "AccessDenied"));
     }
     node.run("policy detach deny --key owner");
 
     // The upload uses the bytes of the next hour.
     node.run("key limit owner --bytes 10B");
-    assert_eq!(
-        node.s3.send(&sessions[0], "PUT /photos/a", &"x".repeat(36_000)).status,
-        200
-    );
+    assert_eq!(node.s3.send(&sessions[0], "PUT /photos/a", &"x".repeat(36_000)).status, 200);
     for caller in [&sessions[1], &node.owner] {
         assert_eq!(error(&node.s3.send(caller, "GET /photos", "")), (503, "SlowDown"));
     }
@@ -275,16 +226,9 @@ fn audit_trail_names_the_session_but_not_its_token() {
     let role = node.json("role create admins --trust-key owner --operator --creates-buckets");
     let parameters = [("RoleArn", "arn:aws:iam:::role/admins"), ("RoleSessionName", "job")];
     let session = node.assume_role(&node.owner, &parameters);
-    assert_eq!(
-        node.admin.send(&session, "POST /v1/keys", r#"{"name":"new"}"#).status,
-        200
-    );
+    assert_eq!(node.admin.send(&session, "POST /v1/keys", r#"{"name":"new"}"#).status, 200);
     assert_eq!(node.s3.send(&session, "PUT /second", "").status, 200);
-    let actor = format!(
-        "role {} (session job of {})",
-        role["id"].as_str().unwrap(),
-        node.owner.id()
-    );
+    let actor = format!("role {} (session job of {})", role["id"].as_str().unwrap(), node.owner.id());
     for action in ["POST /v1/keys", "CreateBucket"] {
         node.await_log_line(&[&actor, action]);
     }

@@ -59,11 +59,7 @@ pub(super) fn caller_of(response: &Response) -> Caller {
 impl Fixture {
     fn start() -> Fixture {
         let node = Node::start();
-        let fixture = Fixture {
-            operator: node.key("operator --operator"),
-            node,
-            provider: MockProvider::start(),
-        };
+        let fixture = Fixture { operator: node.key("operator --operator"), node, provider: MockProvider::start() };
         fixture.configure();
         fixture
     }
@@ -138,17 +134,12 @@ fn code_is_redeemed_for_a_session_with_the_folders_and_groups_of_its_user() {
     });
     assert_eq!(parse(&fixture.get("/v1/sign-in/sso")), parameters);
 
-    let id_token = fixture
-        .provider
-        .id_token(&json!({ "groups": ["staff"], "preferred_username": "Anna" }));
+    let id_token = fixture.provider.id_token(&json!({ "groups": ["staff"], "preferred_username": "Anna" }));
     fixture.provider.offer(&id_token);
     let response = fixture.post(&json!({}));
     assert_eq!(response.header("cache-control"), Some("no-store"));
     let anna = parse(&response);
-    assert_eq!(
-        [&anna["subject"], &anna["name"], &anna["role"]],
-        ["anna", "Anna", "people"]
-    );
+    assert_eq!([&anna["subject"], &anna["name"], &anna["role"]], ["anna", "Anna", "people"]);
     let request = fixture.provider.take_request("/token").unwrap();
     let credentials = base64(b"console:s3cret%2B%2F%26word");
     let form = format!(
@@ -173,58 +164,29 @@ fn code_is_redeemed_for_a_session_with_the_folders_and_groups_of_its_user() {
     assert_eq!(me["folders"], folders, "{me}");
 
     // The userinfo supplies missing claims, and never replaces those of the ID token.
-    fixture.provider.respond(
-        "/userinfo",
-        200,
-        &json!({ "sub": "otto", "groups": ["staff"], "name": "Other" }),
-    );
+    fixture.provider.respond("/userinfo", 200, &json!({ "sub": "otto", "groups": ["staff"], "name": "Other" }));
     let otto = parse(&fixture.sign_in(&json!({ "sub": "otto", "groups": null, "name": "Otto" })));
-    assert!(
-        fixture
-            .provider
-            .take_request("/userinfo")
-            .unwrap()
-            .contains(ACCESS_TOKEN)
-    );
+    assert!(fixture.provider.take_request("/userinfo").unwrap().contains(ACCESS_TOKEN));
     assert_eq!(otto["name"], "Otto");
     assert_eq!(fixture.send_as(&otto, "GET /s3/photos/shared/plan").status, 200);
     let without_groups = parse(&fixture.sign_in(&json!({ "sub": "otto" })));
-    assert_eq!(
-        fixture.send_as(&without_groups, "GET /s3/photos/shared/plan").status,
-        403
-    );
+    assert_eq!(fixture.send_as(&without_groups, "GET /s3/photos/shared/plan").status, 403);
 
     fixture.provider.publish(&["client_secret_post"]);
     fixture.change("/v1/providers/sso", &json!({ "settings": fixture.settings() }));
     parse(&fixture.sign_in(&json!({})));
     let request = fixture.provider.take_request("/token").unwrap();
-    assert!(
-        request.ends_with("&client_id=console&client_secret=s3cret%2B%2F%26word"),
-        "{request}"
-    );
-    fixture.change(
-        "/v1/providers/sso",
-        &json!({ "settings": fixture.settings(), "client_secret": "" }),
-    );
+    assert!(request.ends_with("&client_id=console&client_secret=s3cret%2B%2F%26word"), "{request}");
+    fixture.change("/v1/providers/sso", &json!({ "settings": fixture.settings(), "client_secret": "" }));
     parse(&fixture.sign_in(&json!({})));
     let request = fixture.provider.take_request("/token").unwrap();
-    assert!(
-        request.ends_with("&client_id=console") && !request.contains("Basic"),
-        "{request}"
-    );
+    assert!(request.ends_with("&client_id=console") && !request.contains("Basic"), "{request}");
 
     let log = fixture.node.process.log();
     let entry = "actor=\"subject anna of provider sso\" via=\"admin-port\"";
-    assert!(
-        log.lines()
-            .any(|line| line.contains(entry) && line.contains("outcome=\"done\"")),
-        "{log}"
-    );
+    assert!(log.lines().any(|line| line.contains(entry) && line.contains("outcome=\"done\"")), "{log}");
     let issued = ["secret_access_key", "session_token"].map(|field| anna[field].as_str().unwrap());
-    for secret in [CODE, VERIFIER, ACCESS_TOKEN, CLIENT_SECRET, id_token.as_str()]
-        .into_iter()
-        .chain(issued)
-    {
+    for secret in [CODE, VERIFIER, ACCESS_TOKEN, CLIENT_SECRET, id_token.as_str()].into_iter().chain(issued) {
         assert!(!log.contains(secret), "{secret} in:\n{log}");
     }
 }
@@ -238,11 +200,7 @@ fn invalid_sign_ins_fail_with_their_reason_until_they_are_throttled() {
         (json!({ "nonce": "" }), 400, "`nonce` must have"),
         (json!({ "verifier": "short" }), 400, "`verifier` must have"),
         (json!({ "provider": "other" }), 404, "no provider with this name"),
-        (
-            json!({ "redirect_uri": "https://other.test/" }),
-            400,
-            "not a redirect URI",
-        ),
+        (json!({ "redirect_uri": "https://other.test/" }), 400, "not a redirect URI"),
     ] {
         assert_fails(&fixture.post(&changes), status, reason);
     }
@@ -252,11 +210,7 @@ fn invalid_sign_ins_fail_with_their_reason_until_they_are_throttled() {
         (json!({ "nonce": "replayed" }), 400, "nonce"),
         (json!({ "nonce": null }), 400, "nonce"),
         (json!({ "aud": "workloads" }), 400, "another client"),
-        (
-            json!({ "aud": ["console", "other"], "azp": "other" }),
-            400,
-            "another client",
-        ),
+        (json!({ "aud": ["console", "other"], "azp": "other" }), 400, "another client"),
         (json!({ "iss": "https://other.test" }), 400, "iss"),
         (json!({ "exp": 1_000_000_000 }), 400, "expired"),
         (json!({ "sub": "mallory" }), 403, "may not use this cluster"),
@@ -264,25 +218,13 @@ fn invalid_sign_ins_fail_with_their_reason_until_they_are_throttled() {
         assert_fails(&fixture.sign_in(&claims), status, reason);
     }
     for (status, reason) in [(200, "another subject"), (500, "userinfo request")] {
-        fixture
-            .provider
-            .respond("/userinfo", status, &json!({ "sub": "otto", "groups": ["staff"] }));
+        fixture.provider.respond("/userinfo", status, &json!({ "sub": "otto", "groups": ["staff"] }));
         assert_fails(&fixture.sign_in(&json!({ "groups": null })), 502, reason);
     }
     for (status, body, expected_status, reason) in [
-        (
-            400,
-            json!({ "error": "invalid_grant", "error_description": CODE }),
-            400,
-            "sign in again",
-        ),
+        (400, json!({ "error": "invalid_grant", "error_description": CODE }), 400, "sign in again"),
         (401, json!({ "error": "invalid_client" }), 502, "client secret"),
-        (
-            200,
-            json!({ "access_token": ACCESS_TOKEN }),
-            502,
-            "did not return an ID token",
-        ),
+        (200, json!({ "access_token": ACCESS_TOKEN }), 502, "did not return an ID token"),
     ] {
         fixture.provider.respond("/token", status, &body);
         assert_fails(&fixture.post(&json!({})), expected_status, reason);
@@ -295,9 +237,6 @@ fn invalid_sign_ins_fail_with_their_reason_until_they_are_throttled() {
     parse(&fixture.get("/v1/sign-in"));
     parse(&fixture.node.admin.send(&fixture.operator, "GET /v1/me", ""));
     let log = fixture.node.process.log();
-    assert!(
-        log.contains("sign-in failed") && log.contains("outcome=\"denied\""),
-        "{log}"
-    );
+    assert!(log.contains("sign-in failed") && log.contains("outcome=\"denied\""), "{log}");
     assert!(!log.contains(CODE) && !log.contains("eyJ"), "{log}");
 }

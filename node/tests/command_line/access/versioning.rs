@@ -8,10 +8,7 @@ use crate::support::trellis;
 #[test]
 fn versioning_lock_and_restore_ask_for_confirmation_and_take_effect() {
     let node = Node::start();
-    assert!(
-        node.error("bucket restore photos --to 1h")
-            .contains("trellis bucket versioning photos enable")
-    );
+    assert!(node.error("bucket restore photos --to 1h").contains("trellis bucket versioning photos enable"));
     node.run("bucket versioning photos enable");
     node.as_owner("PUT /photos/2025/a", &[], "original");
     let preview = node.json("bucket restore photos --to 0s --dry-run");
@@ -20,10 +17,7 @@ fn versioning_lock_and_restore_ask_for_confirmation_and_take_effect() {
     assert!(node.error("bucket lock photos enable").contains("--yes"));
     assert_eq!(node.json("bucket show photos")["object_lock"], json!(null));
     node.run("bucket lock photos --mode governance --days 30 --yes");
-    assert!(
-        node.error("bucket lock photos --mode compliance --years 1")
-            .contains("--yes")
-    );
+    assert!(node.error("bucket lock photos --mode compliance --years 1").contains("--yes"));
     assert!(node.error("bucket versioning photos suspend").contains("Object Lock"));
     let bucket = node.json("bucket show photos");
     let retention = json!({ "mode": "governance", "days": 30, "years": null });
@@ -49,10 +43,7 @@ fn versioning_lock_and_restore_ask_for_confirmation_and_take_effect() {
     let rule = "{ ID = 'wipe', Status = 'Enabled', Filter = {}, Expiration.Days = 1 }";
     node.run(&node.apply_command(&format!("{file}\nlifecycle.Rules = [{rule}]")));
     node.as_owner("PUT /photos/2025/a", &[], "encrypted again");
-    assert!(
-        node.error(&restore)
-            .contains("lifecycle rule \"wipe\" will expire 1 object")
-    );
+    assert!(node.error(&restore).contains("lifecycle rule \"wipe\" will expire 1 object"));
     assert_eq!(node.json(&format!("{restore} --yes"))["expiring"][0]["rule"], "wipe");
 }
 
@@ -63,14 +54,8 @@ fn restore_does_not_deny_that_permanently_deleted_objects_existed() {
     node.run("bucket versioning photos enable");
     let preview = node.json("bucket restore photos --to 0s --dry-run");
     node.as_owner("DELETE /photos/cat?versionId=null", &[], "");
-    let output = node.run(&format!(
-        "bucket restore photos --to {}",
-        preview["to"].as_str().unwrap()
-    ));
-    assert!(
-        output.contains("Permanently deleted versions need a backup"),
-        "{output}"
-    );
+    let output = node.run(&format!("bucket restore photos --to {}", preview["to"].as_str().unwrap()));
+    assert!(output.contains("Permanently deleted versions need a backup"), "{output}");
 }
 
 #[test]
@@ -91,11 +76,7 @@ fn commands_warn_about_a_deny_that_a_version_id_bypasses() {
     assert!(!warns(&deny("s3:DeleteObject")));
     assert!(!warns("bucket show photos"));
     assert!(warns(&format!("{} --diff", apply("versioning = true"))));
-    for command in [
-        "bucket versioning photos enable",
-        "bucket lock photos enable --yes",
-        "bucket show photos",
-    ] {
+    for command in ["bucket versioning photos enable", "bucket lock photos enable --yes", "bucket show photos"] {
         assert!(warns(command), "{command}");
     }
     assert!(node.json("bucket show photos")["policy_warnings"][0].is_string());

@@ -67,10 +67,7 @@ impl Cluster {
     /// Starts a node as the service and a restarted container do.
     fn serve(&self, zone: &str) -> Process {
         let config = self.path(&format!("{zone}/trellis.toml"));
-        spawn(
-            &["server", "--config", &config],
-            &self.directory.path().join(format!("{zone}.log")),
-        )
+        spawn(&["server", "--config", &config], &self.directory.path().join(format!("{zone}.log")))
     }
 
     fn id(&self, zone: &str) -> String {
@@ -86,24 +83,14 @@ fn single_joins_reach_three_replicas_after_another_change_and_after_a_disaster()
     cluster.join("barn", 2, "Two nodes stop when either fails").kill();
 
     cluster.run("layout config --replication-factor 1");
-    let force = format!(
-        "layout force --lost {} --epoch 1 --allow-recently-seen",
-        cluster.id("barn")
-    );
+    let force = format!("layout force --lost {} --epoch 1 --allow-recently-seen", cluster.id("barn"));
     let preview = cluster.run(&force);
-    assert!(
-        preview.contains("3 are desired") && preview.contains("A single node stores"),
-        "{preview}"
-    );
+    assert!(preview.contains("3 are desired") && preview.contains("A single node stores"), "{preview}");
     assert!(preview.contains("MAY ONLY BE CUT OFF"), "{preview}");
     cluster.run(&format!("{force} --version 4 --yes-lose-data"));
 
     let _second = cluster.join("office", 2, "will have 2 replicas");
-    let _third = cluster.join(
-        "garden",
-        3,
-        "Keeps serving after the failure of any 1 node or any 1 zone",
-    );
+    let _third = cluster.join("garden", 3, "Keeps serving after the failure of any 1 node or any 1 zone");
     assert_eq!(cluster.factors(), [3, 3]);
     let data = cluster.path("office/data");
     cluster.first.kill();
@@ -119,9 +106,7 @@ fn too_few_replicas_are_reported_until_the_operator_chooses_them() {
     let id = cluster.id("office");
     spare.wait_until("the spare is known", || cluster.run("node list").contains(&id));
     cluster.run(&format!("layout assign {id} --zone office --capacity 1GB"));
-    spare.wait_until("the spare is connected", || {
-        !cluster.run("layout preview").contains("NOT CONNECTED")
-    });
+    spare.wait_until("the spare is connected", || !cluster.run("layout preview").contains("NOT CONNECTED"));
     lost.kill();
     cluster.run("layout config --replication-factor 1");
     let force = "layout force --epoch 1 --allow-recently-seen --version 3 --yes-lose-data";
@@ -170,10 +155,7 @@ fn restarted_join_keeps_the_role_that_the_operator_assigned() {
     }
     let mut last = cluster.serve("garden");
     last.wait_for_log(&format!("node {} is not connected", cluster.id("office")));
-    cluster.run(&format!(
-        "layout assign {} --zone attic --capacity 1GB",
-        cluster.id("garden")
-    ));
+    cluster.run(&format!("layout assign {} --zone attic --capacity 1GB", cluster.id("garden")));
     assert!(cluster.run("layout apply --wait").contains("rises from 1 to 2"));
     last.kill();
 

@@ -22,20 +22,10 @@ fn permanent_loss_of_quorum_is_named_and_needs_its_own_flag() {
     let [first, second] = pairs.find(|ids| preview(ids).contains("PERMANENTLY")).unwrap();
 
     let error = fails(1, &["node", "revoke", &first, &second, "--yes", "--config", &config]);
-    assert!(
-        error.contains("--allow-quorum-loss") && !error.contains("nodes return"),
-        "{error}"
-    );
-    assert!(
-        servers
-            .run_on(1, &["cluster-secret", "status"])
-            .contains("generation 0")
-    );
+    assert!(error.contains("--allow-quorum-loss") && !error.contains("nodes return"), "{error}");
+    assert!(servers.run_on(1, &["cluster-secret", "status"]).contains("generation 0"));
 
     let report = servers.run_on(1, &["node", "revoke", &first, &second, "--yes", "--allow-quorum-loss"]);
-    assert!(
-        report.contains("layout force") && !report.contains("layout remove"),
-        "{report}"
-    );
+    assert!(report.contains("layout force") && !report.contains("layout remove"), "{report}");
     assert!(status(&["--config", &config]).contains("PERMANENTLY"));
 }

@@ -48,11 +48,7 @@ fn stolen_secrets_can_neither_be_restored_nor_create_credentials() {
     assert_rejected("another", "stolen-secret");
     cluster.run(1, "key rotate admin");
     cluster.run(1, "key delete deleted");
-    assert!(
-        cluster
-            .run(1, &declare("admin", "stolen-secret"))
-            .contains("No changes")
-    );
+    assert!(cluster.run(1, &declare("admin", "stolen-secret")).contains("No changes"));
     for secret in ["replaced-before-revocation", "secret-of-deleted-key"] {
         assert_rejected("admin", secret);
         assert_rejected("another", secret);
@@ -100,11 +96,7 @@ fn single_node_rejects_an_outdated_keychain_and_rebuilds_it_from_all_secrets() {
     fs::write(path("secret-fingerprint"), old_fingerprint).unwrap();
     let node = cluster.start(1, &second);
     assert_eq!(cluster.json(1, "cluster-secret status")["generation"], 2);
-    assert!(
-        !cluster
-            .run(1, "cluster-secret status")
-            .contains("configured on this node")
-    );
+    assert!(!cluster.run(1, "cluster-secret status").contains("configured on this node"));
     node.kill();
 
     for name in KEYCHAIN_FILES {

@@ -20,11 +20,7 @@ impl Fixture {
     pub(super) fn new() -> Self {
         let (home, s3) = (tempfile::tempdir().unwrap(), free_ports(2));
         generate(&home.path().join("one"), 1, s3);
-        let fixture = Fixture {
-            home,
-            s3,
-            resources: Vec::new(),
-        };
+        let fixture = Fixture { home, s3, resources: Vec::new() };
         // A single node would listen on the default admin port, which concurrent tests may be using.
         fixture.append("[admin]\nlisten = \"off\"\n");
         fixture.run_once();
@@ -89,11 +85,7 @@ impl Fixture {
         while let Some(dir) = dirs.pop() {
             for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
                 let metadata = entry.metadata().unwrap();
-                let data = if metadata.is_file() {
-                    fs::read(entry.path()).unwrap()
-                } else {
-                    Vec::new()
-                };
+                let data = if metadata.is_file() { fs::read(entry.path()).unwrap() } else { Vec::new() };
                 // Directory times are ignored, because a start creates and removes a temporary file to sync a
                 // directory.
                 let modified = metadata.is_file().then(|| (metadata.mtime(), metadata.mtime_nsec()));
@@ -111,9 +103,5 @@ fn output_with_timeout(mut command: Command) -> Output {
     let [log, errors] = ["log", "errors"].map(|name| directory.path().join(name));
     let stderr = File::create(&errors).unwrap();
     let mut process = Process::try_spawn(&mut command, &log, Some(stderr.into())).unwrap();
-    Output {
-        status: process.wait_for_exit(),
-        stdout: process.log().into_bytes(),
-        stderr: fs::read(errors).unwrap(),
-    }
+    Output { status: process.wait_for_exit(), stdout: process.log().into_bytes(), stderr: fs::read(errors).unwrap() }
 }

@@ -21,11 +21,7 @@ impl Context {
     /// The context of a request from this address, at this time in milliseconds since the Unix epoch.
     pub fn of_request(address: Option<IpAddr>, is_secure: bool, now_ms: u64) -> Context {
         let now = WallTime::from_seconds(i64::try_from(now_ms / 1000).unwrap_or_default());
-        let peer = Peer {
-            address,
-            secure: is_secure,
-            ..Peer::default()
-        };
+        let peer = Peer { address, secure: is_secure, ..Peer::default() };
         Context::of_peer(&peer, now)
     }
 
@@ -37,12 +33,8 @@ impl Context {
             ("aws:SourceIp", peer.address.map(|address| address.to_string())),
             ("s3:TlsVersion", peer.tls_version.map(str::to_owned)),
         ];
-        let values = values
-            .into_iter()
-            .filter_map(|(key, value)| Some((key.to_owned(), value?)));
-        Context {
-            values: values.collect(),
-        }
+        let values = values.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
+        Context { values: values.collect() }
     }
 
     /// Replaces the values of the keys that `other` has. Fails if one of them is not a condition key.
@@ -68,11 +60,7 @@ pub(crate) struct ContextFacts<'c> {
 impl<'c> ContextFacts<'c> {
     pub(crate) fn new(context: &'c Context) -> ContextFacts<'c> {
         let parse = |(name, value): &'c (String, String)| Some((Key::parse(name).ok()?, value.as_str()));
-        ContextFacts {
-            values: context.values.iter().filter_map(parse).collect(),
-            caller: None,
-            tags: Tags::default(),
-        }
+        ContextFacts { values: context.values.iter().filter_map(parse).collect(), caller: None, tags: Tags::default() }
     }
 }
 
@@ -130,9 +118,7 @@ fn identity_values<'i>(identity: &'i Identity, key: &Key) -> Option<Vec<Cow<'i, 
     let names = [identity.name.as_str(), identity.id.as_str()];
     let names = names.into_iter().filter(|name| !name.is_empty());
     let values = match (key, key.source()) {
-        (Key::Claim(name), _) => claim(identity, name)
-            .map(|value| Cow::Borrowed(value.as_str()))
-            .collect(),
+        (Key::Claim(name), _) => claim(identity, name).map(|value| Cow::Borrowed(value.as_str())).collect(),
         (_, Some(Source::Caller)) => vec![Cow::Borrowed(identity.id.as_str())],
         (_, Some(Source::CallerName)) => names.map(Cow::Borrowed).collect(),
         (_, Some(Source::CallerArn)) => names.map(|name| principal_arn(identity.is_role, name).into()).collect(),
@@ -148,12 +134,7 @@ fn claim<'i>(identity: &'i Identity, name: &str) -> impl Iterator<Item = &'i Str
     let lists = match name.strip_prefix("jwt:") {
         Some(name) => {
             let values = session.and_then(|session| {
-                let in_any_case = || {
-                    session
-                        .claims
-                        .iter()
-                        .find(|(other, _)| other.eq_ignore_ascii_case(name))
-                };
+                let in_any_case = || session.claims.iter().find(|(other, _)| other.eq_ignore_ascii_case(name));
                 session.claims.get(name).or_else(|| Some(in_any_case()?.1))
             });
             [values, None]

@@ -40,11 +40,7 @@ pub fn from_minio(text: &str) -> Result<String, InvalidPolicy> {
             }
         }
     }
-    let text = if policy == original {
-        text.to_owned()
-    } else {
-        policy.to_string()
-    };
+    let text = if policy == original { text.to_owned() } else { policy.to_string() };
     IdentityPolicy::parse(&text)?;
     Ok(text)
 }
@@ -54,9 +50,8 @@ type Implied = fn(&str) -> Option<String>;
 
 fn add_implied(value: &mut Value, implied: Implied) {
     let mut items = value.as_array().cloned().unwrap_or_else(|| vec![value.clone()]);
-    let mut additions: Vec<Value> = (items.iter().filter_map(|item| implied(item.as_str()?)))
-        .map(Value::String)
-        .collect();
+    let mut additions: Vec<Value> =
+        (items.iter().filter_map(|item| implied(item.as_str()?))).map(Value::String).collect();
     additions.retain(|addition| !items.contains(addition));
     if !additions.is_empty() {
         items.extend(additions);

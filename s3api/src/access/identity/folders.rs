@@ -12,10 +12,7 @@ use crate::access::policy::{PolicyDecision, PolicyQuery};
 use crate::access::{AccessRequest, Decision, Request, Rules, Subject, decide};
 use crate::bucket::{Access, AccessKey, Action, BucketInfo, Caller, access};
 
-const LIST_QUERY: Query<'static> = Query::S3 {
-    action: LIST_BUCKETS,
-    resource: "",
-};
+const LIST_QUERY: Query<'static> = Query::S3 { action: LIST_BUCKETS, resource: "" };
 /// The actions that reveal the existence of a bucket.
 const REVEALING_ACTIONS: [&str; 3] = ["GetBucketLocation", "GetObject", "ListBucket"];
 
@@ -39,12 +36,7 @@ impl Identity {
             let request = Request::InBucket(AccessRequest {
                 bucket,
                 rules: &rules,
-                query: PolicyQuery {
-                    caller: &caller,
-                    action,
-                    bucket: &bucket.name,
-                    key: Some(&key),
-                },
+                query: PolicyQuery { caller: &caller, action, bucket: &bucket.name, key: Some(&key) },
                 grant,
                 subject: Subject::None,
             });
@@ -101,8 +93,6 @@ impl Identity {
 
 /// Whether a policy allows listing all buckets, or reading something in this one.
 fn shows(policy: &IdentityPolicy, bucket: &BucketInfo, facts: &dyn Facts) -> bool {
-    matches!(
-        policy.evaluate(LIST_QUERY, &Meter::new(facts)),
-        PolicyDecision::Allowed(_)
-    ) || !(policy.prefixes(bucket.name.as_str(), &REVEALING_ACTIONS, facts)).is_empty()
+    matches!(policy.evaluate(LIST_QUERY, &Meter::new(facts)), PolicyDecision::Allowed(_))
+        || !(policy.prefixes(bucket.name.as_str(), &REVEALING_ACTIONS, facts)).is_empty()
 }

@@ -23,8 +23,7 @@ impl Session {
     pub fn with_user(mut self, provider: &str, subject: &str) -> Session {
         // With a slash, the folder of one user could be inside that of another.
         let subject = subject.replace('%', "%25").replace('/', "%2F");
-        self.claims
-            .insert(USER.to_owned(), vec![format!("{provider}:{subject}")]);
+        self.claims.insert(USER.to_owned(), vec![format!("{provider}:{subject}")]);
         self
     }
 }

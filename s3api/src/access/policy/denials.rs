@@ -67,9 +67,7 @@ impl Directory {
 
     fn undefined_resource(&self, denial: &Statement) -> Option<String> {
         let patterns = denial.resources.items.iter().filter(|_| !denial.resources.negated);
-        patterns
-            .flat_map(Pattern::required_keys)
-            .find_map(|key| self.missing_claim(key))
+        patterns.flat_map(Pattern::required_keys).find_map(|key| self.missing_claim(key))
     }
 
     fn missing_claim(&self, key: &Key) -> Option<String> {
@@ -96,9 +94,7 @@ impl Directory {
         };
         let may_extend = |prefix: &String| {
             let may_match = |pattern: &Pattern| pattern.may_match_longer(&format!("{prefix}:"));
-            condition
-                .patterns()
-                .is_none_or(|patterns| patterns.iter().any(may_match))
+            condition.patterns().is_none_or(|patterns| patterns.iter().any(may_match))
         };
         let is_met =
             values.iter().any(|value| condition.holds(&Value(value))) || prefixes.into_iter().flatten().any(may_extend);

@@ -232,9 +232,7 @@ impl IdentityPolicy {
             self.warn(elements, warning);
         }
         let actions = match negated {
-            true => (actions::all().chain([LIST_BUCKETS]))
-                .filter(|action| !listed.contains(action))
-                .collect(),
+            true => (actions::all().chain([LIST_BUCKETS])).filter(|action| !listed.contains(action)).collect(),
             false => listed,
         };
         let actions = with_version_annotations(actions, effect, negated);
@@ -262,9 +260,7 @@ impl IdentityPolicy {
                 }
                 ["arn", _, service, _, ..] if is_service_name(service) => {}
                 _ => {
-                    return Err(format!(
-                        "Resource: \"{resource}\" does not begin with \"arn:aws:s3:::\""
-                    ));
+                    return Err(format!("Resource: \"{resource}\" does not begin with \"arn:aws:s3:::\""));
                 }
             }
         }
@@ -383,9 +379,7 @@ impl<'j> Elements<'j> {
                 other => return Err(format!("unknown element \"{other}\"")),
             };
             if is_duplicate {
-                return Err(in_element(
-                    "an element and its \"Not\" form cannot be in the same statement",
-                ));
+                return Err(in_element("an element and its \"Not\" form cannot be in the same statement"));
             }
         }
         Ok(Elements {
@@ -406,10 +400,7 @@ impl<'j> Elements<'j> {
         let mut statement = Statement {
             label: self.label.clone(),
             effect: self.effect,
-            principals: Selection {
-                items: vec![Principal::AllUsers],
-                negated: false,
-            },
+            principals: Selection { items: vec![Principal::AllUsers], negated: false },
             actions: actions.into_iter().collect(),
             resources,
             conditions,

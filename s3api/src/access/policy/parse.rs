@@ -29,9 +29,7 @@ pub(super) fn parse_policy(json: &Json, bucket: &BucketName) -> Result<Policy, S
     let statements = statements(json)?
         .into_iter()
         .map(|(label, json)| parse_statement(json, &label, bucket).map_err(|reason| format!("{label}: {reason}")));
-    Ok(Policy {
-        statements: statements.collect::<Result<_, _>>()?,
-    })
+    Ok(Policy { statements: statements.collect::<Result<_, _>>()? })
 }
 
 /// The statements of a policy, each with its label.
@@ -51,9 +49,7 @@ pub(super) fn statements(json: &Json) -> Result<Vec<(String, &Json)>, String> {
         }
     }
     if let Some(version) = version.filter(|version| !VERSIONS.contains(version)) {
-        return Err(format!(
-            "Version: \"{version}\" is not supported; use one of {VERSIONS:?}"
-        ));
+        return Err(format!("Version: \"{version}\" is not supported; use one of {VERSIONS:?}"));
     }
     let statements: Vec<&Json> = match statements {
         Some(Json::List(list)) if !list.is_empty() => list.iter().collect(),
@@ -115,9 +111,9 @@ fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Stat
                 let items = parse_principals(value).map_err(in_element)?;
                 principal_element.replace(Selection { items, negated }).is_some()
             }
-            "Action" | "NotAction" => action_element
-                .replace((parse_actions(value).map_err(in_element)?, negated))
-                .is_some(),
+            "Action" | "NotAction" => {
+                action_element.replace((parse_actions(value).map_err(in_element)?, negated)).is_some()
+            }
             "Resource" | "NotResource" => {
                 let items = parse_resources(value, bucket, negated).map_err(in_element)?;
                 resource_element.replace(Selection { items, negated }).is_some()
@@ -129,9 +125,7 @@ fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Stat
             other => return Err(format!("unknown element \"{other}\"")),
         };
         if is_duplicate {
-            return Err(in_element(
-                "an element and its \"Not\" form cannot be in the same statement".to_owned(),
-            ));
+            return Err(in_element("an element and its \"Not\" form cannot be in the same statement".to_owned()));
         }
     }
     let missing = |name: &str| format!("{name} is missing");
@@ -140,7 +134,7 @@ fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Stat
     let is_session = |principal: &Principal| matches!(principal, Principal::Session { .. });
     if principals.negated && principals.items.iter().any(is_session) {
         return Err(
-            "NotPrincipal: cannot name a session, because callers choose the names of their sessions".to_owned(),
+            "NotPrincipal: cannot name a session, because callers choose the names of their sessions".to_owned()
         );
     }
     if principals.negated && effect == Effect::Allow {
@@ -150,15 +144,10 @@ fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Stat
     let resources = resource_element.ok_or_else(|| missing("Resource"))?;
     let can_match_kind =
         |kind| resources.negated || resources.items.iter().any(|pattern| can_match(pattern, kind, bucket));
-    let (matches_bucket, matches_objects) = (
-        can_match_kind(ResourceKind::Bucket),
-        can_match_kind(ResourceKind::Object),
-    );
+    let (matches_bucket, matches_objects) =
+        (can_match_kind(ResourceKind::Bucket), can_match_kind(ResourceKind::Object));
     let mut listed_actions = BTreeSet::new();
-    for text in action_patterns
-        .iter()
-        .filter(|text| actions::minio_action(text).is_none())
-    {
+    for text in action_patterns.iter().filter(|text| actions::minio_action(text).is_none()) {
         let expanded =
             actions::expand(text).map_err(|reason| format!("{}Action: {reason}", if negated { "Not" } else { "" }))?;
         let has_resource = |(_, kind): &(&str, ResourceKind)| match kind {
@@ -173,33 +162,20 @@ fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Stat
         }
         listed_actions.extend(expanded.into_iter().map(|(name, _)| name));
     }
-    let minio_actions = action_patterns
-        .iter()
-        .filter_map(|text| actions::minio_action(text))
-        .filter(|_| !negated);
+    let minio_actions = action_patterns.iter().filter_map(|text| actions::minio_action(text)).filter(|_| !negated);
     let actions = actions::all().filter(|name| listed_actions.contains(name) != negated);
     let actions = with_version_annotations(actions.chain(minio_actions).collect(), effect, negated);
     let mut actions: Vec<&str> = actions.into_iter().collect();
     actions.shrink_to_fit();
     let in_resources = resources.items.iter().flat_map(Pattern::keys);
-    let keys: Vec<&Key> = in_resources
-        .chain(conditions.iter().flat_map(Condition::keys))
-        .collect();
+    let keys: Vec<&Key> = in_resources.chain(conditions.iter().flat_map(Condition::keys)).collect();
     if let Some(claim) = keys.iter().find(|key| matches!(key, Key::Claim(_))) {
         return Err(format!(
             "\"{claim}\" is not a supported condition key of bucket policies; use it in the policy of a role or a group"
         ));
     }
     let needs = Needs::for_keys(keys.into_iter());
-    Ok(Statement {
-        label: label.to_owned(),
-        effect,
-        principals,
-        actions,
-        resources,
-        conditions,
-        needs,
-    })
+    Ok(Statement { label: label.to_owned(), effect, principals, actions, resources, conditions, needs })
 }
 
 pub(super) fn parse_effect(value: &Json) -> Result<Effect, String> {
@@ -220,9 +196,7 @@ pub(super) fn parse_principals(value: &Json) -> Result<Vec<Principal>, String> {
     let mut principals = Vec::new();
     for (kind, names) in members {
         if kind != "AWS" && kind != "CanonicalUser" {
-            return Err(format!(
-                "\"{kind}\" is not a supported principal type; the value {expected_form}"
-            ));
+            return Err(format!("\"{kind}\" is not a supported principal type; the value {expected_form}"));
         }
         let names = names.texts().filter(|names| !names.is_empty()).ok_or(expected_form)?;
         for name in names {
@@ -280,9 +254,8 @@ fn parse_resources(value: &Json, bucket: &BucketName, negated: bool) -> Result<V
             _ => return Err(format!("\"{name}\" does not begin with \"arn:aws:s3:::\"")),
         };
         let pattern = Pattern::parse(path, Wildcards::Yes)?;
-        let is_in_bucket = [ResourceKind::Bucket, ResourceKind::Object]
-            .into_iter()
-            .any(|kind| can_match(&pattern, kind, bucket));
+        let is_in_bucket =
+            [ResourceKind::Bucket, ResourceKind::Object].into_iter().any(|kind| can_match(&pattern, kind, bucket));
         // `NotResource` may name resources outside the bucket.
         match is_in_bucket || negated {
             true => Ok(pattern),

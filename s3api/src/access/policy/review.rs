@@ -46,9 +46,7 @@ impl Policy {
     }
 
     fn denials(&self) -> impl Iterator<Item = &Statement> {
-        self.statements
-            .iter()
-            .filter(|statement| statement.effect == Effect::Deny)
+        self.statements.iter().filter(|statement| statement.effect == Effect::Deny)
     }
 }
 
@@ -58,10 +56,7 @@ impl Statement {
         let is_for_all = !self.principals.negated && self.principals.items.contains(&Principal::AllUsers);
         (is_for_all || self.principals.includes(&other.principals, Principal::eq))
             && self.resources.includes(&other.resources, Pattern::includes)
-            && self
-                .conditions
-                .iter()
-                .all(|condition| other.conditions.contains(condition))
+            && self.conditions.iter().all(|condition| other.conditions.contains(condition))
     }
 }
 
@@ -96,10 +91,7 @@ mod tests {
         conditional["Condition"] = json!({"Bool": {"aws:SecureTransport": "false"}});
         for (statements, expected) in [
             (json!([plain]), 1),
-            (
-                json!([deny("app", "GetObject", "*"), deny("*", "PutObjectAcl", "*")]),
-                2,
-            ),
+            (json!([deny("app", "GetObject", "*"), deny("*", "PutObjectAcl", "*")]), 2),
             (json!([deny("app", "DeleteObject*", "*")]), 0),
             (json!([deny("app", "PutObject", "*")]), 0),
             (json!([deny("app", "DeleteObjectAnnotation", "*")]), 0),

@@ -11,17 +11,9 @@ use crate::bucket::BucketName;
 
 /// Statements with only a few distinct keys, actions and conditions, so that they often overlap.
 fn statement(effect: &'static str) -> impl Strategy<Value = Value> {
-    let principal = prop_oneof![
-        Just(json!("*")),
-        Just(json!({"AWS": "anna"})),
-        Just(json!({"AWS": ["otto", "anna"]}))
-    ];
+    let principal = prop_oneof![Just(json!("*")), Just(json!({"AWS": "anna"})), Just(json!({"AWS": ["otto", "anna"]}))];
     let action = select(vec!["s3:*", "s3:GetObject", "s3:Get*", "s3:PutObject"]);
-    let resource = select(vec![
-        "arn:aws:s3:::bucket/*",
-        "arn:aws:s3:::bucket/a*",
-        "arn:aws:s3:::*",
-    ]);
+    let resource = select(vec!["arn:aws:s3:::bucket/*", "arn:aws:s3:::bucket/a*", "arn:aws:s3:::*"]);
     (principal, action, resource, conditions()).prop_map(move |(principal, action, resource, condition)| {
         json!({"Effect": effect, "Principal": principal, "Action": action, "Resource": resource, "Condition": condition})
     })
@@ -39,11 +31,7 @@ fn conditions() -> impl Strategy<Value = Value> {
 }
 
 fn facts() -> impl Strategy<Value = Vec<(&'static str, Vec<&'static str>)>> {
-    let facts = vec![
-        ("s3:x-amz-acl", vec!["private"]),
-        ("s3:x-amz-acl", vec!["x"]),
-        ("aws:UserAgent", vec!["curl/8"]),
-    ];
+    let facts = vec![("s3:x-amz-acl", vec!["private"]), ("s3:x-amz-acl", vec!["x"]), ("aws:UserAgent", vec!["curl/8"])];
     subsequence(facts, 0..3)
 }
 

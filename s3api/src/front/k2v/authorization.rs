@@ -86,8 +86,7 @@ impl<'c> BatchAuthorizer<'c> {
         if self.0.rules().parsed_policy().is_some() || self.0.identity().is_some() {
             for (permission, partition) in required.collect::<BTreeSet<_>>() {
                 let resource = partition_resource(partition)?;
-                self.0
-                    .require_grant(permission.action(), permission.grant(), Some(&resource))?;
+                self.0.require_grant(permission.action(), permission.grant(), Some(&resource))?;
             }
         }
         Ok(self.0.bucket)
@@ -97,9 +96,7 @@ impl<'c> BatchAuthorizer<'c> {
 /// Reads a body that was taken from `request`. It counts against the memory limit for request bodies until it is
 /// dropped.
 pub(super) async fn read_body(body: UnreadBody, request: &S3Request, limit_bytes: usize) -> Result<Bytes, S3Error> {
-    let result = body
-        .read_to_end(&request.headers, limit_bytes as u64, Coverage::Text)
-        .await;
+    let result = body.read_to_end(&request.headers, limit_bytes as u64, Coverage::Text).await;
     result.map_err(|error| match error.code == Code::MaxMessageLengthExceeded {
         true => invalid(format!("The request body exceeds the limit of {limit_bytes} bytes.")),
         false => error,

@@ -103,10 +103,7 @@ pub(super) async fn delete(server: &Backend, mut request: S3Request) -> Result<O
     let body = request.take_body();
     let authorizer = BatchAuthorizer::new(server, &request, Action::Write).await?;
     let body = read_body(body, &request, BODY_MAX_BYTES).await?;
-    let (account, state_bytes) = (
-        request.account(),
-        entries_in(&body, WRITES_MAX) * ENTRY_BYTES + body.len(),
-    );
+    let (account, state_bytes) = (request.account(), entries_in(&body, WRITES_MAX) * ENTRY_BYTES + body.len());
     let _memory = budget::reserve_for_stream(account, 2 * state_bytes).await?;
     let deletions: Vec<Deletion> = parse_batch(&body, WRITES_MAX)?;
     drop(body);
@@ -114,16 +111,11 @@ pub(super) async fn delete(server: &Backend, mut request: S3Request) -> Result<O
     let bucket = authorizer.authorize(searches.iter().map(|search| (Permission::Delete, search.partition())))?;
     let mut counts = Vec::new();
     for group in searches.chunks(CONCURRENT_DELETIONS) {
-        let running: Vec<_> = group
-            .iter()
-            .map(|search| delete_range(search.clone(), &*server.store, &bucket, account))
-            .collect();
+        let running: Vec<_> =
+            group.iter().map(|search| delete_range(search.clone(), &*server.store, &bucket, account)).collect();
         counts.extend(try_join_all(running).await?);
     }
-    let result = |(deletion, deleted_items)| DeletionResult {
-        deletion,
-        deleted_items,
-    };
+    let result = |(deletion, deleted_items)| DeletionResult { deletion, deleted_items };
     let results: Vec<_> = deletions.into_iter().zip(counts).map(result).collect();
     Ok(Outcome::Response(json::response(&results)))
 }
@@ -135,9 +127,7 @@ fn entries_in(body: &[u8], limit: usize) -> usize {
 
 fn validate<T, U>(entries: Vec<T>, check: fn(T) -> Result<U, S3Error>) -> Result<Vec<U>, S3Error> {
     let entries = entries.into_iter().enumerate();
-    entries
-        .map(|(index, entry)| check(entry).map_err(in_entry(index)))
-        .collect()
+    entries.map(|(index, entry)| check(entry).map_err(in_entry(index))).collect()
 }
 
 impl Insertion {
@@ -149,10 +139,7 @@ impl Insertion {
         let value = value.map_err(|_| invalid("The value must be standard Base64 with padding."))?;
         check_length("value", value.as_ref().map_or(0, Vec::len), ITEM_VALUE_MAX_BYTES)?;
         Ok(ItemWrite {
-            key: ItemKey {
-                partition: self.pk,
-                sort: self.sk,
-            },
+            key: ItemKey { partition: self.pk, sort: self.sk },
             token: self.ct,
             value: value.map(Bytes::from),
         })

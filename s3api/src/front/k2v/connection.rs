@@ -125,13 +125,7 @@ impl Session {
             .serve_connection(socket, self);
         let parked = {
             let close = http1::Connection::graceful_shutdown;
-            let mut serving = pin!(supervise(
-                Pin::new(&mut http),
-                close,
-                handler.config(),
-                &activity,
-                shutdown
-            ));
+            let mut serving = pin!(supervise(Pin::new(&mut http), close, handler.config(), &activity, shutdown));
             poll_fn(|cx| match serving.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(None),
                 // The library's buffer must not hold a part of the previous response.

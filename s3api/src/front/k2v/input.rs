@@ -27,9 +27,7 @@ pub(super) fn invalid(message: impl Into<Cow<'static, str>>) -> S3Error {
 
 pub(super) fn check_length(name: &str, length: usize, limit_bytes: usize) -> Result<(), S3Error> {
     if length > limit_bytes {
-        return Err(invalid(format!(
-            "The {name} has {length} bytes, but the limit is {limit_bytes}."
-        )));
+        return Err(invalid(format!("The {name} has {length} bytes, but the limit is {limit_bytes}.")));
     }
     Ok(())
 }
@@ -58,16 +56,9 @@ pub(super) fn key_range(
     }
     let prefix = prefix.unwrap_or_default();
     if let Some(start) = start.filter(|start| !start.starts_with(prefix)) {
-        return Err(invalid(format!(
-            "The start key {start:?} must begin with the prefix {prefix:?}."
-        )));
+        return Err(invalid(format!("The start key {start:?} must begin with the prefix {prefix:?}.")));
     }
-    Ok(KeyRange {
-        prefix: prefix.to_owned(),
-        start: start.map(str::to_owned),
-        end: end.map(str::to_owned),
-        reverse,
-    })
+    Ok(KeyRange { prefix: prefix.to_owned(), start: start.map(str::to_owned), end: end.map(str::to_owned), reverse })
 }
 
 /// Parses a query parameter. An empty one counts as absent.
@@ -123,9 +114,7 @@ impl<'de, T: DeserializeOwned> Visitor<'de> for BoundedArray<T> {
         let (limit, mut entries) = (self.0, Vec::new());
         while let Some(entry) = array.next_element()? {
             if entries.len() == limit {
-                return Err(A::Error::custom(format!(
-                    "the batch exceeds the limit of {limit} entries"
-                )));
+                return Err(A::Error::custom(format!("the batch exceeds the limit of {limit} entries")));
             }
             entries.push(entry);
         }

@@ -48,11 +48,7 @@ pub(super) async fn poll(server: &Arc<Backend>, request: S3Request, shutdown: Sh
     let bucket = authorize(server, &request, Permission::Read).await?;
     let (key, format) = (item_key(&request)?, Format::accepted(&request.headers)?);
     check_read_mode(&request.headers)?;
-    let timeout = input::poll_timeout(input::parameter(
-        &request.query,
-        "timeout",
-        "a whole number of seconds",
-    )?);
+    let timeout = input::poll_timeout(input::parameter(&request.query, "timeout", "a whole number of seconds")?);
     let token = request.query.get("causality_token").unwrap_or_default().to_owned();
     let mut wait = Wait::new(server, &request, &bucket, &token, shutdown).await?;
     let server = Arc::clone(server);
@@ -100,32 +96,20 @@ fn item_key(request: &S3Request) -> Result<ItemKey, S3Error> {
     let missing = || invalid("The query parameter sort_key is required.");
     let sort = request.query.get("sort_key").ok_or_else(missing)?;
     check_key("sort key", sort)?;
-    Ok(ItemKey {
-        partition: request.object_key()?.as_str().to_owned(),
-        sort: sort.to_owned(),
-    })
+    Ok(ItemKey { partition: request.object_key()?.as_str().to_owned(), sort: sort.to_owned() })
 }
 
 /// The write that a request describes, without a value, which makes it a delete.
 fn tombstone(request: &S3Request) -> Result<ItemWrite, S3Error> {
     let token = headers::text(&request.headers, TOKEN_HEADER)?;
     check_token(token)?;
-    Ok(ItemWrite {
-        key: item_key(request)?,
-        token: token.map(str::to_owned),
-        value: None,
-    })
+    Ok(ItemWrite { key: item_key(request)?, token: token.map(str::to_owned), value: None })
 }
 
 impl Format {
     fn accepted(headers: &HeaderMap) -> Result<Format, S3Error> {
-        let lists = headers
-            .get_all(ACCEPT)
-            .into_iter()
-            .filter_map(|list| list.to_str().ok());
-        let ranges = lists
-            .flat_map(|list| list.split(','))
-            .filter(|range| !range.trim().is_empty());
+        let lists = headers.get_all(ACCEPT).into_iter().filter_map(|list| list.to_str().ok());
+        let ranges = lists.flat_map(|list| list.split(',')).filter(|range| !range.trim().is_empty());
         let ranges: Vec<(&str, bool)> = ranges.map(media_range).collect();
         // The most specific media range in `Accept` takes precedence.
         let accepts = |media_type: &str| {
@@ -162,8 +146,5 @@ fn media_range(element: &str) -> (&str, bool) {
     let mut parts = element.split(';').map(str::trim);
     let range = parts.next().unwrap_or_default();
     let is_zero_weight = |(name, value): (&str, &str)| name.eq_ignore_ascii_case("q") && value.parse() == Ok(0.0_f32);
-    (
-        range,
-        !parts.filter_map(|part| part.split_once('=')).any(is_zero_weight),
-    )
+    (range, !parts.filter_map(|part| part.split_once('=')).any(is_zero_weight))
 }

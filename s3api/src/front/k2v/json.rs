@@ -119,10 +119,7 @@ async fn next_chunk(document: &mut impl Document, account: Account) -> Result<(B
 }
 
 fn with_content(content: Content) -> S3Response {
-    let response = S3Response {
-        content,
-        ..S3Response::empty(StatusCode::OK)
-    };
+    let response = S3Response { content, ..S3Response::empty(StatusCode::OK) };
     response.header(CONTENT_TYPE, JSON)
 }
 
@@ -138,10 +135,7 @@ pub(super) fn with_k2v_code(error: S3Error) -> S3Error {
         (Code::InvalidURI, Code::InvalidRequest),
     ];
     let renamed = RENAMED.into_iter().find(|(s3, _)| *s3 == error.code);
-    S3Error {
-        code: renamed.map_or(error.code, |(_, k2v)| k2v),
-        ..error
-    }
+    S3Error { code: renamed.map_or(error.code, |(_, k2v)| k2v), ..error }
 }
 
 pub(super) fn error(error: &S3Error, response_context: &ResponseContext, region: &str) -> S3Response {
@@ -152,12 +146,8 @@ pub(super) fn error(error: &S3Error, response_context: &ResponseContext, region:
         region: &'e str,
         path: &'e str,
     }
-    let mut response = response(&Error {
-        code: error.code.name(),
-        message: &error.message,
-        region,
-        path: &response_context.resource,
-    });
+    let mut response =
+        response(&Error { code: error.code.name(), message: &error.message, region, path: &response_context.resource });
     response.status = error.code.status();
     if response_context.method == Method::HEAD {
         response.content = Content::Absent(response.body_bytes());

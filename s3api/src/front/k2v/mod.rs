@@ -126,10 +126,7 @@ impl K2v {
         config.connections_max = config.connections_max.saturating_mul(CONNECTIONS_FACTOR);
         config.header_max_bytes = config.header_max_bytes.saturating_add(input::TOKEN_MAX_BYTES);
         K2v(Arc::new(Shared {
-            server: Arc::new(Backend {
-                state: Arc::clone(&server.state),
-                grants: Grants::default(),
-            }),
+            server: Arc::new(Backend { state: Arc::clone(&server.state), grants: Grants::default() }),
             config,
             prefix,
             stopping: watch::Sender::new(false),
@@ -200,15 +197,8 @@ impl K2v {
                 request_id: self.0.server.request_id(),
                 details: raw_body.details.clone(),
             },
-            log_entry: log.map(|log| {
-                Box::new(LogEntry::begin(
-                    parts,
-                    logged_path,
-                    (config.clock)(),
-                    raw_body.clone(),
-                    log,
-                ))
-            }),
+            log_entry: log
+                .map(|log| Box::new(LogEntry::begin(parts, logged_path, (config.clock)(), raw_body.clone(), log))),
             raw_body,
             started: now(),
             is_health_check,
@@ -244,16 +234,11 @@ impl K2v {
             server.store.prefetch_bucket(bucket);
         }
         let now = (config.clock)();
-        let identity = auth::authenticate(
-            &parts,
-            &query,
-            parts.uri.path(),
-            Service::K2v,
-            &config.region,
-            now,
-            |key, token| server.verifier(key, token),
-        )
-        .await?;
+        let identity =
+            auth::authenticate(&parts, &query, parts.uri.path(), Service::K2v, &config.region, now, |key, token| {
+                server.verifier(key, token)
+            })
+            .await?;
         if identity.caller == Caller::Anonymous {
             let message = "K2V does not allow anonymous access. Sign the request for the service \"k2v\".";
             return Err(S3Error::with(Code::AccessDenied, message));
@@ -263,10 +248,7 @@ impl K2v {
         let credential = identity.credential.as_ref();
         let parent = server.rate_limit_parent(&identity.caller, credential).await?;
         let rate_limited_caller = parent.as_ref().unwrap_or(&identity.caller);
-        exchange.metered = config
-            .rates
-            .admit(rate_limited_caller, credential, &parts.headers, raw_body)
-            .await?;
+        exchange.metered = config.rates.admit(rate_limited_caller, credential, &parts.headers, raw_body).await?;
         let route = Route::from_request(&parts.method, &target, &query)?;
         raw_body.details.record_operation(route.operation().name);
         raw_body.open_account(rate_limited_caller, route.operation().name);

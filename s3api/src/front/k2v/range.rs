@@ -142,10 +142,8 @@ impl Document for ReadIndexResponse {
         }
         let (store, cursor) = (&*self.server.store, &mut self.cursor);
         let (bucket, range, limit) = (&self.bucket, &cursor.range, cursor.page_limit);
-        let (page, _memory) = meter::read(account, &mut cursor.page_bytes, || {
-            store.read_index(bucket, range, limit)
-        })
-        .await?;
+        let (page, _memory) =
+            meter::read(account, &mut cursor.page_bytes, || store.read_index(bucket, range, limit)).await?;
         Ok(cursor.write_page(out, page, |out, pk, counts| {
             let entry = IndexEntry {
                 pk,
@@ -214,22 +212,10 @@ pub(super) async fn poll(
     check_read_mode(&request.headers)?;
     let body = read_body(request.take_body(), &request, POLL_BODY_MAX_BYTES).await?;
     let query: PollQuery = input::parse_object(&body)?;
-    let range = key_range(
-        query.prefix.as_deref(),
-        query.start.as_deref(),
-        query.end.as_deref(),
-        false,
-    )?;
+    let range = key_range(query.prefix.as_deref(), query.start.as_deref(), query.end.as_deref(), false)?;
     let (marker, timeout) = (query.seen_marker, input::poll_timeout(query.timeout));
     check_length("seen marker", marker.as_deref().map_or(0, str::len), MARKER_MAX_BYTES)?;
-    let mut wait = Wait::new(
-        server,
-        &request,
-        &bucket,
-        marker.as_deref().unwrap_or_default(),
-        shutdown,
-    )
-    .await?;
+    let mut wait = Wait::new(server, &request, &bucket, marker.as_deref().unwrap_or_default(), shutdown).await?;
     drop(body);
     let (server, partition, can_wait) = (Arc::clone(server), request.object_key()?, marker.is_some());
     let requester = request.body.raw_body.requester();
@@ -239,12 +225,7 @@ pub(super) async fn poll(
         let Some(first) = wait.run(&server, timeout, poll).await? else {
             return Ok(S3Response::empty(StatusCode::NOT_MODIFIED));
         };
-        let document = PollRangeResponse {
-            first: Some(first),
-            next: None,
-            page_bytes: 0,
-            has_items: false,
-        };
+        let document = PollRangeResponse { first: Some(first), next: None, page_bytes: 0, has_items: false };
         Box::pin(json::stream(document, wait.into_token_memory(), requester)).await
     });
     match can_wait {

@@ -51,9 +51,7 @@ impl Route {
         if let Some((name, _)) = query.iter().find(|(name, _)| !names.insert(*name)) {
             return Err(invalid(format!("The query parameter {name:?} must not be repeated.")));
         }
-        let mut keywords = ["search", "delete", "poll_range"]
-            .into_iter()
-            .filter(|name| query.has(name));
+        let mut keywords = ["search", "delete", "poll_range"].into_iter().filter(|name| query.has(name));
         let keyword = keywords.next();
         if keywords.next().is_some() {
             return Err(invalid("A request can have only one of search, delete and poll_range."));

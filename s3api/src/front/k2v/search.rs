@@ -68,19 +68,12 @@ impl Search {
         check_key("partition key", &self.partition_key)?;
         if self.single_item {
             if self.prefix.is_some() || self.end.is_some() || self.limit.is_some() || self.reverse {
-                return Err(invalid(
-                    "singleItem cannot be combined with prefix, end, limit or reverse.",
-                ));
+                return Err(invalid("singleItem cannot be combined with prefix, end, limit or reverse."));
             }
             let missing = || invalid("singleItem requires the sort key in start.");
             check_key("sort key", self.start.as_deref().ok_or_else(missing)?)?;
         }
-        key_range(
-            self.prefix.as_deref(),
-            self.start.as_deref(),
-            self.end.as_deref(),
-            self.reverse,
-        )?;
+        key_range(self.prefix.as_deref(), self.start.as_deref(), self.end.as_deref(), self.reverse)?;
         Ok(self)
     }
 
@@ -122,19 +115,14 @@ impl Scan {
             Some(sort) => {
                 let key = self.key(sort.clone());
                 let item = store.read_item(bucket, &key).await?;
-                RangePage {
-                    entries: item.map(|item| (key.sort, item)).into_iter().collect(),
-                    next: None,
-                }
+                RangePage { entries: item.map(|item| (key.sort, item)).into_iter().collect(), next: None }
             }
             None => {
                 let tombstones = match self.search.tombstones {
                     true => Tombstones::Include,
                     false => Tombstones::MayOmit,
                 };
-                store
-                    .read_items(bucket, partition, range, *page_limit, tombstones)
-                    .await?
+                store.read_items(bucket, partition, range, *page_limit, tombstones).await?
             }
         };
         page.entries.retain(|(_, item)| self.search.matches(item));

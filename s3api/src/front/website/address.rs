@@ -63,18 +63,10 @@ impl<'r> PageUrl<'r> {
             None => (self.origin, location),
         };
         // A redirect starts with `/.` if its path would otherwise look like a host name. Browsers remove that segment.
-        let path = path
-            .strip_prefix("/.")
-            .filter(|rest| rest.starts_with('/'))
-            .unwrap_or(path);
+        let path = path.strip_prefix("/.").filter(|rest| rest.starts_with('/')).unwrap_or(path);
         let key = uri::decode(path.strip_prefix('/')?).ok()?;
         let is_same_site = origin.host.eq_ignore_ascii_case(self.origin.host) && origin.port == self.origin.port;
-        is_same_site.then_some(PageUrl {
-            origin,
-            path,
-            query,
-            key,
-        })
+        is_same_site.then_some(PageUrl { origin, path, query, key })
     }
 
     /// Whether a redirect to `location` leads back to this page.

@@ -78,20 +78,14 @@ impl WebsiteServer {
                 page
             }
         };
-        let response = if parts.method == Method::HEAD {
-            without_body(response)
-        } else {
-            response
-        };
+        let response = if parts.method == Method::HEAD { without_body(response) } else { response };
         let keep_alive = raw_body.discard_remainder(parts.version).await;
         let mut response = raw_body.charge_response(respond(Ok(response), response_context));
         response.headers_mut().extend(cors_headers);
         (self.config().served)(RequestMetrics::new(&raw_body, &response, started));
         if keep_alive == KeepAlive::Close {
             activity.mark_body_unread();
-            response
-                .headers_mut()
-                .insert(CONNECTION, HeaderValue::from_static("close"));
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         match log_entry {
             Some(log_entry) => log_entry.attach_to(response),

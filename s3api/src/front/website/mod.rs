@@ -58,14 +58,8 @@ use page::Failure;
 use route::{Redirects, Step};
 
 /// The request headers that are forwarded to the read of the object.
-const FORWARDED_HEADERS: [HeaderName; 6] = [
-    IF_MATCH,
-    IF_MODIFIED_SINCE,
-    IF_NONE_MATCH,
-    IF_RANGE,
-    IF_UNMODIFIED_SINCE,
-    RANGE,
-];
+const FORWARDED_HEADERS: [HeaderName; 6] =
+    [IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE];
 const REDIRECT_HEADER: &str = "x-amz-website-redirect-location";
 /// The longest chain of redirects within one website. A longer one counts as a loop.
 const REDIRECTS_MAX: usize = 10;
@@ -143,10 +137,7 @@ impl WebsiteServer {
             return Err(error.header("allow", "GET, HEAD, OPTIONS").into());
         }
         // The header needs no trusted proxy, because a client that forges the scheme misdirects only itself.
-        let is_proxied_tls = parts
-            .headers
-            .get(FORWARDED_SCHEME)
-            .is_some_and(|scheme| scheme == "https");
+        let is_proxied_tls = parts.headers.get(FORWARDED_SCHEME).is_some_and(|scheme| scheme == "https");
         let is_tls = parts.extensions.get::<Peer>().is_some_and(|peer| peer.secure);
         let origin = Origin::new(is_tls || is_proxied_tls, host(parts));
         let bucket = self.bucket(origin.host).await?;
@@ -162,9 +153,7 @@ impl WebsiteServer {
         cors_headers.extend(granted.into_iter().flatten());
         if parts.method == Method::OPTIONS {
             let forbidden = || S3Error::from(Code::AccessForbidden).into();
-            return is_granted
-                .then(|| S3Response::empty(StatusCode::OK))
-                .ok_or_else(forbidden);
+            return is_granted.then(|| S3Response::empty(StatusCode::OK)).ok_or_else(forbidden);
         }
         let path = parts.uri.path();
         let url = PageUrl {
@@ -173,20 +162,12 @@ impl WebsiteServer {
             query: parts.uri.query(),
             key: uri::decode(path.strip_prefix('/').ok_or(Code::InvalidURI)?)?,
         };
-        let mut fetch = Fetch {
-            parts,
-            raw_body,
-            bucket: &bucket,
-            redirects: Redirects::Allowed,
-            is_probe: false,
-        };
+        let mut fetch = Fetch { parts, raw_body, bucket: &bucket, redirects: Redirects::Allowed, is_probe: false };
         let pages = match &*website {
             Website::Serve(pages) => pages,
             Website::RedirectAll(target) => {
                 let text = "RedirectAllRequestsTo points to this website itself.";
-                let redirect = target
-                    .redirect(&url)
-                    .ok_or_else(|| S3Error::with(Code::InvalidRequest, text))?;
+                let redirect = target.redirect(&url).ok_or_else(|| S3Error::with(Code::InvalidRequest, text))?;
                 return Ok(self.execute(&fetch, redirect).await?);
             }
         };
@@ -202,10 +183,7 @@ impl WebsiteServer {
 
     /// Whether a browser that follows `location` would enter a redirect loop within this website.
     async fn is_loop(&self, fetch: &Fetch<'_>, pages: &Pages, url: &PageUrl<'_>, mut location: String) -> bool {
-        let probe = Fetch {
-            is_probe: true,
-            ..*fetch
-        };
+        let probe = Fetch { is_probe: true, ..*fetch };
         let mut current = url.clone();
         for _ in 0..REDIRECTS_MAX {
             let Some(next) = current.follow(&location) else {
@@ -274,16 +252,11 @@ impl WebsiteServer {
         // These errors result from the client's conditional or range headers, so routing rules and the error document
         // do not apply.
         let is_about_page = ![Code::PreconditionFailed, Code::InvalidRange].contains(&error.code);
-        let fallback = pages
-            .route_error(url, error.code.status(), fetch.redirects)
-            .filter(|_| is_about_page);
+        let fallback = pages.route_error(url, error.code.status(), fetch.redirects).filter(|_| is_about_page);
         let Some(fallback) = fallback else {
             return Err(error.into());
         };
-        self.execute(fetch, fallback).await.map_err(|document| Failure {
-            error,
-            document: Some(document),
-        })
+        self.execute(fetch, fallback).await.map_err(|document| Failure { error, document: Some(document) })
     }
 
     async fn is_readable(&self, fetch: &Fetch<'_>, key: String) -> Result<bool, S3Error> {
@@ -300,10 +273,8 @@ impl WebsiteServer {
             Step::Serve { key, status } => (key, status),
         };
         let is_error_document = status != StatusCode::OK;
-        let forwarded = FORWARDED_HEADERS
-            .into_iter()
-            .filter(|_| !fetch.is_probe && !is_error_document)
-            .filter_map(|name| {
+        let forwarded =
+            FORWARDED_HEADERS.into_iter().filter(|_| !fetch.is_probe && !is_error_document).filter_map(|name| {
                 let value = fetch.parts.headers.get(&name)?.clone();
                 Some((name, value))
             });
@@ -349,11 +320,7 @@ impl WebsiteServer {
         headers: HeaderMap,
     ) -> Result<(&'static Operation, S3Request), S3Error> {
         let (target, query) = (Target::Object(fetch.bucket.name.clone(), key.clone()), Query::default());
-        let method = if fetch.is_probe {
-            &Method::HEAD
-        } else {
-            &fetch.parts.method
-        };
+        let method = if fetch.is_probe { &Method::HEAD } else { &fetch.parts.method };
         let operation = Operation::from_request(method, &target, &query, &headers)?;
         let now = (self.server.config.clock)();
         let request = S3Request {
@@ -386,8 +353,6 @@ fn redirect_location(response: &S3Response) -> Option<String> {
 
 impl fmt::Debug for Websites {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Websites")
-            .field("domain", &self.0.domain)
-            .finish_non_exhaustive()
+        f.debug_struct("Websites").field("domain", &self.0.domain).finish_non_exhaustive()
     }
 }

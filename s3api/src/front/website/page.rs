@@ -14,10 +14,7 @@ pub(super) struct Failure {
 
 impl<T: Into<S3Error>> From<T> for Failure {
     fn from(error: T) -> Failure {
-        Failure {
-            error: error.into(),
-            document: None,
-        }
+        Failure { error: error.into(), document: None }
     }
 }
 

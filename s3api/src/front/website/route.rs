@@ -57,10 +57,7 @@ impl Pages {
     /// Routes a request before any object has been looked up.
     pub(super) fn route(&self, url: &PageUrl<'_>, redirects: Redirects) -> Step {
         self.apply_first_rule(url, None, redirects)
-            .unwrap_or_else(|| Step::Serve {
-                key: self.with_index(url.key.clone()),
-                status: StatusCode::OK,
-            })
+            .unwrap_or_else(|| Step::Serve { key: self.with_index(url.key.clone()), status: StatusCode::OK })
     }
 
     /// The key of the index document that makes the path a directory, and the redirect to that directory.
@@ -84,13 +81,9 @@ impl Pages {
     ) -> Option<Step> {
         let error_document = || {
             let key = self.error.clone().filter(|_| error_status.is_client_error())?;
-            Some(Step::Serve {
-                key,
-                status: error_status,
-            })
+            Some(Step::Serve { key, status: error_status })
         };
-        self.apply_first_rule(url, Some(error_status.as_u16()), redirects)
-            .or_else(error_document)
+        self.apply_first_rule(url, Some(error_status.as_u16()), redirects).or_else(error_document)
     }
 
     /// Applies the first rule that matches the requested path, unless the request is already where that rule leads.
@@ -121,16 +114,11 @@ impl Pages {
         let path = match &rule.key {
             NewKey::Same => url.path.to_owned(),
             NewKey::Whole(key) => format!("/{}", encode_configured_key(key)),
-            NewKey::Prefix(prefix) => format!(
-                "/{}{}",
-                encode_configured_key(prefix),
-                uri::encode(rest.as_bytes(), PATH_CHARACTERS)
-            ),
+            NewKey::Prefix(prefix) => {
+                format!("/{}{}", encode_configured_key(prefix), uri::encode(rest.as_bytes(), PATH_CHARACTERS))
+            }
         };
-        Step::Redirect {
-            location: rule.target.location(url, path),
-            status,
-        }
+        Step::Redirect { location: rule.target.location(url, path), status }
     }
 
     /// Appends the index document to a key that names a directory.
@@ -144,10 +132,7 @@ impl Pages {
 
 /// Whether the request is already where the rule leads. A rule from `docs/` to `docs/v2/` matches its own results.
 fn is_satisfied(rule: &Rule, url: &PageUrl<'_>, location: &str) -> bool {
-    let is_same_origin = || {
-        url.follow(location)
-            .is_some_and(|next| next.origin.secure == url.origin.secure)
-    };
+    let is_same_origin = || url.follow(location).is_some_and(|next| next.origin.secure == url.origin.secure);
     let is_rewritten = match &rule.key {
         NewKey::Prefix(new_prefix) => {
             let old_prefix = rule.prefix.as_deref().unwrap_or_default();
@@ -198,15 +183,8 @@ mod tests {
     }
 
     fn url(path: &str) -> PageUrl<'_> {
-        let (path, query) = path
-            .split_once('?')
-            .map_or((path, None), |(path, query)| (path, Some(query)));
-        PageUrl {
-            origin: Origin::new(false, "site.example"),
-            path,
-            query,
-            key: uri::decode(&path[1..]).unwrap(),
-        }
+        let (path, query) = path.split_once('?').map_or((path, None), |(path, query)| (path, Some(query)));
+        PageUrl { origin: Origin::new(false, "site.example"), path, query, key: uri::decode(&path[1..]).unwrap() }
     }
 
     fn describe(step: Step) -> String {
@@ -219,26 +197,17 @@ mod tests {
     #[test]
     fn directories_serve_their_index_document() {
         let pages = pages(&[]);
-        for (path, expected) in [
-            ("/", "200 index.html"),
-            ("/a%20b/", "200 a b/index.html"),
-            ("/a/b.png?v=1", "200 a/b.png"),
-        ] {
+        for (path, expected) in
+            [("/", "200 index.html"), ("/a%20b/", "200 a b/index.html"), ("/a/b.png?v=1", "200 a/b.png")]
+        {
             assert_eq!(describe(pages.route(&url(path), Allowed)), expected);
         }
-        let directory_redirect = |path| {
-            pages
-                .directory_redirect(&url(path))
-                .map(|(key, step)| (key, describe(step)))
-        };
+        let directory_redirect = |path| pages.directory_redirect(&url(path)).map(|(key, step)| (key, describe(step)));
         assert_eq!(
             directory_redirect("/a%20b?x=1"),
             Some(("a b/index.html".to_owned(), "302 -> /a%20b/?x=1".to_owned()))
         );
-        assert_eq!(
-            directory_redirect("//evil.example").unwrap().1,
-            "302 -> /.//evil.example/"
-        );
+        assert_eq!(directory_redirect("//evil.example").unwrap().1, "302 -> /.//evil.example/");
         assert_eq!((directory_redirect("/"), directory_redirect("/a/")), (None, None));
         let route_error = |status| pages.route_error(&url("/a"), status, Allowed).map(describe);
         assert_eq!(route_error(StatusCode::NOT_FOUND), Some("404 oops.html".to_owned()));
@@ -249,10 +218,7 @@ mod tests {
     #[test]
     fn routing_rules_apply_before_the_object_is_looked_up() {
         let pages = pages(&[
-            (
-                "<KeyPrefixEquals>docs/</KeyPrefixEquals>",
-                "<ReplaceKeyPrefixWith>documents/</ReplaceKeyPrefixWith>",
-            ),
+            ("<KeyPrefixEquals>docs/</KeyPrefixEquals>", "<ReplaceKeyPrefixWith>documents/</ReplaceKeyPrefixWith>"),
             (
                 "<KeyPrefixEquals>old.html</KeyPrefixEquals>",
                 "<HostName>new.example</HostName><ReplaceKeyWith>/new page.html</ReplaceKeyWith><HttpRedirectCode>307</HttpRedirectCode>",
@@ -262,10 +228,7 @@ mod tests {
                 "<KeyPrefixEquals>app/</KeyPrefixEquals>",
                 "<ReplaceKeyWith>app/index.html</ReplaceKeyWith><HttpRedirectCode>200</HttpRedirectCode>",
             ),
-            (
-                "<KeyPrefixEquals>x</KeyPrefixEquals>",
-                "<ReplaceKeyPrefixWith></ReplaceKeyPrefixWith>",
-            ),
+            ("<KeyPrefixEquals>x</KeyPrefixEquals>", "<ReplaceKeyPrefixWith></ReplaceKeyPrefixWith>"),
         ]);
         for (path, expected) in [
             ("/docs/", "301 -> /documents/"),
@@ -286,21 +249,12 @@ mod tests {
         let in_shop = format!("{on_404}<KeyPrefixEquals>shop/</KeyPrefixEquals>");
         let pages = pages(&[
             (&in_shop, "<ReplaceKeyPrefixWith>#!/</ReplaceKeyPrefixWith>"),
-            (
-                on_404,
-                "<ReplaceKeyWith>index.html</ReplaceKeyWith><HttpRedirectCode>200</HttpRedirectCode>",
-            ),
+            (on_404, "<ReplaceKeyWith>index.html</ReplaceKeyWith><HttpRedirectCode>200</HttpRedirectCode>"),
         ]);
         assert_eq!(describe(pages.route(&url("/shop/1"), Allowed)), "200 shop/1");
         let route_error = |path, status| pages.route_error(&url(path), status, Allowed).map(describe);
-        assert_eq!(
-            route_error("/shop/1?x=1", StatusCode::NOT_FOUND).unwrap(),
-            "301 -> /#!/1"
-        );
-        assert_eq!(
-            route_error("/users/1", StatusCode::NOT_FOUND).unwrap(),
-            "200 index.html"
-        );
+        assert_eq!(route_error("/shop/1?x=1", StatusCode::NOT_FOUND).unwrap(), "301 -> /#!/1");
+        assert_eq!(route_error("/users/1", StatusCode::NOT_FOUND).unwrap(), "200 index.html");
         assert_eq!(route_error("/users/1", StatusCode::FORBIDDEN).unwrap(), "403 oops.html");
     }
 
@@ -312,13 +266,7 @@ mod tests {
         };
         let request = url("/a%20b/?x=1");
         let redirect_to = |target: RedirectTarget| describe(target.redirect(&request).unwrap());
-        assert_eq!(
-            redirect_to(target("example.org", None)),
-            "301 -> //example.org/a%20b/?x=1"
-        );
-        assert_eq!(
-            redirect_to(target("example.org", Some("https"))),
-            "301 -> https://example.org/a%20b/?x=1"
-        );
+        assert_eq!(redirect_to(target("example.org", None)), "301 -> //example.org/a%20b/?x=1");
+        assert_eq!(redirect_to(target("example.org", Some("https"))), "301 -> https://example.org/a%20b/?x=1");
     }
 }

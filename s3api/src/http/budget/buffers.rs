@@ -33,7 +33,5 @@ pub fn try_reserve_buffer(bytes: usize) -> Option<BufferMemory> {
     let mut reservation = Reservation::default();
     let is_available = !IS_SHARED.load(Ordering::Relaxed)
         || STREAMS.try_resize(&mut reservation, Account::default(), bytes, SPARE_BYTES);
-    is_available.then_some(BufferMemory {
-        _reservation: reservation,
-    })
+    is_available.then_some(BufferMemory { _reservation: reservation })
 }

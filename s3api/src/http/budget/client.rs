@@ -51,10 +51,7 @@ pub(super) struct Rank {
 
 impl Client {
     pub(crate) fn new(connection: &Activity) -> Arc<Client> {
-        let client = Arc::new(Client {
-            connection: connection.clone(),
-            progress: Mutex::default(),
-        });
+        let client = Arc::new(Client { connection: connection.clone(), progress: Mutex::default() });
         connection.record_transfer(&client);
         client
     }

@@ -53,17 +53,8 @@ fn exhausted() -> S3Error {
 
 impl Buffer {
     pub(crate) fn new(requester: Requester, coverage: Coverage) -> Buffer {
-        let document = Document {
-            bytes: Vec::new(),
-            reservation: Reservation::default(),
-        };
-        Buffer {
-            pool: &DOCUMENTS,
-            requester,
-            coverage,
-            client: None,
-            document,
-        }
+        let document = Document { bytes: Vec::new(), reservation: Reservation::default() };
+        Buffer { pool: &DOCUMENTS, requester, coverage, client: None, document }
     }
 
     /// Enlarges the buffer to `capacity` bytes. It waits for its first reservation, but fails if that cannot grow,
@@ -137,10 +128,7 @@ mod tests {
 
     fn buffer(pool: &'static Pool) -> Buffer {
         let requester = Requester::for_test(Account::default());
-        Buffer {
-            pool,
-            ..Buffer::new(requester, Coverage::Parsed)
-        }
+        Buffer { pool, ..Buffer::new(requester, Coverage::Parsed) }
     }
 
     async fn declared(pool: &'static Pool, size: usize) -> Buffer {
@@ -169,11 +157,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_document_is_evicted_for_another_but_a_complete_one_is_not() {
         let pool = pool();
-        let [first, second, stalled] = [
-            declared(pool, MIB).await,
-            declared(pool, MIB).await,
-            declared(pool, MIB).await,
-        ];
+        let [first, second, stalled] =
+            [declared(pool, MIB).await, declared(pool, MIB).await, declared(pool, MIB).await];
         let clients = [&first, &second, &stalled].map(|buffer| buffer.client.clone().unwrap());
         let _in_use = [first.into_bytes(), second.into_bytes()];
         sleep(Duration::from_secs(100)).await;

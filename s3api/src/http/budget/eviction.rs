@@ -31,11 +31,7 @@ pub(super) struct Holder {
 pub(super) enum Demand {
     /// A request for `bytes` is waiting, whose account has this [load](super::account). It is starving if it has waited
     /// for long, and its account holds nothing.
-    Request {
-        load: usize,
-        bytes: usize,
-        is_starving: bool,
-    },
+    Request { load: usize, bytes: usize, is_starving: bool },
     /// The pool is far over its limit.
     Overdraft,
 }
@@ -44,11 +40,7 @@ impl Demand {
     /// Whether a holder with this load may be evicted. A busy client cannot evict a more modest one that is merely slow.
     fn outweighs(self, rank: Rank, holder_load: usize) -> bool {
         match self {
-            Demand::Request {
-                load,
-                bytes,
-                is_starving,
-            } => {
+            Demand::Request { load, bytes, is_starving } => {
                 rank.is_stalled
                     || (rank.is_slow && holder_load >= load)
                     || (is_starving && holder_load >= load + 2 * LEVELS * bytes)
@@ -60,10 +52,7 @@ impl Demand {
 
 impl Holders {
     pub(super) const fn new() -> Holders {
-        Holders {
-            by_id: BTreeMap::new(),
-            warned_at: None,
-        }
+        Holders { by_id: BTreeMap::new(), warned_at: None }
     }
 
     /// Evicts clients until `bytes` will be freed, including the memory that evicted clients have yet to release.

@@ -68,11 +68,7 @@ pub(crate) fn charge(bytes: usize) {
         meter.charged_bytes = meter.charged_bytes.saturating_add(bytes);
         meter.is_exceeded = meter.is_exceeded
             || meter.charged_bytes > meter.limit_bytes
-            || !try_grow(
-                &mut meter.reservation,
-                meter.account,
-                meter.charged_bytes.min(READ_MAX_BYTES),
-            );
+            || !try_grow(&mut meter.reservation, meter.account, meter.charged_bytes.min(READ_MAX_BYTES));
     });
 }
 
@@ -141,23 +137,12 @@ async fn run<F: Future>(
     reservation: Reservation,
     limit_bytes: usize,
 ) -> (Option<F::Output>, Meter) {
-    let meter = Meter {
-        account,
-        charged_bytes: 0,
-        limit_bytes,
-        reservation,
-        is_exceeded: false,
-        is_final: false,
-    };
+    let meter = Meter { account, charged_bytes: 0, limit_bytes, reservation, is_exceeded: false, is_final: false };
     let mut work = pin!(attempt());
     // A complete result is dropped too. Otherwise a store that never suspends would never be limited.
     let checked = poll_fn(|cx| {
         let progress = work.as_mut().poll(cx);
-        if is_exceeded() {
-            Poll::Ready(None)
-        } else {
-            progress.map(Some)
-        }
+        if is_exceeded() { Poll::Ready(None) } else { progress.map(Some) }
     });
     let mut scope = pin!(METER.scope(RefCell::new(meter), checked));
     let result = scope.as_mut().await;
@@ -206,11 +191,7 @@ mod tests {
                 charge(1000);
             })
         };
-        assert!(
-            try_read(Account::default(), 2500, || join_all((0..10).map(part)))
-                .await
-                .is_none()
-        );
+        assert!(try_read(Account::default(), 2500, || join_all((0..10).map(part))).await.is_none());
         assert_eq!(started.get(), 3);
     }
 

@@ -187,11 +187,7 @@ impl Pool {
             }
         }
         state.grant(self);
-        Ticket {
-            pool: self,
-            account,
-            id,
-        }
+        Ticket { pool: self, account, id }
     }
 
     /// Charges memory that is already allocated, even if the pool is full. New requests then wait until the excess is
@@ -227,12 +223,7 @@ impl State {
         self.reserved_bytes += bytes;
         self.ledger.add(account, bytes);
         self.last_id += 1;
-        Reservation {
-            pool: Some(pool),
-            account,
-            id: self.last_id,
-            bytes,
-        }
+        Reservation { pool: Some(pool), account, id: self.last_id, bytes }
     }
 
     fn remove(&mut self, reservation: &Reservation) {
@@ -325,11 +316,7 @@ impl Reservation {
     /// Records that `client` holds this reservation, so that evicting the client frees the memory.
     pub(crate) fn held_by(self, client: &Arc<Client>) -> Reservation {
         if let Some(pool) = self.pool {
-            let holder = Holder {
-                account: self.account,
-                bytes: self.bytes,
-                client: Arc::clone(client),
-            };
+            let holder = Holder { account: self.account, bytes: self.bytes, client: Arc::clone(client) };
             pool.lock().holders.by_id.insert(self.id, holder);
         }
         self

@@ -146,11 +146,7 @@ pub(crate) fn charge_if_buffered(
 
 /// Waits for the memory to copy a body within the store, which reads one block while it hashes or writes another.
 pub(crate) async fn reserve_for_copy(account: Account, length: u64) -> Result<Reservation, StoreError> {
-    reserve_for_stream(
-        account,
-        3 * usize::try_from(length).unwrap_or(usize::MAX).min(BLOCK_BYTES),
-    )
-    .await
+    reserve_for_stream(account, 3 * usize::try_from(length).unwrap_or(usize::MAX).min(BLOCK_BYTES)).await
 }
 
 /// Waits for memory that a long poll holds without transferring anything. Its client counts as slow.
@@ -166,10 +162,7 @@ pub(crate) async fn reserve_for_poll(bytes: usize, requester: &Requester) -> Res
 
 impl Transfer {
     fn new(client: &Arc<Client>, reservation: Reservation) -> Arc<Transfer> {
-        Arc::new(Transfer {
-            client: Arc::clone(client),
-            reservation: Mutex::new(reservation.held_by(client)),
-        })
+        Arc::new(Transfer { client: Arc::clone(client), reservation: Mutex::new(reservation.held_by(client)) })
     }
 
     fn chunk(self: &Arc<Self>, bytes: Bytes) -> Bytes {
@@ -206,11 +199,7 @@ impl Upload {
             }
         };
         let client = Client::new(&requester.connection);
-        Ok(Some(Upload {
-            _reservation: reservation.held_by(&client),
-            client,
-            is_waiting: false,
-        }))
+        Ok(Some(Upload { _reservation: reservation.held_by(&client), client, is_waiting: false }))
     }
 
     /// Records a poll of the body: the size of the chunk, or `None` if the client has sent nothing.
@@ -235,10 +224,7 @@ mod tests {
     #[tokio::test]
     async fn server_waits_for_the_client_while_any_chunk_is_unsent() {
         let (client, data) = (Client::new(&Activity::new(1, 1)), Bytes::from(vec![7; CHUNK_BYTES + 1]));
-        let mut chunks: Vec<Bytes> = buffered(data.clone(), Account::default(), &client)
-            .try_collect()
-            .await
-            .unwrap();
+        let mut chunks: Vec<Bytes> = buffered(data.clone(), Account::default(), &client).try_collect().await.unwrap();
         let later = now() + Duration::from_secs(60);
         assert!(chunks.len() == 2 && chunks.concat() == data);
         chunks.pop();

@@ -116,16 +116,9 @@ impl Activity {
         idle_timeout_ms: u64,
         memory: &'static ConnectionMemory,
     ) -> Activity {
-        let limits = Limits {
-            headers: Duration::from_millis(header_timeout_ms),
-            idle: Duration::from_millis(idle_timeout_ms),
-        };
-        let shared = Arc::new(Shared {
-            limits,
-            memory,
-            state: Mutex::new(State::new(now())),
-            eviction: Notify::new(),
-        });
+        let limits =
+            Limits { headers: Duration::from_millis(header_timeout_ms), idle: Duration::from_millis(idle_timeout_ms) };
+        let shared = Arc::new(Shared { limits, memory, state: Mutex::new(State::new(now())), eviction: Notify::new() });
         memory.register(shared.id(), WeakActivity(Arc::downgrade(&shared)));
         let activity = Activity(shared);
         activity.update(|_| {});
@@ -353,11 +346,7 @@ impl State {
         // A new connection is neither idle nor slow, because its request may be waiting in the kernel.
         let is_new = self.version.is_none();
         let transfers = self.transfers.iter().filter_map(Weak::upgrade);
-        let socket_lag = if self.blocked || is_new {
-            silence
-        } else {
-            Duration::ZERO
-        };
+        let socket_lag = if self.blocked || is_new { silence } else { Duration::ZERO };
         let lag = transfers.map(|client| client.lag(now)).fold(socket_lag, Duration::max);
         Usage {
             account: self.account,
@@ -405,8 +394,7 @@ impl State {
         } else if self.version.is_none() {
             self.idle_since + limits.headers
         } else {
-            self.headers_since
-                .map_or(self.idle_since + limits.idle, |since| since + limits.headers)
+            self.headers_since.map_or(self.idle_since + limits.idle, |since| since + limits.headers)
         }
     }
 

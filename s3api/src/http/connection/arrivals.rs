@@ -39,11 +39,7 @@ pub(crate) struct Arrivals {
 
 impl Default for Arrivals {
     fn default() -> Arrivals {
-        Arrivals {
-            slots: Arc::new(Semaphore::new(UNREAD_MAX)),
-            batch_connections: 0,
-            marker: JoinSet::new(),
-        }
+        Arrivals { slots: Arc::new(Semaphore::new(UNREAD_MAX)), batch_connections: 0, marker: JoinSet::new() }
     }
 }
 

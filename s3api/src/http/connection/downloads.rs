@@ -58,16 +58,10 @@ mod tests {
         let connection = Box::pin(async move {
             let response = |version, length: u64| {
                 let response = Response::builder().header("content-length", length).body(());
-                connection_activity
-                    .open_request(version, Default::default())
-                    .attach_to(response.unwrap())
+                connection_activity.open_request(version, Default::default()).attach_to(response.unwrap())
             };
             let (_alive, mut has_moved) = (alive, Vec::new());
-            for (version, length) in [
-                (Version::HTTP_11, 1 << 30),
-                (Version::HTTP_11, 1),
-                (Version::HTTP_2, 1 << 30),
-            ] {
+            for (version, length) in [(Version::HTTP_11, 1 << 30), (Version::HTTP_11, 1), (Version::HTTP_2, 1 << 30)] {
                 let _open = response(version, length);
                 yield_now().await;
                 has_moved.push(thread::current().id() != home_thread);

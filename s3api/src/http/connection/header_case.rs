@@ -34,11 +34,7 @@ impl HeaderCase {
 
     /// Wraps the socket of the connection.
     pub(crate) fn socket<S>(&self, inner: S) -> HeaderCaseSocket<S> {
-        HeaderCaseSocket {
-            inner,
-            handle: self.clone(),
-            unwritten: Vec::new(),
-        }
+        HeaderCaseSocket { inner, handle: self.clone(), unwritten: Vec::new() }
     }
 }
 
@@ -106,10 +102,7 @@ fn capitalize_names(mut rest: &mut [u8]) {
             rest[..2].make_ascii_uppercase();
         } else if !rest.starts_with(b"x-") {
             let mut starts_word = true;
-            for byte in rest
-                .iter_mut()
-                .take_while(|byte| !matches!(**byte, b':' | b' ' | b'\r'))
-            {
+            for byte in rest.iter_mut().take_while(|byte| !matches!(**byte, b':' | b' ' | b'\r')) {
                 if starts_word {
                     byte.make_ascii_uppercase();
                 }

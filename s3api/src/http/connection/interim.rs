@@ -55,11 +55,7 @@ impl Interim {
 
     /// Wraps the socket of the connection.
     pub(crate) fn socket<S>(&self, inner: S) -> InterimSocket<S> {
-        InterimSocket {
-            inner,
-            interim: self.clone(),
-            unwritten: &[],
-        }
+        InterimSocket { inner, interim: self.clone(), unwritten: &[] }
     }
 }
 
@@ -160,10 +156,7 @@ mod tests {
         let (served, ()) = tokio::join!(Builder::new().serve_connection(socket, service), exchange);
         served.unwrap();
         let last = received.trim_start_matches("HTTP/1.1 100 Continue\r\n\r\n");
-        assert!(
-            last.starts_with("HTTP/1.1 200") && !last.contains("Continue"),
-            "{received}"
-        );
+        assert!(last.starts_with("HTTP/1.1 200") && !last.contains("Continue"), "{received}");
         (received.len() - last.len()) / CONTINUE.len()
     }
 

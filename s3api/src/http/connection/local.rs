@@ -63,10 +63,7 @@ fn is_local_host(host: &str, own_address: Option<SocketAddr>) -> bool {
     };
     match name.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => address.is_loopback() || address.is_unspecified(),
-        Err(_) => name
-            .rsplit('.')
-            .next()
-            .is_some_and(|label| label.eq_ignore_ascii_case("localhost")),
+        Err(_) => name.rsplit('.').next().is_some_and(|label| label.eq_ignore_ascii_case("localhost")),
     }
 }
 

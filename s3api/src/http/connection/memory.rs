@@ -96,10 +96,7 @@ impl ConnectionMemory {
             limit_bytes,
             total_bytes: AtomicUsize::new(0),
             busy_bytes: AtomicUsize::new(0),
-            registry: Mutex::new(Registry {
-                connections: BTreeMap::new(),
-                warned_at: None,
-            }),
+            registry: Mutex::new(Registry { connections: BTreeMap::new(), warned_at: None }),
         }
     }
 
@@ -133,14 +130,11 @@ impl ConnectionMemory {
             registry.warned_at = Some(now);
             warn!("memory for connections exhausted; closing idle and slow connections first");
         }
-        let connections: Vec<Activity> = (registry.connections.values())
-            .filter_map(WeakActivity::upgrade)
-            .collect();
+        let connections: Vec<Activity> = (registry.connections.values()).filter_map(WeakActivity::upgrade).collect();
         // Dropping a connection needs the lock.
         drop(registry);
-        let mut candidates: Vec<(&Activity, Usage)> = (connections.iter())
-            .filter_map(|connection| Some((connection, connection.usage(now)?)))
-            .collect();
+        let mut candidates: Vec<(&Activity, Usage)> =
+            (connections.iter()).filter_map(|connection| Some((connection, connection.usage(now)?))).collect();
         let mut ledger = Ledger::new();
         for (_, usage) in &candidates {
             ledger.add(usage.account, usage.bytes);
@@ -191,10 +185,7 @@ mod tests {
         let small = || open(memory, Version::HTTP_11, (0, 0));
         let (old, (idle, _), slow) = (small(), small(), small());
         slow.0.record_blocked();
-        let (headers, upload) = (
-            open(memory, Version::HTTP_11, (60_000, 0)),
-            open(memory, Version::HTTP_2, (0, MIB)),
-        );
+        let (headers, upload) = (open(memory, Version::HTTP_11, (60_000, 0)), open(memory, Version::HTTP_2, (0, MIB)));
         let watched = [&idle, &slow.0, &upload.0, &headers.0, &old.0];
         let (mut crowd, mut closed) = (Vec::new(), Vec::new());
         for _ in 0..100 {

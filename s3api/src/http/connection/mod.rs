@@ -22,10 +22,7 @@ pub(crate) mod yielding;
 
 use tokio::time::Instant;
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the S3 server uses real sockets and does not run in simulations"
-)]
+#[expect(clippy::disallowed_methods, reason = "the S3 server uses real sockets and does not run in simulations")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }

@@ -39,9 +39,7 @@ impl FromStr for Network {
     fn from_str(text: &str) -> Result<Network, InvalidNetwork> {
         // The standard library reads the address: unlike `IpNet`, it rejects the leading zeros that other tools read as
         // octal.
-        let (address, bits) = text
-            .split_once('/')
-            .map_or((text, None), |(address, bits)| (address, Some(bits)));
+        let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
         let address: IpAddr = address.parse().map_err(|_| InvalidNetwork)?;
         let network = match bits {
             None => Some(IpNet::from(address)),
@@ -87,15 +85,7 @@ mod tests {
             assert!(network.contains(inside.parse().unwrap()) && !network.contains(outside.parse().unwrap()));
         }
         assert_eq!("::1".parse::<Network>().unwrap().to_string(), "::1/128");
-        for invalid in [
-            "",
-            "10.0.0.0/",
-            "10.0.0.0/33",
-            "010.0.0.0/8",
-            "10.0/8",
-            "10.0.0.0/8/8",
-            "::/129",
-        ] {
+        for invalid in ["", "10.0.0.0/", "10.0.0.0/33", "010.0.0.0/8", "10.0/8", "10.0.0.0/8/8", "::/129"] {
             assert_eq!(invalid.parse::<Network>(), Err(InvalidNetwork), "{invalid}");
         }
     }

@@ -29,11 +29,7 @@ impl Peer {
     pub(crate) fn with_tls(self, version: Option<ProtocolVersion>) -> Peer {
         let names = [(ProtocolVersion::TLSv1_2, "1.2"), (ProtocolVersion::TLSv1_3, "1.3")];
         let found = names.into_iter().find(|(candidate, _)| Some(*candidate) == version);
-        Peer {
-            secure: true,
-            tls_version: found.map(|(_, name)| name),
-            ..self
-        }
+        Peer { secure: true, tls_version: found.map(|(_, name)| name), ..self }
     }
 
     /// Converts an IPv4-mapped address to IPv4, so that a client has the same address on IPv4 and IPv6 listeners.

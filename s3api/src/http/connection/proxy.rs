@@ -62,11 +62,7 @@ impl Proxies {
         };
         let mut client = peer;
         while let Some(hop) = hops.pop().filter(|_| self.is_trusted(client.address)) {
-            client = Peer {
-                address: hop.address,
-                secure: hop.secure.unwrap_or(client.secure),
-                ..Peer::default()
-            };
+            client = Peer { address: hop.address, secure: hop.secure.unwrap_or(client.secure), ..Peer::default() };
         }
         client
     }
@@ -78,10 +74,7 @@ impl Proxies {
 
 /// The comma-separated values of a header, across all its lines.
 fn header_values<'h>(headers: &'h HeaderMap, name: &str) -> Vec<&'h str> {
-    let lines = headers
-        .get_all(name)
-        .iter()
-        .map(|line| line.to_str().unwrap_or_default());
+    let lines = headers.get_all(name).iter().map(|line| line.to_str().unwrap_or_default());
     lines.flat_map(|line| line.split(',')).map(str::trim).collect()
 }
 
@@ -89,17 +82,11 @@ fn parse_forwarded_for(headers: &HeaderMap, proxy: Peer) -> Vec<Hop> {
     let schemes = header_values(headers, FORWARDED_PROTO);
     // Proxies normally replace this header. If it has several values, the request is secure only if all are `https`.
     let secure = (!schemes.is_empty()).then(|| schemes.iter().all(|scheme| is_https(scheme)));
-    let hop = |text: &&str| Hop {
-        address: parse_address(text),
-        secure,
-    };
+    let hop = |text: &&str| Hop { address: parse_address(text), secure };
     let hops: Vec<Hop> = header_values(headers, FORWARDED_FOR).iter().map(hop).collect();
     match hops.is_empty() {
         // The proxy reported at most the scheme.
-        true => vec![Hop {
-            address: proxy.address,
-            secure,
-        }],
+        true => vec![Hop { address: proxy.address, secure }],
         false => hops,
     }
 }
@@ -126,10 +113,7 @@ fn is_https(scheme: &str) -> bool {
 
 /// Parses an IP address with an optional port.
 fn parse_address(text: &str) -> Option<IpAddr> {
-    let bare = text
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'))
-        .unwrap_or(text);
+    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     let with_port = || text.parse::<SocketAddr>().map(|address| address.ip());
     let address = bare.parse().or_else(|_| with_port()).ok()?;
     Some(IpAddr::to_canonical(&address))
@@ -152,10 +136,7 @@ mod tests {
         let pairs = pairs.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
         let mut headers = HeaderMap::new();
         pairs.for_each(|(name, value)| _ = headers.append(name, value));
-        let peer = Peer {
-            address: from.parse().ok(),
-            ..Peer::default()
-        };
+        let peer = Peer { address: from.parse().ok(), ..Peer::default() };
         let client = Proxies { trusted, header }.client(peer, &headers);
         let address = client.address.map_or("?".to_owned(), |address| address.to_string());
         (address, client.secure)
@@ -168,14 +149,8 @@ mod tests {
         assert_eq!(client_for(&[]), plain("10.0.0.1"));
         assert_eq!(client_for(&[("x-forwarded-for", "192.0.2.1")]), plain("192.0.2.1"));
         // The client forged the first entry.
-        assert_eq!(
-            client_for(&[("x-forwarded-for", "10.0.0.9, 192.0.2.1, 10.0.0.2")]),
-            plain("192.0.2.1")
-        );
-        let lines = [
-            ("x-forwarded-for", "192.0.2.7"),
-            ("x-forwarded-for", "[2001:db8::1]:443, ::1"),
-        ];
+        assert_eq!(client_for(&[("x-forwarded-for", "10.0.0.9, 192.0.2.1, 10.0.0.2")]), plain("192.0.2.1"));
+        let lines = [("x-forwarded-for", "192.0.2.7"), ("x-forwarded-for", "[2001:db8::1]:443, ::1")];
         assert_eq!(client_for(&lines), plain("2001:db8::1"));
         assert_eq!(client_for(&[("x-forwarded-for", "192.0.2.1, unknown")]), plain("?"));
         assert_eq!(client_for(&[("x-forwarded-for", "10.0.0.3:80")]), plain("10.0.0.3"));
@@ -188,17 +163,11 @@ mod tests {
     fn forwarded_header_is_used_only_if_configured() {
         let lines = [
             ("forwarded", "for=192.0.2.9;proto=http"),
-            (
-                "forwarded",
-                "For=\"[2001:db8::1]:47\";Proto=https;by=10.0.0.1, for=10.0.0.2;proto=http",
-            ),
+            ("forwarded", "For=\"[2001:db8::1]:47\";Proto=https;by=10.0.0.1, for=10.0.0.2;proto=http"),
             ("x-forwarded-for", "192.0.2.1"),
         ];
         assert_eq!(client(ProxyHeader::Forwarded, &lines), ("2001:db8::1".to_owned(), true));
-        assert_eq!(
-            client(ProxyHeader::XForwardedFor, &lines),
-            ("192.0.2.1".to_owned(), false)
-        );
+        assert_eq!(client(ProxyHeader::XForwardedFor, &lines), ("192.0.2.1".to_owned(), false));
     }
 
     #[test]

@@ -20,10 +20,7 @@ pub(crate) struct Rewind<C> {
 
 impl<C: AsyncRead + Unpin> Rewind<C> {
     pub(crate) fn new(connection: C) -> Rewind<C> {
-        Rewind {
-            connection,
-            unread: Bytes::new(),
-        }
+        Rewind { connection, unread: Bytes::new() }
     }
 
     /// Puts a copy of `bytes` in front of the input.

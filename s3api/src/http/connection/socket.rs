@@ -56,12 +56,7 @@ struct Linger {
 
 impl<C> Socket<C> {
     pub(crate) fn new(connection: C, activity: Activity) -> Socket<C> {
-        Socket {
-            connection,
-            activity,
-            linger: None,
-            bytes_since_yield: 0,
-        }
+        Socket { connection, activity, linger: None, bytes_since_yield: 0 }
     }
 
     pub(crate) fn into_inner(self) -> C {
@@ -136,10 +131,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<C> {
 
 impl Linger {
     fn new() -> Linger {
-        Linger {
-            deadline: Box::pin(sleep(Duration::from_millis(LINGER_MAX_MS))),
-            discarded_bytes: 0,
-        }
+        Linger { deadline: Box::pin(sleep(Duration::from_millis(LINGER_MAX_MS))), discarded_bytes: 0 }
     }
 
     /// Discards input until the client closes the connection or a limit is reached.

@@ -43,12 +43,7 @@ impl Default for ReceiveBuffer {
 
 impl ReceiveBuffer {
     fn with_total(total_bytes: &'static AtomicUsize) -> ReceiveBuffer {
-        ReceiveBuffer {
-            total_bytes,
-            counted_bytes: 0,
-            bytes_since_check: 0,
-            is_fixed: false,
-        }
+        ReceiveBuffer { total_bytes, counted_bytes: 0, bytes_since_check: 0, is_fixed: false }
     }
 
     /// Records a read, during which the kernel may have enlarged the buffer. A connection also works without the limit,

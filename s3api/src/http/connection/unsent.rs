@@ -147,9 +147,7 @@ mod tests {
             socket.tcp_notsent_lowat().unwrap()
         };
         let response = Response::builder().header("content-length", 1 << 30).body(());
-        let download = activity
-            .open_request(Version::HTTP_11, Default::default())
-            .attach_to(response.unwrap());
+        let download = activity.open_request(Version::HTTP_11, Default::default()).attach_to(response.unwrap());
         assert_eq!(limit(), DOWNLOAD_UNSENT_MAX_BYTES);
         drop(download);
         assert_eq!(limit(), UNSENT_MAX_BYTES);

@@ -30,11 +30,7 @@ pub(super) enum Value {
 impl Element {
     /// The children with this name, in document order.
     pub(crate) fn children(&self, name: &'static str) -> impl Iterator<Item = &Element> {
-        debug_assert!(
-            self.child_schema(name).is_some(),
-            "{name} is not in {}",
-            self.schema.name
-        );
+        debug_assert!(self.child_schema(name).is_some(), "{name} is not in {}", self.schema.name);
         let all_children = match &self.value {
             Value::Children(children) => children.as_slice(),
             Value::Text(_) | Value::Integer(_) | Value::Boolean(_) | Value::Time(_) => &[],

@@ -33,12 +33,7 @@ pub(crate) fn read(bytes: &[u8], schema: &'static Schema) -> Result<Element, S3E
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut events = quick_xml::Reader::from_str(text);
     events.config_mut().expand_empty_elements = true;
-    let mut parser = Parser {
-        text,
-        events,
-        path: Vec::new(),
-        elements: 0,
-    };
+    let mut parser = Parser { text, events, path: Vec::new(), elements: 0 };
     parser.document(schema)
 }
 
@@ -158,9 +153,7 @@ impl<'x> Parser<'x> {
             if index == ATTRIBUTES_MAX {
                 return Err(self.error(format!("an element may have at most {ATTRIBUTES_MAX} attributes")));
             }
-            let name = attribute
-                .map_err(|_| self.error("an attribute is malformed or repeated"))?
-                .key;
+            let name = attribute.map_err(|_| self.error("an attribute is malformed or repeated"))?.key;
             if name.prefix().is_none() && name.as_ref() != "xmlns" {
                 let name = excerpt(name.as_ref());
                 return Err(self.error(format!("unexpected attribute {name}")));
@@ -216,10 +209,7 @@ impl<'x> Parser<'x> {
             return self.error(format!("unexpected {kind} {found} outside the root element"));
         };
         let allowed: Vec<&str> = parent.children().iter().map(|child| child.name).collect();
-        self.error(format!(
-            "unexpected {kind} {found}; allowed elements: {}",
-            allowed.join(", ")
-        ))
+        self.error(format!("unexpected {kind} {found}; allowed elements: {}", allowed.join(", ")))
     }
 
     fn syntax_error(&self, error: quick_xml::Error) -> S3Error {
@@ -239,10 +229,7 @@ impl<'x> Parser<'x> {
             path => path.iter().map(step).collect::<Vec<_>>().join("/"),
         };
         let offset = usize::try_from(self.events.buffer_position()).unwrap_or(usize::MAX);
-        malformed(
-            &format!("{path} (line {})", line_of(self.text.as_bytes(), offset)),
-            cause,
-        )
+        malformed(&format!("{path} (line {})", line_of(self.text.as_bytes(), offset)), cause)
     }
 }
 
@@ -253,9 +240,7 @@ fn resolve(name: &str) -> Option<Cow<'static, str>> {
         return resolve_xml_entity(name).map(Cow::Borrowed);
     };
     let (digits, radix) = number.strip_prefix('x').map_or((number, 10), |digits| (digits, 16));
-    let code = u32::from_str_radix(digits, radix)
-        .ok()
-        .filter(|_| !digits.starts_with('+'))?;
+    let code = u32::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'))?;
     char::from_u32(code).map(|character| character.to_string().into())
 }
 

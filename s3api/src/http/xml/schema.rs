@@ -57,12 +57,7 @@ impl Schema {
 }
 
 const fn element(name: &'static str, content: Content) -> Schema {
-    Schema {
-        name,
-        content,
-        is_required: false,
-        occurrences_max: 1,
-    }
+    Schema { name, content, is_required: false, occurrences_max: 1 }
 }
 
 /// An element that contains other elements. They are accepted in any order and written in the order given here.

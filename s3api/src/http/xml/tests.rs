@@ -108,14 +108,8 @@ fn errors_name_the_element_and_the_cause() {
         ("<Item/>", "Root/Item[1] (line 1): the required element Key is missing"),
         ("<Item><Key/><Key/></Item>", "Key may occur only once"),
         (&item.repeat(3), "Item may occur at most 2 times"),
-        (
-            "<Item>logs/</Item>",
-            "unexpected text 'logs/'; allowed elements: Key, Size",
-        ),
-        (
-            "<Item><key/></Item>",
-            "unexpected element key; allowed elements: Key, Size",
-        ),
+        ("<Item>logs/</Item>", "unexpected text 'logs/'; allowed elements: Key, Size"),
+        ("<Item><key/></Item>", "unexpected element key; allowed elements: Key, Size"),
         ("<Item Size='1'><Key/></Item>", "unexpected attribute Size"),
         ("<Item xmlns=a><Key/></Item>", "attribute is malformed"),
         ("<Item><Key>a<b/></Key></Item>", "expected a value, found the element b"),
@@ -163,13 +157,7 @@ fn limits_are_exact_and_errors_stay_short() {
     assert_rejected(attributes(100_000), "at most 16 attributes");
     assert!(parse(&"<Word/>".repeat(ELEMENTS_MAX - 1)).is_ok());
     assert_rejected(parse(&"<Word/>".repeat(ELEMENTS_MAX)), "at most 100000 elements");
-    let nested = |depth| {
-        parse(&format!(
-            "<Other>{}x{}</Other>",
-            "<a>".repeat(depth),
-            "</a>".repeat(depth)
-        ))
-    };
+    let nested = |depth| parse(&format!("<Other>{}x{}</Other>", "<a>".repeat(depth), "</a>".repeat(depth)));
     assert!(nested(OPAQUE_DEPTH_MAX).is_ok());
     assert_rejected(nested(OPAQUE_DEPTH_MAX + 1), "more than 16 levels");
     let long = "x".repeat(1 << 20);
@@ -200,11 +188,7 @@ fn timestamps_follow_rfc_3339() {
         ("2014-01-15T16:00:00.5-08:00", 500),
         ("2014-01-16T00:00:00.0000001Z", 1),
     ] {
-        assert_eq!(
-            date(text),
-            Ok(Some(Timestamp::from_ms(MIDNIGHT_MS + after_ms))),
-            "{text}"
-        );
+        assert_eq!(date(text), Ok(Some(Timestamp::from_ms(MIDNIGHT_MS + after_ms))), "{text}");
     }
     for text in [
         "2014-01-16",
@@ -219,11 +203,7 @@ fn timestamps_follow_rfc_3339() {
         "1969-12-31T00:00:00Z",
         "9999-12-31T23:00:00-01:00",
     ] {
-        assert_eq!(
-            date(text).map_err(|error| error.code),
-            Err(Code::MalformedXML),
-            "{text}"
-        );
+        assert_eq!(date(text).map_err(|error| error.code), Err(Code::MalformedXML), "{text}");
     }
 }
 

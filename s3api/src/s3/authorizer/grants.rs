@@ -17,9 +17,7 @@ impl Authorizer<'_> {
         let may_write = match self.identity() {
             Some(identity) => {
                 let prefixes = identity.prefixes(&self.bucket, &self.facts("PutObject", Entry::default(), None));
-                let mut samples = prefixes
-                    .iter()
-                    .filter_map(|prefix| ObjectKey::parse(format!("{prefix}a")).ok());
+                let mut samples = prefixes.iter().filter_map(|prefix| ObjectKey::parse(format!("{prefix}a")).ok());
                 samples.any(|key| is_allowed("PutObject", Some(&key)))
             }
             None => {
@@ -39,12 +37,7 @@ impl Authorizer<'_> {
         grant: Action,
         key: Option<&ObjectKey>,
     ) -> Result<(), S3Error> {
-        let verdict = match self.decide(
-            self.identity(),
-            self.permission(action, grant, key),
-            Subject::None,
-            None,
-        ) {
+        let verdict = match self.decide(self.identity(), self.permission(action, grant, key), Subject::None, None) {
             Decision::Allowed(Basis::BucketPolicy(_) | Basis::Rule(_)) if !self.has_grant(grant) => no_grant(),
             decision @ (Decision::Allowed(_) | Decision::Denied(_) | Decision::NeedsObject) => decision.verdict(),
         };
@@ -53,10 +46,7 @@ impl Authorizer<'_> {
 
     /// Rejects a batch before its body is read, if the caller can perform none of `actions` on any key.
     pub(crate) fn require_batch_grant(&self, actions: &[&str], grant: Action) -> Result<(), S3Error> {
-        let (operation, has_grant) = (
-            self.request.body.raw_body.details.operation_name(),
-            self.has_grant(grant),
-        );
+        let (operation, has_grant) = (self.request.body.raw_body.details.operation_name(), self.has_grant(grant));
         let verdict = match self.identity() {
             Some(identity) if actions.iter().any(|action| identity.may_allow(action, has_grant)) => Verdict::Allowed,
             // No statement can name a batch operation as its action, so only an unreadable bucket policy denies it.

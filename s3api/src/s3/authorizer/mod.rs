@@ -74,16 +74,8 @@ impl<'c> Authorizer<'c> {
         let settings = server.store.settings(&bucket).await.map_err(bucket_error)?;
         let is_target = request.target.bucket() == Some(name);
         if is_target {
-            request
-                .body
-                .raw_body
-                .details
-                .record_cors(settings.get(Setting::Cors).is_some());
-            request
-                .body
-                .raw_body
-                .details
-                .record_local_reads(settings.consistency().allows_local_reads());
+            request.body.raw_body.details.record_cors(settings.get(Setting::Cors).is_some());
+            request.body.raw_body.details.record_local_reads(settings.consistency().allows_local_reads());
             let _ = request.context.settings.set(Arc::clone(&settings));
         }
         let expected = headers::text(&request.headers, owner_header)?;
@@ -119,9 +111,7 @@ impl<'c> Authorizer<'c> {
 
     /// Fetches the name of the caller and the multipart upload, as far as the policy depends on them.
     async fn fetch_facts(&mut self, server: &ServerState, is_target: bool) -> Result<(), S3Error> {
-        let S3Request {
-            caller, context, query, ..
-        } = self.request;
+        let S3Request { caller, context, query, .. } = self.request;
         if let Caller::Key(key) = caller
             && self.rules().policy_needs(None, |needs| needs.caller_name)
         {
@@ -137,11 +127,7 @@ impl<'c> Authorizer<'c> {
             && context.upload.get().is_none()
             && self.policy_needs(Some("PutObject"), |needs| needs.upload)
         {
-            match server
-                .store
-                .upload_metadata(&self.bucket, key, &UploadId(id.to_owned()))
-                .await
-            {
+            match server.store.upload_metadata(&self.bucket, key, &UploadId(id.to_owned())).await {
                 Ok(metadata) => _ = context.upload.set(UploadContext::from_metadata(&metadata)),
                 // The operation reports the missing upload, if the caller is authorised without it.
                 Err(StoreError::NoSuchUpload) => {}
@@ -174,11 +160,7 @@ impl<'c> Authorizer<'c> {
 
     /// The addressed version of `key`.
     pub(crate) fn address<'a>(&'a self, key: &'a ObjectKey) -> ObjectAddress<'a> {
-        ObjectAddress {
-            bucket: &self.bucket,
-            key,
-            version: self.version.as_ref(),
-        }
+        ObjectAddress { bucket: &self.bucket, key, version: self.version.as_ref() }
     }
 
     /// The read mode of a GET or HEAD; `None` if the read is linearizable and has no session.
@@ -188,13 +170,7 @@ impl<'c> Authorizer<'c> {
     }
 
     fn permission<'p>(&'p self, action: &'static str, grant: Action, key: Option<&'p ObjectKey>) -> Permission<'p> {
-        Permission {
-            action,
-            grant,
-            key,
-            version: key.and(self.version.as_ref()),
-            entry: Entry::default(),
-        }
+        Permission { action, grant, key, version: key.and(self.version.as_ref()), entry: Entry::default() }
     }
 
     /// Rejects the request unless the caller may perform every action that its operation requires. `grant` is the
@@ -261,9 +237,7 @@ impl<'c> Authorizer<'c> {
         grant: Action,
         key: Option<&ObjectKey>,
     ) -> Result<(), S3Error> {
-        let mut verdict = self
-            .resolve_verdict(server, self.permission(action, grant, key))
-            .await?;
+        let mut verdict = self.resolve_verdict(server, self.permission(action, grant, key)).await?;
         if matches!(&verdict, Verdict::Denied(reason) if !reason.is_explicit())
             && (self.is_implied_by_upload(action)
                 || (UPLOAD_ACTIONS.contains(&action) && Box::pin(self.is_writing_initiator(server)).await?))
@@ -312,10 +286,7 @@ impl<'c> Authorizer<'c> {
         grant: Action,
         key: Option<&ObjectKey>,
     ) -> Result<bool, S3Error> {
-        Ok(self
-            .resolve_verdict(server, self.permission(action, grant, key))
-            .await?
-            == Verdict::Allowed)
+        Ok(self.resolve_verdict(server, self.permission(action, grant, key)).await? == Verdict::Allowed)
     }
 
     /// Evaluates a permission, and looks up the object if the verdict depends on it.
@@ -329,10 +300,7 @@ impl<'c> Authorizer<'c> {
         if early_verdict != Verdict::NeedsObject {
             return Ok(early_verdict);
         }
-        let address = ObjectAddress {
-            version: permission.version,
-            ..self.address(key)
-        };
+        let address = ObjectAddress { version: permission.version, ..self.address(key) };
         match server.store.head_object(HeadObject::new(address)).await.result {
             Ok(info) => Ok(evaluate(object_subject(&info), Some(&info))),
             Err(error) if is_missing(&error) || error == StoreError::InvalidVersionId => {
@@ -398,10 +366,7 @@ impl<'c> Authorizer<'c> {
             return evaluate(action);
         }
         let verdict = evaluate(permission.action);
-        if matches!(
-            verdict,
-            Verdict::Denied(DenialReason::Explicit(_)) | Verdict::NeedsObject
-        ) {
+        if matches!(verdict, Verdict::Denied(DenialReason::Explicit(_)) | Verdict::NeedsObject) {
             return verdict;
         }
         // Without versioning, the only version is the object itself, so a denial of either action applies to both.
@@ -422,14 +387,7 @@ impl<'c> Authorizer<'c> {
     }
 
     fn facts<'f>(&'f self, action: &'static str, entry: Entry<'f>, object: Option<&'f ObjectInfo>) -> RequestFacts<'f> {
-        RequestFacts::new(
-            self.request,
-            action,
-            self.caller_name.as_deref(),
-            entry,
-            object,
-            &self.evaluation,
-        )
+        RequestFacts::new(self.request, action, self.caller_name.as_deref(), entry, object, &self.evaluation)
     }
 
     fn evaluate_action(
@@ -448,13 +406,7 @@ impl<'c> Authorizer<'c> {
         subject: Subject<'d>,
         object: Option<&ObjectInfo>,
     ) -> Decision<'d> {
-        let Permission {
-            action,
-            grant,
-            key,
-            version,
-            mut entry,
-        } = permission;
+        let Permission { action, grant, key, version, mut entry } = permission;
         entry.version_id = version.map(VersionId::as_str);
         let access_request = AccessRequest {
             bucket: &self.bucket,
@@ -474,10 +426,7 @@ impl<'c> Authorizer<'c> {
 }
 
 pub(crate) fn is_missing(error: &StoreError) -> bool {
-    matches!(
-        error,
-        StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::DeleteMarker { .. }
-    )
+    matches!(error, StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::DeleteMarker { .. })
 }
 
 fn object_subject(info: &ObjectInfo) -> Subject<'_> {

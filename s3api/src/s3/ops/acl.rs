@@ -44,19 +44,13 @@ const GRANTS_MAX: usize = 100;
 /// The response header that marks the public `READ` grant of an object as one that only the bucket's permissions imply.
 /// A client that copies the ACL must omit that grant, or the copy would stay public once the bucket is private.
 const IMPLIED_PUBLIC_READ: HeaderName = HeaderName::from_static("x-trellis-implied-public-read");
-const PUBLIC_READ: AclGrant = AclGrant {
-    grantee: Grantee::AllUsers,
-    permission: Permission::Read,
-};
+const PUBLIC_READ: AclGrant = AclGrant { grantee: Grantee::AllUsers, permission: Permission::Read };
 
 const SCHEMA_INSTANCE: &str = "http://www.w3.org/2001/XMLSchema-instance";
 /// The URIs of the predefined groups.
 const GROUPS: [(&str, Grantee); 3] = [
     ("http://acs.amazonaws.com/groups/global/AllUsers", Grantee::AllUsers),
-    (
-        "http://acs.amazonaws.com/groups/global/AuthenticatedUsers",
-        Grantee::AuthenticatedUsers,
-    ),
+    ("http://acs.amazonaws.com/groups/global/AuthenticatedUsers", Grantee::AuthenticatedUsers),
     ("http://acs.amazonaws.com/groups/s3/LogDelivery", Grantee::LogDelivery),
 ];
 
@@ -71,16 +65,8 @@ const POLICY: Schema = schema::group(
 const GRANT: Schema = schema::group(
     "Grant",
     &[
-        schema::group(
-            "Grantee",
-            &[token("ID"), token("DisplayName"), token("EmailAddress"), token("URI")],
-        )
-        .required(),
-        choice(
-            "Permission",
-            &["READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"],
-        )
-        .required(),
+        schema::group("Grantee", &[token("ID"), token("DisplayName"), token("EmailAddress"), token("URI")]).required(),
+        choice("Permission", &["READ", "WRITE", "READ_ACP", "WRITE_ACP", "FULL_CONTROL"]).required(),
     ],
 );
 
@@ -123,9 +109,7 @@ pub(crate) async fn authorize_headers(
         return Ok(());
     };
     if !acl.is_private(&authorizer.bucket.owner) {
-        authorizer
-            .require(server, "PutObjectAcl", Action::Write, request.target.key())
-            .await?;
+        authorizer.require(server, "PutObjectAcl", Action::Write, request.target.key()).await?;
     }
     check(server, authorizer.rules(), &authorizer.bucket.owner, &acl).await
 }
@@ -226,11 +210,7 @@ pub(crate) async fn handle(
     let settings = server.store.settings(&bucket).await?;
     let rules = settings.rules(&bucket);
     let (key, version) = (request.target.key().cloned(), request.version()?);
-    let address = key.as_ref().map(|key| ObjectAddress {
-        bucket: &bucket,
-        key,
-        version: version.as_ref(),
-    });
+    let address = key.as_ref().map(|key| ObjectAddress { bucket: &bucket, key, version: version.as_ref() });
     let object = match address {
         Some(address) => Some(
             server
@@ -250,20 +230,13 @@ pub(crate) async fn handle(
     if operation.method == "GET" {
         let acl = stored.as_deref().filter(|_| rules.acls_enabled()).and_then(Acl::parse);
         let is_public = key.is_some() && bucket.is_public() && !(version.is_some() && rules.is_versioned);
-        return Ok(respond(acl_response(
-            &bucket,
-            acl.unwrap_or_else(Acl::private),
-            is_public,
-        )));
+        return Ok(respond(acl_response(&bucket, acl.unwrap_or_else(Acl::private), is_public)));
     }
     let origin = request.origin()?;
     let expected_error = compatibility::acl_change_error(&request, &settings);
     let owner = stored.as_deref().and_then(Acl::parse).and_then(|acl| acl.owner);
     let in_headers = parse_headers(&request.headers)?;
-    let document = request
-        .body
-        .document(&request.headers, server.config.xml_max_bytes)
-        .await?;
+    let document = request.body.document(&request.headers, server.config.xml_max_bytes).await?;
     let mut acl = match (in_headers, document.is_empty()) {
         (Some(acl), true) => acl,
         (None, false) => parse_document(&document, owner.as_ref().unwrap_or(&bucket.owner))?,
@@ -344,10 +317,7 @@ fn to_document(bucket: &BucketInfo, mut acl: Acl) -> String {
     }
     let owner = identity_xml(owner.as_str());
     let grants = acl.grants.iter().map(|grant| {
-        let uri = GROUPS
-            .iter()
-            .find(|(_, group)| *group == grant.grantee)
-            .map(|(uri, _)| *uri);
+        let uri = GROUPS.iter().find(|(_, group)| *group == grant.grantee).map(|(uri, _)| *uri);
         let (kind, content) = match (&grant.grantee, uri) {
             (_, Some(uri)) => ("Group", format!("<URI>{}</URI>", escape(uri))),
             (Grantee::Key(key), None) => ("CanonicalUser", identity_xml(key.as_str())),

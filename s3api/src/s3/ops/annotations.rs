@@ -46,22 +46,10 @@ pub(crate) async fn handle(
     let (key, mut version) = (request.object_key()?, request.version()?);
     if version.is_none() && Authorizer::for_authorized(&request, &bucket).rules().is_versioned {
         // The response names the version, so the operation must apply to exactly that one.
-        let current = server
-            .store
-            .head_object(HeadObject::current(&bucket, &key))
-            .await
-            .result;
-        version = VersionId::from_metadata(
-            &current
-                .map_err(|error| object_error(error, &request, &bucket))?
-                .metadata,
-        );
+        let current = server.store.head_object(HeadObject::current(&bucket, &key)).await.result;
+        version = VersionId::from_metadata(&current.map_err(|error| object_error(error, &request, &bucket))?.metadata);
     }
-    let object = ObjectAddress {
-        bucket: &bucket,
-        key: &key,
-        version: version.as_ref(),
-    };
+    let object = ObjectAddress { bucket: &bucket, key: &key, version: version.as_ref() };
     let response = match operation.name {
         "PutObjectAnnotation" => put(server, request, object).await,
         "GetObjectAnnotation" => meter::respond(request.account(), || get(server, &request, object)).await,
@@ -73,25 +61,13 @@ pub(crate) async fn handle(
 
 async fn put(server: &ServerState, mut request: S3Request, object: ObjectAddress<'_>) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
-    let put = PutAnnotation {
-        name: parse_name(&request)?,
-        object: parse_condition(&request)?,
-    };
+    let put = PutAnnotation { name: parse_name(&request)?, object: parse_condition(&request)? };
     let name = put.name.clone();
     let text = read_payload(&mut request).await?;
-    let bypass = lock::bypass(
-        server,
-        &request,
-        &Authorizer::for_authorized(&request, object.bucket),
-        object,
-    )
-    .await?;
+    let bypass = lock::bypass(server, &request, &Authorizer::for_authorized(&request, object.bucket), object).await?;
     let result = server.store.put_annotation(&origin, object, put, text, bypass).await;
     let info = result.map_err(|error| object_error(error, &request, object.bucket))?;
-    let content = format!(
-        "<Key>{}</Key><AnnotationName>{name}</AnnotationName>",
-        escape(object.key.as_str())
-    );
+    let content = format!("<Key>{}</Key><AnnotationName>{name}</AnnotationName>", escape(object.key.as_str()));
     let response = S3Response::xml(document("PutObjectAnnotationResult", &content)).header(ETAG, info.etag.to_string());
     Ok(with_encryption(with_checksum(response, &info), &info.metadata))
 }
@@ -150,11 +126,7 @@ async fn list(server: &ServerState, request: &S3Request, object: ObjectAddress<'
     let max = u32::try_from(ANNOTATIONS_MAX).unwrap_or(u32::MAX);
     let limit = request.query.number(LIMIT, max)?.unwrap_or(max);
     if limit == 0 {
-        return Err(S3Error::argument(
-            LIMIT,
-            "0",
-            "max-annotation-results must be at least 1.",
-        ));
+        return Err(S3Error::argument(LIMIT, "0", "max-annotation-results must be at least 1."));
     }
     let token = request.query.text("continuation-token");
     let scan = AnnotationScan {
@@ -180,10 +152,7 @@ async fn list(server: &ServerState, request: &S3Request, object: ObjectAddress<'
         element("NextContinuationToken", resume.as_deref().map(list::encode_token)),
         format!("<Annotations>{entries}</Annotations>"),
     ];
-    Ok(S3Response::xml(document(
-        "ListObjectAnnotationsResult",
-        &content.concat(),
-    )))
+    Ok(S3Response::xml(document("ListObjectAnnotationsResult", &content.concat())))
 }
 
 fn format_entry(Annotation { name, info }: &Annotation) -> String {
@@ -202,19 +171,9 @@ fn format_entry(Annotation { name, info }: &Annotation) -> String {
 async fn delete(server: &ServerState, request: &S3Request, object: ObjectAddress<'_>) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
     let (name, condition) = (parse_name(request)?, parse_condition(request)?);
-    let bypass = lock::bypass(
-        server,
-        request,
-        &Authorizer::for_authorized(request, object.bucket),
-        object,
-    )
-    .await?;
-    let deleted = server
-        .store
-        .delete_annotation(&origin, object, &name, condition, bypass);
-    deleted
-        .await
-        .map_err(|error| object_error(error, request, object.bucket))?;
+    let bypass = lock::bypass(server, request, &Authorizer::for_authorized(request, object.bucket), object).await?;
+    let deleted = server.store.delete_annotation(&origin, object, &name, condition, bypass);
+    deleted.await.map_err(|error| object_error(error, request, object.bucket))?;
     Ok(S3Response::empty(StatusCode::NO_CONTENT))
 }
 
@@ -231,10 +190,7 @@ fn parse_name(request: &S3Request) -> Result<AnnotationName, S3Error> {
 
 /// The precondition on the annotated object.
 fn parse_condition(request: &S3Request) -> Result<WriteCondition, S3Error> {
-    Ok(WriteCondition {
-        if_match: headers::etags(&request.headers, OBJECT_IF_MATCH)?,
-        if_none_match: None,
-    })
+    Ok(WriteCondition { if_match: headers::etags(&request.headers, OBJECT_IF_MATCH)?, if_none_match: None })
 }
 
 /// Whether a copy gets the annotations of its source. If the source has any, that requires permission to read and to
@@ -251,23 +207,13 @@ pub(super) async fn copy_directive(
         Some(other) => return Err(S3Error::argument(DIRECTIVE, other, "Unknown annotation directive.")),
     }
     let (mut source_authorizer, authorizer) = (
-        Authorizer::for_bucket(
-            request,
-            server,
-            &source.bucket.name,
-            "x-amz-source-expected-bucket-owner",
-        )
-        .await?,
+        Authorizer::for_bucket(request, server, &source.bucket.name, "x-amz-source-expected-bucket-owner").await?,
         Authorizer::for_authorized(request, destination),
     );
     source_authorizer.version = source.version.cloned();
     let (read, write) = ("GetObjectAnnotation", "PutObjectAnnotation");
-    if source_authorizer
-        .allows(server, read, Action::Read, Some(source.key))
-        .await?
-        && authorizer
-            .allows(server, write, Action::Write, request.target.key())
-            .await?
+    if source_authorizer.allows(server, read, Action::Read, Some(source.key)).await?
+        && authorizer.allows(server, write, Action::Write, request.target.key()).await?
     {
         return Ok(AnnotationDirective::Copy);
     }

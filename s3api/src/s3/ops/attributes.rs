@@ -39,10 +39,8 @@ pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3R
     };
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Read).await?;
-    let head = HeadObject {
-        needs_parts: requested.contains(&Attribute::Parts),
-        ..HeadObject::new(authorizer.address(&key))
-    };
+    let head =
+        HeadObject { needs_parts: requested.contains(&Attribute::Parts), ..HeadObject::new(authorizer.address(&key)) };
     let result = encryption::head(server, request, head, None).await;
     let info = result.map_err(|error| authorizer.object_error(error, &key))?;
     encryption::verify_customer_key(server, request, &info).await?;
@@ -64,11 +62,7 @@ fn parse_attributes(headers: &HeaderMap) -> Result<Vec<Attribute>, S3Error> {
                 "StorageClass" => Attribute::StorageClass,
                 "ObjectSize" => Attribute::Size,
                 other => {
-                    return Err(S3Error::argument(
-                        ATTRIBUTES,
-                        other,
-                        "Invalid attribute name specified.",
-                    ));
+                    return Err(S3Error::argument(ATTRIBUTES, other, "Invalid attribute name specified."));
                 }
             });
         }
@@ -86,13 +80,7 @@ fn integer_header(headers: &HeaderMap, name: &str) -> Result<Option<u32>, S3Erro
         return Ok(None);
     };
     let number = text.parse().ok().filter(|number| i32::try_from(*number).is_ok());
-    let invalid = || {
-        S3Error::argument(
-            name,
-            text,
-            format!("{name} must be an integer between 0 and {}", i32::MAX),
-        )
-    };
+    let invalid = || S3Error::argument(name, text, format!("{name} must be an integer between 0 and {}", i32::MAX));
     number.map(Some).ok_or_else(invalid)
 }
 
@@ -125,10 +113,7 @@ fn document(info: &ObjectInfo, requested: &[Attribute], page: Page) -> String {
         writer.value("ObjectSize", info.size);
     }
     if is_requested(Attribute::StorageClass) {
-        writer.text(
-            "StorageClass",
-            info.metadata.storage_class.as_deref().unwrap_or(STANDARD),
-        );
+        writer.text("StorageClass", info.metadata.storage_class.as_deref().unwrap_or(STANDARD));
     }
     writer.finish()
 }
@@ -142,10 +127,7 @@ fn write_parts(writer: &mut Writer, parts: &[ObjectPart], Page { after, limit }:
     // Parts are numbered by position, as in GetObject, regardless of the numbers that they were uploaded with.
     let mut remaining = (1_u32..).zip(parts).filter(|(position, _)| *position > after);
     let listed: Vec<(u32, &ObjectPart)> = remaining.by_ref().take(limit).collect();
-    writer
-        .value("PartNumberMarker", after)
-        .value("MaxParts", limit)
-        .value("IsTruncated", remaining.next().is_some());
+    writer.value("PartNumberMarker", after).value("MaxParts", limit).value("IsTruncated", remaining.next().is_some());
     if let Some((last, _)) = listed.last() {
         writer.value("NextPartNumberMarker", last);
     }

@@ -49,12 +49,7 @@ const INITIAL_SETTINGS: [(Setting, &str); 5] = [
 /// The body of CreateBucket. `Bucket` and `Location` describe a directory bucket.
 pub(crate) const CONFIGURATION: Schema = group(
     "CreateBucketConfiguration",
-    &[
-        token("LocationConstraint"),
-        group("Tags", &[TAG.repeated()]),
-        opaque("Bucket"),
-        opaque("Location"),
-    ],
+    &[token("LocationConstraint"), group("Tags", &[TAG.repeated()]), opaque("Bucket"), opaque("Location")],
 );
 
 pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
@@ -63,10 +58,8 @@ pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3
     let limit = request.query.number("max-buckets", BUCKETS_MAX)?.unwrap_or(BUCKETS_MAX);
     let prefix = request.query.text("prefix");
     let token = request.query.text("continuation-token");
-    let is_this_region = request
-        .query
-        .text("bucket-region")
-        .is_none_or(|requested| region::accepts(&server.config.region, requested));
+    let is_this_region =
+        request.query.text("bucket-region").is_none_or(|requested| region::accepts(&server.config.region, requested));
     let scan = BucketScan {
         prefix: prefix.unwrap_or_default().to_owned(),
         after: token.map(str::to_owned),
@@ -79,10 +72,7 @@ pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3
     };
     let page: Vec<&BucketInfo> = listing.buckets.iter().collect();
     let has_more = listing.rest == Rest::More;
-    let next = page
-        .last()
-        .filter(|_| has_more)
-        .map(|last| last.name.as_str().to_owned());
+    let next = page.last().filter(|_| has_more).map(|last| last.name.as_str().to_owned());
     let mut writer = Writer::new("ListAllMyBucketsResult");
     writer.group("Buckets", |writer| {
         for bucket in page {
@@ -114,20 +104,14 @@ async fn visible_buckets(
     let context = Context::of_peer(&request.context.peer, request.context.now);
     let mut buckets = server.store.all_buckets().await?;
     buckets.retain(|bucket| {
-        delegation
-            .as_ref()
-            .is_none_or(|delegation| delegation.bucket == bucket.id)
-            && identity.sees(bucket, &context)
+        delegation.as_ref().is_none_or(|delegation| delegation.bucket == bucket.id) && identity.sees(bucket, &context)
     });
     Ok(buckets)
 }
 
 pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
-    let may_create = request
-        .credential
-        .as_ref()
-        .is_some_and(|key| key.bucket_creation == BucketCreation::Allowed);
+    let may_create = request.credential.as_ref().is_some_and(|key| key.bucket_creation == BucketCreation::Allowed);
     let name = request.target.bucket().ok_or(Code::InvalidURI)?.clone();
     let delegation = server.delegation(&request.caller, request.credential.as_ref()).await?;
     if delegation.is_some() || require_global(&request, "CreateBucket", name.as_str(), may_create).is_err() {
@@ -140,10 +124,7 @@ pub(crate) async fn create(server: &ServerState, mut request: S3Request) -> Resu
     if let Some(initial) = addressing.map(|addressing| addressing.settings()) {
         initial.check_transition(&initial.changed(&settings).ok_or(StoreError::EntityTooLarge)?)?;
     }
-    let document = request
-        .take_body()
-        .document(&request.headers, server.config.xml_max_bytes)
-        .await?;
+    let document = request.take_body().document(&request.headers, server.config.xml_max_bytes).await?;
     if !document.is_empty() {
         let configuration = xml::read(&document, &CONFIGURATION)?;
         check_location(&configuration, &server.config.region)?;
@@ -274,10 +255,7 @@ async fn parse_access_settings(
         }
         acl::check(server, &Rules::default(), owner, acl).await?;
     }
-    let acl = acl
-        .as_ref()
-        .and_then(acl::stored_text)
-        .map(|text| (Setting::Acl, Some(text)));
+    let acl = acl.as_ref().and_then(acl::stored_text).map(|text| (Setting::Acl, Some(text)));
     let ownership = ownership.map(|ownership| (Setting::Ownership, Some(ownership.name().to_owned())));
     Ok(acl.into_iter().chain(ownership).collect())
 }
@@ -304,10 +282,7 @@ pub(crate) async fn head(server: &ServerState, request: S3Request) -> Result<S3R
     if import::is_inspecting(&request) {
         response = import::inspect_bucket(server, &bucket, response).await?;
     }
-    Ok(content_addressing::with_header(
-        response,
-        request.context.settings().content_addressing(),
-    ))
+    Ok(content_addressing::with_header(response, request.context.settings().content_addressing()))
 }
 
 pub(crate) async fn delete(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
@@ -324,8 +299,5 @@ pub(crate) async fn location(server: &ServerState, request: S3Request) -> Result
         LEGACY_REGION => "",
         region => region,
     };
-    Ok(S3Response::xml(xml::document(
-        "LocationConstraint",
-        &xml::escape(region),
-    )))
+    Ok(S3Response::xml(xml::document("LocationConstraint", &xml::escape(region))))
 }

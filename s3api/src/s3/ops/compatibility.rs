@@ -49,12 +49,7 @@ pub(crate) async fn check_unsigned_acl(server: &ServerState, request: &S3Request
 /// The error for a PutObjectAcl that would otherwise fail with another code. Applications of MinIO and Garage expect this one.
 pub(crate) fn acl_change_error(request: &S3Request, settings: &Settings) -> Option<S3Error> {
     let is_expected = request.context.operation.name == "PutObjectAcl" && dialect(request, settings).is_some();
-    is_expected.then(|| {
-        S3Error::with(
-            Code::NotImplemented,
-            "Object ACLs are not supported in compatibility mode.",
-        )
-    })
+    is_expected.then(|| S3Error::with(Code::NotImplemented, "Object ACLs are not supported in compatibility mode."))
 }
 
 /// Whether an anonymous request may set this `Content-Disposition`, of which only the type takes effect.
@@ -99,20 +94,12 @@ pub(super) async fn stored_key(
     authorizer: &Authorizer<'_>,
     key: ObjectKey,
 ) -> Result<ObjectKey, S3Error> {
-    let dialect = key
-        .as_str()
-        .starts_with('/')
-        .then(|| dialect(request, &authorizer.settings));
+    let dialect = key.as_str().starts_with('/').then(|| dialect(request, &authorizer.settings));
     let stored = dialect.flatten().map(|dialect| dialect.stored_key(key.clone()));
     let Some(stored) = stored.filter(|stored| *stored != key) else {
         return Ok(key);
     };
-    match server
-        .store
-        .head_object(HeadObject::current(&authorizer.bucket, &key))
-        .await
-        .result
-    {
+    match server.store.head_object(HeadObject::current(&authorizer.bucket, &key)).await.result {
         Err(StoreError::NoSuchKey) => Ok(stored),
         Ok(_) | Err(StoreError::DeleteMarker { .. }) => Err(authorizer.ambiguous_key_error(&key)),
         Err(error) => Err(error.into()),
@@ -216,9 +203,7 @@ pub(super) async fn replacement_tags(
     let mode = current.as_ref().and_then(|tags| tags.get(TAG));
     let tags = with_default_mode(requested, mode);
     if tags.get(TAG) != mode {
-        authorizer
-            .require(server, "PutBucketPolicy", Action::Administer, None)
-            .await?;
+        authorizer.require(server, "PutBucketPolicy", Action::Administer, None).await?;
     }
     if authorizer.settings.dialect().is_none() && Dialect::from_tags(&tags.encode()).is_some() {
         Box::pin(reject_leading_slashes(server, &authorizer.bucket)).await?;
@@ -241,9 +226,6 @@ async fn reject_leading_slashes(server: &ServerState, bucket: &BucketInfo) -> Re
 }
 
 fn with_default_mode(tags: Tags, mode: Option<&str>) -> Tags {
-    let tag = mode.filter(|_| tags.get(TAG).is_none()).map(|mode| Tag {
-        key: TAG.to_owned(),
-        value: mode.to_owned(),
-    });
+    let tag = mode.filter(|_| tags.get(TAG).is_none()).map(|mode| Tag { key: TAG.to_owned(), value: mode.to_owned() });
     tags.iter().cloned().chain(tag).collect()
 }

@@ -52,10 +52,7 @@ pub(super) fn required_hash(
         return Ok(None);
     }
     // Anyone who has the content can repeat a write, and could thereby lock out the other readers of the object.
-    if CUSTOMER_ENCRYPTION
-        .iter()
-        .any(|name| request_headers.contains_key(*name))
-    {
+    if CUSTOMER_ENCRYPTION.iter().any(|name| request_headers.contains_key(*name)) {
         let text = "A content-addressed bucket does not support customer-provided keys (SSE-C), because all writers of the \
                     same content share one object. Use SSE-S3 or SSE-KMS, or encrypt the data before you hash it.";
         return Err(S3Error::with(Code::InvalidRequest, text));

@@ -51,11 +51,7 @@ const MODIFYING_HEADERS: [&str; 7] = [
 
 pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let opened = open_source(server, &request).await?;
-    let source_address = ObjectAddress {
-        bucket: &opened.bucket,
-        key: &opened.key,
-        version: opened.version.as_ref(),
-    };
+    let source_address = ObjectAddress { bucket: &opened.bucket, key: &opened.key, version: opened.version.as_ref() };
     let (source, encryption) = (opened.reader, opened.encryption);
     let source_version = VersionId::from_metadata(&source.info().metadata);
     let bucket = request.authorize(server, Action::Write).await?;
@@ -89,12 +85,7 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
     let (predictor, metadata) = (Predictor::new(server, &request, &bucket, &key), copy.metadata.clone());
     let size = source.info().size;
     let _memory = transfer::reserve_for_copy(request.account(), size).await?;
-    let prediction = async {
-        Some(with_source(
-            predictor.object(&metadata, size).await?,
-            source_version.as_ref(),
-        ))
-    };
+    let prediction = async { Some(with_source(predictor.object(&metadata, size).await?, source_version.as_ref())) };
     let write = server.store.copy_object(&origin, source, &bucket, &key, copy);
     let Written { info, token, .. } = with_early_response(write, prediction).await?;
     let mut writer = Writer::new("CopyObjectResult");
@@ -104,12 +95,8 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
         .time("LastModified", info.modified);
     write_object_checksum(&mut writer, &info);
     let response = with_source(S3Response::xml(writer.finish()), source_version.as_ref());
-    let response = with_expiration(
-        with_new_version(with_token(response, token), &info),
-        &request.context.settings(),
-        &key,
-        &info,
-    );
+    let response =
+        with_expiration(with_new_version(with_token(response, token), &info), &request.context.settings(), &key, &info);
     Ok(encryption::with_encryption(response, &info.metadata))
 }
 
@@ -139,12 +126,7 @@ pub(crate) async fn copy_part(server: &ServerState, request: S3Request) -> Resul
         }
     };
     let predictor = Predictor::new(server, &request, &bucket, &target.key);
-    let prediction = async {
-        Some(with_source(
-            predictor.part(&target.upload).await?,
-            source_version.as_ref(),
-        ))
-    };
+    let prediction = async { Some(with_source(predictor.part(&target.upload).await?, source_version.as_ref())) };
     let part = with_early_response(write, prediction).await?;
     let mut writer = Writer::new("CopyPartResult");
     writer.etag(&part.etag).time("LastModified", part.modified);
@@ -180,10 +162,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     authorizer.version = version.filter(|version| authorizer.rules().is_versioned || !version.is_null());
     key = compatibility::stored_key(server, request, &authorizer, key).await?;
     let copies_object = request.context.operation.name == "CopyObject";
-    let get = GetObject {
-        is_copy_source: copies_object,
-        ..GetObject::new(authorizer.address(&key))
-    };
+    let get = GetObject { is_copy_source: copies_object, ..GetObject::new(authorizer.address(&key)) };
     let mut lookup = server.store.get_object(get).await.result;
     let is_missing = match lookup {
         Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => true,
@@ -194,11 +173,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     if is_missing && header.contains('+') {
         (_, key, _) = parse_source(&header.replace('+', "%20"))?;
         key = compatibility::stored_key(server, request, &authorizer, key).await?;
-        lookup = server
-            .store
-            .get_object(GetObject::new(authorizer.address(&key)))
-            .await
-            .result;
+        lookup = server.store.get_object(GetObject::new(authorizer.address(&key))).await.result;
     }
     let read = authorizer.read(&key, pin!(ready(lookup)), |reader| reader.info()).await;
     let mut reader = read.map_err(source_error)?;
@@ -207,9 +182,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     if copies_object {
         let metadata = &reader.info().metadata;
         if tagging::are_copied(&request.headers)? && !Tags::from_metadata(metadata).is_empty() {
-            authorizer
-                .require(server, "GetObjectTagging", Action::Read, Some(&key))
-                .await?;
+            authorizer.require(server, "GetObjectTagging", Action::Read, Some(&key)).await?;
         }
         let copy = tagging::apply_to_copy(&request.headers, metadata, Metadata::default())?;
         request.context.set_new_tags(Tags::from_metadata(&copy));
@@ -218,14 +191,7 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
     let (bucket, version) = (authorizer.bucket, authorizer.version);
     let condition = headers::read_condition(&request.headers, "x-amz-copy-source-")?;
     match condition.evaluate(now(server), reader.info()) {
-        ReadVerdict::Send => Ok(Source {
-            bucket,
-            key,
-            version,
-            verified_hash,
-            reader,
-            encryption,
-        }),
+        ReadVerdict::Send => Ok(Source { bucket, key, version, verified_hash, reader, encryption }),
         verdict @ (ReadVerdict::NotModified | ReadVerdict::Failed) => {
             let header = condition.deciding_header(verdict);
             Err(S3Error::failed_condition(format!("x-amz-copy-source-{header}")))
@@ -240,10 +206,7 @@ fn source_error(error: S3Error) -> S3Error {
         let text = "The source of a copy request may not specifically refer to a delete marker by version id.";
         return S3Error::with(Code::InvalidRequest, text);
     }
-    S3Error {
-        headers: Vec::new(),
-        ..error
-    }
+    S3Error { headers: Vec::new(), ..error }
 }
 
 /// Parses a percent-encoded `[/]bucket/key[?versionId=…]`.
@@ -255,18 +218,12 @@ fn parse_source(text: &str) -> Result<(BucketName, ObjectKey, Option<VersionId>)
             "Copy Source must mention the source bucket and key: sourcebucket/sourcekey",
         )
     };
-    let (path, version) = text
-        .split_once("?versionId=")
-        .map_or((text, None), |(path, version)| (path, Some(version)));
+    let (path, version) = text.split_once("?versionId=").map_or((text, None), |(path, version)| (path, Some(version)));
     let version = version.map(|version| parse_version("x-amz-copy-source", &uri::decode(version)?));
     let version = version.transpose()?;
     let path = path.strip_prefix('/').unwrap_or(path);
     // Some clients also encode the slash after the bucket name.
-    let path = if path.contains('/') {
-        path.to_owned()
-    } else {
-        uri::encode(uri::decode(path)?.as_bytes(), b"/")
-    };
+    let path = if path.contains('/') { path.to_owned() } else { uri::encode(uri::decode(path)?.as_bytes(), b"/") };
     match Target::parse(&format!("/{path}"), "", None) {
         Ok(Target::Object(bucket, key)) => Ok((bucket, key, version)),
         Ok(Target::Service | Target::Bucket(_)) => Err(invalid()),
@@ -290,11 +247,7 @@ fn copy_metadata(request: &S3Request, source: &ObjectInfo, onto_itself: bool) ->
             internal: requested.internal,
             ..source.metadata.clone()
         }),
-        Some(other) => Err(S3Error::argument(
-            "x-amz-metadata-directive",
-            other,
-            "Unknown metadata directive.",
-        )),
+        Some(other) => Err(S3Error::argument("x-amz-metadata-directive", other, "Unknown metadata directive.")),
     }
 }
 
@@ -312,11 +265,8 @@ mod tests {
 
     #[test]
     fn copy_source_is_parsed_in_every_supported_form() {
-        let parse = |text| {
-            parse_source(text)
-                .map(|(bucket, key, _)| format!("{bucket} {key}"))
-                .map_err(|error| error.code)
-        };
+        let parse =
+            |text| parse_source(text).map(|(bucket, key, _)| format!("{bucket} {key}")).map_err(|error| error.code);
         assert_eq!(parse("/bucket/a/b"), Ok("bucket a/b".to_owned()));
         assert_eq!(parse("bucket/a%20b%2Fc+d"), Ok("bucket a b/c+d".to_owned()));
         assert_eq!(parse("bucket%2Fa%2525"), Ok("bucket a%25".to_owned()));
@@ -324,9 +274,6 @@ mod tests {
         assert_eq!(parse("bucket/a?versionId=a%2Fb"), Err(Code::InvalidArgument));
         assert_eq!(parse("bucket"), Err(Code::InvalidArgument));
         assert_eq!(parse("/"), Err(Code::InvalidArgument));
-        assert_eq!(
-            parse("arn:aws:s3:us-east-1:1:accesspoint/x/object/y"),
-            Err(Code::InvalidBucketName)
-        );
+        assert_eq!(parse("arn:aws:s3:us-east-1:1:accesspoint/x/object/y"), Err(Code::InvalidBucketName));
     }
 }

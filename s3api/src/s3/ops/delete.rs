@@ -51,9 +51,7 @@ pub(crate) async fn delete_object(server: &ServerState, request: S3Request) -> R
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Write).await?;
     let preconditions = Preconditions::from_headers(&request.headers)?;
-    let deletion = preconditions
-        .delete(server, &request, &authorizer, authorizer.address(&key))
-        .await?;
+    let deletion = preconditions.delete(server, &request, &authorizer, authorizer.address(&key)).await?;
     let name = HeaderName::from_static;
     Ok(with_token(S3Response::empty(StatusCode::NO_CONTENT), deletion.token)
         .opt_header(name(VERSION_ID), deletion.version.as_ref().map(VersionId::as_str))
@@ -95,11 +93,8 @@ impl Preconditions {
         address: ObjectAddress<'_>,
     ) -> Result<Deletion, S3Error> {
         content_addressing::check_delete(&authorizer.settings)?;
-        let mut delete = DeleteObject {
-            version: address.version.cloned(),
-            condition: self.condition.clone(),
-            bypass: Bypass::None,
-        };
+        let mut delete =
+            DeleteObject { version: address.version.cloned(), condition: self.condition.clone(), bypass: Bypass::None };
         if address.version.is_some() {
             delete.bypass = lock::bypass(server, request, authorizer, address).await?;
         }
@@ -128,10 +123,7 @@ impl Preconditions {
             if self.size.is_some_and(|size| size != current.size) {
                 return Err(S3Error::failed_condition(IF_SIZE));
             }
-            if self
-                .modified
-                .is_some_and(|seconds| seconds != current.modified.seconds())
-            {
+            if self.modified.is_some_and(|seconds| seconds != current.modified.seconds()) {
                 return Err(S3Error::failed_condition(IF_MODIFIED));
             }
             self.condition.holds(Some(&current.etag)).map_err(StoreError::from)?;
@@ -140,15 +132,8 @@ impl Preconditions {
             delete.condition = WriteCondition::replace(current.etag);
         }
         let origin = request.origin()?;
-        match server
-            .store
-            .delete_object(&origin, address.bucket, address.key, delete)
-            .await
-        {
-            Ok(deletion) => Ok(Deletion {
-                version: deletion.version.or_else(|| address.version.cloned()),
-                ..deletion
-            }),
+        match server.store.delete_object(&origin, address.bucket, address.key, delete).await {
+            Ok(deletion) => Ok(Deletion { version: deletion.version.or_else(|| address.version.cloned()), ..deletion }),
             // A condition does not distinguish a delete marker from a missing object.
             Err(StoreError::NoSuchKey) if authorizer.rules().is_versioned => {
                 match server.store.head_object(HeadObject::new(address)).await.result {
@@ -165,11 +150,9 @@ impl Preconditions {
     fn handle_missing(&self, error: StoreError, address: ObjectAddress<'_>) -> Result<Deletion, S3Error> {
         let counts_as_deleted = self.condition.is_none() || address.version.is_some_and(|version| !version.is_null());
         match (error, counts_as_deleted) {
-            (StoreError::NoSuchKey | StoreError::NoSuchVersion, true) => Ok(Deletion {
-                version: address.version.cloned(),
-                is_delete_marker: false,
-                token: SessionToken::Quorum,
-            }),
+            (StoreError::NoSuchKey | StoreError::NoSuchVersion, true) => {
+                Ok(Deletion { version: address.version.cloned(), is_delete_marker: false, token: SessionToken::Quorum })
+            }
             (StoreError::NoSuchVersion, false) => Err(Code::NoSuchKey.into()),
             (StoreError::DeleteMarker { .. }, _) => Err(Code::PreconditionFailed.into()),
             (error, _) => Err(error.into()),
@@ -196,10 +179,7 @@ pub(crate) async fn delete_objects(server: &ServerState, mut request: S3Request)
     // A token covers only one key, and makes a read of any other key linearizable.
     let tokens = results.iter().flatten().map(|deletion| deletion.token);
     let token = tokens.rev().find(|token| *token != SessionToken::Quorum);
-    Ok(with_token(
-        S3Response::xml(report),
-        token.unwrap_or(SessionToken::Quorum),
-    ))
+    Ok(with_token(S3Response::xml(report), token.unwrap_or(SessionToken::Quorum)))
 }
 
 /// Deletes one entry of a DeleteObjects.
@@ -213,10 +193,7 @@ async fn delete_entry(
     let version = version.transpose()?;
     let (key, preconditions) = parse_entry(object)?;
     let key = compatibility::stored_key(server, request, authorizer, key).await?;
-    let address = ObjectAddress {
-        version: version.as_ref(),
-        ..authorizer.address(&key)
-    };
+    let address = ObjectAddress { version: version.as_ref(), ..authorizer.address(&key) };
     // Yield, because evaluating a long policy takes time, and other requests wait for this thread.
     yield_now().await;
     authorizer.require_delete(server, address, object.text("ETag")).await?;
@@ -226,17 +203,12 @@ async fn delete_entry(
 fn parse_entry(object: &Element) -> Result<(ObjectKey, Preconditions), S3Error> {
     let name = object.text("Key").unwrap_or_default();
     let key = ObjectKey::parse(name).map_err(|_| Code::KeyTooLongError)?;
-    let etag = object
-        .text("ETag")
-        .map(|etag| Etag::parse(etag.strip_prefix("W/").unwrap_or(etag)));
+    let etag = object.text("ETag").map(|etag| Etag::parse(etag.strip_prefix("W/").unwrap_or(etag)));
     let if_match = etag.map(|etag| match etag.as_str() {
         "*" => EtagSet::Any,
         _ => EtagSet::Of(vec![etag]),
     });
-    let condition = WriteCondition {
-        if_match,
-        if_none_match: None,
-    };
+    let condition = WriteCondition { if_match, if_none_match: None };
     let preconditions = Preconditions {
         condition,
         size: object.integer("Size").map(i64::unsigned_abs),
@@ -250,14 +222,10 @@ fn report(objects: &[&Element], results: &[Result<Deletion, S3Error>], quiet: bo
     for (object, result) in objects.iter().zip(results).filter(|_| !quiet) {
         let Ok(deletion) = result else { continue };
         writer.group("Deleted", |writer| {
-            writer
-                .optional("Key", object.text("Key"))
-                .optional("VersionId", object.text("VersionId"));
+            writer.optional("Key", object.text("Key")).optional("VersionId", object.text("VersionId"));
             if deletion.is_delete_marker {
                 let marker = deletion.version.as_ref().map(VersionId::as_str);
-                writer
-                    .value("DeleteMarker", true)
-                    .optional("DeleteMarkerVersionId", marker);
+                writer.value("DeleteMarker", true).optional("DeleteMarkerVersionId", marker);
             }
         });
     }

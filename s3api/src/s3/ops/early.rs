@@ -89,9 +89,7 @@ impl<'a> Predictor<'a> {
         // The expiration depends on the day on which the write finishes, so it is omitted if that is uncertain.
         let latest = expiration_at(Timestamp::from_ms(start.ms() + SLOW_WRITE_MS));
         let header = expiration_at(start).filter(|earliest| Some(earliest) == latest.as_ref());
-        let response = self
-            .common_headers(metadata)
-            .opt_header(HeaderName::from_static(EXPIRATION), header);
+        let response = self.common_headers(metadata).opt_header(HeaderName::from_static(EXPIRATION), header);
         if self.settings.versioning() != Versioning::Enabled {
             return Some(response);
         }

@@ -81,18 +81,9 @@ pub(crate) async fn handle(
     })?;
     let (region, now) = (&server.config.region, (server.config.clock)());
     let signed = authenticate(&fields, region, now, |key, token| server.verifier(key, token)).await?;
-    let parent = server
-        .rate_limit_parent(&signed.caller, signed.credential.as_ref())
-        .await?;
+    let parent = server.rate_limit_parent(&signed.caller, signed.credential.as_ref()).await?;
     let (rates, rate_limited_caller) = (&server.config.rates, parent.as_ref().unwrap_or(&signed.caller));
-    rates
-        .admit(
-            rate_limited_caller,
-            signed.credential.as_ref(),
-            &request.headers,
-            &raw_body,
-        )
-        .await?;
+    rates.admit(rate_limited_caller, signed.credential.as_ref(), &request.headers, &raw_body).await?;
 
     let length =
         headers::text(&request.headers, CONTENT_LENGTH.as_str())?.and_then(|length| length.parse::<u64>().ok());
@@ -113,14 +104,8 @@ pub(crate) async fn handle(
     request.identity = signed.identity;
     raw_body.details.record_request(&request.target, &request.caller);
     raw_body.details.record_session(signed.session.as_ref());
-    request.body = UnreadBody {
-        raw_body,
-        payload: Payload::File(Mutex::new(Box::pin(file))),
-        idle_timeout,
-    };
-    let put = TABLE
-        .iter()
-        .find(|row| row.support == Support::Full(Handler::PutObject));
+    request.body = UnreadBody { raw_body, payload: Payload::File(Mutex::new(Box::pin(file))), idle_timeout };
+    let put = TABLE.iter().find(|row| row.support == Support::Full(Handler::PutObject));
     let result = Box::pin(super::run(server, put.ok_or(Code::InternalError)?, request)).await;
     let response = result.map_err(|error| size_error.get().cloned().unwrap_or(error))?;
     Ok(form_response(response, &fields, &bucket, &key, location))
@@ -146,33 +131,22 @@ fn substitute_file_name(fields: &mut Fields, name: &str) -> Result<(), S3Error> 
 /// policy does not cover them.
 fn as_headers(fields: &Fields, request_headers: &HeaderMap) -> Result<HeaderMap, S3Error> {
     let retained = [HOST, REFERER, USER_AGENT, HeaderName::from_static(FORWARDED_SCHEME)].into_iter();
-    let mut headers: HeaderMap = retained
-        .filter_map(|name| Some((name.clone(), request_headers.get(&name)?.clone())))
-        .collect();
+    let mut headers: HeaderMap =
+        retained.filter_map(|name| Some((name.clone(), request_headers.get(&name)?.clone()))).collect();
     for (name, value) in fields {
         let (header, value) = match name.as_str() {
             "acl" => ("x-amz-acl", value.clone()),
-            "tagging" => (
-                "x-amz-tagging",
-                super::tagging::parse_document(value.as_bytes())?.encode(),
-            ),
+            "tagging" => ("x-amz-tagging", super::tagging::parse_document(value.as_bytes())?.encode()),
             name if name.starts_with(minio::HEADER_PREFIX) => return Err(minio::unsupported_header(name)),
             name if HEADERS.contains(&name) => (name, value.clone()),
             name if name.starts_with("x-amz-") && !SIGNATURE.contains(&name) => (name, value.clone()),
             _ => continue,
         };
         let invalid = || {
-            S3Error::argument(
-                name,
-                &value,
-                "The form field contains characters that are not valid in an HTTP header.",
-            )
+            S3Error::argument(name, &value, "The form field contains characters that are not valid in an HTTP header.")
         };
         let header = HeaderName::try_from(header).map_err(|_| invalid())?;
-        headers.insert(
-            header,
-            HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?,
-        );
+        headers.insert(header, HeaderValue::from_bytes(value.as_bytes()).map_err(|_| invalid())?);
     }
     Ok(headers)
 }
@@ -185,12 +159,7 @@ fn form_response(
     key: &ObjectKey,
     location: String,
 ) -> S3Response {
-    let etag = put
-        .headers
-        .get(ETAG)
-        .and_then(|tag| tag.to_str().ok())
-        .unwrap_or_default()
-        .to_owned();
+    let etag = put.headers.get(ETAG).and_then(|tag| tag.to_str().ok()).unwrap_or_default().to_owned();
     let redirect = fields.get("success_action_redirect").or(fields.get("redirect"));
     if let Some(url) = redirect.and_then(|url| redirect_url(url, bucket, key, &etag)) {
         let status = StatusCode::SEE_OTHER;
@@ -208,16 +177,9 @@ fn form_response(
             let mut headers = put.headers;
             let response = S3Response::xml(writer.finish());
             headers.extend(response.headers);
-            S3Response {
-                status: StatusCode::CREATED,
-                headers,
-                content: response.content,
-            }
+            S3Response { status: StatusCode::CREATED, headers, content: response.content }
         }
-        _ => S3Response {
-            status: StatusCode::NO_CONTENT,
-            ..put
-        },
+        _ => S3Response { status: StatusCode::NO_CONTENT, ..put },
     };
     response.header(LOCATION, location)
 }
@@ -226,12 +188,9 @@ fn form_response(
 /// absolute HTTP or HTTPS URL.
 fn redirect_url(url: &str, bucket: &BucketName, key: &ObjectKey, etag: &str) -> Option<String> {
     let uri: Uri = url.parse().ok()?;
-    uri.host()
-        .filter(|_| ["http", "https"].contains(&uri.scheme_str().unwrap_or_default()))?;
+    uri.host().filter(|_| ["http", "https"].contains(&uri.scheme_str().unwrap_or_default()))?;
     let encoded = |text: &str| encode(text.as_bytes(), b"");
-    let (url, fragment) = url
-        .split_once('#')
-        .map_or((url, None), |(url, fragment)| (url, Some(fragment)));
+    let (url, fragment) = url.split_once('#').map_or((url, None), |(url, fragment)| (url, Some(fragment)));
     let separator = if uri.query().is_some() { '&' } else { '?' };
     let result = format!("bucket={bucket}&key={}&etag={}", encoded(key.as_str()), encoded(etag));
     let fragment = fragment.map_or_else(String::new, |fragment| format!("#{fragment}"));
@@ -252,9 +211,7 @@ struct FileStream {
 impl FileStream {
     fn reject(&self, code: Code, limit: (&'static str, u64)) -> BodyError {
         let size = self.declared_size.unwrap_or(self.received).to_string();
-        let error = S3Error::new(code)
-            .field("ProposedSize", size)
-            .field(limit.0, limit.1.to_string());
+        let error = S3Error::new(code).field("ProposedSize", size).field(limit.0, limit.1.to_string());
         // The body ends with its first error, so this is set at most once.
         let _ = self.size_error.set(error);
         BodyError::TooLarge
@@ -267,9 +224,7 @@ impl Stream for FileStream {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let chunk = ready!(self.content.as_mut().poll_next(cx));
         let (min, max) = (*self.sizes.start(), *self.sizes.end());
-        self.received += chunk
-            .as_ref()
-            .map_or(0, |chunk| chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
+        self.received += chunk.as_ref().map_or(0, |chunk| chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
         Poll::Ready(match chunk {
             Some(Ok(_)) if self.received > max => Some(Err(self.reject(Code::EntityTooLarge, ("MaxSizeAllowed", max)))),
             None if self.received < min => Some(Err(self.reject(Code::EntityTooSmall, ("MinSizeAllowed", min)))),

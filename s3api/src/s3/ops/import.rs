@@ -32,9 +32,7 @@ pub(super) async fn apply_time(
         return Ok(false);
     };
     let invalid = "The modification time must be a number of milliseconds since the Unix epoch.";
-    let time_ms: u64 = text
-        .parse()
-        .map_err(|_| S3Error::argument(LAST_MODIFIED, text, invalid))?;
+    let time_ms: u64 = text.parse().map_err(|_| S3Error::argument(LAST_MODIFIED, text, invalid))?;
     if !may_set_times(server, request).await? {
         let message = "Only an operator key can set the modification time of an object.";
         return Err(S3Error::with(Code::AccessDenied, message));
@@ -96,10 +94,7 @@ pub(super) async fn inspect_bucket(
     let response = response
         .header(HeaderName::from_static(BUCKET_NAME), bucket.name.as_str())
         .opt_header(HeaderName::from_static(LIFECYCLE_DAY_MS), short_day);
-    Ok(with_properties(
-        response,
-        &[(HAS_ITEMS, has_items), (compatibility::TAG, true)],
-    ))
+    Ok(with_properties(response, &[(HAS_ITEMS, has_items), (compatibility::TAG, true)]))
 }
 
 /// Reports whether an object has an ACL or annotations. A property that the caller may not read, or that cannot be
@@ -112,16 +107,8 @@ pub(super) async fn inspect_object(
 ) -> S3Response {
     let has_acl = info.metadata.internal.contains_key(ACL) || !authorizer.may_read("GetObjectAcl", key, info);
     let version = VersionId::from_metadata(&info.metadata);
-    let address = ObjectAddress {
-        bucket: &authorizer.bucket,
-        key,
-        version: version.as_ref(),
-    };
-    let scan = AnnotationScan {
-        prefix: String::new(),
-        after: None,
-        limit: 1,
-    };
+    let address = ObjectAddress { bucket: &authorizer.bucket, key, version: version.as_ref() };
+    let scan = AnnotationScan { prefix: String::new(), after: None, limit: 1 };
     let has_annotations = !authorizer.may_read("ListObjectAnnotations", key, info) || {
         let page = server.store.list_annotations(address, scan).await;
         !page.is_ok_and(|page| page.entries.is_empty() && page.resume.is_none())
@@ -129,11 +116,7 @@ pub(super) async fn inspect_object(
     let is_withheld = ["GetObjectTagging", "GetObjectRetention", "GetObjectLegalHold"]
         .into_iter()
         .any(|action| !authorizer.may_read(action, key, info));
-    let properties = [
-        (HAS_ACL, has_acl),
-        (HAS_ANNOTATIONS, has_annotations),
-        (WITHHELD, is_withheld),
-    ];
+    let properties = [(HAS_ACL, has_acl), (HAS_ANNOTATIONS, has_annotations), (WITHHELD, is_withheld)];
     with_properties(response, &properties)
 }
 

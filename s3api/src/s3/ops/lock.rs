@@ -34,9 +34,7 @@ pub(super) async fn get_retention(server: &ServerState, request: S3Request) -> R
     let retention = read_lock(server, &request).await?.retention;
     let Retention { mode, until } = retention.ok_or(Code::NoSuchObjectLockConfiguration)?;
     let mut writer = Writer::new("Retention");
-    writer
-        .text("Mode", mode.name())
-        .text("RetainUntilDate", clock::iso_ms(until));
+    writer.text("Mode", mode.name()).text("RetainUntilDate", clock::iso_ms(until));
     Ok(S3Response::xml(writer.finish()))
 }
 
@@ -51,16 +49,8 @@ async fn read_lock(server: &ServerState, request: &S3Request) -> Result<Lock, S3
     let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
     authorizer.authorize(server, Action::Read).await?;
     require_object_lock(&authorizer)?;
-    let result = server
-        .store
-        .head_object(HeadObject::new(authorizer.address(&key)))
-        .await
-        .result;
-    Ok(Lock::from_metadata(
-        &result
-            .map_err(|error| authorizer.subresource_error(error, &key))?
-            .metadata,
-    ))
+    let result = server.store.head_object(HeadObject::new(authorizer.address(&key))).await.result;
+    Ok(Lock::from_metadata(&result.map_err(|error| authorizer.subresource_error(error, &key))?.metadata))
 }
 
 /// PutObjectRetention and PutObjectLegalHold.
@@ -90,9 +80,7 @@ pub(super) async fn put(server: &ServerState, mut request: S3Request) -> Result<
     }
     let origin = request.origin()?;
     let change_result = server.store.change_lock(&origin, authorizer.address(&key), change);
-    change_result
-        .await
-        .map_err(|error| authorizer.subresource_error(error, &key))?;
+    change_result.await.map_err(|error| authorizer.subresource_error(error, &key))?;
     Ok(S3Response::empty(StatusCode::OK))
 }
 
@@ -102,26 +90,16 @@ fn parse_retention(document: &[u8], now: Timestamp) -> Result<Option<Retention>,
     if retention.text("EventHold") == Some("ON") || retention.has("EventHoldDuration") {
         return Err(S3Error::not_implemented("An event hold"));
     }
-    match (
-        retention.text("Mode").and_then(Mode::parse),
-        retention.time("RetainUntilDate"),
-    ) {
+    match (retention.text("Mode").and_then(Mode::parse), retention.time("RetainUntilDate")) {
         (None, None) => Ok(None),
         (Some(mode), Some(until)) => future_retention(mode, until, now, "RetainUntilDate").map(Some),
-        _ => Err(xml::malformed(
-            "Retention",
-            "expected both Mode and RetainUntilDate, or neither",
-        )),
+        _ => Err(xml::malformed("Retention", "expected both Mode and RetainUntilDate, or neither")),
     }
 }
 
 fn future_retention(mode: Mode, until: Timestamp, now: Timestamp, argument: &str) -> Result<Retention, S3Error> {
     if until <= now {
-        return Err(S3Error::argument(
-            argument,
-            &clock::iso_ms(until),
-            "The retain until date must be in the future!",
-        ));
+        return Err(S3Error::argument(argument, &clock::iso_ms(until), "The retain until date must be in the future!"));
     }
     Ok(Retention { mode, until })
 }
@@ -142,11 +120,7 @@ fn hold_status(has_legal_hold: bool) -> &'static str {
 }
 
 fn require_object_lock(authorizer: &Authorizer<'_>) -> Result<(), S3Error> {
-    authorizer
-        .settings
-        .object_lock()
-        .map(drop)
-        .ok_or_else(|| no_object_lock().into())
+    authorizer.settings.object_lock().map(drop).ok_or_else(|| no_object_lock().into())
 }
 
 /// Adds the lock that a write's headers specify to its metadata, if the caller may set that lock.
@@ -161,20 +135,16 @@ pub(super) async fn apply_headers(
         return Ok(());
     }
     let authorizer = Authorizer::for_authorized(request, bucket);
-    for (is_requested, action) in [
-        (lock.retention.is_some(), "PutObjectRetention"),
-        (lock.legal_hold, "PutObjectLegalHold"),
-    ] {
+    for (is_requested, action) in
+        [(lock.retention.is_some(), "PutObjectRetention"), (lock.legal_hold, "PutObjectLegalHold")]
+    {
         if is_requested {
             // The future is boxed, so that it does not enlarge the future of every write.
             Box::pin(authorizer.require(server, action, Action::Write, request.target.key())).await?;
         }
     }
     if request.caller == Caller::Anonymous {
-        return Err(S3Error::with(
-            Code::InvalidArgument,
-            "Requests with Object Lock parameters must be signed.",
-        ));
+        return Err(S3Error::with(Code::InvalidArgument, "Requests with Object Lock parameters must be signed."));
     }
     require_object_lock(&authorizer)?;
     lock.write_to(metadata);
@@ -186,33 +156,21 @@ fn parse_headers(request_headers: &HeaderMap, now: Timestamp) -> Result<Lock, S3
         None | Some("OFF") => false,
         Some("ON") => true,
         Some(other) => {
-            return Err(S3Error::argument(
-                LEGAL_HOLD,
-                other,
-                "Legal Hold must be either of 'ON' or 'OFF'",
-            ));
+            return Err(S3Error::argument(LEGAL_HOLD, other, "Legal Hold must be either of 'ON' or 'OFF'"));
         }
     };
     let unpaired = |missing| {
         let text = format!("{RETAIN_UNTIL} and {MODE} must both be supplied");
         S3Error::with(Code::InvalidArgument, text).field("ArgumentName", missing)
     };
-    let retention = match (
-        headers::text(request_headers, MODE)?,
-        headers::text(request_headers, RETAIN_UNTIL)?,
-    ) {
+    let retention = match (headers::text(request_headers, MODE)?, headers::text(request_headers, RETAIN_UNTIL)?) {
         (None, None) => None,
         (Some(_), None) => return Err(unpaired(RETAIN_UNTIL)),
         (None, Some(_)) => return Err(unpaired(MODE)),
         (Some(mode), Some(date)) => {
             let invalid_mode = || S3Error::argument(MODE, mode, "The mode must be GOVERNANCE or COMPLIANCE.");
-            let malformed = || {
-                S3Error::argument(
-                    RETAIN_UNTIL,
-                    date,
-                    "The retain until date must be provided in ISO 8601 format",
-                )
-            };
+            let malformed =
+                || S3Error::argument(RETAIN_UNTIL, date, "The retain until date must be provided in ISO 8601 format");
             let mode = Mode::parse(mode).ok_or_else(invalid_mode)?;
             let until = xml::parse_iso_time(date).ok_or_else(malformed)?;
             Some(future_retention(mode, until, now, RETAIN_UNTIL)?)

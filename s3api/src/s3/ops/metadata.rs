@@ -25,11 +25,10 @@ pub(crate) fn parse(headers: &HeaderMap) -> Result<Metadata, S3Error> {
     let user = user_metadata(headers)?;
     // Policy conditions see this header only if it is UTF-8, so no other encoding may be stored.
     let redirect = text(headers, "x-amz-website-redirect-location")?.map(str::to_owned);
-    if redirect.as_ref().is_some_and(|location| {
-        !["/", "http://", "https://"]
-            .iter()
-            .any(|prefix| location.starts_with(prefix))
-    }) {
+    if redirect
+        .as_ref()
+        .is_some_and(|location| !["/", "http://", "https://"].iter().any(|prefix| location.starts_with(prefix)))
+    {
         let text = "The website redirect location must have a prefix of 'http://' or 'https://' or '/'.";
         return Err(S3Error::with(Code::InvalidRequest, text));
     }
@@ -75,20 +74,15 @@ fn storage_class(headers: &HeaderMap) -> Result<Option<String>, S3Error> {
 fn content_encoding(headers: &HeaderMap) -> Option<String> {
     let values: Vec<Cow<'_, str>> = headers.get_all("content-encoding").iter().map(decode).collect();
     let codings = values.iter().flat_map(|codings| codings.split(','));
-    let stored: Vec<&str> = codings
-        .filter(|coding| !coding.trim().is_empty() && !chunked::is_coding(coding.trim()))
-        .collect();
+    let stored: Vec<&str> =
+        codings.filter(|coding| !coding.trim().is_empty() && !chunked::is_coding(coding.trim())).collect();
     (!stored.is_empty()).then(|| stored.join(",").trim().to_owned())
 }
 
 fn user_metadata(headers: &HeaderMap) -> Result<BTreeMap<String, String>, S3Error> {
     let mut user = BTreeMap::new();
     for name in headers.keys() {
-        let Some(user_name) = name
-            .as_str()
-            .strip_prefix(USER_PREFIX)
-            .filter(|user_name| !user_name.is_empty())
-        else {
+        let Some(user_name) = name.as_str().strip_prefix(USER_PREFIX).filter(|user_name| !user_name.is_empty()) else {
             continue;
         };
         let values: Vec<Cow<'_, str>> = headers.get_all(name).iter().map(decode).collect();
@@ -120,12 +114,10 @@ pub(crate) fn to_headers(metadata: &Metadata) -> impl Iterator<Item = (HeaderNam
         (STORAGE_CLASS, metadata.storage_class.as_deref()),
     ];
     let fields = fields.into_iter().filter_map(|(name, value)| Some((name, value?)));
-    let user = metadata.user.iter().filter_map(|(name, value)| {
-        Some((
-            HeaderName::try_from(format!("{USER_PREFIX}{name}")).ok()?,
-            value.as_str(),
-        ))
-    });
+    let user = metadata
+        .user
+        .iter()
+        .filter_map(|(name, value)| Some((HeaderName::try_from(format!("{USER_PREFIX}{name}")).ok()?, value.as_str())));
     fields.chain(user)
 }
 

@@ -55,11 +55,7 @@ pub(crate) fn run(
     let key_md5 = headers::find(&request.headers, CUSTOMER_KEY_MD5).cloned();
     let requester = request.body.raw_body.requester();
     let is_read = matches!(operation.method, "GET" | "HEAD");
-    let condition = if is_read {
-        None
-    } else {
-        headers::write_condition_name(&request.headers)
-    };
+    let condition = if is_read { None } else { headers::write_condition_name(&request.headers) };
     let handler: BoxFuture<'_, _> = match operation.check(&request.query, &request.headers) {
         Ok(()) if is_read => start(server, operation, request),
         Ok(()) => {

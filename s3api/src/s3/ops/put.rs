@@ -33,27 +33,15 @@ pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Re
     let body = request.body.into_sized_body(&request.headers).await?;
     check_content_range(&request.headers, body.declared_size())?;
     let body = body.with_content_address(hash).encrypted(encryption.as_ref());
-    let Written {
-        info,
-        token,
-        change_token,
-    } = server.store.put_object(&origin, &bucket, &key, put, body).await?;
+    let Written { info, token, change_token } = server.store.put_object(&origin, &bucket, &key, put, body).await?;
     let response = S3Response::empty(StatusCode::OK).header(ETAG, info.etag.to_string());
     let response = import::with_change_token(with_token(response, token), change_token);
     let response = match is_imported {
         true => import::with_time(response, &info),
         false => response,
     };
-    let response = with_expiration(
-        with_new_version(response, &info),
-        &request.context.settings(),
-        &key,
-        &info,
-    );
-    Ok(encryption::with_encryption(
-        with_checksum(response, &info),
-        &info.metadata,
-    ))
+    let response = with_expiration(with_new_version(response, &info), &request.context.settings(), &key, &info);
+    Ok(encryption::with_encryption(with_checksum(response, &info), &info.metadata))
 }
 
 /// Rejects a body that is only a piece of a file, because it would replace the whole object (RFC 9110, section 14.5).

@@ -66,13 +66,7 @@ pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3R
         let (response, extent) = response_headers(server, request, reader.info())?;
         let mut response = with_bucket_headers(response, &authorizer, &key, reader.info());
         if import::is_inspecting(request) {
-            response = Box::pin(import::inspect_object(
-                server,
-                &authorizer,
-                (&key, reader.info()),
-                response,
-            ))
-            .await;
+            response = Box::pin(import::inspect_object(server, &authorizer, (&key, reader.info()), response)).await;
         }
         let size = reader.info().size;
         let content = match extent {
@@ -92,10 +86,7 @@ pub(crate) async fn head(server: &ServerState, request: &S3Request) -> Result<S3
     encryption::check_read(request)?;
     let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(true)?);
     let result = async {
-        let head = HeadObject {
-            needs_parts: selects_part(request),
-            ..HeadObject::new(authorizer.address(&key))
-        };
+        let head = HeadObject { needs_parts: selects_part(request), ..HeadObject::new(authorizer.address(&key)) };
         let lookup = pin!(encryption::head(server, request, head, read_with_mode.as_ref()));
         let info = authorizer.read(&key, lookup, |info| info).await?;
         encryption::verify_customer_key(server, request, &info).await?;
@@ -171,11 +162,7 @@ fn response_headers(
     // Conditions and ranges apply only to a response that would otherwise be successful (RFC 9110, section 13.2.1).
     let is_redirect = request.context.route != Route::Api && info.metadata.website_redirect_location.is_some();
     let condition = headers::read_condition(&request.headers, "")?;
-    let verdict = if is_redirect {
-        ReadVerdict::Send
-    } else {
-        condition.evaluate(now(server), info)
-    };
+    let verdict = if is_redirect { ReadVerdict::Send } else { condition.evaluate(now(server), info) };
     if verdict == ReadVerdict::Failed {
         return Err(S3Error::failed_condition(condition.deciding_header(verdict)));
     }
@@ -184,26 +171,18 @@ fn response_headers(
     response = response
         .header(ETAG, ["\"", info.etag.as_str(), "\""].concat())
         .header(LAST_MODIFIED, clock::http(info.modified));
-    response
-        .headers
-        .insert(ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
+    response.headers.insert(ACCEPT_RANGES, const { HeaderValue::from_static("bytes") });
     for (name, value) in metadata::to_headers(&info.metadata) {
         response = response.header(name, value);
     }
-    response = with_encryption(response, &info.metadata).opt_header(
-        const { HeaderName::from_static("x-amz-tagging-count") },
-        tagging::count(&info.metadata),
-    );
+    response = with_encryption(response, &info.metadata)
+        .opt_header(const { HeaderName::from_static("x-amz-tagging-count") }, tagging::count(&info.metadata));
     response = with_overrides(response, request)?;
     if verdict == ReadVerdict::NotModified {
         return Ok((not_modified(&response), None));
     }
     let part = request.query.number("partNumber", u32::from(PART_NUMBER_MAX))?;
-    let extent = if is_redirect {
-        Extent::Whole
-    } else {
-        extent(request, part, info)?
-    };
+    let extent = if is_redirect { Extent::Whole } else { extent(request, part, info)? };
     let mode = headers::text(&request.headers, "x-amz-checksum-mode")?;
     if mode.is_some_and(|mode| mode.eq_ignore_ascii_case("ENABLED")) {
         response = with_checksum_of(response, info, part, &extent);
@@ -216,19 +195,14 @@ fn response_headers(
         response.status = StatusCode::PARTIAL_CONTENT;
     }
     if part.is_some() && !info.parts.is_empty() {
-        response = response.header(
-            HeaderName::from_static("x-amz-mp-parts-count"),
-            info.parts.len().to_string(),
-        );
+        response = response.header(HeaderName::from_static("x-amz-mp-parts-count"), info.parts.len().to_string());
     }
     Ok((response, Some(extent)))
 }
 
 /// Adds the checksum of the returned bytes: the part's if it has one, or the object's if the entire object is returned.
 fn with_checksum_of(response: S3Response, info: &ObjectInfo, part: Option<u32>, extent: &Extent) -> S3Response {
-    let is_composite = info
-        .checksum
-        .is_some_and(|checksum| checksum.kind == ChecksumKind::Composite);
+    let is_composite = info.checksum.is_some_and(|checksum| checksum.kind == ChecksumKind::Composite);
     let index = part.filter(|_| is_composite).and_then(|number| number.checked_sub(1));
     let part_checksum = index.and_then(|index| info.parts.get(index as usize)?.checksum);
     match (part_checksum, extent) {
@@ -247,10 +221,7 @@ pub(crate) fn now(server: &ServerState) -> Timestamp {
 fn not_modified(full: &S3Response) -> S3Response {
     let repeat = |name: HeaderName| Some((name.clone(), full.headers.get(name)?.clone()));
     S3Response {
-        headers: NOT_MODIFIED_HEADERS
-            .into_iter()
-            .filter_map(repeat)
-            .collect::<HeaderMap>(),
+        headers: NOT_MODIFIED_HEADERS.into_iter().filter_map(repeat).collect::<HeaderMap>(),
         ..S3Response::empty(StatusCode::NOT_MODIFIED)
     }
 }
@@ -258,10 +229,9 @@ fn not_modified(full: &S3Response) -> S3Response {
 fn extent(request: &S3Request, part: Option<u32>, info: &ObjectInfo) -> Result<Extent, S3Error> {
     let range = headers::text(&request.headers, "range")?;
     match (part, range) {
-        (Some(_), Some(_)) => Err(S3Error::with(
-            Code::InvalidRequest,
-            "Cannot specify both Range header and partNumber query parameter",
-        )),
+        (Some(_), Some(_)) => {
+            Err(S3Error::with(Code::InvalidRequest, "Cannot specify both Range header and partNumber query parameter"))
+        }
         (Some(number), None) => range::resolve_part(number, info),
         (None, Some(range)) if if_range_holds(request, info)? => range::resolve_header(range, info.size),
         (None, Some(_) | None) => Ok(Extent::Whole),

@@ -37,10 +37,7 @@ pub(super) fn object_url(
 
 /// Adds the ID of the version that a request read or changed, if the bucket has ever had versioning.
 pub(super) fn with_version(response: S3Response, info: &ObjectInfo) -> S3Response {
-    response.opt_header(
-        const { HeaderName::from_static(VERSION_ID) },
-        info.metadata.internal.get(VERSION_ID),
-    )
+    response.opt_header(const { HeaderName::from_static(VERSION_ID) }, info.metadata.internal.get(VERSION_ID))
 }
 
 /// Adds the ID of the version that a request wrote. As on AWS, a new null version is not reported.
@@ -73,10 +70,7 @@ pub(super) fn checksum_headers(
 /// Writes the checksum of an object, if it has one.
 pub(super) fn write_object_checksum(writer: &mut Writer, info: &ObjectInfo) {
     if let Some(checksum) = info.checksum {
-        writer.text(
-            checksum.value.algorithm().element(),
-            checksum.to_text(info.etag.parts()),
-        );
+        writer.text(checksum.value.algorithm().element(), checksum.to_text(info.etag.parts()));
     }
 }
 
@@ -90,9 +84,7 @@ pub(super) fn write_part_checksum(writer: &mut Writer, checksum: Option<Checksum
 /// Writes `ChecksumAlgorithm` and `ChecksumType`, if there is a checksum.
 pub(super) fn write_checksum_kind(writer: &mut Writer, checksum: Option<(Algorithm, ChecksumKind)>) {
     if let Some((algorithm, kind)) = checksum {
-        writer
-            .text("ChecksumAlgorithm", algorithm.name())
-            .text("ChecksumType", kind.name());
+        writer.text("ChecksumAlgorithm", algorithm.name()).text("ChecksumType", kind.name());
     }
 }
 

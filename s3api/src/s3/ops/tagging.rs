@@ -99,16 +99,9 @@ async fn handle_object(
     let key = request.object_key()?;
     let object_error = |error| authorizer.subresource_error(error, &key);
     if operation.method == "GET" {
-        let info = server
-            .store
-            .head_object(HeadObject::new(authorizer.address(&key)))
-            .await
-            .result
-            .map_err(object_error)?;
-        return Ok(with_version(
-            S3Response::xml(document(&Tags::from_metadata(&info.metadata))),
-            &info,
-        ));
+        let info =
+            server.store.head_object(HeadObject::new(authorizer.address(&key))).await.result.map_err(object_error)?;
+        return Ok(with_version(S3Response::xml(document(&Tags::from_metadata(&info.metadata))), &info));
     }
     let (origin, status) = (request.origin()?, success_status(operation));
     let tags = requested_tags(server, operation, &request.headers, body).await?;
@@ -117,10 +110,7 @@ async fn handle_object(
         authorizer.authorize(server, required_grant(operation)).await?;
     }
     let change = InternalMetadataChange::from([(HEADER.to_owned(), to_metadata_entry(&tags).remove(HEADER))]);
-    let result = server
-        .store
-        .change_internal_metadata(&origin, authorizer.address(&key), change)
-        .await;
+    let result = server.store.change_internal_metadata(&origin, authorizer.address(&key), change).await;
     let Written { info, token, .. } = result.map_err(object_error)?;
     Ok(with_version(with_token(S3Response::empty(status), token), &info))
 }
@@ -207,10 +197,7 @@ fn tag_error(invalid: InvalidTags, scope: Scope) -> S3Error {
     match invalid {
         InvalidTags::TooMany(limit) => {
             let resource = if scope == Scope::Object { "Object" } else { "Bucket" };
-            S3Error::with(
-                Code::BadRequest,
-                format!("{resource} tags cannot be greater than {limit}"),
-            )
+            S3Error::with(Code::BadRequest, format!("{resource} tags cannot be greater than {limit}"))
         }
         InvalidTags::Key(key) => invalid_tag("The TagKey you have provided is invalid", key),
         InvalidTags::Reserved(key) if scope == Scope::Object => {

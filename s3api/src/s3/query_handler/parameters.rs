@@ -19,9 +19,7 @@ impl Parameters {
         let not_utf8 = || malformed("The parameters are not valid UTF-8.");
         let text = std::str::from_utf8(body).map_err(|_| not_utf8())?;
         if text.split('&').nth(PARAMETERS_MAX).is_some() {
-            return Err(malformed(&format!(
-                "The request has more than {PARAMETERS_MAX} parameters."
-            )));
+            return Err(malformed(&format!("The request has more than {PARAMETERS_MAX} parameters.")));
         }
         let form = Query::parse(text).map_err(|_| not_utf8())?;
         let mut parameters = BTreeMap::new();

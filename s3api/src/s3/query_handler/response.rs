@@ -72,12 +72,7 @@ impl Xml {
 impl QueryError {
     /// An error with an HTTP status, a code and a message.
     pub fn new(status: u16, code: &'static str, message: impl Into<String>) -> QueryError {
-        QueryError {
-            status,
-            code,
-            message: message.into(),
-            cause: None,
-        }
+        QueryError { status, code, message: message.into(), cause: None }
     }
 
     /// The error for a caller without permission.
@@ -115,10 +110,7 @@ impl From<S3Error> for QueryError {
             (error.code.status().as_u16(), error.code.name(), &*error.message)
         };
         let converted = QueryError::new(status, code, message);
-        QueryError {
-            cause: Some(Box::new(error)),
-            ..converted
-        }
+        QueryError { cause: Some(Box::new(error)), ..converted }
     }
 }
 

@@ -76,11 +76,7 @@ const EVENTS: [&str; 35] = [
 /// it has no rules. `targets` are the names of the configured webhooks.
 pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<String>, S3Error> {
     let mut configuration = xml::read(document, &CONFIGURATION)?;
-    let unsupported = [
-        "TopicConfiguration",
-        "CloudFunctionConfiguration",
-        "EventBridgeConfiguration",
-    ];
+    let unsupported = ["TopicConfiguration", "CloudFunctionConfiguration", "EventBridgeConfiguration"];
     if let Some(other) = unsupported.into_iter().find(|other| configuration.has(other)) {
         let text = format!("{other} is not implemented. Use a QueueConfiguration with the ARN of a webhook.");
         return Err(S3Error::with(Code::NotImplemented, text));
@@ -99,18 +95,10 @@ pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<Strin
         if !targets.contains(&rule.target) {
             let text = "No webhook with this name is configured on the server. The ARN must be \
                         arn:minio:sqs::NAME:webhook or arn:trellis:sqs::NAME:webhook";
-            return Err(S3Error::argument(
-                "Queue",
-                queue.text("Queue").unwrap_or_default(),
-                text,
-            ));
+            return Err(S3Error::argument("Queue", queue.text("Queue").unwrap_or_default(), text));
         }
         if rules.iter().any(|other| other.id == rule.id) {
-            return Err(S3Error::argument(
-                "Id",
-                &rule.id,
-                "Each configuration must have a unique Id.",
-            ));
+            return Err(S3Error::argument("Id", &rule.id, "Each configuration must have a unique Id."));
         }
         rules.push(rule);
     }
@@ -120,9 +108,7 @@ pub(crate) fn accept(document: &[u8], targets: &[String]) -> Result<Option<Strin
 /// Parses a stored document, skipping invalid rules.
 pub(super) fn parse(document: &[u8]) -> Result<Notifications, S3Error> {
     let configuration = xml::read(document, &CONFIGURATION)?;
-    let rules = configuration
-        .children("QueueConfiguration")
-        .filter_map(|queue| parse_rule(queue).ok());
+    let rules = configuration.children("QueueConfiguration").filter_map(|queue| parse_rule(queue).ok());
     Ok(Notifications { rules: rules.collect() })
 }
 
@@ -138,19 +124,9 @@ fn parse_rule(queue: &Element) -> Result<Rule, S3Error> {
     })?;
     let events: Vec<String> = queue.texts("Event").map(str::to_owned).collect();
     if let Some(unknown) = events.iter().find(|event| !EVENTS.contains(&event.as_str())) {
-        return Err(S3Error::argument(
-            "Event",
-            unknown,
-            "The event is not supported for notifications",
-        ));
+        return Err(S3Error::argument("Event", unknown, "The event is not supported for notifications"));
     }
-    let mut rule = Rule {
-        id,
-        target: target.to_owned(),
-        events,
-        prefix: String::new(),
-        suffix: String::new(),
-    };
+    let mut rule = Rule { id, target: target.to_owned(), events, prefix: String::new(), suffix: String::new() };
     let key = queue.child("Filter").and_then(|filter| filter.child("S3Key"));
     for filter in key.into_iter().flat_map(|key| key.children("FilterRule")) {
         let name = filter.text("Name").unwrap_or_default();

@@ -12,8 +12,7 @@ pub(super) fn has_prefix(key: &str, filter: &str) -> bool {
     INTERPRETATIONS.iter().any(|interpret| {
         let mut segments = filter.split('*').map(interpret);
         let rest = segments.next().and_then(|first| key.strip_prefix(&*first));
-        rest.and_then(|rest| segments.try_fold(rest, |rest, segment| Some(rest.split_once(&*segment)?.1)))
-            .is_some()
+        rest.and_then(|rest| segments.try_fold(rest, |rest, segment| Some(rest.split_once(&*segment)?.1))).is_some()
     })
 }
 
@@ -21,8 +20,7 @@ pub(super) fn has_suffix(key: &str, filter: &str) -> bool {
     INTERPRETATIONS.iter().any(|interpret| {
         let mut segments = filter.rsplit('*').map(interpret);
         let rest = segments.next().and_then(|last| key.strip_suffix(&*last));
-        rest.and_then(|rest| segments.try_fold(rest, |rest, segment| Some(rest.rsplit_once(&*segment)?.0)))
-            .is_some()
+        rest.and_then(|rest| segments.try_fold(rest, |rest, segment| Some(rest.rsplit_once(&*segment)?.0))).is_some()
     })
 }
 

@@ -22,10 +22,7 @@ pub struct ObjectMetadata {
 
 impl From<Metadata> for ObjectMetadata {
     fn from(metadata: Metadata) -> Self {
-        ObjectMetadata {
-            content_type: metadata.content_type,
-            user: metadata.user,
-        }
+        ObjectMetadata { content_type: metadata.content_type, user: metadata.user }
     }
 }
 

@@ -153,10 +153,7 @@ impl Notifications {
         let mut recipients: Vec<Recipient> = Vec::new();
         for rule in self.rules.iter().filter(|rule| rule.applies_to(event_type, key)) {
             if recipients.iter().all(|other| other.target != rule.target) {
-                recipients.push(Recipient {
-                    target: rule.target.clone(),
-                    rule: rule.id.clone(),
-                });
+                recipients.push(Recipient { target: rule.target.clone(), rule: rule.id.clone() });
             }
         }
         recipients

@@ -5,14 +5,8 @@ use crate::object::Timestamp;
 use crate::tags::Tags;
 
 /// The storage classes that a transition can target, from the warmest to the coldest.
-pub(super) const TRANSITION_CLASSES: [&str; 6] = [
-    "STANDARD_IA",
-    "INTELLIGENT_TIERING",
-    "ONEZONE_IA",
-    "GLACIER_IR",
-    "GLACIER",
-    "DEEP_ARCHIVE",
-];
+pub(super) const TRANSITION_CLASSES: [&str; 6] =
+    ["STANDARD_IA", "INTELLIGENT_TIERING", "ONEZONE_IA", "GLACIER_IR", "GLACIER", "DEEP_ARCHIVE"];
 
 /// A version or a delete marker. An object in a bucket without versioning is the only, current version of its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,12 +75,7 @@ impl Lifecycle {
     pub fn action(&self, subject: VersionSubject<'_>, now: Timestamp, day_ms: u64) -> Option<(Action, &Rule)> {
         let no_tags = Tags::default();
         let (size, tags, class) = subject.object.unwrap_or((0, &no_tags, None));
-        let filtered = Subject::Object {
-            key: subject.key,
-            size,
-            modified: subject.modified,
-            tags,
-        };
+        let filtered = Subject::Object { key: subject.key, size, modified: subject.modified, tags };
         let deadlines = DeadlineCheck { subject, now, day_ms };
         let mut transition = None;
         let mut coldest = class.and_then(coldness);
@@ -170,10 +159,7 @@ impl DeadlineCheck<'_> {
     fn has_reached_noncurrent(&self, age: NoncurrentAge) -> bool {
         match self.subject.position {
             Position::Current { .. } => false,
-            Position::Noncurrent {
-                since,
-                newer_noncurrent,
-            } => {
+            Position::Noncurrent { since, newer_noncurrent } => {
                 let is_old = |days| days_after(since, days, self.day_ms) <= self.now;
                 newer_noncurrent >= age.retained && age.days.is_none_or(is_old)
             }

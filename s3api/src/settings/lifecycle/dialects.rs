@@ -36,10 +36,7 @@ pub(super) fn normalize(rule: &mut Element, path: &str) -> Result<(), S3Error> {
     }
     rule.children_mut("Filter").for_each(normalize_filter);
     let has_no_conditions = |filter: &Element| filter.is_empty() || filter.text("Prefix") == Some("");
-    match (
-        rule.text("Prefix").map(str::is_empty),
-        rule.child("Filter").map(has_no_conditions),
-    ) {
+    match (rule.text("Prefix").map(str::is_empty), rule.child("Filter").map(has_no_conditions)) {
         // Garage and `mc ilm rule export` omit an empty filter.
         (None, None) => rule.set_empty("Filter"),
         (Some(true), Some(_)) => rule.remove("Prefix"),

@@ -11,53 +11,26 @@ use crate::tags::Tags;
 
 const ID_MAX_CHARS: usize = 255;
 
-const CONFIGURATION: Schema = group(
-    "LifecycleConfiguration",
-    &[RULE.required().at_most(RULES_MAX), opaque("ExpiryUpdatedAt")],
-);
+const CONFIGURATION: Schema =
+    group("LifecycleConfiguration", &[RULE.required().at_most(RULES_MAX), opaque("ExpiryUpdatedAt")]);
 const TAG: Schema = group("Tag", &[text("Key").required(), text("Value")]);
 const RULE: Schema = group(
     "Rule",
     &[
-        group(
-            "AbortIncompleteMultipartUpload",
-            &[int("DaysAfterInitiation").required()],
-        ),
+        group("AbortIncompleteMultipartUpload", &[int("DaysAfterInitiation").required()]),
         group(
             "Expiration",
-            &[
-                iso_time("Date"),
-                int("Days"),
-                boolean("ExpiredObjectDeleteMarker"),
-                boolean("ExpiredObjectAllVersions"),
-            ],
+            &[iso_time("Date"), int("Days"), boolean("ExpiredObjectDeleteMarker"), boolean("ExpiredObjectAllVersions")],
         ),
-        group(
-            "Filter",
-            &[
-                AND,
-                long("ObjectSizeGreaterThan"),
-                long("ObjectSizeLessThan"),
-                text("Prefix"),
-                TAG,
-            ],
-        ),
+        group("Filter", &[AND, long("ObjectSizeGreaterThan"), long("ObjectSizeLessThan"), text("Prefix"), TAG]),
         text("ID"),
         group(
             "NoncurrentVersionExpiration",
-            &[
-                int("NewerNoncurrentVersions"),
-                int("NoncurrentDays"),
-                int("MaxNoncurrentVersions"),
-            ],
+            &[int("NewerNoncurrentVersions"), int("NoncurrentDays"), int("MaxNoncurrentVersions")],
         ),
         group(
             "NoncurrentVersionTransition",
-            &[
-                int("NewerNoncurrentVersions"),
-                int("NoncurrentDays"),
-                token("StorageClass"),
-            ],
+            &[int("NewerNoncurrentVersions"), int("NoncurrentDays"), token("StorageClass")],
         )
         .repeated(),
         text("Prefix"),
@@ -69,15 +42,8 @@ const RULE: Schema = group(
         opaque("NoncurrentVersionCompression"),
     ],
 );
-const AND: Schema = group(
-    "And",
-    &[
-        long("ObjectSizeGreaterThan"),
-        long("ObjectSizeLessThan"),
-        text("Prefix"),
-        TAG.repeated(),
-    ],
-);
+const AND: Schema =
+    group("And", &[long("ObjectSizeGreaterThan"), long("ObjectSizeLessThan"), text("Prefix"), TAG.repeated()]);
 
 /// The origin of a document, which determines how strictly it is validated.
 #[derive(Clone, Copy)]
@@ -112,9 +78,7 @@ pub(super) fn parse(document: &[u8], source: Source) -> Result<(Element, Lifecyc
             return Err(invalid_argument("ID length should not exceed allowed limit of 255"));
         }
         if rules.iter().any(|other| other.id == id) {
-            return Err(invalid_argument(
-                "Rule ID must be unique. Found same ID for more than one rule",
-            ));
+            return Err(invalid_argument("Rule ID must be unique. Found same ID for more than one rule"));
         }
         let parsed = parse_rule(id, rule, &path)?;
         actions.push(match (version_actions::parse(rule, &parsed, &path), source) {
@@ -123,11 +87,7 @@ pub(super) fn parse(document: &[u8], source: Source) -> Result<(Element, Lifecyc
         });
         rules.push(parsed);
     }
-    let lifecycle = Lifecycle {
-        rules,
-        actions,
-        ..Lifecycle::default()
-    };
+    let lifecycle = Lifecycle { rules, actions, ..Lifecycle::default() };
     Ok((configuration, lifecycle))
 }
 
@@ -150,14 +110,10 @@ fn parse_rule(id: &str, rule: &Element, path: &str) -> Result<Rule, S3Error> {
         return Err(invalid_request("At least one action needs to be specified in a rule"));
     }
     if rule.upload_days.is_some() && !rule.filter.tags.is_empty() {
-        return Err(invalid_request(
-            "AbortIncompleteMultipartUpload cannot be specified with Tags",
-        ));
+        return Err(invalid_request("AbortIncompleteMultipartUpload cannot be specified with Tags"));
     }
     if rule.upload_days.is_some() && (rule.filter.larger_than.is_some() || rule.filter.smaller_than.is_some()) {
-        return Err(invalid_request(
-            "AbortIncompleteMultipartUpload cannot be specified with Object Size",
-        ));
+        return Err(invalid_request("AbortIncompleteMultipartUpload cannot be specified with Object Size"));
     }
     Ok(rule)
 }
@@ -169,11 +125,7 @@ fn parse_expiration(rule: &Element, path: &str) -> Result<Option<Expiration>, S3
     };
     let names = present_children(expiration, &["Days", "Date", "ExpiredObjectDeleteMarker"]);
     if names.len() != 1 {
-        let found = if names.is_empty() {
-            "none".to_owned()
-        } else {
-            names.join(" and ")
-        };
+        let found = if names.is_empty() { "none".to_owned() } else { names.join(" and ") };
         let cause = format!("expected exactly one of Days, Date and ExpiredObjectDeleteMarker, found {found}");
         return Err(xml::malformed(&format!("{path}/Expiration"), cause));
     }
@@ -196,10 +148,7 @@ fn parse_filter(rule: &Element, path: &str) -> Result<Filter, S3Error> {
         (None, Some(filter)) => filter,
         (Some(prefix), None) => {
             let prefix = prefix.to_owned();
-            return Ok(Filter {
-                prefix,
-                ..Filter::default()
-            });
+            return Ok(Filter { prefix, ..Filter::default() });
         }
         (Some(_), Some(_)) => {
             return Err(xml::malformed(
@@ -209,15 +158,9 @@ fn parse_filter(rule: &Element, path: &str) -> Result<Filter, S3Error> {
         }
         (None, None) => return Ok(Filter::default()),
     };
-    let names = present_children(
-        filter,
-        &["And", "Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"],
-    );
+    let names = present_children(filter, &["And", "Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"]);
     if names.len() > 1 {
-        let cause = format!(
-            "found {}; put multiple conditions inside a single And element",
-            names.join(" and ")
-        );
+        let cause = format!("found {}; put multiple conditions inside a single And element", names.join(" and "));
         return Err(xml::malformed(&format!("{path}/Filter"), cause));
     }
     let conditions = filter.child("And").unwrap_or(filter);
@@ -251,10 +194,7 @@ fn days(rule: &Element, action: &'static str, name: &'static str) -> Result<Opti
         let days = u32::try_from(days).ok().filter(|days| *days > 0);
         days.ok_or_else(|| invalid_argument(format!("'{name}' for {action} action must be a positive integer")))
     };
-    rule.child(action)
-        .and_then(|action| action.integer(name))
-        .map(positive)
-        .transpose()
+    rule.child(action).and_then(|action| action.integer(name)).map(positive).transpose()
 }
 
 pub(super) fn invalid_argument(text: impl Into<std::borrow::Cow<'static, str>>) -> S3Error {

@@ -96,10 +96,7 @@ impl Lifecycle {
     pub fn parse(text: &str) -> Option<Lifecycle> {
         let (document, minimum_size) = MinimumSize::split(text);
         let (_, lifecycle) = document::parse(document.as_bytes(), document::Source::Stored).ok()?;
-        Some(Lifecycle {
-            minimum_size,
-            ..lifecycle
-        })
+        Some(Lifecycle { minimum_size, ..lifecycle })
     }
 
     /// The rule under which `subject` has expired at the time `now`, if any. `day_ms` is [`DAY_MS`] except in tests.
@@ -110,18 +107,14 @@ impl Lifecycle {
 
     /// The earliest time at which `subject` expires, and the rule that causes it.
     pub fn expiration_time(&self, subject: Subject<'_>, day_ms: u64) -> Option<(Timestamp, &Rule)> {
-        let expirations = self
-            .rules
-            .iter()
-            .filter_map(|rule| Some((rule.expiration_time(subject, day_ms)?, rule)));
+        let expirations = self.rules.iter().filter_map(|rule| Some((rule.expiration_time(subject, day_ms)?, rule)));
         expirations.min_by_key(|(expires_at, _)| *expires_at)
     }
 
     /// Whether a rule sets the time at which the uploads of `key` are aborted.
     pub fn aborts_uploads_of(&self, key: &str) -> bool {
         let initiated = Timestamp::from_ms(0);
-        self.expiration_time(Subject::Upload { key, initiated }, DAY_MS)
-            .is_some()
+        self.expiration_time(Subject::Upload { key, initiated }, DAY_MS).is_some()
     }
 
     /// The rules, in document order.

@@ -29,12 +29,7 @@ fn error_code(rules: &str) -> Code {
 }
 
 fn object<'o>(key: &'o str, size: u64, tags: &'o Tags) -> Subject<'o> {
-    Subject::Object {
-        key,
-        size,
-        modified: Timestamp::from_ms(JANUARY_15),
-        tags,
-    }
+    Subject::Object { key, size, modified: Timestamp::from_ms(JANUARY_15), tags }
 }
 
 /// The example of the AWS documentation: an object created on 1/15/2014 10:30 AM UTC, with an expiration of 3 days,
@@ -43,24 +38,12 @@ fn object<'o>(key: &'o str, size: u64, tags: &'o Tags) -> Subject<'o> {
 fn expiration_by_days_rounds_up_to_midnight() {
     let rules = lifecycle(&rule("<Prefix/><Expiration><Days>3</Days></Expiration>"));
     let no_tags = Tags::default();
-    let written_at = |ms| Subject::Object {
-        key: "key",
-        size: 1,
-        modified: Timestamp::from_ms(ms),
-        tags: &no_tags,
-    };
+    let written_at = |ms| Subject::Object { key: "key", size: 1, modified: Timestamp::from_ms(ms), tags: &no_tags };
     let expires_at = |ms| rules.expiration_time(written_at(ms), DAY_MS).unwrap().0.ms();
-    assert_eq!(
-        expires_at(JANUARY_15 + 10 * HOUR_MS + HOUR_MS / 2),
-        JANUARY_15 + 4 * DAY_MS
-    );
+    assert_eq!(expires_at(JANUARY_15 + 10 * HOUR_MS + HOUR_MS / 2), JANUARY_15 + 4 * DAY_MS);
     assert_eq!(expires_at(JANUARY_15), JANUARY_15 + 4 * DAY_MS);
     assert_eq!(expires_at(JANUARY_15 - 1), JANUARY_15 + 3 * DAY_MS);
-    let due = |now| {
-        rules
-            .due(written_at(JANUARY_15), Timestamp::from_ms(now), DAY_MS)
-            .is_some()
-    };
+    let due = |now| rules.due(written_at(JANUARY_15), Timestamp::from_ms(now), DAY_MS).is_some();
     assert!(!due(JANUARY_15 + 4 * DAY_MS - 1));
     assert!(due(JANUARY_15 + 4 * DAY_MS));
 }
@@ -94,11 +77,7 @@ fn enabled_rule_with_the_earliest_expiration_applies() {
         "<Rule><ID>off</ID><Status>Disabled</Status><Prefix/><Expiration><Days>1</Days></Expiration></Rule>",
     ));
     let no_tags = Tags::default();
-    let id = |key| {
-        rules
-            .expiration_time(object(key, 1, &no_tags), DAY_MS)
-            .map(|(_, rule)| rule.id.as_str())
-    };
+    let id = |key| rules.expiration_time(object(key, 1, &no_tags), DAY_MS).map(|(_, rule)| rule.id.as_str());
     assert_eq!((id("logs/a"), id("else")), (Some("short"), Some("long")));
     assert_eq!(rules.rules().len(), 3);
 }
@@ -106,17 +85,11 @@ fn enabled_rule_with_the_earliest_expiration_applies() {
 #[test]
 fn expiration_by_date_applies_from_that_midnight_on() {
     let date = |text| format!("<Filter/><Expiration><Date>{text}</Date></Expiration>");
-    for text in [
-        "2014-01-16T00:00:00Z",
-        "2014-01-16T00:00:00.000Z",
-        "2014-01-16T02:00:00+02:00",
-    ] {
+    for text in ["2014-01-16T00:00:00Z", "2014-01-16T00:00:00.000Z", "2014-01-16T02:00:00+02:00"] {
         let rules = lifecycle(&rule(&date(text)));
         let due = |now| {
             let no_tags = Tags::default();
-            rules
-                .due(object("key", 1, &no_tags), Timestamp::from_ms(now), DAY_MS)
-                .is_some()
+            rules.due(object("key", 1, &no_tags), Timestamp::from_ms(now), DAY_MS).is_some()
         };
         assert!(!due(JANUARY_15 + DAY_MS - 1), "{text}");
         assert!(due(JANUARY_15 + DAY_MS) && due(JANUARY_15 + 99 * DAY_MS), "{text}");
@@ -128,10 +101,8 @@ fn expiration_by_date_applies_from_that_midnight_on() {
 #[test]
 fn filters_select_objects_by_prefix_tags_and_size() {
     let tag = |key, value| format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>");
-    let (larger, smaller) = (
-        "<ObjectSizeGreaterThan>10</ObjectSizeGreaterThan>",
-        "<ObjectSizeLessThan>20</ObjectSizeLessThan>",
-    );
+    let (larger, smaller) =
+        ("<ObjectSizeGreaterThan>10</ObjectSizeGreaterThan>", "<ObjectSizeLessThan>20</ObjectSizeLessThan>");
     // Each object is a key, a size and tags. Each case is a filter and whether it matches each object.
     let objects = [("a/1", 10, "x=1"), ("a/2", 15, "x=1&y=2"), ("b", 20, "x=2")];
     let cases = [
@@ -141,19 +112,11 @@ fn filters_select_objects_by_prefix_tags_and_size() {
         (larger.to_owned(), [false, true, true]),
         (smaller.to_owned(), [true, true, false]),
         (format!("<And>{larger}{smaller}</And>"), [false, true, false]),
-        (
-            format!("<And><Prefix>a/</Prefix>{}{}</And>", tag("x", "1"), tag("y", "2")),
-            [false, true, false],
-        ),
-        (
-            format!("<And><Prefix>b</Prefix>{}</And>", tag("x", "1")),
-            [false, false, false],
-        ),
+        (format!("<And><Prefix>a/</Prefix>{}{}</And>", tag("x", "1"), tag("y", "2")), [false, true, false]),
+        (format!("<And><Prefix>b</Prefix>{}</And>", tag("x", "1")), [false, false, false]),
     ];
     for (filter, expected) in cases {
-        let rules = lifecycle(&rule(&format!(
-            "<Filter>{filter}</Filter><Expiration><Days>1</Days></Expiration>"
-        )));
+        let rules = lifecycle(&rule(&format!("<Filter>{filter}</Filter><Expiration><Days>1</Days></Expiration>")));
         let actual = objects.map(|(key, size, tags)| {
             let tags = Tags::decode(tags).unwrap();
             rules.expiration_time(object(key, size, &tags), DAY_MS).is_some()
@@ -171,19 +134,9 @@ fn uploads_expire_only_by_abort_rules() {
         rule(&format!("<Filter><Prefix>a</Prefix></Filter>{abort}")),
         rule("<Filter/><Expiration><Days>1</Days></Expiration>"),
     ));
-    let upload = |key| Subject::Upload {
-        key,
-        initiated: Timestamp::from_ms(JANUARY_15),
-    };
-    let expires_at = |key| {
-        rules
-            .expiration_time(upload(key), DAY_MS)
-            .map(|(expires_at, _)| expires_at.ms())
-    };
-    assert_eq!(
-        (expires_at("a"), expires_at("b")),
-        (Some(JANUARY_15 + 3 * DAY_MS), None)
-    );
+    let upload = |key| Subject::Upload { key, initiated: Timestamp::from_ms(JANUARY_15) };
+    let expires_at = |key| rules.expiration_time(upload(key), DAY_MS).map(|(expires_at, _)| expires_at.ms());
+    assert_eq!((expires_at("a"), expires_at("b")), (Some(JANUARY_15 + 3 * DAY_MS), None));
     let tag = "<Filter><Tag><Key>a</Key><Value/></Tag></Filter>";
     assert_eq!(error_code(&rule(&format!("{tag}{abort}"))), Code::InvalidRequest);
 }
@@ -206,28 +159,17 @@ fn invalid_configurations_are_rejected_with_the_codes_of_s3() {
     let cases = [
         (String::new(), Code::MalformedXML),
         (named("").repeat(RULES_MAX + 1), Code::MalformedXML),
+        (rule(&format!("<Prefix>a</Prefix><Filter><Prefix>b</Prefix></Filter>{days}")), Code::MalformedXML),
         (
-            rule(&format!("<Prefix>a</Prefix><Filter><Prefix>b</Prefix></Filter>{days}")),
-            Code::MalformedXML,
-        ),
-        (
-            rule(&format!(
-                "<Filter><Prefix>a</Prefix><ObjectSizeLessThan>1</ObjectSizeLessThan></Filter>{days}"
-            )),
+            rule(&format!("<Filter><Prefix>a</Prefix><ObjectSizeLessThan>1</ObjectSizeLessThan></Filter>{days}")),
             Code::MalformedXML,
         ),
         (rule("<Prefix/><Expiration/>"), Code::MalformedXML),
         (rule("<Prefix/><NoncurrentVersionExpiration/>"), Code::MalformedXML),
         (rule(&format!("<Prefix/><Soon/>{days}")), Code::MalformedXML),
-        (
-            format!("<Rule><Status>enabled</Status><Prefix/>{days}</Rule>"),
-            Code::MalformedXML,
-        ),
+        (format!("<Rule><Status>enabled</Status><Prefix/>{days}</Rule>"), Code::MalformedXML),
         (rule("<Prefix/>"), Code::InvalidRequest),
-        (
-            rule("<Prefix/><Expiration><Days>0</Days></Expiration>"),
-            Code::InvalidArgument,
-        ),
+        (rule("<Prefix/><Expiration><Days>0</Days></Expiration>"), Code::InvalidArgument),
         (named("a").repeat(2), Code::InvalidArgument),
         (named(&"a".repeat(256)), Code::InvalidArgument),
         (
@@ -268,13 +210,7 @@ fn version_actions_are_stored_and_expire_no_current_object() {
         let stored = accept(configuration(&rule(&format!("<Prefix/>{action}"))).as_bytes()).unwrap();
         assert!(stored.contains(action), "{stored}");
         let rules = Lifecycle::parse(&stored).unwrap();
-        assert_eq!(
-            (
-                rules.rules().len(),
-                rules.expiration_time(object("a", 1, &Tags::default()), DAY_MS)
-            ),
-            (1, None)
-        );
+        assert_eq!((rules.rules().len(), rules.expiration_time(object("a", 1, &Tags::default()), DAY_MS)), (1, None));
     }
 }
 
@@ -294,10 +230,7 @@ fn rules_stored_by_an_earlier_release_load_and_keep_their_form() {
     assert!(accept(stored.as_bytes()).is_err());
     let rules = Lifecycle::parse(&stored).unwrap();
     let rule = &rules.rules()[0];
-    assert_eq!(
-        (rule.filter.prefix.as_str(), rule.filter.smaller_than),
-        (" '\0\r", Some(9))
-    );
+    assert_eq!((rule.filter.prefix.as_str(), rule.filter.smaller_than), (" '\0\r", Some(9)));
     assert_eq!(rule.expiration, Some(Expiration::From(Timestamp::from_ms(JANUARY_15))));
 }
 
@@ -308,10 +241,7 @@ const LARGE: Option<(u64, Option<&str>)> = Some((128 << 10, None));
 /// Noncurrent since 20 January.
 fn noncurrent(newer_noncurrent: usize) -> Position {
     let since = Timestamp::from_ms(JANUARY_15 + 5 * DAY_MS);
-    Position::Noncurrent {
-        since,
-        newer_noncurrent,
-    }
+    Position::Noncurrent { since, newer_noncurrent }
 }
 
 /// The action for a version of 15 January with a size and a storage class, `days` days later.
@@ -350,9 +280,7 @@ fn noncurrent_versions_expire_by_age_and_count() {
 fn noncurrent_versions_beyond_a_count_expire_at_once_if_the_rule_has_no_days() {
     let keeping = |count: usize| {
         let count = format!("<NewerNoncurrentVersions>{count}</NewerNoncurrentVersions>");
-        rule(&format!(
-            "<NoncurrentVersionExpiration>{count}</NoncurrentVersionExpiration>"
-        ))
+        rule(&format!("<NoncurrentVersionExpiration>{count}</NoncurrentVersionExpiration>"))
     };
     let rules = lifecycle(&keeping(500));
     assert_eq!(action(&rules, LARGE, noncurrent(500), 5), Some(Action::DeleteVersion));
@@ -381,10 +309,7 @@ fn transitions_choose_the_coldest_class_and_respect_the_minimum_size() {
     let actions = [transition(30, "STANDARD_IA"), transition(90, "GLACIER")].concat();
     let all = rule(&format!("<Filter/>{actions}<Expiration><Days>365</Days></Expiration>"));
     let rules = lifecycle(&all);
-    let (infrequent, glacier) = (
-        Some(Action::Transition("STANDARD_IA")),
-        Some(Action::Transition("GLACIER")),
-    );
+    let (infrequent, glacier) = (Some(Action::Transition("STANDARD_IA")), Some(Action::Transition("GLACIER")));
     for (days, expected) in [(30, None), (31, infrequent), (91, glacier), (366, Some(Action::Expire))] {
         assert_eq!(action(&rules, LARGE, CURRENT, days), expected, "{days}");
     }
@@ -396,14 +321,10 @@ fn transitions_choose_the_coldest_class_and_respect_the_minimum_size() {
     assert_eq!(action(&rules, small, CURRENT, 91), None);
     let varies = MinimumSize::VariesByStorageClass.append_to(accept(configuration(&all).as_bytes()).unwrap());
     let varies = Lifecycle::parse(&varies).unwrap();
-    assert_eq!(
-        [31, 91].map(|days| action(&varies, small, CURRENT, days)),
-        [None, glacier]
-    );
+    assert_eq!([31, 91].map(|days| action(&varies, small, CURRENT, days)), [None, glacier]);
     assert_eq!(action(&varies, None, CURRENT, 91), None);
-    let filtered = lifecycle(&rule(&format!(
-        "<Filter><ObjectSizeGreaterThan>1</ObjectSizeGreaterThan></Filter>{actions}"
-    )));
+    let filtered =
+        lifecycle(&rule(&format!("<Filter><ObjectSizeGreaterThan>1</ObjectSizeGreaterThan></Filter>{actions}")));
     assert_eq!(action(&filtered, small, CURRENT, 31), infrequent);
 }
 
@@ -413,14 +334,8 @@ fn contradictory_transitions_are_rejected() {
     for (actions, code) in [
         (transition(1, "STANDARD"), Code::MalformedXML),
         (transition(-1, "GLACIER"), Code::InvalidArgument),
-        (
-            transition(1, "GLACIER") + &transition(2, "GLACIER"),
-            Code::InvalidRequest,
-        ),
-        (
-            transition(1, "GLACIER") + &transition(40, "STANDARD_IA"),
-            Code::InvalidArgument,
-        ),
+        (transition(1, "GLACIER") + &transition(2, "GLACIER"), Code::InvalidRequest),
+        (transition(1, "GLACIER") + &transition(40, "STANDARD_IA"), Code::InvalidArgument),
         (transition(1, "GLACIER") + date, Code::InvalidRequest),
     ] {
         assert_eq!(error_code(&rule(&format!("<Filter/>{actions}"))), code, "{actions}");

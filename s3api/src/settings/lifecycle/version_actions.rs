@@ -11,14 +11,9 @@ use crate::http::xml::{self, Element};
 pub(super) fn parse(element: &Element, rule: &Rule, path: &str) -> Result<VersionActions, S3Error> {
     let markers = element.child("Expiration");
     let markers = markers.and_then(|expiration| expiration.boolean("ExpiredObjectDeleteMarker"));
-    let mut actions = VersionActions {
-        removes_expired_markers: markers == Some(true),
-        ..VersionActions::default()
-    };
+    let mut actions = VersionActions { removes_expired_markers: markers == Some(true), ..VersionActions::default() };
     if actions.removes_expired_markers && !rule.filter.tags.is_empty() {
-        return Err(invalid_request(
-            "ExpiredObjectDeleteMarker cannot be specified with Tags",
-        ));
+        return Err(invalid_request("ExpiredObjectDeleteMarker cannot be specified with Tags"));
     }
     if let Some(expiration) = element.child("NoncurrentVersionExpiration") {
         let path = format!("{path}/NoncurrentVersionExpiration");
@@ -44,11 +39,7 @@ pub(super) fn parse(element: &Element, rule: &Rule, path: &str) -> Result<Versio
     check_order(
         transitions.map(|(age, class)| (days(*age), *class)).collect(),
         actions.noncurrent_expiration.filter(|age| age.days.is_some()).map(days),
-        [
-            "NoncurrentDays",
-            "NoncurrentVersionTransition",
-            "NoncurrentVersionExpiration",
-        ],
+        ["NoncurrentDays", "NoncurrentVersionTransition", "NoncurrentVersionExpiration"],
     )?;
     Ok(actions)
 }

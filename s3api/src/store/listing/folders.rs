@@ -128,10 +128,7 @@ impl<T: Listed> ListingBuilder<T> {
             }
             entries += scan.limit;
             scans.push(scan);
-            let keys = Page {
-                entries: page.entries.into_iter().map(GuessedKey).collect(),
-                resume: page.resume,
-            };
+            let keys = Page { entries: page.entries.into_iter().map(GuessedKey).collect(), resume: page.resume };
             rehearsal.add_page(keys.into());
         }
         // A lone scan saves no round trip, and a long one may save the next.

@@ -21,17 +21,11 @@ fn list(keys: &[&str], query: Query, scan_limit: usize) -> (Vec<String>, bool, u
         scans += 1;
         let limit = scan.limit;
         let id = UploadId(String::new());
-        let mut rows: Vec<Key> = keys
-            .iter()
-            .filter(|key| scan.matches(key, &id))
-            .map(|key| Key((*key).to_owned()))
-            .collect();
+        let mut rows: Vec<Key> =
+            keys.iter().filter(|key| scan.matches(key, &id)).map(|key| Key((*key).to_owned())).collect();
         let has_more = rows.len() > limit.min(scan_limit);
         rows.truncate(limit.min(scan_limit));
-        let resume = rows
-            .last()
-            .filter(|_| has_more)
-            .map(|last| UploadBound::Key(Bound::Excluded(last.0.clone())));
+        let resume = rows.last().filter(|_| has_more).map(|last| UploadBound::Key(Bound::Excluded(last.0.clone())));
         rows.retain(|key| !DELETED.contains(&key.0.as_str()));
         builder.add_page(Page { entries: rows, resume });
     }
@@ -43,12 +37,7 @@ fn list(keys: &[&str], query: Query, scan_limit: usize) -> (Vec<String>, bool, u
 fn query(prefix: &str, delimiter: &str, after: Option<&str>, limit: usize) -> Query {
     let delimiter = (!delimiter.is_empty()).then(|| delimiter.to_owned());
     let from = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.to_owned()));
-    Query {
-        prefix: prefix.to_owned(),
-        delimiter,
-        from: UploadBound::Key(from),
-        limit,
-    }
+    Query { prefix: prefix.to_owned(), delimiter, from: UploadBound::Key(from), limit }
 }
 
 #[test]
@@ -61,10 +50,7 @@ fn late_page_ends_after_its_first_entries_and_is_truncated_only_if_more_follow()
             builder.shorten_if(true);
         }
         assert_eq!(builder.next_scan().map(|scan| scan.limit), Some(1));
-        builder.add_page(Page {
-            entries: following,
-            resume: None,
-        });
+        builder.add_page(Page { entries: following, resume: None });
         let listing = builder.finish();
         assert_eq!((listing.entries.len(), listing.truncated), (1, is_truncated));
     }
@@ -77,13 +63,7 @@ const KEYS: [&str; 8] = ["a", "b/1", "b/2", "b/3", "b/c/4", "c", "d/", "e"];
 fn keys_are_rolled_up_into_prefixes_for_any_scan_limit() {
     for scan_limit in 1..10 {
         let (all, truncated, _) = list(&KEYS, query("", "/", None, 1000), scan_limit);
-        assert_eq!(
-            (all, truncated),
-            (
-                vec!["a", "b/", "c", "d/", "e"].into_iter().map(str::to_owned).collect(),
-                false
-            )
-        );
+        assert_eq!((all, truncated), (vec!["a", "b/", "c", "d/", "e"].into_iter().map(str::to_owned).collect(), false));
         let (inner, _, _) = list(&KEYS, query("b/", "/", None, 1000), scan_limit);
         assert_eq!(inner, ["b/1", "b/2", "b/3", "b/c/"]);
         let (plain, _, _) = list(&KEYS, query("b", "", None, 1000), scan_limit);
@@ -126,10 +106,7 @@ fn marker_within_a_common_prefix_skips_the_prefix() {
         let (all, _, _) = list(&KEYS, query("", "/", Some("b"), 1000), scan_limit);
         assert_eq!(all, ["b/", "c", "d/", "e"]);
         let after = UploadBound::After("b/1".to_owned(), UploadId("1".to_owned()));
-        let from = Query {
-            from: after,
-            ..query("", "/", None, 1000)
-        };
+        let from = Query { from: after, ..query("", "/", None, 1000) };
         assert_eq!(list(&KEYS, from, scan_limit).0, ["c", "d/", "e"]);
     }
 }
@@ -143,11 +120,7 @@ fn deleted_keys_do_not_affect_the_listing() {
             let (expected, expected_truncated, _) = list(&KEYS, query("", delimiter, None, limit), 1000);
             for scan_limit in 1..5 {
                 let (actual, truncated, _) = list(&rows, query("", delimiter, None, limit), scan_limit);
-                assert_eq!(
-                    (&actual, truncated),
-                    (&expected, expected_truncated),
-                    "{delimiter:?} {limit} {scan_limit}"
-                );
+                assert_eq!((&actual, truncated), (&expected, expected_truncated), "{delimiter:?} {limit} {scan_limit}");
             }
         }
     }
@@ -172,10 +145,7 @@ fn a_full_page_at_the_very_end_is_not_truncated() {
 
 #[test]
 fn large_common_prefix_is_skipped_without_scanning_it() {
-    let keys: Vec<String> = (0..5000)
-        .map(|n| format!("big/{n:05}"))
-        .chain(["z".to_owned()])
-        .collect();
+    let keys: Vec<String> = (0..5000).map(|n| format!("big/{n:05}")).chain(["z".to_owned()]).collect();
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
     let (names, _, scans) = list(&keys, query("", "/", None, 10), 1000);
     assert_eq!((names, scans), (vec!["big/".to_owned(), "z".to_owned()], 2));

@@ -23,44 +23,20 @@ async fn create(fixture: Fixture<'_>) -> CaseResult {
     check_err("create again", repeated, &StoreError::PreconditionFailed)?;
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"1".to_vec())?;
     check_ok("delete", fixture.delete("a").await)?;
-    check_ok(
-        "create after deleting",
-        fixture.put_if("a", "3", WriteCondition::create()).await,
-    )?;
+    check_ok("create after deleting", fixture.put_if("a", "3", WriteCondition::create()).await)?;
     let etag = check_ok("head", fixture.head("a").await)?.etag;
-    let unless = |etag| WriteCondition {
-        if_match: None,
-        if_none_match: Some(EtagSet::Of(vec![etag])),
-    };
+    let unless = |etag| WriteCondition { if_match: None, if_none_match: Some(EtagSet::Of(vec![etag])) };
     let same_tag = fixture.put_if("a", "4", unless(etag)).await;
-    check_err(
-        "If-None-Match with the same ETag",
-        same_tag,
-        &StoreError::PreconditionFailed,
-    )?;
-    check_ok(
-        "If-None-Match with another ETag",
-        fixture.put_if("a", "5", unless(Etag::parse("other"))).await,
-    )
-    .map(|_| ())
+    check_err("If-None-Match with the same ETag", same_tag, &StoreError::PreconditionFailed)?;
+    check_ok("If-None-Match with another ETag", fixture.put_if("a", "5", unless(Etag::parse("other"))).await)
+        .map(|_| ())
 }
 
 async fn replace(fixture: Fixture<'_>) -> CaseResult {
-    let any = WriteCondition {
-        if_match: Some(EtagSet::Any),
-        if_none_match: None,
-    };
-    check_err(
-        "replace a missing key",
-        fixture.put_if("a", "0", any.clone()).await,
-        &StoreError::NoSuchKey,
-    )?;
+    let any = WriteCondition { if_match: Some(EtagSet::Any), if_none_match: None };
+    check_err("replace a missing key", fixture.put_if("a", "0", any.clone()).await, &StoreError::NoSuchKey)?;
     let first = check_ok("write", fixture.put("a", "1").await)?.etag;
-    let second = check_ok(
-        "replace",
-        fixture.put_if("a", "2", WriteCondition::replace(first.clone())).await,
-    )?
-    .etag;
+    let second = check_ok("replace", fixture.put_if("a", "2", WriteCondition::replace(first.clone())).await)?.etag;
     let stale = fixture.put_if("a", "3", WriteCondition::replace(first)).await;
     check_err("replace with a stale ETag", stale, &StoreError::PreconditionFailed)?;
     check_ok("replace with *", fixture.put_if("a", "4", any).await)?;
@@ -72,28 +48,13 @@ async fn replace(fixture: Fixture<'_>) -> CaseResult {
 
 async fn delete(fixture: Fixture<'_>) -> CaseResult {
     let delete = |condition| fixture.delete_if("a", condition);
-    let any = WriteCondition {
-        if_match: Some(EtagSet::Any),
-        if_none_match: None,
-    };
+    let any = WriteCondition { if_match: Some(EtagSet::Any), if_none_match: None };
     let mismatching = || WriteCondition::replace(Etag::parse("other"));
-    check_err(
-        "delete a missing key by ETag",
-        delete(mismatching()).await,
-        &StoreError::NoSuchKey,
-    )?;
-    check_err(
-        "delete a missing key with *",
-        delete(any.clone()).await,
-        &StoreError::NoSuchKey,
-    )?;
+    check_err("delete a missing key by ETag", delete(mismatching()).await, &StoreError::NoSuchKey)?;
+    check_err("delete a missing key with *", delete(any.clone()).await, &StoreError::NoSuchKey)?;
     check_ok("delete a missing key", delete(WriteCondition::none()).await)?;
     let etag = check_ok("write", fixture.put("a", "1").await)?.etag;
-    check_err(
-        "delete another version",
-        delete(mismatching()).await,
-        &StoreError::PreconditionFailed,
-    )?;
+    check_err("delete another version", delete(mismatching()).await, &StoreError::PreconditionFailed)?;
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"1".to_vec())?;
     let matching = || WriteCondition::replace(etag.clone());
     check_ok("delete this version", delete(matching()).await)?;
@@ -109,29 +70,16 @@ async fn concurrent_creation(fixture: Fixture<'_>) -> CaseResult {
     let winners = results.iter().filter(|result| result.is_ok()).count();
     // A writer whose outcome is unknown may still have won.
     let unknown = results.iter().filter(|result| is_unknown(result)).count();
-    let losers = results
-        .iter()
-        .filter(|result| **result == Err(StoreError::PreconditionFailed))
-        .count();
+    let losers = results.iter().filter(|result| **result == Err(StoreError::PreconditionFailed)).count();
     check_eq("every racer has a valid result", winners + unknown + losers, RACERS)?;
     check_eq("at most one wins", winners <= 1 && winners + unknown >= 1, true)?;
     let stored = check_ok("read", fixture.get("a").await)?;
-    let winner = results
-        .iter()
-        .position(Result::is_ok)
-        .map(|racer| format!("racer {racer}").into_bytes());
-    check_eq(
-        "the bytes are the winner's",
-        winner.is_none_or(|winner| winner == stored),
-        true,
-    )
+    let winner = results.iter().position(Result::is_ok).map(|racer| format!("racer {racer}").into_bytes());
+    check_eq("the bytes are the winner's", winner.is_none_or(|winner| winner == stored), true)
 }
 
 fn is_unknown(result: &Result<ObjectInfo, StoreError>) -> bool {
-    matches!(
-        result,
-        Err(StoreError::ConditionalConflict | StoreError::OutcomeUnknown)
-    )
+    matches!(result, Err(StoreError::ConditionalConflict | StoreError::OutcomeUnknown))
 }
 
 async fn concurrent_increments(fixture: Fixture<'_>) -> CaseResult {
@@ -157,10 +105,7 @@ async fn increment(fixture: &Fixture<'_>) -> Result<bool, String> {
     let (etag, size) = (reader.info().etag.clone(), reader.info().size);
     let bytes = check_ok("read", super::read(reader, 0..size).await)?;
     let number: usize = check_ok("parse", String::from_utf8_lossy(&bytes).parse())?;
-    match fixture
-        .put_if("a", (number + 1).to_string(), WriteCondition::replace(etag))
-        .await
-    {
+    match fixture.put_if("a", (number + 1).to_string(), WriteCondition::replace(etag)).await {
         Ok(_) => Ok(true),
         Err(StoreError::PreconditionFailed | StoreError::ConditionalConflict | StoreError::OutcomeUnknown) => Ok(false),
         Err(error) => Err(format!("increment: {error:?}")),

@@ -11,15 +11,9 @@ use super::multipart::completion_of;
 use super::{CaseResult, Fixture, Suite, check_eq, check_err, check_ok};
 
 pub(crate) async fn run(suite: &mut Suite<'_>) {
-    suite
-        .case("uploads are deleted with their bucket", deletion_discards_uploads)
-        .await;
-    suite
-        .case("a nonempty bucket keeps its uploads", failed_deletion_keeps_uploads)
-        .await;
-    suite
-        .case("completion or deletion wins", completion_races_with_deletion)
-        .await;
+    suite.case("uploads are deleted with their bucket", deletion_discards_uploads).await;
+    suite.case("a nonempty bucket keeps its uploads", failed_deletion_keeps_uploads).await;
+    suite.case("completion or deletion wins", completion_races_with_deletion).await;
 }
 
 async fn upload_one_part(fixture: &Fixture<'_>) -> Result<(UploadId, PartInfo), String> {
@@ -36,14 +30,8 @@ async fn deletion_discards_uploads(fixture: Fixture<'_>) -> CaseResult {
     check_err("complete the upload", completed.await, &StoreError::NoSuchBucket)?;
     let second_part = fixture.part("a", &upload, 2, b"more".to_vec()).await;
     check_err("store another part", second_part, &StoreError::NoSuchBucket)?;
-    let recreated = fixture
-        .store
-        .create_bucket(&fixture.origin, &fixture.bucket.name, None)
-        .await;
-    let fixture = Fixture {
-        bucket: check_ok("create the bucket again", recreated)?,
-        ..fixture
-    };
+    let recreated = fixture.store.create_bucket(&fixture.origin, &fixture.bucket.name, None).await;
+    let fixture = Fixture { bucket: check_ok("create the bucket again", recreated)?, ..fixture };
     check_eq("uploads", check_ok("list them", fixture.uploads("").await)?, Vec::new())?;
     let completed = fixture.complete("a", &upload, completion_of(&[&part]), WriteCondition::none());
     check_err("complete it in the new one", completed.await, &StoreError::NoSuchUpload)?;
@@ -58,11 +46,7 @@ async fn failed_deletion_keeps_uploads(fixture: Fixture<'_>) -> CaseResult {
     check_err("delete the bucket", deleted, &StoreError::BucketNotEmpty)?;
     let completed = fixture.complete("a", &upload, completion_of(&[&part]), WriteCondition::none());
     check_ok("complete the upload", completed.await)?;
-    check_eq(
-        "the object",
-        check_ok("read it", fixture.get("a").await)?,
-        b"part".to_vec(),
-    )
+    check_eq("the object", check_ok("read it", fixture.get("a").await)?, b"part".to_vec())
 }
 
 /// Runs the completion and the deletion concurrently, retrying transient errors. Exactly one must succeed.
@@ -74,11 +58,9 @@ async fn completion_races_with_deletion(fixture: Fixture<'_>) -> CaseResult {
     });
     let delete = with_retries(async || fixture.store.delete_bucket(&fixture.origin, &fixture.bucket).await);
     match join(complete, delete).await {
-        (Ok(()), Err(StoreError::BucketNotEmpty)) => check_eq(
-            "the object",
-            check_ok("read it", fixture.get("a").await)?,
-            b"part".to_vec(),
-        ),
+        (Ok(()), Err(StoreError::BucketNotEmpty)) => {
+            check_eq("the object", check_ok("read it", fixture.get("a").await)?, b"part".to_vec())
+        }
         (Err(StoreError::NoSuchBucket | StoreError::NoSuchUpload), Ok(())) => {
             let lookup = fixture.store.bucket(&fixture.bucket.name).await;
             check_err("look the bucket up", lookup, &StoreError::NoSuchBucket)

@@ -19,16 +19,8 @@ const SIZES: [usize; 3] = [0, 100, (2 << 20) + 17];
 
 pub(crate) async fn run(suite: &mut Suite<'_>) {
     let cases = [
-        (
-            Scheme::Gcm,
-            "encrypted objects are stored unreadable",
-            "encrypted parts are stored unreadable",
-        ),
-        (
-            Scheme::Ctr,
-            "objects in counter mode stay readable",
-            "uploads in counter mode can be completed",
-        ),
+        (Scheme::Gcm, "encrypted objects are stored unreadable", "encrypted parts are stored unreadable"),
+        (Scheme::Ctr, "objects in counter mode stay readable", "uploads in counter mode can be completed"),
     ];
     for (scheme, objects_case, parts_case) in cases {
         suite.case(objects_case, |fixture| objects(fixture, scheme)).await;
@@ -66,16 +58,9 @@ impl Fixture<'_> {
         metadata: Metadata,
         body_key: Option<BodyKey>,
     ) -> Result<ObjectInfo, StoreError> {
-        let copy = CopyObject {
-            metadata,
-            key: body_key,
-            ..CopyObject::default()
-        };
+        let copy = CopyObject { metadata, key: body_key, ..CopyObject::default() };
         let (store, origin) = (self.store, &self.origin);
-        store
-            .copy_object(origin, source, &self.bucket, &key("copy"), copy)
-            .await
-            .map(|written| written.info)
+        store.copy_object(origin, source, &self.bucket, &key("copy"), copy).await.map(|written| written.info)
     }
 
     /// Checks that the object `name` is stored encrypted, and that reads and copies return the plaintext `bytes`.
@@ -94,10 +79,7 @@ impl Fixture<'_> {
         let metadata = source.info().metadata.clone();
         let seal = check_ok("its encryption", Seal::from_metadata(&metadata))?.ok_or("the object must be encrypted")?;
         let same_key = check_ok("its key", seal.open(self.store, None).await)?;
-        check_ok(
-            "copy with the same key",
-            self.copy(source, metadata, Some(same_key)).await,
-        )?;
+        check_ok("copy with the same key", self.copy(source, metadata, Some(same_key)).await)?;
         check_bytes("the copy", &self.read_decrypted("copy", 0..bytes.len()).await?, bytes)?;
         let mut other_metadata = Metadata::default();
         let other_key = self.seal(Scheme::Gcm, &mut other_metadata).await?;
@@ -120,10 +102,7 @@ async fn objects(fixture: Fixture<'_>, scheme: Scheme) -> CaseResult {
         let (store, origin) = (fixture.store, &fixture.origin);
         let written = check_ok(
             "write",
-            store
-                .put_object(origin, &fixture.bucket, &key("a"), put, body)
-                .await
-                .map(|written| written.info),
+            store.put_object(origin, &fixture.bucket, &key("a"), put, body).await.map(|written| written.info),
         )?;
         check_eq("size", written.size, plain.size)?;
         check_eq("ETag of the plaintext", written.etag, plain.etag)?;
@@ -146,11 +125,5 @@ async fn parts(fixture: Fixture<'_>, scheme: Scheme) -> CaseResult {
     let completion = completion_of(&[&first, &last]);
     let written = fixture.complete("a", &upload, completion, WriteCondition::none()).await;
     check_ok("complete", written)?;
-    fixture
-        .check(
-            "a",
-            &bytes,
-            &[3..20, first_size - 10..first_size + 10, first_size + 1..first_size + 2],
-        )
-        .await
+    fixture.check("a", &bytes, &[3..20, first_size - 10..first_size + 10, first_size + 1..first_size + 2]).await
 }

@@ -43,11 +43,7 @@ pub struct Violation {
 
 /// Runs the cases without versioning, with the access key `caller`, and returns the violations.
 pub async fn run_all(store: &dyn ObjectStore, caller: &AccessKey) -> Vec<Violation> {
-    let mut suite = Suite {
-        store,
-        caller,
-        violations: Vec::new(),
-    };
+    let mut suite = Suite { store, caller, violations: Vec::new() };
     buckets::run(&mut suite).await;
     objects::run(&mut suite).await;
     conditions::run(&mut suite).await;
@@ -63,11 +59,7 @@ pub async fn run_all(store: &dyn ObjectStore, caller: &AccessKey) -> Vec<Violati
 ///
 /// The bucket `conformance-locks-compliance` remains, because its version cannot be deleted.
 pub async fn run_versioning(store: &dyn ObjectStore, caller: &AccessKey) -> Vec<Violation> {
-    let mut suite = Suite {
-        store,
-        caller,
-        violations: Vec::new(),
-    };
+    let mut suite = Suite { store, caller, violations: Vec::new() };
     versions::run(&mut suite).await;
     locks::run(&mut suite).await;
     suite.violations
@@ -94,11 +86,8 @@ impl<'s> Suite<'s> {
     async fn case<F: Future<Output = CaseResult>>(&mut self, case: &'static str, run: impl FnOnce(Fixture<'s>) -> F) {
         let result = match self.fixture(case).await {
             Ok(fixture) => {
-                let cleanup = Fixture {
-                    store: fixture.store,
-                    origin: fixture.origin.clone(),
-                    bucket: fixture.bucket.clone(),
-                };
+                let cleanup =
+                    Fixture { store: fixture.store, origin: fixture.origin.clone(), bucket: fixture.bucket.clone() };
                 let result = run(fixture).await;
                 let cleaned = cleanup.clear().await;
                 result.and(cleaned)
@@ -109,23 +98,15 @@ impl<'s> Suite<'s> {
     }
 
     fn record(&mut self, case: &'static str, result: CaseResult) {
-        self.violations
-            .extend(result.err().map(|message| Violation { case, what: message }));
+        self.violations.extend(result.err().map(|message| Violation { case, what: message }));
     }
 
     async fn fixture(&self, case: &str) -> Result<Fixture<'s>, String> {
         let name = BucketName::parse(&format!("conformance-{}", case.replace(' ', "-")));
         let name = name.map_err(|error| format!("{case}: {error}"))?;
         let origin = Origin::new(self.caller.clone());
-        let bucket = check_ok(
-            "create the bucket",
-            self.store.create_bucket(&origin, &name, None).await,
-        )?;
-        Ok(Fixture {
-            store: self.store,
-            origin,
-            bucket,
-        })
+        let bucket = check_ok("create the bucket", self.store.create_bucket(&origin, &name, None).await)?;
+        Ok(Fixture { store: self.store, origin, bucket })
     }
 }
 
@@ -140,10 +121,7 @@ impl Fixture<'_> {
         bytes: impl Into<Bytes>,
         condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
-        let put = PutObject {
-            condition,
-            ..PutObject::default()
-        };
+        let put = PutObject { condition, ..PutObject::default() };
         self.store
             .put_object(&self.origin, &self.bucket, &key(name), put, Body::from_bytes(bytes))
             .await
@@ -152,10 +130,7 @@ impl Fixture<'_> {
 
     async fn head(&self, name: &str) -> Result<ObjectInfo, StoreError> {
         let key = key(name);
-        let head = HeadObject {
-            needs_parts: true,
-            ..HeadObject::current(&self.bucket, &key)
-        };
+        let head = HeadObject { needs_parts: true, ..HeadObject::current(&self.bucket, &key) };
         self.store.head_object(head).await.result
     }
 
@@ -186,18 +161,8 @@ impl Fixture<'_> {
     async fn keys(&self, prefix: &str, limit: usize) -> Result<Vec<String>, StoreError> {
         let (mut keys, mut from) = (Vec::new(), Bound::Unbounded);
         loop {
-            let page = self
-                .store
-                .scan(
-                    &self.bucket,
-                    Scan {
-                        prefix: prefix.to_owned(),
-                        from,
-                        limit,
-                        until: None,
-                    },
-                )
-                .await?;
+            let page =
+                self.store.scan(&self.bucket, Scan { prefix: prefix.to_owned(), from, limit, until: None }).await?;
             keys.extend(page.entries.into_iter().map(|entry| entry.key.as_str().to_owned()));
             match page.resume {
                 Some(key) => from = Bound::Excluded(key),
@@ -213,22 +178,14 @@ impl Fixture<'_> {
             remaining => check_ok("list remaining versions", remaining)?,
         };
         for listed in remaining {
-            let deleted = self
-                .remove(listed.key.as_str(), Some(&listed.version), Bypass::Governance)
-                .await;
+            let deleted = self.remove(listed.key.as_str(), Some(&listed.version), Bypass::Governance).await;
             check_ok("delete remaining versions", deleted)?;
         }
         let all_uploads = UploadScan::first_page("", 1000);
-        for upload in check_ok(
-            "list remaining uploads",
-            self.store.scan_uploads(&self.bucket, all_uploads).await,
-        )?
-        .entries
+        for upload in
+            check_ok("list remaining uploads", self.store.scan_uploads(&self.bucket, all_uploads).await)?.entries
         {
-            let aborted = self
-                .store
-                .abort_upload(&self.origin, &self.bucket, &upload.key, &upload.id)
-                .await;
+            let aborted = self.store.abort_upload(&self.origin, &self.bucket, &upload.key, &upload.id).await;
             check_ok("abort remaining uploads", aborted)?;
         }
         match self.store.delete_bucket(&self.origin, &self.bucket).await {
@@ -267,19 +224,13 @@ fn check_err<T: Debug>(step: &str, result: Result<T, StoreError>, expected: &Sto
     match result {
         Err(error) if error == *expected => Ok(()),
         Err(error) => Err(format!("{step}: expected {expected:?}, got {error:?}")),
-        Ok(value) => Err(format!(
-            "{step}: expected {expected:?}, but it succeeded with {value:?}"
-        )),
+        Ok(value) => Err(format!("{step}: expected {expected:?}, but it succeeded with {value:?}")),
     }
 }
 
 /// Checks that the step `step` produced the value `expected`.
 fn check_eq<T: PartialEq + Debug>(step: &str, actual: T, expected: T) -> CaseResult {
-    if actual == expected {
-        Ok(())
-    } else {
-        Err(format!("{step}: expected {expected:?}, got {actual:?}"))
-    }
+    if actual == expected { Ok(()) } else { Err(format!("{step}: expected {expected:?}, got {actual:?}")) }
 }
 
 /// Like [`check_eq`] for bytes, without printing them.
@@ -287,10 +238,8 @@ fn check_bytes(step: &str, actual: &[u8], expected: &[u8]) -> CaseResult {
     let offset = actual.iter().zip(expected).position(|(a, b)| a != b);
     match (offset, actual.len() == expected.len()) {
         (None, true) => Ok(()),
-        (offset, _) => Err(format!(
-            "{step}: {} bytes, expected {}, first difference {offset:?}",
-            actual.len(),
-            expected.len()
-        )),
+        (offset, _) => {
+            Err(format!("{step}: {} bytes, expected {}, first difference {offset:?}", actual.len(), expected.len()))
+        }
     }
 }

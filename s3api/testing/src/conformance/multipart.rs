@@ -13,9 +13,7 @@ use super::{CaseResult, Fixture, Suite, check_bytes, check_eq, check_err, check_
 
 pub(crate) async fn run(suite: &mut Suite<'_>) {
     suite.case("completion assembles the parts", complete).await;
-    suite
-        .case("invalid completions are rejected", invalid_completions)
-        .await;
+    suite.case("invalid completions are rejected", invalid_completions).await;
     suite.case("a replaced part is discarded", replaced_parts).await;
     suite.case("completions can be retried", retried_completion).await;
     suite.case("completions obey conditions", conditions).await;
@@ -26,29 +24,17 @@ pub(crate) async fn run(suite: &mut Suite<'_>) {
 }
 
 fn part_bytes(seed: u8) -> Vec<u8> {
-    pattern(
-        usize::try_from(PART_MIN_BYTES).unwrap_or(usize::MAX) + usize::from(seed),
-        seed,
-    )
+    pattern(usize::try_from(PART_MIN_BYTES).unwrap_or(usize::MAX) + usize::from(seed), seed)
 }
 
 pub(crate) fn completion_of(parts: &[&PartInfo]) -> Completion {
-    let to_named_part = |part: &&PartInfo| NamedPart {
-        number: part.number,
-        etag: part.etag.clone(),
-        checksum: None,
-    };
-    Completion {
-        parts: parts.iter().map(to_named_part).collect(),
-        ..Completion::default()
-    }
+    let to_named_part = |part: &&PartInfo| NamedPart { number: part.number, etag: part.etag.clone(), checksum: None };
+    Completion { parts: parts.iter().map(to_named_part).collect(), ..Completion::default() }
 }
 
 impl Fixture<'_> {
     pub(crate) async fn initiate(&self, name: &str, new_upload: NewUpload) -> Result<UploadId, StoreError> {
-        self.store
-            .create_upload(&self.origin, &self.bucket, &key(name), new_upload)
-            .await
+        self.store.create_upload(&self.origin, &self.bucket, &key(name), new_upload).await
     }
 
     pub(crate) async fn part(
@@ -58,14 +44,8 @@ impl Fixture<'_> {
         number: u16,
         bytes: Vec<u8>,
     ) -> Result<PartInfo, StoreError> {
-        let target = PartTarget {
-            key: key(name),
-            upload: upload.clone(),
-            number,
-        };
-        self.store
-            .put_part(&self.origin, &self.bucket, &target, Body::from_bytes(bytes))
-            .await
+        let target = PartTarget { key: key(name), upload: upload.clone(), number };
+        self.store.put_part(&self.origin, &self.bucket, &target, Body::from_bytes(bytes)).await
     }
 
     pub(crate) async fn complete(
@@ -76,63 +56,37 @@ impl Fixture<'_> {
         condition: WriteCondition,
     ) -> Result<ObjectInfo, StoreError> {
         self.store
-            .complete_upload(
-                &self.origin,
-                &self.bucket,
-                &key(name),
-                CompleteUpload::new(upload, completion, condition),
-            )
+            .complete_upload(&self.origin, &self.bucket, &key(name), CompleteUpload::new(upload, completion, condition))
             .await
             .map(|written| written.info)
     }
 
     async fn abort(&self, name: &str, upload: &UploadId) -> Result<(), StoreError> {
-        self.store
-            .abort_upload(&self.origin, &self.bucket, &key(name), upload)
-            .await
+        self.store.abort_upload(&self.origin, &self.bucket, &key(name), upload).await
     }
 
     async fn parts(&self, name: &str, upload: &UploadId, after: u16, limit: usize) -> Result<PartPage, StoreError> {
-        self.store
-            .list_parts(&self.bucket, &key(name), upload, after, limit, None)
-            .await
+        self.store.list_parts(&self.bucket, &key(name), upload, after, limit, None).await
     }
 
     pub(crate) async fn uploads(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
         let scan = UploadScan::first_page(prefix, 100);
         let page = self.store.scan_uploads(&self.bucket, scan).await?;
-        Ok(page
-            .entries
-            .into_iter()
-            .map(|upload| upload.key.as_str().to_owned())
-            .collect())
+        Ok(page.entries.into_iter().map(|upload| upload.key.as_str().to_owned()).collect())
     }
 }
 
 async fn complete(fixture: Fixture<'_>) -> CaseResult {
-    let metadata = Metadata {
-        content_type: Some("text/x-parts".to_owned()),
-        ..Metadata::default()
-    };
-    let new_upload = NewUpload {
-        metadata: metadata.clone(),
-        checksum: Some((Algorithm::Crc32, ChecksumKind::FullObject)),
-    };
+    let metadata = Metadata { content_type: Some("text/x-parts".to_owned()), ..Metadata::default() };
+    let new_upload =
+        NewUpload { metadata: metadata.clone(), checksum: Some((Algorithm::Crc32, ChecksumKind::FullObject)) };
     let upload = check_ok("initiate", fixture.initiate("a", new_upload).await)?;
-    let last = check_ok(
-        "store the last part",
-        fixture.part("a", &upload, 30, b"tail".to_vec()).await,
-    )?;
+    let last = check_ok("store the last part", fixture.part("a", &upload, 30, b"tail".to_vec()).await)?;
     check_ok("store a part", fixture.part("a", &upload, 2, part_bytes(1)).await)?;
     let first = check_ok("replace that part", fixture.part("a", &upload, 2, part_bytes(2)).await)?;
-    check_ok(
-        "store a part that is not listed",
-        fixture.part("a", &upload, 9, part_bytes(3)).await,
-    )?;
+    check_ok("store a part that is not listed", fixture.part("a", &upload, 9, part_bytes(3)).await)?;
     check_err("read before completion", fixture.get("a").await, &StoreError::NoSuchKey)?;
-    let written = fixture
-        .complete("a", &upload, completion_of(&[&first, &last]), WriteCondition::none())
-        .await;
+    let written = fixture.complete("a", &upload, completion_of(&[&first, &last]), WriteCondition::none()).await;
     let written = check_ok("complete", written)?;
     let bytes = [part_bytes(2), b"tail".to_vec()].concat();
     check_bytes("bytes", &check_ok("read", fixture.get("a").await)?, &bytes)?;
@@ -141,11 +95,7 @@ async fn complete(fixture: Fixture<'_>) -> CaseResult {
         written.checksum.map(|checksum| checksum.value),
         Some(Checksum::of(Algorithm::Crc32, &bytes)),
     )?;
-    check_eq(
-        "the ETag ends with the part count",
-        written.etag.as_str().ends_with("-2"),
-        true,
-    )?;
+    check_eq("the ETag ends with the part count", written.etag.as_str().ends_with("-2"), true)?;
     check_eq("metadata", &written.metadata, &metadata)?;
     let sizes: Vec<(u16, u64)> = written.parts.iter().map(|part| (part.number, part.size)).collect();
     check_eq("parts", sizes, vec![(2, PART_MIN_BYTES + 2), (30, 4)])?;
@@ -156,41 +106,16 @@ async fn complete(fixture: Fixture<'_>) -> CaseResult {
 
 async fn invalid_completions(fixture: Fixture<'_>) -> CaseResult {
     let upload = check_ok("initiate", fixture.initiate("a", NewUpload::default()).await)?;
-    let small = check_ok(
-        "store a small part",
-        fixture.part("a", &upload, 1, b"small".to_vec()).await,
-    )?;
-    let last = check_ok(
-        "store the last part",
-        fixture.part("a", &upload, 2, b"last".to_vec()).await,
-    )?;
+    let small = check_ok("store a small part", fixture.part("a", &upload, 1, b"small".to_vec()).await)?;
+    let last = check_ok("store the last part", fixture.part("a", &upload, 2, b"last".to_vec()).await)?;
     let attempt = |completion| fixture.complete("a", &upload, completion, WriteCondition::none());
     let too_small = StoreError::EntityTooSmall { number: 1, size: 5 };
-    check_err(
-        "a small part",
-        attempt(completion_of(&[&small, &last])).await,
-        &too_small,
-    )?;
-    check_err(
-        "wrong order",
-        attempt(completion_of(&[&last, &small])).await,
-        &StoreError::InvalidPartOrder,
-    )?;
-    let wrong_etag = PartInfo {
-        number: 2,
-        ..small.clone()
-    };
-    check_err(
-        "a wrong ETag",
-        attempt(completion_of(&[&wrong_etag])).await,
-        &StoreError::InvalidPart { number: 2 },
-    )?;
+    check_err("a small part", attempt(completion_of(&[&small, &last])).await, &too_small)?;
+    check_err("wrong order", attempt(completion_of(&[&last, &small])).await, &StoreError::InvalidPartOrder)?;
+    let wrong_etag = PartInfo { number: 2, ..small.clone() };
+    check_err("a wrong ETag", attempt(completion_of(&[&wrong_etag])).await, &StoreError::InvalidPart { number: 2 })?;
     let missing = PartInfo { number: 3, ..small };
-    check_err(
-        "a missing part",
-        attempt(completion_of(&[&missing])).await,
-        &StoreError::InvalidPart { number: 3 },
-    )?;
+    check_err("a missing part", attempt(completion_of(&[&missing])).await, &StoreError::InvalidPart { number: 3 })?;
     check_err("read", fixture.get("a").await, &StoreError::NoSuchKey)?;
     check_ok("complete after all", attempt(completion_of(&[&last])).await)?;
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"last".to_vec())
@@ -200,19 +125,12 @@ async fn replaced_parts(fixture: Fixture<'_>) -> CaseResult {
     let upload = check_ok("initiate", fixture.initiate("a", NewUpload::default()).await)?;
     let mut versions = Vec::new();
     for bytes in ["first", "second", "third"] {
-        versions.push(check_ok(
-            "store",
-            fixture.part("a", &upload, 1, bytes.as_bytes().to_vec()).await,
-        )?);
+        versions.push(check_ok("store", fixture.part("a", &upload, 1, bytes.as_bytes().to_vec()).await)?);
     }
     let newest = versions.pop().ok_or("no part")?;
     let attempt = |part| fixture.complete("a", &upload, completion_of(&[part]), WriteCondition::none());
     for old in &versions {
-        check_err(
-            "a replaced part",
-            attempt(old).await,
-            &StoreError::InvalidPart { number: 1 },
-        )?;
+        check_err("a replaced part", attempt(old).await, &StoreError::InvalidPart { number: 1 })?;
     }
     let page = check_ok("list parts", fixture.parts("a", &upload, 0, 10).await)?;
     let listed: Vec<&Etag> = page.parts.iter().map(|part| &part.etag).collect();
@@ -226,11 +144,7 @@ async fn retried_completion(fixture: Fixture<'_>) -> CaseResult {
     let part = check_ok("store a part", fixture.part("a", &upload, 1, b"part".to_vec()).await)?;
     let attempt = || fixture.complete("a", &upload, completion_of(&[&part]), WriteCondition::none());
     let first = check_ok("complete", attempt().await)?;
-    check_eq(
-        "ETag of the retry",
-        check_ok("complete again", attempt().await)?.etag,
-        first.etag,
-    )?;
+    check_eq("ETag of the retry", check_ok("complete again", attempt().await)?.etag, first.etag)?;
     check_ok("overwrite", fixture.put("a", "newer").await)?;
     check_err("complete once more", attempt().await, &StoreError::NoSuchUpload)?;
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"newer".to_vec())
@@ -241,11 +155,7 @@ async fn conditions(fixture: Fixture<'_>) -> CaseResult {
     let part = check_ok("store a part", fixture.part("a", &upload, 1, b"part".to_vec()).await)?;
     let old = check_ok("write", fixture.put("a", "old").await)?;
     let attempt = |condition| fixture.complete("a", &upload, completion_of(&[&part]), condition);
-    check_err(
-        "create",
-        attempt(WriteCondition::create()).await,
-        &StoreError::PreconditionFailed,
-    )?;
+    check_err("create", attempt(WriteCondition::create()).await, &StoreError::PreconditionFailed)?;
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"old".to_vec())?;
     check_ok("replace", attempt(WriteCondition::replace(old.etag)).await)?;
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"part".to_vec())
@@ -259,9 +169,7 @@ async fn abort(fixture: Fixture<'_>) -> CaseResult {
     check_err("abort again", abort().await, &StoreError::NoSuchUpload)?;
     let part_again = fixture.part("a", &upload, 1, b"part".to_vec()).await;
     check_err("store a part", part_again, &StoreError::NoSuchUpload)?;
-    let completed = fixture
-        .complete("a", &upload, completion_of(&[&part]), WriteCondition::none())
-        .await;
+    let completed = fixture.complete("a", &upload, completion_of(&[&part]), WriteCondition::none()).await;
     check_err("complete", completed, &StoreError::NoSuchUpload)?;
     check_eq("uploads", check_ok("list", fixture.uploads("").await)?, Vec::new())?;
     check_err("read", fixture.get("a").await, &StoreError::NoSuchKey)
@@ -270,28 +178,14 @@ async fn abort(fixture: Fixture<'_>) -> CaseResult {
 async fn listing(fixture: Fixture<'_>) -> CaseResult {
     let mut ids = Vec::new();
     for name in ["b", "a", "b", "c/d"] {
-        ids.push(check_ok(
-            "initiate",
-            fixture.initiate(name, NewUpload::default()).await,
-        )?);
+        ids.push(check_ok("initiate", fixture.initiate(name, NewUpload::default()).await)?);
     }
     let keys = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<String>>();
-    check_eq(
-        "uploads",
-        check_ok("list", fixture.uploads("").await)?,
-        keys(&["a", "b", "b", "c/d"]),
-    )?;
-    check_eq(
-        "uploads of a prefix",
-        check_ok("list", fixture.uploads("b").await)?,
-        keys(&["b", "b"]),
-    )?;
+    check_eq("uploads", check_ok("list", fixture.uploads("").await)?, keys(&["a", "b", "b", "c/d"]))?;
+    check_eq("uploads of a prefix", check_ok("list", fixture.uploads("b").await)?, keys(&["b", "b"]))?;
     let upload = ids.first().ok_or("no upload")?;
     for number in [5, 1, 10_000, 7] {
-        check_ok(
-            "store a part",
-            fixture.part("b", upload, number, number.to_string().into_bytes()).await,
-        )?;
+        check_ok("store a part", fixture.part("b", upload, number, number.to_string().into_bytes()).await)?;
     }
     let list = |after, limit| fixture.parts("b", upload, after, limit);
     let page = check_ok("list parts", list(0, 3).await)?;
@@ -311,25 +205,13 @@ async fn copy(fixture: Fixture<'_>) -> CaseResult {
     let mut parts = Vec::new();
     for (number, range) in [(1, 0..bytes.len()), (2, 100..4_000_000)] {
         let reader = check_ok("open", fixture.reader("source").await)?;
-        let target = PartTarget {
-            key: key("a"),
-            upload: upload.clone(),
-            number,
-        };
+        let target = PartTarget { key: key("a"), upload: upload.clone(), number };
         let range = range.start as u64..range.end as u64;
-        let part = fixture
-            .store
-            .copy_part(&fixture.origin, reader, range, &fixture.bucket, &target)
-            .await;
+        let part = fixture.store.copy_part(&fixture.origin, reader, range, &fixture.bucket, &target).await;
         parts.push(check_ok("copy a part", part)?);
     }
     let listed: Vec<&PartInfo> = parts.iter().collect();
-    check_ok(
-        "complete",
-        fixture
-            .complete("a", &upload, completion_of(&listed), WriteCondition::none())
-            .await,
-    )?;
+    check_ok("complete", fixture.complete("a", &upload, completion_of(&listed), WriteCondition::none()).await)?;
     let expected = [bytes.as_slice(), bytes.get(100..4_000_000).unwrap_or_default()].concat();
     check_bytes("bytes", &check_ok("read", fixture.get("a").await)?, &expected)
 }
@@ -342,29 +224,16 @@ async fn checksums(fixture: Fixture<'_>) -> CaseResult {
             if !algorithm.supports(kind) {
                 continue;
             }
-            let new_upload = NewUpload {
-                checksum: Some((algorithm, kind)),
-                ..NewUpload::default()
-            };
+            let new_upload = NewUpload { checksum: Some((algorithm, kind)), ..NewUpload::default() };
             let upload = check_ok(name, fixture.initiate(name, new_upload).await)?;
             let part = check_ok(name, fixture.part(name, &upload, 1, b"part".to_vec()).await)?;
             let page = check_ok(name, fixture.parts(name, &upload, 0, 1).await)?;
             check_eq(name, page.upload.checksum, Some((algorithm, kind)))?;
             let listed = page.parts.first().and_then(|part| part.checksum(algorithm));
             check_eq(name, listed, Some(value))?;
-            let named_part = NamedPart {
-                number: 1,
-                etag: part.etag,
-                checksum: Some(value),
-            };
-            let completion = Completion {
-                parts: vec![named_part],
-                kind: Some(kind),
-                ..Completion::default()
-            };
-            let written = fixture
-                .complete(name, &upload, completion, WriteCondition::none())
-                .await;
+            let named_part = NamedPart { number: 1, etag: part.etag, checksum: Some(value) };
+            let completion = Completion { parts: vec![named_part], kind: Some(kind), ..Completion::default() };
+            let written = fixture.complete(name, &upload, completion, WriteCondition::none()).await;
             let written = check_ok(name, written)?;
             let expected = match kind {
                 ChecksumKind::FullObject => value,

@@ -34,23 +34,12 @@ async fn round_trip(fixture: Fixture<'_>) -> CaseResult {
     let written = check_ok("write", fixture.put("a", "hello").await)?;
     check_eq("ETag", written.etag.as_str(), "5d41402abc4b2a76b9719d911017c592")?;
     let value = Checksum::of(Algorithm::Crc64Nvme, b"hello");
-    check_eq(
-        "checksum",
-        written.checksum,
-        Some(ObjectChecksum {
-            value,
-            kind: ChecksumKind::FullObject,
-        }),
-    )?;
+    check_eq("checksum", written.checksum, Some(ObjectChecksum { value, kind: ChecksumKind::FullObject }))?;
     let head = check_ok("head", fixture.head("a").await)?;
     check_eq("head and write agree", &head, &written)?;
     check_eq("bytes", check_ok("read", fixture.get("a").await)?, b"hello".to_vec())?;
     check_ok("overwrite", fixture.put("a", "world!").await)?;
-    check_eq(
-        "bytes after overwriting",
-        check_ok("read", fixture.get("a").await)?,
-        b"world!".to_vec(),
-    )
+    check_eq("bytes after overwriting", check_ok("read", fixture.get("a").await)?, b"world!".to_vec())
 }
 
 async fn sizes(fixture: Fixture<'_>) -> CaseResult {
@@ -74,15 +63,10 @@ async fn metadata(fixture: Fixture<'_>) -> CaseResult {
         expires: text("Thu, 01 Dec 1994 16:00:00 GMT"),
         website_redirect_location: text("/elsewhere"),
         storage_class: text("STANDARD_IA"),
-        user: [("colour", "gr\u{fc}n"), ("empty", "")]
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .into(),
+        user: [("colour", "gr\u{fc}n"), ("empty", "")].map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
         internal: [("x-amz-tagging".to_owned(), "a=1&b=%20".to_owned())].into(),
     };
-    let put = PutObject {
-        metadata: metadata.clone(),
-        ..PutObject::default()
-    };
+    let put = PutObject { metadata: metadata.clone(), ..PutObject::default() };
     let body = Body::from_bytes("x");
     check_ok(
         "write",
@@ -101,33 +85,17 @@ async fn attached_metadata(fixture: Fixture<'_>) -> CaseResult {
     let change = async |name: &str, new_tags| {
         fixture
             .store
-            .change_internal_metadata(
-                &fixture.origin,
-                ObjectAddress::current(&fixture.bucket, &key(name)),
-                new_tags,
-            )
+            .change_internal_metadata(&fixture.origin, ObjectAddress::current(&fixture.bucket, &key(name)), new_tags)
             .await
             .map(|written| written.info)
     };
-    check_err(
-        "change a missing key",
-        change("a", tags(Some("a=1"))).await,
-        &StoreError::NoSuchKey,
-    )?;
+    check_err("change a missing key", change("a", tags(Some("a=1"))).await, &StoreError::NoSuchKey)?;
     for size in [3, LARGE_BYTES] {
         let bytes = pattern(size, 5);
         let written = check_ok("write", fixture.put("a", bytes.clone()).await)?;
         let changed = check_ok("change", change("a", tags(Some("a=1"))).await)?;
-        check_eq(
-            "the tags",
-            changed.metadata.internal.get("x-amz-tagging").map(String::as_str),
-            Some("a=1"),
-        )?;
-        check_eq(
-            "ETag and time",
-            (&changed.etag, changed.modified),
-            (&written.etag, written.modified),
-        )?;
+        check_eq("the tags", changed.metadata.internal.get("x-amz-tagging").map(String::as_str), Some("a=1"))?;
+        check_eq("ETag and time", (&changed.etag, changed.modified), (&written.etag, written.modified))?;
         let head = check_ok("head", fixture.head("a").await)?;
         check_eq("the object afterwards", &head, &changed)?;
         check_bytes("bytes", &check_ok("read", fixture.get("a").await)?, &bytes)?;
@@ -141,14 +109,9 @@ async fn ranges(fixture: Fixture<'_>) -> CaseResult {
     let bytes = pattern(LARGE_BYTES, 3);
     check_ok("write", fixture.put("a", bytes.clone()).await)?;
     let mib = 1 << 20;
-    for (start, end) in [
-        (0, 1),
-        (mib - 1, mib + 1),
-        (mib, 2 * mib),
-        (5, LARGE_BYTES),
-        (LARGE_BYTES - 1, LARGE_BYTES),
-        (9, 9),
-    ] {
+    for (start, end) in
+        [(0, 1), (mib - 1, mib + 1), (mib, 2 * mib), (5, LARGE_BYTES), (LARGE_BYTES - 1, LARGE_BYTES), (9, 9)]
+    {
         let reader = check_ok("open", fixture.reader("a").await)?;
         let part = check_ok("read a range", read(reader, start as u64..end as u64).await)?;
         check_bytes("bytes of the range", &part, bytes.get(start..end).unwrap_or_default())?;
@@ -192,45 +155,24 @@ async fn invalid_bodies(fixture: Fixture<'_>) -> CaseResult {
             put(&fixture, name, body_with_wrong_checksum(&bytes)).await,
             &error,
         )?;
-        let interrupted = Body::new(
-            Box::pin(futures_util::stream::iter(interrupted_chunks(&bytes))),
-            Expected::default(),
-        );
+        let interrupted =
+            Body::new(Box::pin(futures_util::stream::iter(interrupted_chunks(&bytes))), Expected::default());
         let error = StoreError::Body(BodyError::Disconnected("gone".to_owned()));
-        check_err(
-            "write an interrupted body",
-            put(&fixture, name, interrupted).await,
-            &error,
-        )?;
+        check_err("write an interrupted body", put(&fixture, name, interrupted).await, &error)?;
     }
-    check_eq(
-        "the old version",
-        check_ok("read it", fixture.get("old").await)?,
-        b"old".to_vec(),
-    )?;
+    check_eq("the old version", check_ok("read it", fixture.get("old").await)?, b"old".to_vec())?;
     check_err("read a failed write", fixture.get("new").await, &StoreError::NoSuchKey)?;
-    check_eq(
-        "keys",
-        check_ok("list", fixture.keys("", 10).await)?,
-        vec!["old".to_owned()],
-    )
+    check_eq("keys", check_ok("list", fixture.keys("", 10).await)?, vec!["old".to_owned()])
 }
 
 async fn put(fixture: &Fixture<'_>, name: &str, body: Body) -> Result<(), StoreError> {
     let put = PutObject::default();
-    fixture
-        .store
-        .put_object(&fixture.origin, &fixture.bucket, &key(name), put, body)
-        .await
-        .map(|_| ())
+    fixture.store.put_object(&fixture.origin, &fixture.bucket, &key(name), put, body).await.map(|_| ())
 }
 
 fn body_with_wrong_checksum(bytes: &Bytes) -> Body {
     let wrong_checksum = DeclaredChecksum::Value(Checksum::of(Algorithm::Sha256, b"something else"));
-    let expected = Expected {
-        checksum: Some((Algorithm::Sha256, wrong_checksum)),
-        ..Expected::default()
-    };
+    let expected = Expected { checksum: Some((Algorithm::Sha256, wrong_checksum)), ..Expected::default() };
     Body::new(Box::pin(futures_util::stream::iter([Ok(bytes.clone())])), expected)
 }
 
@@ -241,15 +183,8 @@ fn interrupted_chunks(bytes: &Bytes) -> [Result<Bytes, BodyError>; 2] {
 async fn copies(fixture: Fixture<'_>) -> CaseResult {
     let bytes = pattern(LARGE_BYTES, 9);
     let source = check_ok("write", fixture.put("a", bytes.clone()).await)?;
-    let metadata = Metadata {
-        content_type: Some("text/x-copy".to_owned()),
-        ..Metadata::default()
-    };
-    let copy = |condition| CopyObject {
-        metadata: metadata.clone(),
-        condition,
-        ..CopyObject::default()
-    };
+    let metadata = Metadata { content_type: Some("text/x-copy".to_owned()), ..Metadata::default() };
+    let copy = |condition| CopyObject { metadata: metadata.clone(), condition, ..CopyObject::default() };
     let copy_to = |name: &'static str, condition| {
         let (fixture, copy) = (&fixture, copy(condition));
         async move {
@@ -266,26 +201,11 @@ async fn copies(fixture: Fixture<'_>) -> CaseResult {
     check_eq("size", written.size, source.size)?;
     check_eq("checksum", written.checksum, source.checksum)?;
     check_bytes("bytes", &check_ok("read the copy", fixture.get("b").await)?, &bytes)?;
-    check_err(
-        "copy over it",
-        copy_to("b", WriteCondition::create()).await,
-        &StoreError::PreconditionFailed,
-    )?;
-    let stale = WriteCondition {
-        if_match: Some(EtagSet::Of(vec![Etag::parse("other")])),
-        if_none_match: None,
-    };
-    check_err(
-        "copy over another version",
-        copy_to("b", stale).await,
-        &StoreError::PreconditionFailed,
-    )?;
+    check_err("copy over it", copy_to("b", WriteCondition::create()).await, &StoreError::PreconditionFailed)?;
+    let stale = WriteCondition { if_match: Some(EtagSet::Of(vec![Etag::parse("other")])), if_none_match: None };
+    check_err("copy over another version", copy_to("b", stale).await, &StoreError::PreconditionFailed)?;
     check_ok("delete the source", fixture.delete("a").await)?;
-    check_bytes(
-        "bytes after the source is gone",
-        &check_ok("read the copy", fixture.get("b").await)?,
-        &bytes,
-    )
+    check_bytes("bytes after the source is gone", &check_ok("read the copy", fixture.get("b").await)?, &bytes)
 }
 
 async fn checksums(fixture: Fixture<'_>) -> CaseResult {
@@ -293,34 +213,19 @@ async fn checksums(fixture: Fixture<'_>) -> CaseResult {
         let name = algorithm.name();
         let value = Checksum::of(algorithm, b"hello");
         let kind = ChecksumKind::FullObject;
-        let expected = Expected {
-            checksum: Some((algorithm, DeclaredChecksum::Value(value))),
-            ..Expected::default()
-        };
-        let body = Body::new(
-            Box::pin(futures_util::stream::iter([Ok(Bytes::from_static(b"hello"))])),
-            expected,
-        );
+        let expected = Expected { checksum: Some((algorithm, DeclaredChecksum::Value(value))), ..Expected::default() };
+        let body = Body::new(Box::pin(futures_util::stream::iter([Ok(Bytes::from_static(b"hello"))])), expected);
         check_ok(name, put(&fixture, name, body).await)?;
         let head = check_ok(name, fixture.head(name).await)?;
         check_eq(name, head.checksum, Some(ObjectChecksum { value, kind }))?;
 
         // A copy can use a different checksum algorithm from its source.
         let source = check_ok(name, fixture.reader("CRC32").await)?;
-        let copy = CopyObject {
-            checksum: Some(algorithm),
-            ..CopyObject::default()
-        };
+        let copy = CopyObject { checksum: Some(algorithm), ..CopyObject::default() };
         let (store, origin) = (fixture.store, &fixture.origin);
-        let written = store
-            .copy_object(origin, source, &fixture.bucket, &key("copy"), copy)
-            .await
-            .map(|written| written.info);
-        check_eq(
-            name,
-            check_ok(name, written)?.checksum,
-            Some(ObjectChecksum { value, kind }),
-        )?;
+        let written =
+            store.copy_object(origin, source, &fixture.bucket, &key("copy"), copy).await.map(|written| written.info);
+        check_eq(name, check_ok(name, written)?.checksum, Some(ObjectChecksum { value, kind }))?;
         let scan = Scan::first_page(name, 1);
         let page = check_ok(name, store.scan(&fixture.bucket, scan).await)?;
         let listed = page.entries.first().and_then(|object| object.checksum);

@@ -53,10 +53,7 @@ async fn unusual_keys(fixture: Fixture<'_>) -> CaseResult {
         long.as_str(),
     ];
     for name in &names {
-        check_ok(
-            &format!("write {name:?}"),
-            fixture.put(name, name.as_bytes().to_vec()).await,
-        )?;
+        check_ok(&format!("write {name:?}"), fixture.put(name, name.as_bytes().to_vec()).await)?;
     }
     for name in &names {
         let bytes = check_ok(&format!("read {name:?}"), fixture.get(name).await)?;
@@ -64,41 +61,22 @@ async fn unusual_keys(fixture: Fixture<'_>) -> CaseResult {
     }
     names.sort_unstable();
     for limit in [1, 7, 1000] {
-        check_eq(
-            "keys in byte order",
-            check_ok("list", fixture.keys("", limit).await)?,
-            owned(&names),
-        )?;
+        check_eq("keys in byte order", check_ok("list", fixture.keys("", limit).await)?, owned(&names))?;
     }
     Ok(())
 }
 
 async fn storage_classes(fixture: Fixture<'_>) -> CaseResult {
-    let metadata = Metadata {
-        storage_class: Some("ONEZONE_IA".to_owned()),
-        ..Metadata::default()
-    };
-    let new_upload = NewUpload {
-        metadata: metadata.clone(),
-        checksum: None,
-    };
-    let put = PutObject {
-        metadata,
-        ..PutObject::default()
-    };
+    let metadata = Metadata { storage_class: Some("ONEZONE_IA".to_owned()), ..Metadata::default() };
+    let new_upload = NewUpload { metadata: metadata.clone(), checksum: None };
+    let put = PutObject { metadata, ..PutObject::default() };
     let (store, origin, bucket) = (fixture.store, &fixture.origin, &fixture.bucket);
     check_ok(
         "write",
-        store
-            .put_object(origin, bucket, &key("a"), put, Body::from_bytes("x"))
-            .await
-            .map(|written| written.info),
+        store.put_object(origin, bucket, &key("a"), put, Body::from_bytes("x")).await.map(|written| written.info),
     )?;
     check_ok("write without a class", fixture.put("b", "x").await)?;
-    check_ok(
-        "initiate an upload",
-        store.create_upload(origin, bucket, &key("a"), new_upload).await,
-    )?;
+    check_ok("initiate an upload", store.create_upload(origin, bucket, &key("a"), new_upload).await)?;
     let scan = Scan::first_page("", 10);
     let objects = check_ok("scan", store.scan(bucket, scan).await)?.entries;
     let classes: Vec<Option<&str>> = objects.iter().map(|object| object.storage_class.as_deref()).collect();
@@ -114,21 +92,9 @@ async fn ordered(fixture: Fixture<'_>) -> CaseResult {
     for name in names.iter().rev() {
         check_ok("write", fixture.put(name, *name).await)?;
     }
-    check_eq(
-        "everything",
-        check_ok("list", fixture.keys("", 2).await)?,
-        owned(&names),
-    )?;
-    check_eq(
-        "a prefix",
-        check_ok("list", fixture.keys("a/", 1).await)?,
-        owned(&["a/1", "a/2"]),
-    )?;
-    check_eq(
-        "an unused prefix",
-        check_ok("list", fixture.keys("x", 10).await)?,
-        Vec::new(),
-    )?;
+    check_eq("everything", check_ok("list", fixture.keys("", 2).await)?, owned(&names))?;
+    check_eq("a prefix", check_ok("list", fixture.keys("a/", 1).await)?, owned(&["a/1", "a/2"]))?;
+    check_eq("an unused prefix", check_ok("list", fixture.keys("x", 10).await)?, Vec::new())?;
     let bound = |key: &str| key.to_owned();
     let cases: [(&str, Bound<String>, &[&str]); 6] = [
         ("", Bound::Included(bound("a0")), &["a0", "b", "b/1", "c"]),
@@ -139,12 +105,7 @@ async fn ordered(fixture: Fixture<'_>) -> CaseResult {
         ("a", Bound::Excluded(bound("c")), &[]),
     ];
     for (prefix, from, expected) in cases {
-        let scan = Scan {
-            prefix: prefix.to_owned(),
-            from,
-            limit: 100,
-            until: None,
-        };
+        let scan = Scan { prefix: prefix.to_owned(), from, limit: 100, until: None };
         let step = format!("{scan:?}");
         let page = check_ok(&step, fixture.store.scan(&fixture.bucket, scan).await)?;
         let keys: Vec<String> = page.entries.iter().map(|entry| entry.key.as_str().to_owned()).collect();
@@ -163,22 +124,10 @@ async fn writes_and_deletes(fixture: Fixture<'_>) -> CaseResult {
         } else {
             let written = check_ok("write", fixture.put(&name, name.clone()).await)?;
             present.insert(present.partition_point(|other| *other < name), name.clone());
-            let scan = Scan {
-                prefix: name,
-                from: Bound::Unbounded,
-                limit: 1,
-                until: None,
-            };
+            let scan = Scan { prefix: name, from: Bound::Unbounded, limit: 1, until: None };
             let page = check_ok("list", fixture.store.scan(&fixture.bucket, scan).await)?;
-            let listed = page
-                .entries
-                .first()
-                .map(|entry| (entry.size, entry.etag.clone(), entry.modified));
-            check_eq(
-                "the listing entry",
-                listed,
-                Some((written.size, written.etag, written.modified)),
-            )?;
+            let listed = page.entries.first().map(|entry| (entry.size, entry.etag.clone(), entry.modified));
+            check_eq("the listing entry", listed, Some((written.size, written.etag, written.modified)))?;
         }
         check_eq("keys", check_ok("list", fixture.keys("", 3).await)?, present.clone())?;
     }
@@ -198,11 +147,7 @@ async fn deleted_keys(fixture: Fixture<'_>) -> CaseResult {
     }
     let remaining: Vec<String> = (0..KEYS).filter(|number| number % STEP == STEP - 1).map(name).collect();
     for limit in [1, 2, 5] {
-        check_eq(
-            "keys",
-            check_ok("scan", fixture.keys("", limit).await)?,
-            remaining.clone(),
-        )?;
+        check_eq("keys", check_ok("scan", fixture.keys("", limit).await)?, remaining.clone())?;
         let page = |delimiter: Option<&str>| Query {
             prefix: String::new(),
             delimiter: delimiter.map(str::to_owned),
@@ -213,17 +158,11 @@ async fn deleted_keys(fixture: Fixture<'_>) -> CaseResult {
         let names: Vec<String> = listing.entries.iter().map(|entry| entry.name().to_owned()).collect();
         check_eq("a page", names, remaining.iter().take(limit).cloned().collect())?;
         check_eq("more follows", listing.truncated, limit < remaining.len())?;
-        let delimited = check_ok(
-            "list with a delimiter",
-            list_objects(fixture.store, &fixture.bucket, page(Some("/"))).await,
-        )?;
+        let delimited =
+            check_ok("list with a delimiter", list_objects(fixture.store, &fixture.bucket, page(Some("/"))).await)?;
         let prefixes: Vec<&str> = delimited.entries.iter().filter_map(Entry::prefix).collect();
         let expected: Vec<&str> = ["folder-0/", "folder-1/"].into_iter().take(limit).collect();
-        check_eq(
-            "common prefixes",
-            (prefixes, delimited.truncated),
-            (expected, limit < 2),
-        )?;
+        check_eq("common prefixes", (prefixes, delimited.truncated), (expected, limit < 2))?;
     }
     Ok(())
 }

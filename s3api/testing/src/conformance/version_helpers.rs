@@ -28,10 +28,7 @@ impl Fixture<'_> {
     }
 
     pub(super) async fn set_versioning(&self, versioning: Versioning) -> CaseResult {
-        check_ok(
-            "set versioning",
-            self.set(Setting::Versioning, versioning.document()).await,
-        )
+        check_ok("set versioning", self.set(Setting::Versioning, versioning.document()).await)
     }
 
     pub(super) async fn put_version(&self, name: &str, text: &'static str) -> Result<VersionId, String> {
@@ -40,19 +37,13 @@ impl Fixture<'_> {
 
     pub(super) async fn head_by_id(&self, name: &str, version: &VersionId) -> Result<ObjectInfo, StoreError> {
         let key = &key(name);
-        self.store
-            .head_object(HeadObject::new(ObjectAddress::by_id(&self.bucket, key, version)))
-            .await
-            .result
+        self.store.head_object(HeadObject::new(ObjectAddress::by_id(&self.bucket, key, version))).await.result
     }
 
     pub(super) async fn get_by_id(&self, name: &str, version: &VersionId) -> Result<Vec<u8>, StoreError> {
         let key = &key(name);
-        let reader = self
-            .store
-            .get_object(GetObject::new(ObjectAddress::by_id(&self.bucket, key, version)))
-            .await
-            .result?;
+        let reader =
+            self.store.get_object(GetObject::new(ObjectAddress::by_id(&self.bucket, key, version))).await.result?;
         let size = reader.info().size;
         read(reader, 0..size).await
     }
@@ -63,14 +54,8 @@ impl Fixture<'_> {
         version: Option<&VersionId>,
         bypass: Bypass,
     ) -> Result<Deletion, StoreError> {
-        let delete = DeleteObject {
-            version: version.cloned(),
-            bypass,
-            ..DeleteObject::default()
-        };
-        self.store
-            .delete_object(&self.origin, &self.bucket, &key(name), delete)
-            .await
+        let delete = DeleteObject { version: version.cloned(), bypass, ..DeleteObject::default() };
+        self.store.delete_object(&self.origin, &self.bucket, &key(name), delete).await
     }
 
     pub(super) async fn create_marker(&self, name: &str) -> Result<VersionId, String> {
@@ -85,37 +70,18 @@ impl Fixture<'_> {
         let object = ObjectAddress::by_id(&self.bucket, &from, version);
         let source = self.store.get_object(GetObject::new(object)).await.result?;
         let copy = CopyObject::default();
-        self.store
-            .copy_object(&self.origin, source, &self.bucket, &key(to), copy)
-            .await
-            .map(|written| written.info)
+        self.store.copy_object(&self.origin, source, &self.bucket, &key(to), copy).await.map(|written| written.info)
     }
 
     /// Writes an object as a multipart upload, and checks that a repeated completion does not add a version.
     pub(super) async fn put_in_one_part(&self, name: &str, metadata: Metadata) -> Result<ObjectInfo, String> {
         let (store, origin, bucket, key) = (self.store, &self.origin, &self.bucket, key(name));
-        let new_upload = NewUpload {
-            metadata,
-            checksum: None,
-        };
-        let upload = check_ok(
-            "create an upload",
-            store.create_upload(origin, bucket, &key, new_upload).await,
-        )?;
+        let new_upload = NewUpload { metadata, checksum: None };
+        let upload = check_ok("create an upload", store.create_upload(origin, bucket, &key, new_upload).await)?;
         let target = PartTarget { key, upload, number: 1 };
-        let part = check_ok(
-            "put a part",
-            store.put_part(origin, bucket, &target, Body::from_bytes("part")).await,
-        )?;
-        let parts = vec![NamedPart {
-            number: 1,
-            etag: part.etag,
-            checksum: None,
-        }];
-        let completion = Completion {
-            parts,
-            ..Completion::default()
-        };
+        let part = check_ok("put a part", store.put_part(origin, bucket, &target, Body::from_bytes("part")).await)?;
+        let parts = vec![NamedPart { number: 1, etag: part.etag, checksum: None }];
+        let completion = Completion { parts, ..Completion::default() };
         let complete = || {
             store.complete_upload(
                 origin,

@@ -34,9 +34,7 @@ impl MemoryStore {
         let text = collect_object(metadata, text).await?;
         let info = text.info.clone();
         let mut state = self.state();
-        let object = state
-            .bucket_mut(address.bucket)?
-            .object_mut((address.key, address.version))?;
+        let object = state.bucket_mut(address.bucket)?.object_mut((address.key, address.version))?;
         put.object.holds(Some(&object.info.etag))?;
         if object.annotations.len() >= ANNOTATIONS_MAX && !object.annotations.contains_key(&put.name) {
             return Err(StoreError::TooManyAnnotations);
@@ -54,9 +52,7 @@ impl MemoryStore {
         bypass: Bypass,
     ) -> Result<(), StoreError> {
         let mut state = self.state();
-        let object = state
-            .bucket_mut(address.bucket)?
-            .object_mut((address.key, address.version))?;
+        let object = state.bucket_mut(address.bucket)?.object_mut((address.key, address.version))?;
         condition.holds(Some(&object.info.etag))?;
         object.check_annotation_lock(name, bypass)?;
         object.annotations.remove(name);
@@ -74,10 +70,7 @@ impl MemoryStore {
             return Ok(annotations);
         }
         for (name, text) in &source.annotations {
-            let text = MemoryReader {
-                object: Arc::clone(text),
-                key: None,
-            };
+            let text = MemoryReader { object: Arc::clone(text), key: None };
             let (metadata, text) = prepare_copy(self, text.into_reader(), &copy.metadata, copy.checksum).await?;
             annotations.insert(name.clone(), Arc::new(collect_object(metadata, text).await?));
         }
@@ -109,10 +102,8 @@ impl Object {
         };
         let following = self.annotations.range::<str, _>((from, Bound::Unbounded));
         let mut matching = following.take_while(|(name, _)| name.as_str().starts_with(&scan.prefix));
-        let annotation = |(name, text): (&AnnotationName, &Arc<Object>)| Annotation {
-            name: name.clone(),
-            info: text.info.clone(),
-        };
+        let annotation =
+            |(name, text): (&AnnotationName, &Arc<Object>)| Annotation { name: name.clone(), info: text.info.clone() };
         let entries: Vec<Annotation> = matching.by_ref().take(scan.limit).map(annotation).collect();
         let last = entries.last().map(|last| last.name.as_str().to_owned());
         let resume = matching.next().and(last);

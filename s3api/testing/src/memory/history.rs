@@ -41,10 +41,7 @@ struct Version {
 
 impl Version {
     fn marker_error(&self) -> StoreError {
-        StoreError::DeleteMarker {
-            version: self.id.clone(),
-            modified: self.modified,
-        }
+        StoreError::DeleteMarker { version: self.id.clone(), modified: self.modified }
     }
 }
 
@@ -89,10 +86,7 @@ impl State {
         let sequence = reserved.unwrap_or_else(|| self.allocate_id());
         let bucket = self.bucket_mut(bucket)?;
         condition.holds(bucket.object((key, None)).ok().map(|object| &object.info.etag))?;
-        if bucket
-            .version((key, None))
-            .is_ok_and(|current| current.sequence > sequence)
-        {
+        if bucket.version((key, None)).is_ok_and(|current| current.sequence > sequence) {
             return Err(StoreError::OutcomeUnknown);
         }
         let (id, modified) = (bucket.new_id(sequence), object.info.modified);
@@ -111,15 +105,7 @@ impl State {
             None => return Err(no_object_lock()),
         }
         let info = object.info.clone();
-        bucket.push(
-            key,
-            Version {
-                id,
-                sequence,
-                modified,
-                object: Some(Arc::new(object)),
-            },
-        );
+        bucket.push(key, Version { id, sequence, modified, object: Some(Arc::new(object)) });
         Ok(info)
     }
 
@@ -140,20 +126,8 @@ impl State {
         delete.condition.holds(object.map(|object| &object.info.etag))?;
         if delete.version.is_none() && bucket.is_versioned() {
             let id = bucket.new_id(sequence);
-            bucket.push(
-                key,
-                Version {
-                    id: id.clone(),
-                    sequence,
-                    modified: now,
-                    object: None,
-                },
-            );
-            return Ok(Deletion {
-                version: Some(id),
-                is_delete_marker: true,
-                token: SessionToken::Quorum,
-            });
+            bucket.push(key, Version { id: id.clone(), sequence, modified: now, object: None });
+            return Ok(Deletion { version: Some(id), is_delete_marker: true, token: SessionToken::Quorum });
         }
         if let Some(object) = object {
             Lock::from_metadata(&object.info.metadata).check_delete(now, delete.bypass)?;
@@ -162,11 +136,7 @@ impl State {
         if let Some(id) = addressed.map(|version| version.id.clone()) {
             bucket.remove(key, &id);
         }
-        Ok(Deletion {
-            version: delete.version,
-            is_delete_marker,
-            token: SessionToken::Quorum,
-        })
+        Ok(Deletion { version: delete.version, is_delete_marker, token: SessionToken::Quorum })
     }
 }
 
@@ -193,16 +163,9 @@ impl Bucket {
     pub(super) fn object_mut(&mut self, target: VersionRef<'_>) -> Result<&mut Object, StoreError> {
         let version = self.version(target)?;
         let (sequence, error) = (version.sequence, version.marker_error());
-        let mut versions = self
-            .objects
-            .get_mut(target.0)
-            .into_iter()
-            .flat_map(|history| &mut history.versions);
+        let mut versions = self.objects.get_mut(target.0).into_iter().flat_map(|history| &mut history.versions);
         let version = versions.find(|version| version.sequence == sequence);
-        version
-            .and_then(|version| version.object.as_mut())
-            .map(Arc::make_mut)
-            .ok_or(error)
+        version.and_then(|version| version.object.as_mut()).map(Arc::make_mut).ok_or(error)
     }
 
     pub(super) fn change_internal_metadata(
@@ -223,9 +186,7 @@ impl Bucket {
     ) -> Result<ObjectInfo, StoreError> {
         self.settings.object_lock().ok_or_else(no_object_lock)?;
         let info = &mut self.object_mut(target)?.info;
-        Lock::from_metadata(&info.metadata)
-            .changed(change, now)?
-            .write_to(&mut info.metadata);
+        Lock::from_metadata(&info.metadata).changed(change, now)?.write_to(&mut info.metadata);
         Ok(info.clone())
     }
 
@@ -236,9 +197,7 @@ impl Bucket {
         from: &'b str,
     ) -> impl Iterator<Item = (&'b ObjectKey, &'b History)> {
         let range = (Bound::Included(from.max(prefix)), Bound::Unbounded);
-        self.objects
-            .range::<str, _>(range)
-            .take_while(move |(key, _)| key.as_str().starts_with(prefix))
+        self.objects.range::<str, _>(range).take_while(move |(key, _)| key.as_str().starts_with(prefix))
     }
 
     pub(super) fn scan_versions(&self, scan: &VersionScan) -> Result<VersionPage, StoreError> {
@@ -285,10 +244,7 @@ impl Bucket {
             return versions.last().ok_or(StoreError::NoSuchKey);
         };
         sequence_of(id)?;
-        versions
-            .iter()
-            .find(|version| version.id == *id)
-            .ok_or(StoreError::NoSuchVersion)
+        versions.iter().find(|version| version.id == *id).ok_or(StoreError::NoSuchVersion)
     }
 
     /// Adds the current version. A null version replaces the previous one.

@@ -69,10 +69,7 @@ fn in_range<'m, T>(map: &'m BTreeMap<String, T>, range: &KeyRange) -> Vec<(&'m S
 }
 
 fn first_page<T>(mut entries: impl Iterator<Item = (String, T)>, limit: usize) -> RangePage<T> {
-    RangePage {
-        entries: entries.by_ref().take(limit).collect(),
-        next: entries.next().map(|(key, _)| key),
-    }
+    RangePage { entries: entries.by_ref().take(limit).collect(), next: entries.next().map(|(key, _)| key) }
 }
 
 fn counts(items: &BTreeMap<String, Siblings>) -> PartitionCounts {
@@ -122,9 +119,7 @@ impl MemoryStore {
 #[async_trait]
 impl ItemStore for MemoryStore {
     async fn write_items(&self, bucket: &BucketInfo, writes: Vec<ItemWrite>) -> Result<(), StoreError> {
-        let tokens = writes
-            .iter()
-            .map(|write| write.token.as_deref().map_or(Ok(0), parse_token));
+        let tokens = writes.iter().map(|write| write.token.as_deref().map_or(Ok(0), parse_token));
         let tokens = tokens.collect::<Result<Vec<u64>, _>>()?;
         let mut state = self.state();
         let items = &mut state.bucket_mut(bucket)?.items;
@@ -153,10 +148,7 @@ impl ItemStore for MemoryStore {
     ) -> Result<RangePage<Item>, StoreError> {
         let state = self.state();
         let items = state.bucket(bucket)?.items.range(partition, range).into_iter();
-        Ok(first_page(
-            items.map(|(key, values)| (key.clone(), values.item())),
-            limit,
-        ))
+        Ok(first_page(items.map(|(key, values)| (key.clone(), values.item())), limit))
     }
 
     async fn read_index(
@@ -200,10 +192,7 @@ impl ItemStore for MemoryStore {
             let mut changed = bucket_items.range(partition, range);
             changed.retain(|(_, values)| values.last_write() > covered);
             (marker.is_none() || !changed.is_empty()).then(|| ChangesPage {
-                items: changed
-                    .iter()
-                    .map(|(key, values)| ((*key).clone(), values.item()))
-                    .collect(),
+                items: changed.iter().map(|(key, values)| ((*key).clone(), values.item())).collect(),
                 end: PageEnd::Marker(bucket_items.last_write.to_string()),
             })
         };

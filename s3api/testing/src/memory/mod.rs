@@ -51,11 +51,8 @@ pub struct MemoryReader {
 impl MemoryStore {
     /// An empty store without access keys.
     pub fn new() -> MemoryStore {
-        let store = MemoryStore {
-            state: Mutex::default(),
-            pause_lock: RwLock::default(),
-            item_writes: watch::Sender::new(()),
-        };
+        let store =
+            MemoryStore { state: Mutex::default(), pause_lock: RwLock::default(), item_writes: watch::Sender::new(()) };
         store.rotate(DEFAULT_KEY);
         store
     }
@@ -65,11 +62,7 @@ impl MemoryStore {
         let mut secret = [0; 32];
         self.fill_random(&mut secret);
         let mut state = self.state();
-        state
-            .secrets
-            .entry(name.to_owned())
-            .or_default()
-            .push(SecretKey::new(secret));
+        state.secrets.entry(name.to_owned()).or_default().push(SecretKey::new(secret));
     }
 
     /// The stored bytes of an object, which are ciphertext if the object is encrypted.
@@ -88,11 +81,7 @@ impl MemoryStore {
 
     /// Adds an access key.
     pub fn add_key(&self, key: &str, secret: &str, bucket_creation: BucketCreation) {
-        let credential = Credential {
-            secret: Secret(secret.to_owned()),
-            bucket_creation,
-            rate: Rate::default(),
-        };
+        let credential = Credential { secret: Secret(secret.to_owned()), bucket_creation, rate: Rate::default() };
         self.state().keys.insert(AccessKey(key.to_owned()), credential);
     }
 
@@ -110,19 +99,14 @@ impl MemoryStore {
 
     /// Gives an access key a display name.
     pub fn name_key(&self, key: &str, name: &str) {
-        self.state()
-            .key_names
-            .push((name.to_owned(), AccessKey(key.to_owned())));
+        self.state().key_names.push((name.to_owned(), AccessKey(key.to_owned())));
     }
 
     /// Grants `key` access to a bucket that it does not own.
     pub fn grant(&self, bucket: &BucketName, key: &AccessKey, access: Access) -> Result<(), StoreError> {
         let mut state = self.state();
         let bucket = state.buckets.get_mut(bucket).ok_or(StoreError::NoSuchBucket)?;
-        bucket.info.grants.push(Grant {
-            key: key.clone(),
-            access,
-        });
+        bucket.info.grants.push(Grant { key: key.clone(), access });
         Ok(())
     }
 
@@ -184,16 +168,11 @@ impl KeyRing for MemoryStore {
         let newest = versions.map_or(0, Vec::len);
         let version = version.map_or(newest, |version| version as usize);
         let secret = versions.and_then(|versions| versions.get(version.checked_sub(1)?).cloned());
-        Ok(secret.map(|secret| ClusterKey {
-            version: u32::try_from(version).unwrap_or(u32::MAX),
-            secret,
-        }))
+        Ok(secret.map(|secret| ClusterKey { version: u32::try_from(version).unwrap_or(u32::MAX), secret }))
     }
 
     fn fill_random(&self, bytes: &mut [u8]) {
-        SystemRandom::new()
-            .fill(bytes)
-            .expect("the operating system provides random bytes");
+        SystemRandom::new().fill(bytes).expect("the operating system provides random bytes");
     }
 }
 
@@ -209,21 +188,11 @@ async fn collect_object(metadata: Metadata, body: Body) -> Result<Object, StoreE
         checksum: digests.object_checksum(),
         parts: Vec::new(),
     };
-    Ok(Object {
-        info,
-        segments: vec![Segment {
-            stream,
-            size: digests.size,
-            bytes,
-        }],
-        annotations: BTreeMap::new(),
-    })
+    Ok(Object { info, segments: vec![Segment { stream, size: digests.size, bytes }], annotations: BTreeMap::new() })
 }
 
 #[expect(clippy::disallowed_methods, reason = "this store takes no part in simulations")]
 fn now() -> Timestamp {
-    let since_epoch = SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default();
+    let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Timestamp::from_ms(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
 }

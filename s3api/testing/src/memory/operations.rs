@@ -60,20 +60,14 @@ impl ObjectStore for MemoryStore {
     async fn session_parent(&self, id: &AccessKey) -> Result<Option<Signer>, StoreError> {
         let mut signer = self.signer(id).await?;
         if let Some(signer) = &mut signer {
-            let without_policies = Identity {
-                id: id.0.clone(),
-                ..Identity::default()
-            };
+            let without_policies = Identity { id: id.0.clone(), ..Identity::default() };
             signer.identity.get_or_insert(Arc::new(without_policies));
         }
         Ok(signer)
     }
 
     async fn group_policies(&self, groups: &[String]) -> Result<Vec<Attached>, StoreError> {
-        let missing = |name| Attached {
-            source: format!("group \"{name}\""),
-            policy: None,
-        };
+        let missing = |name| Attached { source: format!("group \"{name}\""), policy: None };
         Ok(groups.iter().map(missing).collect())
     }
 
@@ -90,12 +84,7 @@ impl ObjectStore for MemoryStore {
     }
 
     async fn all_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
-        Ok(self
-            .state()
-            .buckets
-            .values()
-            .map(|bucket| bucket.info.clone())
-            .collect())
+        Ok(self.state().buckets.values().map(|bucket| bucket.info.clone()).collect())
     }
 
     async fn keys_named(&self, _: &BucketInfo, name: &str) -> Result<Vec<AccessKey>, StoreError> {
@@ -182,10 +171,7 @@ impl ObjectStore for MemoryStore {
         let source = source.downcast::<MemoryReader>();
         let annotations = self.copied_annotations(&source.object, &copy).await?;
         let body = read_as_body(source, copy.checksum).encrypted(copy.key.as_ref());
-        let object = Object {
-            annotations,
-            ..collect_object(copy.metadata, body).await?
-        };
+        let object = Object { annotations, ..collect_object(copy.metadata, body).await? };
         self.state().write(bucket, key, &copy.condition, object).map(written)
     }
 
@@ -221,11 +207,7 @@ impl ObjectStore for MemoryStore {
             let mut state = self.state();
             let id = state.allocate_id();
             let upload = state.upload(bucket, &target.key, &target.upload)?;
-            (
-                upload.info.clone(),
-                upload.metadata.clone(),
-                u128::from(id).to_be_bytes(),
-            )
+            (upload.info.clone(), upload.metadata.clone(), u128::from(id).to_be_bytes())
         };
         prepare_part(&upload, &mut body)?;
         encrypt_part(self, &metadata, id, &mut body).await?;
@@ -234,11 +216,7 @@ impl ObjectStore for MemoryStore {
         let mut state = self.state();
         let upload = state.upload_mut(bucket, &target.key, &target.upload)?;
         let stream = Stream::Part(id);
-        let segment = Segment {
-            stream,
-            size: digests.size,
-            bytes,
-        };
+        let segment = Segment { stream, size: digests.size, bytes };
         upload.parts.insert(target.number, (part.clone(), segment));
         Ok(part)
     }
@@ -269,9 +247,7 @@ impl ObjectStore for MemoryStore {
             open_upload(self, &metadata, Some(customer_key)).await?;
         }
         let (upload, condition) = (&complete.upload, &complete.condition);
-        let result = self
-            .state()
-            .complete_upload(bucket, key, upload, complete.completion, condition, now());
+        let result = self.state().complete_upload(bucket, key, upload, complete.completion, condition, now());
         result.map(written)
     }
 
@@ -317,10 +293,7 @@ impl ObjectStore for MemoryStore {
             limit: EXAMINED_MAX_OBJECTS,
             until: None,
         });
-        let mut page = SearchPage {
-            objects: Vec::new(),
-            next: scanned.resume.map(|last| format!("{last}\0")),
-        };
+        let mut page = SearchPage { objects: Vec::new(), next: scanned.resume.map(|last| format!("{last}\0")) };
         for listed in scanned.entries {
             let metadata = bucket.object((&listed.key, None))?.info.metadata.clone();
             let object = FoundObject { listed, metadata };
@@ -369,9 +342,7 @@ impl ObjectStore for MemoryStore {
     ) -> Result<Written, StoreError> {
         let mut state = self.state();
         let bucket = state.bucket_mut(object.bucket)?;
-        bucket
-            .change_internal_metadata((object.key, object.version), &change)
-            .map(written)
+        bucket.change_internal_metadata((object.key, object.version), &change).map(written)
     }
 
     async fn change_lock(

@@ -74,10 +74,7 @@ pub(super) struct Upload {
 impl State {
     pub(super) fn buckets_of(&self, caller: &AccessKey) -> Vec<BucketInfo> {
         let caller = Caller::Key(caller.clone());
-        let visible = self
-            .buckets
-            .values()
-            .filter(|bucket| access(&caller, &bucket.info) != Access::None);
+        let visible = self.buckets.values().filter(|bucket| access(&caller, &bucket.info) != Access::None);
         visible.map(|bucket| bucket.info.clone()).collect()
     }
 
@@ -123,17 +120,11 @@ impl State {
     }
 
     pub(crate) fn bucket(&self, bucket: &BucketInfo) -> Result<&Bucket, StoreError> {
-        self.buckets
-            .get(&bucket.name)
-            .filter(|stored| stored.info.id == bucket.id)
-            .ok_or(StoreError::NoSuchBucket)
+        self.buckets.get(&bucket.name).filter(|stored| stored.info.id == bucket.id).ok_or(StoreError::NoSuchBucket)
     }
 
     pub(super) fn bucket_mut(&mut self, bucket: &BucketInfo) -> Result<&mut Bucket, StoreError> {
-        self.buckets
-            .get_mut(&bucket.name)
-            .filter(|stored| stored.info.id == bucket.id)
-            .ok_or(StoreError::NoSuchBucket)
+        self.buckets.get_mut(&bucket.name).filter(|stored| stored.info.id == bucket.id).ok_or(StoreError::NoSuchBucket)
     }
 
     pub(crate) fn create_upload(
@@ -154,22 +145,13 @@ impl State {
             initiator: Some(origin.caller.clone()),
             owner: owner_of(&new_upload.metadata),
         };
-        let upload = Upload {
-            info,
-            parts: BTreeMap::new(),
-            metadata: new_upload.metadata,
-        };
-        self.bucket_mut(bucket)?
-            .uploads
-            .insert((key.clone(), id.clone()), upload);
+        let upload = Upload { info, parts: BTreeMap::new(), metadata: new_upload.metadata };
+        self.bucket_mut(bucket)?.uploads.insert((key.clone(), id.clone()), upload);
         Ok(id)
     }
 
     pub(crate) fn upload(&self, bucket: &BucketInfo, key: &ObjectKey, id: &UploadId) -> Result<&Upload, StoreError> {
-        self.bucket(bucket)?
-            .uploads
-            .get(&(key.clone(), id.clone()))
-            .ok_or(StoreError::NoSuchUpload)
+        self.bucket(bucket)?.uploads.get(&(key.clone(), id.clone())).ok_or(StoreError::NoSuchUpload)
     }
 
     pub(super) fn upload_mut(
@@ -178,10 +160,7 @@ impl State {
         key: &ObjectKey,
         id: &UploadId,
     ) -> Result<&mut Upload, StoreError> {
-        self.bucket_mut(bucket)?
-            .uploads
-            .get_mut(&(key.clone(), id.clone()))
-            .ok_or(StoreError::NoSuchUpload)
+        self.bucket_mut(bucket)?.uploads.get_mut(&(key.clone(), id.clone())).ok_or(StoreError::NoSuchUpload)
     }
 
     pub(crate) fn complete_upload(
@@ -216,11 +195,7 @@ impl Bucket {
     pub(super) fn upload_metadata(&self, key: &ObjectKey, id: &UploadId) -> Option<Metadata> {
         let upload_key = (key.clone(), id.clone());
         let completed = || self.completed.get(&upload_key).map(|(_, info)| &info.metadata);
-        self.uploads
-            .get(&upload_key)
-            .map(|upload| &upload.metadata)
-            .or_else(completed)
-            .cloned()
+        self.uploads.get(&upload_key).map(|upload| &upload.metadata).or_else(completed).cloned()
     }
 
     /// The original result if this completion is a retry and its object is still current.
@@ -235,14 +210,10 @@ impl Bucket {
             Bound::Unbounded => "",
             Bound::Included(key) | Bound::Excluded(key) => key,
         };
-        let matching = self
-            .histories(&scan.prefix, from)
-            .filter(|(key, _)| scan.matches(key.as_str()));
+        let matching = self.histories(&scan.prefix, from).filter(|(key, _)| scan.matches(key.as_str()));
         let matching = matching.filter_map(|(key, history)| Some((key, history.current()?)));
-        let mut entries: Vec<ListedObject> = matching
-            .take(scan.limit.saturating_add(1))
-            .map(|(key, object)| object.listed(key))
-            .collect();
+        let mut entries: Vec<ListedObject> =
+            matching.take(scan.limit.saturating_add(1)).map(|(key, object)| object.listed(key)).collect();
         let has_more = entries.len() > scan.limit;
         entries.truncate(scan.limit);
         let resume = match entries.last() {
@@ -259,10 +230,8 @@ impl Bucket {
         };
         let remaining = self.uploads.iter().skip_while(|((key, _), _)| key.as_str() < from);
         let matching = remaining.filter(|((key, id), _)| scan.matches(key.as_str(), id));
-        let mut entries: Vec<UploadInfo> = matching
-            .take(scan.limit.saturating_add(1))
-            .map(|(_, upload)| upload.info.clone())
-            .collect();
+        let mut entries: Vec<UploadInfo> =
+            matching.take(scan.limit.saturating_add(1)).map(|(_, upload)| upload.info.clone()).collect();
         let has_more = entries.len() > scan.limit;
         entries.truncate(scan.limit);
         let resume = match entries.last() {
@@ -280,10 +249,7 @@ impl Object {
             size: self.info.size,
             etag: self.info.etag.clone(),
             modified: self.info.modified,
-            checksum: self
-                .info
-                .checksum
-                .map(|checksum| (checksum.value.algorithm(), checksum.kind)),
+            checksum: self.info.checksum.map(|checksum| (checksum.value.algorithm(), checksum.kind)),
             storage_class: self.info.metadata.storage_class.clone(),
         }
     }
@@ -322,11 +288,7 @@ impl Object {
                 Stream::Whole => StreamId::default(),
                 Stream::Part(id) => id,
             };
-            let stream_range = StreamRange {
-                id,
-                size: segment.size,
-                range,
-            };
+            let stream_range = StreamRange { id, size: segment.size, range };
             chunks.push(segment.slice(stream_range.stored()));
             stream_ranges.push(stream_range);
         }
@@ -347,9 +309,8 @@ impl Segment {
 impl Upload {
     fn assemble(&self, completion: &Completion, now: Timestamp) -> Result<Object, StoreError> {
         check_completion(&self.metadata, self.info.checksum.is_some(), completion)?;
-        let assembly = assemble(&self.info, completion, PART_MIN_BYTES, |number| {
-            self.parts.get(&number).map(|(part, _)| part)
-        })?;
+        let assembly =
+            assemble(&self.info, completion, PART_MIN_BYTES, |number| self.parts.get(&number).map(|(part, _)| part))?;
         let stored = assembly.parts.iter().filter_map(|part| self.parts.get(&part.number));
         let segments = stored.map(|(_, segment)| segment.clone()).collect();
         let info = ObjectInfo {
@@ -360,25 +321,15 @@ impl Upload {
             checksum: assembly.checksum,
             parts: assembly.parts,
         };
-        Ok(Object {
-            info,
-            segments,
-            annotations: BTreeMap::new(),
-        })
+        Ok(Object { info, segments, annotations: BTreeMap::new() })
     }
 
     pub(crate) fn list(&self, after: u16, limit: usize) -> PartPage {
         let remaining = self.parts.range((Bound::Excluded(after), Bound::Unbounded));
-        let mut parts: Vec<PartInfo> = remaining
-            .take(limit.saturating_add(1))
-            .map(|(_, (part, _))| part.clone())
-            .collect();
+        let mut parts: Vec<PartInfo> =
+            remaining.take(limit.saturating_add(1)).map(|(_, (part, _))| part.clone()).collect();
         let rest = if parts.len() > limit { Rest::More } else { Rest::End };
         parts.truncate(limit);
-        PartPage {
-            upload: self.info.clone(),
-            parts,
-            rest,
-        }
+        PartPage { upload: self.info.clone(), parts, rest }
     }
 }

@@ -33,14 +33,7 @@ async fn subdomains_of_localhost_address_buckets() {
         assert_eq!(list.elements("Key"), ["a b/c"], "{host}");
         server.delete(&path).await.expect(204, "");
     }
-    for host in [
-        "localhost",
-        "localhost:3900",
-        "s3.localhost:3900",
-        "127.0.0.1",
-        "[::1]:3900",
-        "store.example",
-    ] {
+    for host in ["localhost", "localhost:3900", "s3.localhost:3900", "127.0.0.1", "[::1]:3900", "store.example"] {
         let put = Request::new("PUT", "/bucket/key").body(host);
         send_to(host, put, &server).await.expect(200, "");
         assert_eq!(server.get("/bucket/key").await.text(), host);
@@ -65,12 +58,7 @@ async fn virtual_hosted_requests_to_an_unknown_domain_name_the_setting() {
         ("bucket", "GET", "/bucket?list-type=2", 200, ""),
         ("store", "GET", "/?delimiter=%2F", 200, ""),
     ] {
-        let response = send_to(
-            &format!("{bucket}.example.org:3900"),
-            Request::new(method, path),
-            &server,
-        )
-        .await;
+        let response = send_to(&format!("{bucket}.example.org:3900"), Request::new(method, path), &server).await;
         response.expect(status, code);
         let names_setting = response.text().contains("set s3.domain to example.org ");
         assert_eq!(names_setting, status != 200, "{}", response.text());
@@ -83,18 +71,12 @@ async fn put_object_to_an_unknown_bucket_does_not_create_a_bucket() {
     let put = || Request::new("PUT", "/hello");
     for host in ["mybucket.localhost", "mybucket.s3.localhost:3900"] {
         send_to(host, put(), &server).await.expect(404, "NoSuchBucket");
-        send_to(host, put().body("world"), &server)
-            .await
-            .expect(404, "NoSuchBucket");
+        send_to(host, put().body("world"), &server).await.expect(404, "NoSuchBucket");
     }
-    send_to("my_bucket.localhost", put(), &server)
-        .await
-        .expect(400, "InvalidBucketName");
+    send_to("my_bucket.localhost", put(), &server).await.expect(400, "InvalidBucketName");
     assert_eq!(server.get("/").await.elements("Name"), ["bucket"]);
     // SDKs create a bucket with this request.
-    send_to("mybucket.localhost", Request::new("PUT", "/"), &server)
-        .await
-        .expect(200, "");
+    send_to("mybucket.localhost", Request::new("PUT", "/"), &server).await.expect(200, "");
     send_to("mybucket.localhost", put(), &server).await.expect(200, "");
     assert_eq!(server.get("/").await.elements("Name"), ["bucket", "mybucket"]);
 }
@@ -103,25 +85,14 @@ async fn put_object_to_an_unknown_bucket_does_not_create_a_bucket() {
 async fn health_checks_work_on_any_host_that_is_not_a_bucket() {
     let server = Server::start().await;
     server.put("/bucket/health", "an object").await.expect(200, "");
-    for host in [
-        "localhost",
-        "node-1.localhost",
-        "nobody.s3.localhost:3900",
-        "[::1]:3900",
-    ] {
+    for host in ["localhost", "node-1.localhost", "nobody.s3.localhost:3900", "[::1]:3900"] {
         let health = send_to(host, Request::new("GET", "/health").anonymous(), &server).await;
-        assert_eq!(
-            (health.status, health.text().trim()),
-            (200, "{\"serving\":true}"),
-            "{host}"
-        );
+        assert_eq!((health.status, health.text().trim()), (200, "{\"serving\":true}"), "{host}");
     }
     let object = send_to("bucket.localhost", Request::new("GET", "/health"), &server).await;
     assert_eq!(object.text(), "an object");
     let get = || Request::new("GET", "/health").anonymous();
-    send_to("bucket.localhost", get(), &server)
-        .await
-        .expect(403, "AccessDenied");
+    send_to("bucket.localhost", get(), &server).await.expect(403, "AccessDenied");
     let publish = Request::new("PUT", "/bucket/health?acl").header("x-amz-acl", "public-read");
     publish.send(&server).await.expect(200, "");
     assert_eq!(send_to("bucket.localhost", get(), &server).await.text(), "an object");

@@ -17,9 +17,7 @@ async fn read_response(stream: &mut TcpStream) -> Response {
     loop {
         if let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") {
             let response = Response::parse(&bytes[..end + 4]);
-            let length = response
-                .header("content-length")
-                .map_or(0, |length| length.parse().unwrap());
+            let length = response.header("content-length").map_or(0, |length| length.parse().unwrap());
             if bytes.len() >= end + 4 + length {
                 return Response::parse(&bytes);
             }
@@ -38,18 +36,14 @@ async fn header_names_are_spelled_as_on_aws_and_bodies_are_unchanged() {
     let put = Request::new("PUT", "/bucket/a").header("x-amz-meta-etag", "dark-red");
     put.body(body.as_str()).send(&server).await.expect(200, "");
     let request = |method| Request::new(method, "/bucket/a");
-    let mut requests = ["HEAD", "HEAD", "GET", "GET", "HEAD"]
-        .map(|method| request(method).bytes("node"))
-        .concat();
+    let mut requests = ["HEAD", "HEAD", "GET", "GET", "HEAD"].map(|method| request(method).bytes("node")).concat();
     requests.extend(request("GET").unsigned("connection", "close").bytes("node"));
     // The requests are pipelined, and a short buffer splits the responses at arbitrary positions.
     for buffer_bytes in [1, 7, 300, 1 << 16] {
         let (mut input, reader) = tokio::io::duplex(requests.len());
         let (mut output, writer) = tokio::io::duplex(buffer_bytes);
         input.write_all(&requests).await.unwrap();
-        let serving = server
-            .api
-            .serve_connection(tokio::io::join(reader, writer), std::future::pending());
+        let serving = server.api.serve_connection(tokio::io::join(reader, writer), std::future::pending());
         let receiving = async move {
             let mut received = String::new();
             output.read_to_string(&mut received).await.unwrap();
@@ -58,18 +52,8 @@ async fn header_names_are_spelled_as_on_aws_and_bodies_are_unchanged() {
         };
         let ((), received) = tokio::join!(serving, receiving);
         assert_eq!(received.matches(&body).count(), 3, "{received}");
-        for start in [
-            "ETag:",
-            "Content-Length:",
-            "Last-Modified:",
-            "Date:",
-            "x-amz-meta-etag: dark-red",
-        ] {
-            assert_eq!(
-                received.matches(&format!("\r\n{start}")).count(),
-                6,
-                "{start} {received}"
-            );
+        for start in ["ETag:", "Content-Length:", "Last-Modified:", "Date:", "x-amz-meta-etag: dark-red"] {
+            assert_eq!(received.matches(&format!("\r\n{start}")).count(), 6, "{start} {received}");
         }
     }
 }
@@ -82,16 +66,10 @@ async fn connection_serves_several_requests() {
     let mut ids = Vec::new();
     for round in 0..20 {
         let body = format!("round {round}");
-        stream
-            .write_all(&Request::new("PUT", "/bucket/key").body(&*body).bytes(&host))
-            .await
-            .unwrap();
+        stream.write_all(&Request::new("PUT", "/bucket/key").body(&*body).bytes(&host)).await.unwrap();
         let put = read_response(&mut stream).await;
         assert_eq!(put.status, 200);
-        stream
-            .write_all(&Request::new("GET", "/bucket/key").bytes(&host))
-            .await
-            .unwrap();
+        stream.write_all(&Request::new("GET", "/bucket/key").bytes(&host)).await.unwrap();
         assert_eq!(read_response(&mut stream).await.text(), body);
         ids.push(put.header("x-amz-request-id").unwrap().to_owned());
     }
@@ -124,19 +102,13 @@ async fn continue_is_sent_only_if_the_body_is_needed() {
     assert_eq!((response.status, response.header("connection")), (200, Some("close")));
     // An unauthorised write is rejected without `100 Continue`.
     let mut stream = send_headers(Request::new("PUT", "/bucket/key").body("hello").anonymous()).await;
-    assert_eq!(
-        read_response(&mut stream).await.error(),
-        (403, "AccessDenied".to_owned())
-    );
+    assert_eq!(read_response(&mut stream).await.error(), (403, "AccessDenied".to_owned()));
 }
 
 /// Asserts that the connection serves another request.
 async fn assert_usable(stream: &mut TcpStream, server: &Server, case: &str) {
     let next = Request::new("GET", "/health").anonymous();
-    stream
-        .write_all(&next.bytes(&server.address.to_string()))
-        .await
-        .unwrap();
+    stream.write_all(&next.bytes(&server.address.to_string())).await.unwrap();
     assert_eq!(read_response(stream).await.status, 200, "{case}");
 }
 
@@ -157,43 +129,24 @@ async fn small_unread_body_leaves_the_connection_usable() {
         ("an unknown bucket", to_missing_bucket("hello"), 404),
         ("no body", to_missing_bucket(""), 404),
         ("a body near the limit", to_missing_bucket(&body_200_kib), 404),
-        (
-            "a wrong signature",
-            to_missing_bucket("hello").with(|request| request.secret.push('x')),
-            403,
-        ),
-        (
-            "no operation",
-            Request::new("PUT", "/bucket/key?encryption").body("<a/>"),
-            501,
-        ),
+        ("a wrong signature", to_missing_bucket("hello").with(|request| request.secret.push('x')), 403),
+        ("no operation", Request::new("PUT", "/bucket/key?encryption").body("<a/>"), 501),
         ("a read with a body", Request::new("GET", "/bucket").body("hello"), 200),
         ("a corrupt first chunk", corrupt, 403),
-        (
-            "a body of unknown length",
-            to_missing_bucket(chunks).header("transfer-encoding", "chunked"),
-            404,
-        ),
+        ("a body of unknown length", to_missing_bucket(chunks).header("transfer-encoding", "chunked"), 404),
     ];
     let mut stream = server.connect().await;
     for (case, request, status) in cases {
         stream.write_all(&request.bytes(&host)).await.unwrap();
         let response = read_response(&mut stream).await;
-        assert_eq!(
-            (response.status, response.header("connection")),
-            (status, None),
-            "{case}"
-        );
+        assert_eq!((response.status, response.header("connection")), (status, None), "{case}");
         assert_usable(&mut stream, &server, case).await;
     }
     // The request arrives one byte at a time.
     for byte in to_missing_bucket("hello").bytes(&host) {
         stream.write_all(&[byte]).await.unwrap();
     }
-    assert_eq!(
-        read_response(&mut stream).await.error(),
-        (404, "NoSuchBucket".to_owned())
-    );
+    assert_eq!(read_response(&mut stream).await.error(), (404, "NoSuchBucket".to_owned()));
     assert_usable(&mut stream, &server, "byte by byte").await;
 }
 
@@ -258,10 +211,7 @@ async fn malformed_requests_are_rejected_and_the_server_stays_available() {
         let mut response = Vec::new();
         let _ = stream.read_to_end(&mut response).await;
         let request_start = String::from_utf8_lossy(&request[..request.len().min(80)]).into_owned();
-        assert!(
-            !response.starts_with(b"HTTP/1.1 2") && !response.starts_with(b"HTTP/1.1 500"),
-            "{request_start}"
-        );
+        assert!(!response.starts_with(b"HTTP/1.1 2") && !response.starts_with(b"HTTP/1.1 500"), "{request_start}");
     }
     server.get("/bucket").await.expect(200, "");
 }
@@ -271,26 +221,18 @@ async fn graceful_shutdown_finishes_requests_in_progress() {
     let server = Server::start().await;
     let address = server.address;
     let mut idle = server.connect().await;
-    idle.write_all(&Request::new("GET", "/bucket").bytes(&address.to_string()))
-        .await
-        .unwrap();
+    idle.write_all(&Request::new("GET", "/bucket").bytes(&address.to_string())).await.unwrap();
     read_response(&mut idle).await;
     let mut busy = server.connect().await;
-    let bytes = Request::new("PUT", "/bucket/key")
-        .body("hello")
-        .header("expect", "100-continue")
-        .bytes(&address.to_string());
+    let bytes =
+        Request::new("PUT", "/bucket/key").body("hello").header("expect", "100-continue").bytes(&address.to_string());
     busy.write_all(&bytes[..bytes.len() - 5]).await.unwrap();
     let mut interim = [0; 25];
     busy.read_exact(&mut interim).await.unwrap();
     // The server is now waiting for the body.
     let api = server.api.clone();
     let finish = async {
-        assert_eq!(
-            idle.read(&mut [0; 1]).await.unwrap(),
-            0,
-            "the idle connection is closed"
-        );
+        assert_eq!(idle.read(&mut [0; 1]).await.unwrap(), 0, "the idle connection is closed");
         busy.write_all(b"hello").await.unwrap();
         let put = Response::read(&mut busy).await;
         assert_eq!((put.status, put.header("connection")), (200, Some("close")));
@@ -321,14 +263,9 @@ async fn open_connections_are_served_once_after_shutdown_starts() {
 
 #[tokio::test]
 async fn server_keeps_serving_but_closes_connections_during_the_shutdown_delay() {
-    let mut server = Server::start_with(S3ServerConfig {
-        shutdown_delay_ms: 3_600_000,
-        ..S3ServerConfig::default()
-    })
-    .await;
-    let health = Request::new("GET", "/health")
-        .anonymous()
-        .bytes(&server.address.to_string());
+    let mut server =
+        Server::start_with(S3ServerConfig { shutdown_delay_ms: 3_600_000, ..S3ServerConfig::default() }).await;
+    let health = Request::new("GET", "/health").anonymous().bytes(&server.address.to_string());
     let mut existing = server.connect().await;
     existing.write_all(&health).await.unwrap();
     assert_eq!(read_response(&mut existing).await.header("connection"), None);
@@ -346,29 +283,18 @@ async fn server_keeps_serving_but_closes_connections_during_the_shutdown_delay()
 async fn health_needs_no_signature() {
     let server = Server::start().await;
     let response = Request::new("GET", "/health").anonymous().send(&server).await;
-    assert_eq!(
-        (response.status, response.text().as_str()),
-        (200, "{\"serving\":true}\n")
-    );
+    assert_eq!((response.status, response.text().as_str()), (200, "{\"serving\":true}\n"));
     assert_eq!(response.header("content-type"), Some("application/json"));
 }
 
 #[tokio::test]
 async fn connections_are_limited() {
-    let config = S3ServerConfig {
-        connections_max: 1,
-        ..S3ServerConfig::default()
-    };
+    let config = S3ServerConfig { connections_max: 1, ..S3ServerConfig::default() };
     let server = Server::start_with(config).await;
     let first = server.connect().await;
-    let health = Request::new("GET", "/health")
-        .anonymous()
-        .unsigned("connection", "close");
+    let health = Request::new("GET", "/health").anonymous().unsigned("connection", "close");
     let mut second = server.connect().await;
-    second
-        .write_all(&health.bytes(&server.address.to_string()))
-        .await
-        .unwrap();
+    second.write_all(&health.bytes(&server.address.to_string())).await.unwrap();
     let waiting = tokio::time::timeout(std::time::Duration::from_millis(50), second.readable()).await;
     assert!(waiting.is_err(), "the second connection waits for the first one");
     drop(first);

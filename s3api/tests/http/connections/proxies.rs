@@ -18,10 +18,7 @@ async fn proxy_may_replace_or_remove_a_signed_accept_encoding() {
             let put = put.chunked(&server, 8192, None);
             send_modified(&server, put, &line, received).await.expect(200, "");
             let get = get().header("accept-encoding", signed);
-            assert_eq!(
-                send_modified(&server, get.clone(), &line, received).await.text(),
-                signed
-            );
+            assert_eq!(send_modified(&server, get.clone(), &line, received).await.text(), signed);
             let wrong_secret = get.with(|request| request.secret.push('x'));
             let response = send_modified(&server, wrong_secret, &line, received).await;
             response.expect(403, "SignatureDoesNotMatch");
@@ -41,19 +38,12 @@ async fn other_changes_are_rejected_with_their_cause() {
         (get(), host, "127.0.0.1", "may have removed a port"),
         (get().unsigned("x-forwarded-port", port), host, "127.0.0.1", proven),
         (get().unsigned("x-forwarded-host", host), host, "node:1", proven),
-        (
-            get().unsigned("via", "1.1 a"),
-            host,
-            "node:1",
-            "may have changed the Host",
-        ),
+        (get().unsigned("via", "1.1 a"), host, "node:1", "may have changed the Host"),
         (range(), "range: bytes=0-0\r\n", "", "the header range,"),
         (range(), "bytes=0-0", "bytes=0-2", "Check your secret"),
     ] {
         // The proxy also extends `Accept-Encoding`, which must not hide the cause.
-        let request = request
-            .header("accept-encoding", "gzip")
-            .unsigned("accept-encoding", "br");
+        let request = request.header("accept-encoding", "gzip").unsigned("accept-encoding", "br");
         let response = send_modified(&server, request, from, to).await;
         response.expect(403, "SignatureDoesNotMatch");
         assert!(response.text().contains(cause), "{}", response.text());
@@ -71,31 +61,19 @@ async fn compression_is_forbidden_only_if_the_client_would_not_undo_it() {
         (text, raw(proxied("GET")), marked),
         (text, decoding().unsigned("user-agent", "rclone/v1.73"), marked),
         (("content-encoding", "br"), raw(proxied("GET")), ["br", "no-transform"]),
-        (
-            ("cache-control", "public"),
-            raw(proxied("GET")),
-            ["identity", "public, no-transform"],
-        ),
+        (("cache-control", "public"), raw(proxied("GET")), ["identity", "public, no-transform"]),
         (("cache-control", "no-transform"), raw(proxied("GET")), marked),
         (text, raw(get()), unmarked),
         (text, raw(proxied("HEAD")), unmarked),
         (text, decoding(), unmarked),
         (text, proxied("GET").header("accept-encoding", "identity"), unmarked),
-        (
-            text,
-            raw(proxied("GET")).header("user-agent", "trellis-mirror/1"),
-            unmarked,
-        ),
+        (text, raw(proxied("GET")).header("user-agent", "trellis-mirror/1"), unmarked),
     ] {
         let put = Request::new("PUT", "/bucket/a").header(name, value);
         put.send(&server).await.expect(200, "");
         let response = request.clone().send(&server).await;
         response.expect(200, "");
         let headers = ["content-encoding", "cache-control"].map(|name| response.header(name).unwrap_or_default());
-        assert_eq!(
-            headers, expected,
-            "{value} {:?} {:?}",
-            request.headers, request.unsigned
-        );
+        assert_eq!(headers, expected, "{value} {:?} {:?}", request.headers, request.unsigned);
     }
 }

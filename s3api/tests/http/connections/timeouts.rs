@@ -32,9 +32,7 @@ async fn time_until_closed(stream: &mut TcpStream) -> Duration {
     let mut received = Vec::new();
     let end = stream.read_to_end(&mut received);
     // Either a clean close or a reset is acceptable.
-    let _ = timeout(Duration::from_secs(20), end)
-        .await
-        .expect("the server closes the connection");
+    let _ = timeout(Duration::from_secs(20), end).await.expect("the server closes the connection");
     start.elapsed()
 }
 
@@ -63,10 +61,7 @@ async fn idle_timeout_applies_between_requests() {
     let server = start_server().await;
     let health = Request::new("GET", "/health").anonymous();
     let mut stream = server.connect().await;
-    stream
-        .write_all(&health.bytes(&server.address.to_string()))
-        .await
-        .unwrap();
+    stream.write_all(&health.bytes(&server.address.to_string())).await.unwrap();
     assert_ne!(stream.read(&mut [0; 4096]).await.unwrap(), 0);
     assert!(time_until_closed(&mut stream).await >= Duration::from_millis(IDLE_TIMEOUT_MS / 2));
 }
@@ -75,10 +70,7 @@ async fn idle_timeout_applies_between_requests() {
 async fn open_idle_connection(server: &Server) -> TcpStream {
     let mut stream = server.connect().await;
     let health = Request::new("GET", "/health").anonymous();
-    stream
-        .write_all(&health.bytes(&server.address.to_string()))
-        .await
-        .unwrap();
+    stream.write_all(&health.bytes(&server.address.to_string())).await.unwrap();
     let mut chunk = [0; 4096];
     let read = timeout(Duration::from_secs(20), stream.read(&mut chunk)).await;
     assert!(chunk.starts_with(b"HTTP/1.1 200"), "{read:?}");
@@ -87,11 +79,7 @@ async fn open_idle_connection(server: &Server) -> TcpStream {
 
 #[tokio::test]
 async fn new_connections_evict_idle_ones_at_the_limit() {
-    let server = Server::start_with(S3ServerConfig {
-        connections_max: 3,
-        ..S3ServerConfig::default()
-    })
-    .await;
+    let server = Server::start_with(S3ServerConfig { connections_max: 3, ..S3ServerConfig::default() }).await;
     assert_eq!(server.put("/bucket", "").await.status, 200);
     // One connection has a request in progress, and two are idle.
     let mut busy = server.connect().await;

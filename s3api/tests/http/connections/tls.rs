@@ -36,10 +36,8 @@ impl TlsServer {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = CertificateParams::new(vec!["s3.example".to_owned()]).unwrap();
         let certificate = certificate.self_signed(&key).unwrap().pem();
-        let files = CertificateFiles {
-            certificate: dir.path().join("certificate.pem"),
-            key: dir.path().join("key.pem"),
-        };
+        let files =
+            CertificateFiles { certificate: dir.path().join("certificate.pem"), key: dir.path().join("key.pem") };
         std::fs::write(&files.certificate, &certificate).unwrap();
         std::fs::write(&files.key, key.serialize_pem()).unwrap();
         let server = Server::start_with(config).await;
@@ -50,19 +48,12 @@ impl TlsServer {
         #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
         tokio::spawn(async move { api.serve_ports(vec![port], std::future::pending()).await });
         let mut roots = RootCertStore::empty();
-        roots
-            .add(CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap())
-            .unwrap();
+        roots.add(CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()).unwrap();
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let mut client = client.unwrap().with_root_certificates(roots).with_no_client_auth();
         client.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-        TlsServer {
-            server,
-            address,
-            connector: TlsConnector::from(Arc::new(client)),
-            _dir: dir,
-        }
+        TlsServer { server, address, connector: TlsConnector::from(Arc::new(client)), _dir: dir }
     }
 
     async fn connect(&self) -> TlsStream<TcpStream> {
@@ -90,10 +81,7 @@ async fn objects_are_written_and_read_over_tls() {
     tls.send(put).await.expect(200, "");
     assert_eq!(tls.send(Request::new("GET", "/bucket/key")).await.text(), large);
     // The plain HTTP port serves the same object.
-    assert_eq!(
-        tls.server.head("/bucket/key").await.header("content-length"),
-        Some("3000000")
-    );
+    assert_eq!(tls.server.head("/bucket/key").await.header("content-length"), Some("3000000"));
 }
 
 #[tokio::test]
@@ -102,10 +90,7 @@ async fn client_that_offers_only_http2_can_use_it() {
     let mut stream = tls.connect().await;
     assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
     // The server responds to the preface and an empty `SETTINGS` frame with its own `SETTINGS` frame (type 4).
-    stream
-        .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
-        .await
-        .unwrap();
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
     let mut frame = [0; 9];
     stream.read_exact(&mut frame).await.unwrap();
     assert_eq!(frame[3], 4);
@@ -135,19 +120,12 @@ async fn plain_http_on_a_tls_port_gets_an_error_that_suggests_https() {
     let response = Response::read(&mut stream).await;
     assert_eq!(response.status, 400);
     let length = response.header("content-length").unwrap().parse().ok();
-    assert!(
-        Some(response.body.len()) == length && response.text().contains("https://"),
-        "{response:?}"
-    );
+    assert!(Some(response.body.len()) == length && response.text().contains("https://"), "{response:?}");
 }
 
 #[tokio::test]
 async fn stalled_handshakes_time_out_and_do_not_block_other_clients() {
-    let config = S3ServerConfig {
-        connections_max: 2,
-        header_read_timeout_ms: 2_000,
-        ..S3ServerConfig::default()
-    };
+    let config = S3ServerConfig { connections_max: 2, header_read_timeout_ms: 2_000, ..S3ServerConfig::default() };
     let tls = TlsServer::start(config, &[]).await;
     let mut silent = Vec::new();
     for prefix in [&b""[..], b"\x16", b"\x16\x03\x01\x02\x00\x01"] {
@@ -170,12 +148,8 @@ async fn stalled_handshakes_time_out_and_do_not_block_other_clients() {
 async fn policies_compare_the_tls_version() {
     let tls = TlsServer::start(S3ServerConfig::default(), &[]).await;
     tls.server.put("/bucket", "").await.expect(200, "");
-    for (effect, version, status) in [
-        ("Allow", 1.2, 200),
-        ("Allow", 1.3, 403),
-        ("Deny", 1.2, 403),
-        ("Deny", 1.3, 200),
-    ] {
+    for (effect, version, status) in [("Allow", 1.2, 200), ("Allow", 1.3, 403), ("Deny", 1.2, 403), ("Deny", 1.3, 200)]
+    {
         let statement = json!({"Effect": effect, "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::bucket",
             "Condition": {"NumericGreaterThan": {"s3:TlsVersion": version}}});
         set_policy(&tls.server, statement).await;

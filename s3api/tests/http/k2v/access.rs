@@ -22,10 +22,7 @@ async fn allowed_operations(server: &Server, partition: &str) -> String {
         ("index", k2v_request("GET", "/bucket")),
         ("read", k2v_request("GET", &item)),
         ("poll", k2v_request("GET", &format!("{item}&causality_token=wrong"))),
-        (
-            "poll-range",
-            k2v_request("POST", &format!("/bucket/{partition}?poll_range")).body("{}"),
-        ),
+        ("poll-range", k2v_request("POST", &format!("/bucket/{partition}?poll_range")).body("{}")),
         ("search", k2v_request("POST", "/bucket?search").body(searches.clone())),
         ("insert", k2v_request("PUT", &item)),
         ("insert-batch", k2v_request("POST", "/bucket").body(batch(json!("")))),
@@ -33,10 +30,7 @@ async fn allowed_operations(server: &Server, partition: &str) -> String {
         ("tombstone", k2v_request("POST", "/bucket").body(batch(Value::Null))),
         ("delete-batch", k2v_request("POST", "/bucket?delete").body(searches)),
     ] {
-        let response = request
-            .with(|request| request.key = GUEST.to_owned())
-            .send(server)
-            .await;
+        let response = request.with(|request| request.key = GUEST.to_owned()).send(server).await;
         names.extend((response.status != 403).then_some(name));
     }
     names.join(" ")
@@ -88,10 +82,7 @@ async fn identity_policies_allow_deny_and_narrow_by_partition_key() {
     assert_eq!(allowed_operations(&k2v, "p").await, "");
     grant(&s3, GUEST, Access::ReadWrite);
     assert_eq!(allowed_operations(&k2v, "p").await, everything);
-    set_identity(
-        &s3,
-        with_session_policy(GUEST, &[statement("Allow", "PutObject", "bucket/p")]),
-    );
+    set_identity(&s3, with_session_policy(GUEST, &[statement("Allow", "PutObject", "bucket/p")]));
     assert_eq!(allowed_operations(&k2v, "p").await, INSERTS);
     assert_eq!(allowed_operations(&k2v, "q").await, "");
 }
@@ -106,13 +97,8 @@ async fn policy_denies_by_action_and_partition_key() {
     set_policy(&s3, "Deny", "s3:DeleteObject", "bucket/*", None).await;
     assert_eq!(allowed_operations(&k2v, "p").await, [READS, INSERTS].join(" "));
 
-    let as_guest = async |request: Request| {
-        request
-            .with(|request| request.key = GUEST.to_owned())
-            .send(&k2v)
-            .await
-            .status
-    };
+    let as_guest =
+        async |request: Request| request.with(|request| request.key = GUEST.to_owned()).send(&k2v).await.status;
     let outside_home = json!({"StringNotLike": {"s3:prefix": "home/*"}});
     set_policy(&s3, "Deny", "s3:ListBucket", "bucket", Some(outside_home)).await;
     assert_eq!(as_guest(k2v_request("GET", "/bucket")).await, 403);
@@ -129,10 +115,7 @@ async fn signature_is_for_the_k2v_service_and_the_twice_encoded_path() {
     let (s3, k2v) = servers().await;
     let for_s3 = Request::new("PUT", ITEM).send(&k2v).await;
     for_s3.expect_error(400, "AuthorizationHeaderMalformed", "belongs to \"k2v\"");
-    k2v_request("PUT", ITEM)
-        .send(&s3)
-        .await
-        .expect(400, "AuthorizationHeaderMalformed");
+    k2v_request("PUT", ITEM).send(&s3).await.expect(400, "AuthorizationHeaderMalformed");
     let version_2 = k2v_request("PUT", ITEM).anonymous().header("authorization", "AWS a:b");
     version_2.send(&k2v).await.expect_error(400, "InvalidRequest", "AWS4");
     // The path that is sent, the path that is signed, and the statuses with a header and with a presigned URL.
@@ -147,11 +130,7 @@ async fn signature_is_for_the_k2v_service_and_the_twice_encoded_path() {
         let request = k2v_request("PUT", &format!("{sent}?sort_key=s"))
             .with(|request| request.signed_path = Some(signed.to_owned()));
         let presigned = request.clone().presigned(&k2v, 60).send(&k2v).await;
-        assert_eq!(
-            [request.send(&k2v).await.status, presigned.status],
-            statuses,
-            "{sent} as {signed}"
-        );
+        assert_eq!([request.send(&k2v).await.status, presigned.status], statuses, "{sent} as {signed}");
     }
 }
 
@@ -189,19 +168,13 @@ async fn requests_are_logged_counted_and_rate_limited_but_health_checks_are_not(
     let s3 = Server::start_with(config).await;
     s3.put("/bucket", "").await.expect(200, "");
     let k2v = s3.k2v().await;
-    let one_byte_per_second = Rate {
-        requests: None,
-        bytes: Some(1),
-    };
+    let one_byte_per_second = Rate { requests: None, bytes: Some(1) };
     k2v.store.limit_key(KEY, one_byte_per_second);
     for path in ["/health", "/health/serving"] {
         assert_eq!(k2v_request("GET", path).anonymous().send(&k2v).await.status, 200);
     }
     assert_eq!(k2v_request("PUT", ITEM).body([0; 1000]).send(&k2v).await.status, 204);
-    k2v_request("GET", ITEM)
-        .send(&k2v)
-        .await
-        .expect_error(503, "SlowDown", "");
+    k2v_request("GET", ITEM).send(&k2v).await.expect_error(503, "SlowDown", "");
     for expected in [("CreateBucket", 200), ("InsertItem", 204), ("none", 503)] {
         assert_eq!(metrics.recv().await, Some(expected));
         let record = records.recv().await.unwrap();

@@ -96,11 +96,7 @@ async fn accept_selects_the_format_of_an_item() {
     let check = async |expected: [(u16, &str); 3]| {
         let formats = [
             ["", JSON, "*/*, application/octet-stream; q=0.0"],
-            [
-                BINARY,
-                "Application/Octet-Stream;q=0.5",
-                "application/*, application/json;q=0",
-            ],
+            [BINARY, "Application/Octet-Stream;q=0.5", "application/*, application/json;q=0"],
             ["*/*", "application/*", "application/json, application/octet-stream"],
         ];
         for (accepts, (status, body)) in formats.into_iter().zip(expected) {
@@ -128,10 +124,7 @@ async fn keys_are_decoded_once_and_repeated_without_escapes() {
         assert_eq!(response.status, 204, "{}", response.text());
     }
     let index = k2v_request("GET", "/bucket").send(&k2v).await.text();
-    assert!(
-        index.contains(r#""pk":"/x""#) && index.contains(r#""pk":"a/é%40""#),
-        "{index}"
-    );
+    assert!(index.contains(r#""pk":"/x""#) && index.contains(r#""pk":"a/é%40""#), "{index}");
 }
 
 #[tokio::test]
@@ -145,27 +138,12 @@ async fn malformed_item_request_is_rejected_and_writes_nothing() {
         (k2v_request("PATCH", ITEM), "No K2V operation"),
         (k2v_request("PUT", "/bucket/p?sort_key=a&sort_key=b"), "repeated"),
         (k2v_request("PUT", "/bucket/%FF?sort_key=s"), "URI"),
-        (
-            k2v_request("PUT", &format!("/bucket/{long}?sort_key=s")),
-            "limit is 1024",
-        ),
-        (
-            k2v_request("PUT", &format!("/bucket/p?sort_key={long}")),
-            "limit is 1024",
-        ),
+        (k2v_request("PUT", &format!("/bucket/{long}?sort_key=s")), "limit is 1024"),
+        (k2v_request("PUT", &format!("/bucket/p?sort_key={long}")), "limit is 1024"),
         (k2v_request("PUT", ITEM).header(TOKEN, "wrong"), "token"),
-        (
-            k2v_request("PUT", ITEM).header(TOKEN, "1".repeat(65_537)),
-            "limit is 65536",
-        ),
-        (
-            k2v_request("PUT", ITEM).header("content-length", "1048577"),
-            "1048576 bytes",
-        ),
-        (
-            k2v_request("GET", &format!("{ITEM}&causality_token=0&timeout=1.5")),
-            "whole number",
-        ),
+        (k2v_request("PUT", ITEM).header(TOKEN, "1".repeat(65_537)), "limit is 65536"),
+        (k2v_request("PUT", ITEM).header("content-length", "1048577"), "1048576 bytes"),
+        (k2v_request("GET", &format!("{ITEM}&causality_token=0&timeout=1.5")), "whole number"),
         (k2v_request("GET", &format!("{ITEM}&causality_token=wrong")), "token"),
         (k2v_request("GET", "/"), "bucket"),
     ] {
@@ -175,8 +153,5 @@ async fn malformed_item_request_is_rejected_and_writes_nothing() {
     altered.send(&k2v).await.expect_error(400, "InvalidDigest", "");
     let mode = k2v_request("GET", ITEM).header("x-garage-non-monotonic-read", "yes");
     mode.send(&k2v).await.expect_error(400, "InvalidNonMonotonicRead", "");
-    assert_eq!(
-        k2v_request("GET", "/bucket").send(&k2v).await.json()["partitionKeys"],
-        json!([])
-    );
+    assert_eq!(k2v_request("GET", "/bucket").send(&k2v).await.json()["partitionKeys"], json!([]));
 }

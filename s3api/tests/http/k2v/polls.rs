@@ -53,10 +53,7 @@ async fn connection_serves_pipelined_requests_around_waiting_polls() {
     let received = String::from_utf8(received).unwrap();
     let responses: Vec<&str> = received.split("HTTP/1.1 ").skip(1).collect();
     assert_eq!(responses.len(), 4, "{received}");
-    for (response, part) in responses
-        .into_iter()
-        .zip(["NoSuchKey", "YQ==", "Yg==", "partitionKeys"])
-    {
+    for (response, part) in responses.into_iter().zip(["NoSuchKey", "YQ==", "Yg==", "partitionKeys"]) {
         assert!(response.contains(part), "{received}");
     }
 }

@@ -14,18 +14,12 @@ async fn fill(server: &Server) {
         json!({"pk": "deleted", "sk": "a", "v": null}),
         json!({"pk": "q", "sk": "a", "v": ""}),
     ];
-    assert_eq!(
-        post(server, "/bucket", json!([live, others].concat())).await.status,
-        204
-    );
+    assert_eq!(post(server, "/bucket", json!([live, others].concat())).await.status, 204);
 }
 
 fn sort_keys(result: &Value) -> String {
     let items = result["items"].as_array().unwrap().iter();
-    items
-        .map(|item| item["sk"].as_str().unwrap())
-        .collect::<Vec<_>>()
-        .join(" ")
+    items.map(|item| item["sk"].as_str().unwrap()).collect::<Vec<_>>().join(" ")
 }
 
 #[tokio::test]
@@ -47,9 +41,7 @@ async fn searches_apply_bounds_and_filters_before_the_limit() {
         (json!({"singleItem": true, "start": "c"}), "", None),
         (json!({"singleItem": true, "start": "a"}), "", None),
     ];
-    cases
-        .iter_mut()
-        .for_each(|(search, ..)| search["partitionKey"] = json!("p"));
+    cases.iter_mut().for_each(|(search, ..)| search["partitionKey"] = json!("p"));
     // The batch has more searches than the server runs concurrently.
     let searches: Vec<_> = cases.iter().cycle().take(100).map(|(search, ..)| search).collect();
     let results = post(&k2v, "/bucket?search", json!(searches)).await.json();
@@ -64,10 +56,7 @@ async fn searches_apply_bounds_and_filters_before_the_limit() {
         "items": [{"sk": "ab", "ct": "5", "v": ["eA==", "eXk="]}], "more": false, "nextStart": null,
     });
     assert_eq!(results[2], expected);
-    assert_eq!(
-        k2v_request("SEARCH", "/bucket").body("[]").send(&k2v).await.json(),
-        json!([])
-    );
+    assert_eq!(k2v_request("SEARCH", "/bucket").body("[]").send(&k2v).await.json(), json!([]));
 }
 
 #[tokio::test]
@@ -79,10 +68,7 @@ async fn index_counts_the_partitions_with_live_values() {
         "partitionKeys": [{"pk": "p", "entries": 4, "conflicts": 1, "values": 5, "bytes": 6}],
         "more": true, "nextStart": "q",
     });
-    assert_eq!(
-        k2v_request("GET", "/bucket?limit=1&prefix=").send(&k2v).await.json(),
-        expected
-    );
+    assert_eq!(k2v_request("GET", "/bucket?limit=1&prefix=").send(&k2v).await.json(), expected);
     let reversed = k2v_request("GET", "/bucket?limit=1&reverse=true").send(&k2v).await;
     assert_eq!(reversed.json()["nextStart"], "p");
     for query in ["limit=-1", "reverse=1", "prefix=a&start=b"] {
@@ -95,10 +81,7 @@ async fn index_counts_the_partitions_with_live_values() {
 async fn range_of_several_pages_is_streamed_and_deleted_completely() {
     let (_s3, k2v) = servers().await;
     let (value, keys) = ("A".repeat(200), (0..2100).map(|number| format!("{number:04}")));
-    let items: Vec<_> = keys
-        .clone()
-        .map(|key| json!({"pk": "p", "sk": key, "v": value}))
-        .collect();
+    let items: Vec<_> = keys.clone().map(|key| json!({"pk": "p", "sk": key, "v": value})).collect();
     assert_eq!(post(&k2v, "/bucket", json!(items)).await.status, 204);
     let all = json!([{"partitionKey": "p"}]);
     let response = post(&k2v, "/bucket?search", all.clone()).await;
@@ -107,17 +90,10 @@ async fn range_of_several_pages_is_streamed_and_deleted_completely() {
 
     // After a search with several pages, the server reads the later searches of the batch again. Their results must
     // still be complete.
-    let searches = [
-        json!({"partitionKey": "p", "limit": 1}),
-        json!({"partitionKey": "p", "start": "1000"}),
-    ];
+    let searches = [json!({"partitionKey": "p", "limit": 1}), json!({"partitionKey": "p", "start": "1000"})];
     let searches: Vec<_> = searches.iter().cycle().take(5).collect();
     let results = post(&k2v, "/bucket?search", json!(searches)).await.json();
-    let counts = results
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|result| result["items"].as_array().unwrap().len());
+    let counts = results.as_array().unwrap().iter().map(|result| result["items"].as_array().unwrap().len());
     assert_eq!(counts.collect::<Vec<_>>(), [1, 1100, 1, 1100, 1]);
 
     let deletions = json!([
@@ -140,40 +116,16 @@ async fn batch_with_one_invalid_entry_changes_nothing() {
     let insert = ("/bucket", json!({"pk": "new", "sk": "a", "v": "eA=="}));
     let delete = ("/bucket?delete", json!({"partitionKey": "p"}));
     for ((path, valid), invalid, message) in [
-        (
-            &insert,
-            json!({"pk": "p", "sk": "a", "v": "eA"}),
-            "index 1: The value must be",
-        ),
-        (
-            &insert,
-            json!({"pk": "p", "sk": "a", "v": "A".repeat(1_398_104)}),
-            "limit is 1048576",
-        ),
+        (&insert, json!({"pk": "p", "sk": "a", "v": "eA"}), "index 1: The value must be"),
+        (&insert, json!({"pk": "p", "sk": "a", "v": "A".repeat(1_398_104)}), "limit is 1048576"),
         (&insert, json!({"pk": "p", "sk": "a", "ct": "wrong"}), "token"),
-        (
-            &insert,
-            json!({"pk": "p", "sk": "a", "value": "eA=="}),
-            "unknown field `value`",
-        ),
+        (&insert, json!({"pk": "p", "sk": "a", "value": "eA=="}), "unknown field `value`"),
         (&insert, json!({"pk": "", "sk": "a"}), "must not be empty"),
         (&insert, json!({"pk": "p"}), "missing field `sk`"),
-        (
-            &delete,
-            json!({"partitionKey": "q", "limit": 1}),
-            "unknown field `limit`",
-        ),
+        (&delete, json!({"partitionKey": "q", "limit": 1}), "unknown field `limit`"),
         (&delete, json!({"partitionKey": "q", "singleItem": true}), "requires"),
-        (
-            &delete,
-            json!({"partitionKey": "q", "singleItem": true, "start": "a", "end": "b"}),
-            "combined",
-        ),
-        (
-            &delete,
-            json!({"partitionKey": "q", "prefix": "a", "start": "b"}),
-            "begin with the prefix",
-        ),
+        (&delete, json!({"partitionKey": "q", "singleItem": true, "start": "a", "end": "b"}), "combined"),
+        (&delete, json!({"partitionKey": "q", "prefix": "a", "start": "b"}), "begin with the prefix"),
     ] {
         let response = post(&k2v, path, json!([valid, invalid])).await;
         response.expect_error(400, "InvalidRequest", message);
@@ -181,9 +133,6 @@ async fn batch_with_one_invalid_entry_changes_nothing() {
     let too_many = post(&k2v, "/bucket", json!(vec![&insert.1; 10_001])).await;
     too_many.expect_error(400, "InvalidRequest", "10000 entries");
     let trailing = k2v_request("POST", "/bucket").body(format!("[{}]]", insert.1));
-    trailing
-        .send(&k2v)
-        .await
-        .expect_error(400, "InvalidRequest", "trailing");
+    trailing.send(&k2v).await.expect_error(400, "InvalidRequest", "trailing");
     assert_eq!(k2v_request("GET", "/bucket").send(&k2v).await.json(), before);
 }

@@ -44,10 +44,7 @@ async fn an_annotation_is_written_read_listed_and_deleted() {
         (Some("5".to_owned()), Some("CRC32".to_owned()))
     );
     let after = server.get("/bucket/key").await;
-    assert_eq!(
-        (after.header("etag"), after.text()),
-        (before.header("etag"), before.text())
-    );
+    assert_eq!((after.header("etag"), after.text()), (before.header("etag"), before.text()));
     for _ in 0..2 {
         server.delete(PATH).await.expect(204, "");
     }
@@ -80,9 +77,7 @@ async fn annotation_limits_match_s3() {
     for number in 2..1000 {
         assert_eq!(put(format!("n{number}"), vec![b'x']).await.status, 200);
     }
-    put("one-more".to_owned(), vec![b'x'])
-        .await
-        .expect(400, "AnnotationLimitExceeded");
+    put("one-more".to_owned(), vec![b'x']).await.expect(400, "AnnotationLimitExceeded");
     put("labels".to_owned(), vec![b'y']).await.expect(200, "");
     let list = |query: &str| {
         let path = format!("/bucket/key?annotation&{query}");
@@ -94,10 +89,8 @@ async fn annotation_limits_match_s3() {
     list("continuation-token=%25").await.expect(400, "InvalidArgument");
     let (mut count, mut token) = (0, String::new());
     loop {
-        let page: Response = list(&format!(
-            "annotation-prefix=n&continuation-token={token}&max-annotation-results=400"
-        ))
-        .await;
+        let page: Response =
+            list(&format!("annotation-prefix=n&continuation-token={token}&max-annotation-results=400")).await;
         count += page.elements("AnnotationEntry").len();
         match page.element("NextContinuationToken") {
             Some(next) => token = next,
@@ -113,9 +106,7 @@ async fn annotation_condition_is_evaluated_on_the_object() {
     let etag = server.head("/bucket/key").await.header("etag").unwrap().to_owned();
     for (etag, put, delete) in [("\"other\"", 412, 412), (etag.as_str(), 200, 204)] {
         for (method, status) in [("PUT", put), ("DELETE", delete)] {
-            let request = Request::new(method, PATH)
-                .header("x-amz-object-if-match", etag)
-                .body("x");
+            let request = Request::new(method, PATH).header("x-amz-object-if-match", etag).body("x");
             assert_eq!(request.send(&server).await.status, status, "{method} {etag}");
         }
     }
@@ -130,11 +121,7 @@ async fn copy_inherits_annotations_unless_they_are_excluded() {
     };
     for (directive, expected) in [("COPY", vec!["labels"]), ("EXCLUDE", Vec::new()), ("", vec!["labels"])] {
         copy(directive).send(&server).await.expect(200, "");
-        assert_eq!(
-            annotation_names(&server, "/bucket/copy").await,
-            expected,
-            "{directive:?}"
-        );
+        assert_eq!(annotation_names(&server, "/bucket/copy").await, expected, "{directive:?}");
     }
     copy("REPLACE").send(&server).await.expect(400, "InvalidArgument");
     // Overwriting an object removes its annotations.
@@ -165,19 +152,11 @@ async fn annotations_need_their_own_policy_actions() {
     }
     copy("/bucket/key").send(&server).await.expect(403, "AccessDenied");
     copy("/bucket/plain").send(&server).await.expect(200, "");
-    let all = policy(&format!(
-        r#"{objects}, "s3:GetObjectAnnotation", "s3:PutObjectAnnotation""#
-    ));
+    let all = policy(&format!(r#"{objects}, "s3:GetObjectAnnotation", "s3:PutObjectAnnotation""#));
     server.put("/bucket?policy", all).await.expect(204, "");
     guest(Request::new("GET", PATH)).send(&server).await.expect(200, "");
-    guest(Request::new("DELETE", PATH))
-        .send(&server)
-        .await
-        .expect(403, "AccessDenied");
-    guest(Request::new("GET", "/bucket/key?annotation"))
-        .send(&server)
-        .await
-        .expect(403, "AccessDenied");
+    guest(Request::new("DELETE", PATH)).send(&server).await.expect(403, "AccessDenied");
+    guest(Request::new("GET", "/bucket/key?annotation")).send(&server).await.expect(403, "AccessDenied");
     copy("/bucket/key").send(&server).await.expect(200, "");
     assert_eq!(annotation_names(&server, "/bucket/copy").await, ["labels"]);
 }
@@ -190,15 +169,9 @@ async fn annotations_are_encrypted_like_their_object() {
     let put = server.put(PATH, "secret").await;
     assert_eq!(put.header("x-amz-server-side-encryption"), Some("AES256"));
     let get = server.get(PATH).await;
-    assert_eq!(
-        (get.text().as_str(), get.header("x-amz-server-side-encryption")),
-        ("secret", Some("AES256"))
-    );
+    assert_eq!((get.text().as_str(), get.header("x-amz-server-side-encryption")), ("secret", Some("AES256")));
     let copy = Request::new("PUT", "/bucket/copy").header("x-amz-copy-source", "/bucket/key");
     copy.send(&server).await.expect(200, "");
     let copied = server.get("/bucket/copy?annotation&annotationName=labels").await;
-    assert_eq!(
-        (copied.text().as_str(), copied.header("x-amz-server-side-encryption")),
-        ("secret", None)
-    );
+    assert_eq!((copied.text().as_str(), copied.header("x-amz-server-side-encryption")), ("secret", None));
 }

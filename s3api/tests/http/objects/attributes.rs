@@ -23,42 +23,19 @@ async fn single_part_object_returns_the_requested_attributes() {
     let server = Server::start().await;
     let put = Request::new("PUT", "/bucket/key").body("hello");
     let put = put.header("x-amz-checksum-sha256", checksum(b"hello"));
-    put.header("x-amz-storage-class", "STANDARD_IA")
-        .send(&server)
-        .await
-        .expect(200, "");
+    put.header("x-amz-storage-class", "STANDARD_IA").send(&server).await.expect(200, "");
 
-    let all = attributes(
-        &server,
-        "/bucket/key",
-        "ETag,Checksum, ObjectParts,StorageClass,ObjectSize",
-        &[],
-    )
-    .await;
+    let all = attributes(&server, "/bucket/key", "ETag,Checksum, ObjectParts,StorageClass,ObjectSize", &[]).await;
     let actual = ["ETag", "ChecksumSHA256", "ChecksumType", "StorageClass", "ObjectSize"].map(|name| all.element(name));
-    let expected = [
-        "5d41402abc4b2a76b9719d911017c592",
-        &checksum(b"hello"),
-        "FULL_OBJECT",
-        "STANDARD_IA",
-        "5",
-    ];
+    let expected = ["5d41402abc4b2a76b9719d911017c592", &checksum(b"hello"), "FULL_OBJECT", "STANDARD_IA", "5"];
     assert_eq!(actual, expected.map(|text| Some(text.to_owned())), "{}", all.text());
     assert!(all.header("last-modified").is_some() && all.element("ObjectParts").is_none());
 
     let size = attributes(&server, "/bucket/key", "ObjectSize", &[]).await;
-    assert!(
-        size.element("ObjectSize").is_some() && size.element("ETag").is_none(),
-        "{}",
-        size.text()
-    );
-    attributes(&server, "/bucket/key", "Size", &[])
-        .await
-        .expect(400, "InvalidArgument");
+    assert!(size.element("ObjectSize").is_some() && size.element("ETag").is_none(), "{}", size.text());
+    attributes(&server, "/bucket/key", "Size", &[]).await.expect(400, "InvalidArgument");
     server.get("/bucket/key?attributes").await.expect(400, "InvalidRequest");
-    attributes(&server, "/bucket/none", "ETag", &[])
-        .await
-        .expect(404, "NoSuchKey");
+    attributes(&server, "/bucket/none", "ETag", &[]).await.expect(404, "NoSuchKey");
 }
 
 #[tokio::test]
@@ -79,10 +56,7 @@ async fn multipart_object_returns_its_parts_and_checksums_in_pages() {
         ));
     }
     let document = format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>");
-    server
-        .post(&format!("{path}?uploadId={upload}"), document)
-        .await
-        .expect(200, "");
+    server.post(&format!("{path}?uploadId={upload}"), document).await.expect(200, "");
 
     let all = attributes(&server, path, "ObjectParts,Checksum", &[]).await;
     assert_eq!(all.element("PartsCount").unwrap(), "3");
@@ -98,19 +72,10 @@ async fn multipart_object_returns_its_parts_and_checksums_in_pages() {
     assert_eq!(third.body, bodies[2], "parts are read by the same numbers");
 
     let limit = ("x-amz-max-parts", "1");
-    let page = attributes(
-        &server,
-        path,
-        "ObjectParts",
-        &[limit, ("x-amz-part-number-marker", "1")],
-    )
-    .await;
+    let page = attributes(&server, path, "ObjectParts", &[limit, ("x-amz-part-number-marker", "1")]).await;
     assert_eq!(page.elements("PartNumber"), ["2"]);
     assert_eq!(
-        (
-            page.element("IsTruncated").unwrap(),
-            page.element("NextPartNumberMarker").unwrap()
-        ),
+        (page.element("IsTruncated").unwrap(), page.element("NextPartNumberMarker").unwrap()),
         ("true".into(), "2".into())
     );
     let invalid = attributes(&server, path, "ObjectParts", &[("x-amz-max-parts", "x")]).await;

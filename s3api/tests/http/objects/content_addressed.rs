@@ -51,15 +51,10 @@ fn uploads(server: &Server, path: &str, content: &str) -> Vec<Request> {
         put.clone(),
         unsigned.clone(),
         unsigned.clone().header("content-md5", checksum(Algorithm::Md5)),
-        unsigned
-            .clone()
-            .header("x-amz-checksum-sha256", checksum(Algorithm::Sha256)),
+        unsigned.clone().header("x-amz-checksum-sha256", checksum(Algorithm::Sha256)),
         unsigned.header("x-amz-server-side-encryption", "AES256"),
         streaming("STREAMING-AWS4-HMAC-SHA256-PAYLOAD", None),
-        streaming(
-            "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
-            Some(("x-amz-checksum-crc32", &crc)),
-        ),
+        streaming("STREAMING-UNSIGNED-PAYLOAD-TRAILER", Some(("x-amz-checksum-crc32", &crc))),
         put.clone().presigned(server, 60),
         forms::signed_form(&[("key", path.strip_prefix("/bucket/").unwrap())], "", content),
     ]
@@ -70,9 +65,7 @@ async fn every_kind_of_upload_must_hash_to_its_key() {
     let server = start("allow-delete").await;
     for content in [String::new(), "hello".to_owned(), "large ".repeat(30_000)] {
         let (path, other) = (path_of(&content), format!("{content}!"));
-        for (matching, mismatched) in uploads(&server, &path, &content)
-            .into_iter()
-            .zip(uploads(&server, &path, &other))
+        for (matching, mismatched) in uploads(&server, &path, &content).into_iter().zip(uploads(&server, &path, &other))
         {
             let rejected = mismatched.clone().send(&server).await;
             rejected.expect(400, "BadDigest");
@@ -94,10 +87,7 @@ async fn declared_hash_does_not_replace_verification() {
     let put = Request::new("PUT", &path_of("hello")).body("forged");
     let signed = put.clone().hash(&hash("hello")).send(&server).await;
     signed.expect(400, "XAmzContentSHA256Mismatch");
-    let declared = put.header(
-        "x-amz-checksum-sha256",
-        STANDARD.encode_to_string(Sha256::digest("hello")),
-    );
+    let declared = put.header("x-amz-checksum-sha256", STANDARD.encode_to_string(Sha256::digest("hello")));
     declared.send(&server).await.expect(400, "BadDigest");
     assert_eq!(server.head(&path_of("hello")).await.status, 404);
 }
@@ -105,11 +95,7 @@ async fn declared_hash_does_not_replace_verification() {
 #[tokio::test]
 async fn impossible_key_is_rejected_before_the_body_is_requested() {
     let server = start("true").await;
-    for key in [
-        "hello.txt".to_owned(),
-        hash("hello").to_uppercase(),
-        hash("hello") + ".txt",
-    ] {
+    for key in ["hello.txt".to_owned(), hash("hello").to_uppercase(), hash("hello") + ".txt"] {
         let put = Request::new("PUT", &format!("/bucket/{key}")).hash("UNSIGNED-PAYLOAD");
         let waiting = put.unsigned("content-length", "5").unsigned("expect", "100-continue");
         waiting.send(&server).await.expect(400, "InvalidArgument");
@@ -130,9 +116,7 @@ async fn creation_is_reported_and_cannot_be_changed_by_repeating_it() {
 
     create(&server, "/new", "yes").await.expect(400, "InvalidArgument");
     let locked = [(HEADER, "true"), ("x-amz-bucket-object-lock-enabled", "true")];
-    send(&server, "PUT", "/new", &locked)
-        .await
-        .expect(409, "InvalidBucketState");
+    send(&server, "PUT", "/new", &locked).await.expect(409, "InvalidBucketState");
     assert_eq!(server.head("/new").await.status, 404);
 }
 
@@ -211,10 +195,7 @@ async fn deletion_and_expiration_need_allow_delete() {
     let abort = rule(
         "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>",
     );
-    let (path, batch) = (
-        path_of("hello"),
-        DELETE.replace("KEY", &format!("blobs/{}", hash("hello"))),
-    );
+    let (path, batch) = (path_of("hello"), DELETE.replace("KEY", &format!("blobs/{}", hash("hello"))));
 
     let server = start("true").await;
     server.put(&path, "hello").await.expect(200, "");
@@ -251,10 +232,7 @@ async fn shared_caches_may_store_only_what_every_anonymous_caller_gets() {
     };
     for method in ["GET", "HEAD"] {
         assert_eq!(caching(Request::new(method, &path)).await, PRIVATE);
-        assert_eq!(
-            caching(Request::new(method, &path).presigned(&server, 60)).await,
-            PRIVATE
-        );
+        assert_eq!(caching(Request::new(method, &path).presigned(&server, 60)).await, PRIVATE);
     }
     for (condition, expected) in [
         (json!({}), SHARED),
@@ -265,11 +243,7 @@ async fn shared_caches_may_store_only_what_every_anonymous_caller_gets() {
         let statement = json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
             "Resource": "arn:aws:s3:::bucket/*", "Condition": condition});
         set_policy(&server, statement).await;
-        assert_eq!(
-            caching(Request::new("GET", &path).anonymous()).await,
-            expected,
-            "{condition}"
-        );
+        assert_eq!(caching(Request::new("GET", &path).anonymous()).await, expected, "{condition}");
     }
 }
 
@@ -286,10 +260,7 @@ async fn a_website_marks_a_page_as_immutable_only_under_its_hash() {
         (format!("/{}", hash("not uploaded yet")), 404, "no-cache"),
     ] {
         let response = site.send("GET", "bucket.localhost", &path, &[]).await;
-        assert_eq!(
-            (response.status, response.header("cache-control")),
-            (status, Some(expected))
-        );
+        assert_eq!((response.status, response.header("cache-control")), (status, Some(expected)));
         assert_eq!(response.text(), "page");
     }
 }

@@ -26,18 +26,13 @@ async fn plus_in_a_copy_source_is_a_space_unless_the_literal_key_exists() {
         copy(source, "/bucket/copy").send(&server).await.expect(200, "");
         assert_eq!(server.get("/bucket/copy").await.text(), "plus");
     }
-    copy("bucket/c+d", "/bucket/copy")
-        .send(&server)
-        .await
-        .expect(404, "NoSuchKey");
+    copy("bucket/c+d", "/bucket/copy").send(&server).await.expect(404, "NoSuchKey");
 }
 
 #[tokio::test]
 async fn a_copy_onto_itself_must_change_something() {
     let server = Server::start().await;
-    let first = Request::new("PUT", "/bucket/key")
-        .header("x-amz-meta-a", "1")
-        .body("hello");
+    let first = Request::new("PUT", "/bucket/key").header("x-amz-meta-a", "1").body("hello");
     first.send(&server).await.expect(200, "");
     let onto_itself = || copy("bucket/key", "/bucket/key");
     onto_itself().send(&server).await.expect(400, "InvalidRequest");
@@ -51,10 +46,7 @@ async fn a_copy_onto_itself_must_change_something() {
 
 /// A server that starts its response to a slow operation after 20 ms, and has an object to copy.
 async fn server_with_early_responses() -> Server {
-    let config = S3ServerConfig {
-        early_response_ms: 20,
-        ..S3ServerConfig::default()
-    };
+    let config = S3ServerConfig { early_response_ms: 20, ..S3ServerConfig::default() };
     let server = Server::start_with(config).await;
     server.put("/bucket", "").await.expect(200, "");
     server.put("/bucket/source", "hello").await.expect(200, "");
@@ -102,39 +94,20 @@ async fn slow_operation_responds_early_and_sends_its_result_in_the_body() {
     let server = server_with_early_responses().await;
     let host = server.address.to_string();
     let slow = async |request: Request| {
-        let response = send_while_blocked(
-            &server,
-            &request.unsigned("connection", "close").bytes(&host),
-            DECLARATION,
-        )
-        .await;
+        let response =
+            send_while_blocked(&server, &request.unsigned("connection", "close").bytes(&host), DECLARATION).await;
         let response = parse_chunked(&response);
-        assert_eq!(
-            (response.status, response.header("content-type")),
-            (200, Some("application/xml"))
-        );
+        assert_eq!((response.status, response.header("content-type")), (200, Some("application/xml")));
         assert!(response.text().starts_with(DECLARATION), "{}", response.text());
         assert_eq!(response.text().matches("<?xml").count(), 1);
         response
     };
     let copied = slow(copy("bucket/source", "/bucket/copy")).await;
-    assert!(
-        copied.text().trim_end().ends_with("</CopyObjectResult>"),
-        "{}",
-        copied.text()
-    );
+    assert!(copied.text().trim_end().ends_with("</CopyObjectResult>"), "{}", copied.text());
     assert_eq!(server.get("/bucket/copy").await.text(), "hello");
 
-    let upload = server
-        .post("/bucket/parts?uploads", "")
-        .await
-        .element("UploadId")
-        .unwrap();
-    let part = slow(copy(
-        "bucket/source",
-        &format!("/bucket/parts?partNumber=1&uploadId={upload}"),
-    ))
-    .await;
+    let upload = server.post("/bucket/parts?uploads", "").await.element("UploadId").unwrap();
+    let part = slow(copy("bucket/source", &format!("/bucket/parts?partNumber=1&uploadId={upload}"))).await;
     let etag = part.element("ETag").unwrap();
     let list = format!(
         "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
@@ -148,10 +121,7 @@ async fn slow_operation_responds_early_and_sends_its_result_in_the_body() {
     let conditional = || copy("bucket/source", "/bucket/copy").header("if-none-match", "*");
     let rejected = slow(conditional()).await;
     assert_eq!(rejected.error(), (200, "PreconditionFailed".to_owned()));
-    assert_eq!(
-        rejected.element("RequestId").as_deref(),
-        rejected.header("x-amz-request-id")
-    );
+    assert_eq!(rejected.element("RequestId").as_deref(), rejected.header("x-amz-request-id"));
     conditional().send(&server).await.expect(412, "PreconditionFailed");
 }
 
@@ -159,11 +129,7 @@ async fn slow_operation_responds_early_and_sends_its_result_in_the_body() {
 async fn early_response_waits_for_the_request_body_and_supports_http_1_0() {
     let server = server_with_early_responses().await;
     let host = server.address.to_string();
-    let upload = server
-        .post("/bucket/key?uploads", "")
-        .await
-        .element("UploadId")
-        .unwrap();
+    let upload = server.post("/bucket/key?uploads", "").await.element("UploadId").unwrap();
     let complete = Request::new("POST", &format!("/bucket/key?uploadId={upload}")).body("<CompleteMultipartUpload/>");
     let bytes = complete.bytes(&host);
     let mut slow: TcpStream = server.connect().await;
@@ -193,9 +159,7 @@ async fn set_versioning(server: &Server, status: &str) {
 
 /// Sends a request whose response starts early, and runs `interference` after that.
 async fn send_slowly(server: &Server, request: Request, interference: impl Future<Output = ()>) -> Response {
-    let bytes = request
-        .unsigned("connection", "close")
-        .bytes(&server.address.to_string());
+    let bytes = request.unsigned("connection", "close").bytes(&server.address.to_string());
     parse_chunked(&send_around(server, &bytes, DECLARATION, interference).await)
 }
 

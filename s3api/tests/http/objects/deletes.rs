@@ -17,20 +17,14 @@ async fn batch_delete_reports_a_result_for_each_key() {
     );
     let response = server.post("/bucket?delete", document).await;
     assert_eq!(response.status, 200);
-    assert_eq!(
-        response.elements("Code"),
-        ["PreconditionFailed", "KeyTooLongError", "InvalidArgument"]
-    );
+    assert_eq!(response.elements("Code"), ["PreconditionFailed", "KeyTooLongError", "InvalidArgument"]);
     assert_eq!(response.text().matches("<Deleted>").count(), 3);
     assert_eq!(server.get("/bucket?list-type=2").await.elements("Key"), ["b"]);
     let quiet = "<Delete><Quiet>true</Quiet><Object><Key>b</Key></Object></Delete>";
     let response = server.post("/bucket?delete", quiet).await;
     assert_eq!((response.status, response.text().contains("Deleted>")), (200, false));
     let too_many = format!("<Delete>{}</Delete>", "<Object><Key>a</Key></Object>".repeat(1001));
-    server
-        .post("/bucket?delete", too_many)
-        .await
-        .expect(400, "MalformedXML");
+    server.post("/bucket?delete", too_many).await.expect(400, "MalformedXML");
 }
 
 #[tokio::test]
@@ -45,12 +39,8 @@ async fn delete_can_be_conditional_on_size_and_modification_time() {
     let other_time = "Fri, 24 May 2013 00:00:00 GMT";
     delete(&[(SIZE, "4")]).await.expect(412, "PreconditionFailed");
     delete(&[(TIME, other_time)]).await.expect(412, "PreconditionFailed");
-    delete(&[(SIZE, "5"), (TIME, other_time)])
-        .await
-        .expect(412, "PreconditionFailed");
-    delete(&[(SIZE, "5"), ("if-match", "\"b\"")])
-        .await
-        .expect(412, "PreconditionFailed");
+    delete(&[(SIZE, "5"), (TIME, other_time)]).await.expect(412, "PreconditionFailed");
+    delete(&[(SIZE, "5"), ("if-match", "\"b\"")]).await.expect(412, "PreconditionFailed");
     delete(&[(SIZE, "five")]).await.expect(400, "InvalidArgument");
     delete(&[(TIME, "now")]).await.expect(400, "InvalidArgument");
     assert_eq!(server.head("/bucket/a").await.status, 200);

@@ -13,28 +13,14 @@ use crate::common::{Request, Response, Server};
 
 async fn send(server: &Server, method: &str, path: &str, headers: &[(&str, &str)]) -> Response {
     let request = Request::new(method, path);
-    headers
-        .iter()
-        .fold(request, |request, (name, value)| request.header(name, *value))
-        .send(server)
-        .await
+    headers.iter().fold(request, |request, (name, value)| request.header(name, *value)).send(server).await
 }
 
 #[tokio::test]
 async fn reads_obey_their_conditions() {
     let server = Server::start().await;
-    let etag = server
-        .put("/bucket/key", "hello")
-        .await
-        .header("etag")
-        .unwrap()
-        .to_owned();
-    let modified = server
-        .head("/bucket/key")
-        .await
-        .header("last-modified")
-        .unwrap()
-        .to_owned();
+    let etag = server.put("/bucket/key", "hello").await.header("etag").unwrap().to_owned();
+    let modified = server.head("/bucket/key").await.header("last-modified").unwrap().to_owned();
     let past = "Sun, 06 Nov 1994 08:49:37 GMT";
     let future = "Fri, 31 Dec 9999 23:59:59 GMT";
     let cases: &[(&[(&str, &str)], u16)] = &[
@@ -69,24 +55,12 @@ async fn reads_obey_their_conditions() {
 async fn writes_obey_their_conditions() {
     let server = Server::start().await;
     let put = |name: &'static str, value: String| Request::new("PUT", "/bucket/key").body("x").header(name, value);
-    put("if-match", "*".to_owned())
-        .send(&server)
-        .await
-        .expect(404, "NoSuchKey");
+    put("if-match", "*".to_owned()).send(&server).await.expect(404, "NoSuchKey");
     put("if-none-match", "*".to_owned()).send(&server).await.expect(200, "");
-    put("if-none-match", "*".to_owned())
-        .send(&server)
-        .await
-        .expect(412, "PreconditionFailed");
+    put("if-none-match", "*".to_owned()).send(&server).await.expect(412, "PreconditionFailed");
     let etag = server.head("/bucket/key").await.header("etag").unwrap().to_owned();
-    put("if-none-match", etag.clone())
-        .send(&server)
-        .await
-        .expect(412, "PreconditionFailed");
-    put("if-match", "\"other\"".to_owned())
-        .send(&server)
-        .await
-        .expect(412, "PreconditionFailed");
+    put("if-none-match", etag.clone()).send(&server).await.expect(412, "PreconditionFailed");
+    put("if-match", "\"other\"".to_owned()).send(&server).await.expect(412, "PreconditionFailed");
     put("if-match", etag.clone()).send(&server).await.expect(200, "");
     let source = ("x-amz-copy-source", "/bucket/key");
     let copy = async |headers: &[(&str, &str)]| {
@@ -96,28 +70,16 @@ async fn writes_obey_their_conditions() {
     copy(&[("if-none-match", "*")]).await.expect(200, "");
     copy(&[("if-none-match", "*")]).await.expect(412, "PreconditionFailed");
     copy(&[("if-match", &etag)]).await.expect(200, "");
-    copy(&[("x-amz-copy-source-if-match", "\"other\"")])
-        .await
-        .expect(412, "PreconditionFailed");
-    copy(&[("x-amz-copy-source-if-none-match", &etag)])
-        .await
-        .expect(412, "PreconditionFailed");
-    copy(&[("x-amz-copy-source-if-none-match", "\"other\"")])
-        .await
-        .expect(200, "");
+    copy(&[("x-amz-copy-source-if-match", "\"other\"")]).await.expect(412, "PreconditionFailed");
+    copy(&[("x-amz-copy-source-if-none-match", &etag)]).await.expect(412, "PreconditionFailed");
+    copy(&[("x-amz-copy-source-if-none-match", "\"other\"")]).await.expect(200, "");
     copy(&[("x-amz-copy-source-if-unmodified-since", "Sun, 06 Nov 1994 08:49:37 GMT")])
         .await
         .expect(412, "PreconditionFailed");
-    send(&server, "DELETE", "/bucket/key", &[("if-match", "\"other\"")])
-        .await
-        .expect(412, "PreconditionFailed");
-    send(&server, "DELETE", "/bucket/key", &[("if-match", &etag)])
-        .await
-        .expect(204, "");
+    send(&server, "DELETE", "/bucket/key", &[("if-match", "\"other\"")]).await.expect(412, "PreconditionFailed");
+    send(&server, "DELETE", "/bucket/key", &[("if-match", &etag)]).await.expect(204, "");
     for condition in ["*", etag.as_str()] {
-        send(&server, "DELETE", "/bucket/key", &[("if-match", condition)])
-            .await
-            .expect(404, "NoSuchKey");
+        send(&server, "DELETE", "/bucket/key", &[("if-match", condition)]).await.expect(404, "NoSuchKey");
     }
     send(&server, "DELETE", "/bucket/key", &[]).await.expect(204, "");
 }
@@ -125,14 +87,8 @@ async fn writes_obey_their_conditions() {
 #[tokio::test]
 async fn completions_obey_their_conditions() {
     let server = Server::start().await;
-    let upload = server
-        .post("/bucket/key?uploads", "")
-        .await
-        .element("UploadId")
-        .unwrap();
-    let part = server
-        .put(&format!("/bucket/key?partNumber=1&uploadId={upload}"), "part")
-        .await;
+    let upload = server.post("/bucket/key?uploads", "").await.element("UploadId").unwrap();
+    let part = server.put(&format!("/bucket/key?partNumber=1&uploadId={upload}"), "part").await;
     let etag = part.header("etag").unwrap().to_owned();
     let document = format!(
         "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Part><PartNumber>1</PartNumber>\
@@ -140,30 +96,14 @@ async fn completions_obey_their_conditions() {
     );
     let complete = || Request::new("POST", &format!("/bucket/key?uploadId={upload}")).body(&*document);
     server.put("/bucket/key", "old").await.expect(200, "");
-    complete()
-        .header("if-none-match", "*")
-        .send(&server)
-        .await
-        .expect(412, "PreconditionFailed");
+    complete().header("if-none-match", "*").send(&server).await.expect(412, "PreconditionFailed");
     assert_eq!(server.get("/bucket/key").await.text(), "old");
-    complete()
-        .header("x-amz-mp-object-size", "5")
-        .send(&server)
-        .await
-        .expect(400, "InvalidRequest");
-    complete()
-        .header("x-amz-checksum-crc64nvme", "AAAAAAAAAAA=")
-        .send(&server)
-        .await
-        .expect(400, "BadDigest");
+    complete().header("x-amz-mp-object-size", "5").send(&server).await.expect(400, "InvalidRequest");
+    complete().header("x-amz-checksum-crc64nvme", "AAAAAAAAAAA=").send(&server).await.expect(400, "BadDigest");
     server.delete("/bucket/key").await.expect(204, "");
     let completed = complete().header("if-none-match", "*").send(&server).await;
     completed.expect(200, "");
-    assert!(
-        completed.element("ETag").unwrap().ends_with("-1\""),
-        "{}",
-        completed.text()
-    );
+    assert!(completed.element("ETag").unwrap().ends_with("-1\""), "{}", completed.text());
     let url = format!("http://{}/bucket/key", server.address);
     assert_eq!(completed.element("Location"), Some(url));
     let proxied = complete().unsigned("x-forwarded-proto", "https").send(&server).await;
@@ -188,12 +128,7 @@ impl Server {
 #[tokio::test]
 async fn range_reads_return_exactly_the_requested_bytes() {
     let server = Server::start().await;
-    let etag = server
-        .put("/bucket/key", "0123456789")
-        .await
-        .header("etag")
-        .unwrap()
-        .to_owned();
+    let etag = server.put("/bucket/key", "0123456789").await.header("etag").unwrap().to_owned();
     let get = async |range: &str| send(&server, "GET", "/bucket/key", &[("range", range)]).await;
     for (range, body, content_range) in [
         ("bytes=0-3", "0123", "bytes 0-3/10"),
@@ -205,10 +140,7 @@ async fn range_reads_return_exactly_the_requested_bytes() {
         assert_eq!((response.status, response.text().as_str()), (206, body), "{range}");
         assert_eq!(response.header("content-range"), Some(content_range));
         let head = send(&server, "HEAD", "/bucket/key", &[("range", range)]).await;
-        assert_eq!(
-            (head.status, head.header("content-length")),
-            (206, Some(body.len().to_string().as_str()))
-        );
+        assert_eq!((head.status, head.header("content-length")), (206, Some(body.len().to_string().as_str())));
     }
     for range in ["bytes=5-2", "lines=1-2", "bytes=1-2,4-5", "nonsense"] {
         assert_eq!(get(range).await.status, 200, "{range}");
@@ -216,36 +148,17 @@ async fn range_reads_return_exactly_the_requested_bytes() {
     let outside = get("bytes=10-").await;
     outside.expect(416, "InvalidRange");
     assert_eq!(outside.header("content-range"), Some("bytes */10"));
-    let unchanged = send(
-        &server,
-        "GET",
-        "/bucket/key",
-        &[("range", "bytes=0-0"), ("if-range", &etag)],
-    )
-    .await;
+    let unchanged = send(&server, "GET", "/bucket/key", &[("range", "bytes=0-0"), ("if-range", &etag)]).await;
     assert_eq!(unchanged.text(), "0");
-    let changed = send(
-        &server,
-        "GET",
-        "/bucket/key",
-        &[("range", "bytes=0-0"), ("if-range", "\"other\"")],
-    )
-    .await;
+    let changed = send(&server, "GET", "/bucket/key", &[("range", "bytes=0-0"), ("if-range", "\"other\"")]).await;
     assert_eq!((changed.status, changed.body.len()), (200, 10));
     let part = server.get("/bucket/key?partNumber=1").await;
     assert_eq!((part.status, part.body.len()), (206, 10));
-    server
-        .get("/bucket/key?partNumber=2")
-        .await
-        .expect(416, "InvalidPartNumber");
-    send(&server, "GET", "/bucket/key?partNumber=1", &[("range", "bytes=0-0")])
-        .await
-        .expect(400, "InvalidRequest");
+    server.get("/bucket/key?partNumber=2").await.expect(416, "InvalidPartNumber");
+    send(&server, "GET", "/bucket/key?partNumber=1", &[("range", "bytes=0-0")]).await.expect(400, "InvalidRequest");
     server.put("/bucket/empty", "").await.expect(200, "");
     assert_eq!(server.get("/bucket/empty?partNumber=1").await.status, 200);
-    send(&server, "GET", "/bucket/empty", &[("range", "bytes=0-0")])
-        .await
-        .expect(416, "InvalidRange");
+    send(&server, "GET", "/bucket/empty", &[("range", "bytes=0-0")]).await.expect(416, "InvalidRange");
 }
 
 #[tokio::test]
@@ -257,9 +170,7 @@ async fn unsupported_features_are_rejected() {
         ("x-amz-object-lock-event-hold", "ON"),
         ("x-amz-write-offset-bytes", "3"),
     ] {
-        send(&server, "PUT", "/bucket/key", &[header])
-            .await
-            .expect(501, "NotImplemented");
+        send(&server, "PUT", "/bucket/key", &[header]).await.expect(501, "NotImplemented");
     }
     for (method, path) in [
         ("PUT", "/bucket?analytics"),
@@ -271,15 +182,9 @@ async fn unsupported_features_are_rejected() {
         send(&server, method, path, &[]).await.expect(501, "NotImplemented");
     }
     assert_eq!(server.get("/bucket/key").await.text(), "old");
-    send(&server, "GET", "/bucket/key?versionId=1", &[])
-        .await
-        .expect(400, "InvalidArgument");
-    send(&server, "GET", "/bucket/key?versionId=null", &[])
-        .await
-        .expect(200, "");
-    send(&server, "PATCH", "/bucket/key", &[])
-        .await
-        .expect(405, "MethodNotAllowed");
+    send(&server, "GET", "/bucket/key?versionId=1", &[]).await.expect(400, "InvalidArgument");
+    send(&server, "GET", "/bucket/key?versionId=null", &[]).await.expect(200, "");
+    send(&server, "PATCH", "/bucket/key", &[]).await.expect(405, "MethodNotAllowed");
     send(&server, "POST", "/", &[]).await.expect(405, "MethodNotAllowed");
 }
 
@@ -288,10 +193,7 @@ async fn head_responses_have_no_body() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
     let existing = server.head("/bucket/key").await;
-    assert_eq!(
-        (existing.status, existing.header("content-length"), existing.body.len()),
-        (200, Some("5"), 0)
-    );
+    assert_eq!((existing.status, existing.header("content-length"), existing.body.len()), (200, Some("5"), 0));
     for path in ["/bucket/none", "/nothing-here", "/nothing-here/key"] {
         let missing = server.head(path).await;
         assert_eq!((missing.status, missing.body.len()), (404, 0), "{path}");
@@ -317,36 +219,20 @@ async fn metadata_is_stored_and_copied() {
     send(&server, "PUT", "/bucket/copy", &copied).await.expect(200, "");
     for path in ["/bucket/key", "/bucket/copy"] {
         let head = server.head(path).await;
-        for (name, value) in headers
-            .iter()
-            .filter(|(name, _)| path == "/bucket/key" || !name.contains("redirect"))
-        {
+        for (name, value) in headers.iter().filter(|(name, _)| path == "/bucket/key" || !name.contains("redirect")) {
             assert_eq!(head.header(name), Some(*value), "{path} {name}");
         }
     }
     assert_eq!(server.put("/bucket/plain", "").await.status, 200);
-    assert_eq!(
-        server.head("/bucket/plain").await.header("content-type"),
-        Some("binary/octet-stream")
-    );
-    let replaced = [
-        ("x-amz-copy-source", "/bucket/key"),
-        ("x-amz-metadata-directive", "REPLACE"),
-        ("x-amz-meta-size", "L"),
-    ];
+    assert_eq!(server.head("/bucket/plain").await.header("content-type"), Some("binary/octet-stream"));
+    let replaced =
+        [("x-amz-copy-source", "/bucket/key"), ("x-amz-metadata-directive", "REPLACE"), ("x-amz-meta-size", "L")];
     send(&server, "PUT", "/bucket/key", &replaced).await.expect(200, "");
     let head = server.head("/bucket/key").await;
-    assert_eq!(
-        (head.header("x-amz-meta-size"), head.header("x-amz-meta-colour")),
-        (Some("L"), None)
-    );
-    send(&server, "PUT", "/bucket/key", &[("x-amz-copy-source", "/bucket/key")])
-        .await
-        .expect(400, "InvalidRequest");
+    assert_eq!((head.header("x-amz-meta-size"), head.header("x-amz-meta-colour")), (Some("L"), None));
+    send(&server, "PUT", "/bucket/key", &[("x-amz-copy-source", "/bucket/key")]).await.expect(400, "InvalidRequest");
     let large = "x".repeat(2049);
-    send(&server, "PUT", "/bucket/key", &[("x-amz-meta-a", &large)])
-        .await
-        .expect(400, "MetadataTooLarge");
+    send(&server, "PUT", "/bucket/key", &[("x-amz-meta-a", &large)]).await.expect(400, "MetadataTooLarge");
 }
 
 #[tokio::test]
@@ -355,19 +241,11 @@ async fn reads_return_checksums_only_in_checksum_mode() {
     let put = server.put("/bucket/key", "123456789").await;
     assert_eq!(put.header("x-amz-checksum-crc64nvme"), Some("rosUhgp5mIg="));
     assert_eq!(put.header("x-amz-checksum-type"), Some("FULL_OBJECT"));
-    assert_eq!(
-        server.head("/bucket/key").await.header("x-amz-checksum-crc64nvme"),
-        None
-    );
+    assert_eq!(server.head("/bucket/key").await.header("x-amz-checksum-crc64nvme"), None);
     let head = send(&server, "HEAD", "/bucket/key", &[("x-amz-checksum-mode", "ENABLED")]).await;
     assert_eq!(head.header("x-amz-checksum-crc64nvme"), Some("rosUhgp5mIg="));
     let part = [("x-amz-checksum-mode", "ENABLED"), ("range", "bytes=0-1")];
-    assert_eq!(
-        send(&server, "GET", "/bucket/key", &part)
-            .await
-            .header("x-amz-checksum-crc64nvme"),
-        None
-    );
+    assert_eq!(send(&server, "GET", "/bucket/key", &part).await.header("x-amz-checksum-crc64nvme"), None);
 }
 
 #[tokio::test]
@@ -378,10 +256,7 @@ async fn listings_apply_page_limits_and_delimiters() {
     }
     let list = async |query: &str| server.get(&format!("/bucket?{query}")).await;
     let page = list("delimiter=%2F&list-type=2&max-keys=2").await;
-    assert_eq!(
-        (page.elements("Key"), page.element("IsTruncated").as_deref()),
-        (vec!["a".to_owned()], Some("true"))
-    );
+    assert_eq!((page.elements("Key"), page.element("IsTruncated").as_deref()), (vec!["a".to_owned()], Some("true")));
     assert_eq!(page.element("KeyCount").as_deref(), Some("2"));
     let token = page.element("NextContinuationToken").unwrap();
     let page = list(&format!("continuation-token={token}&delimiter=%2F&list-type=2")).await;
@@ -390,24 +265,12 @@ async fn listings_apply_page_limits_and_delimiters() {
         (vec!["c d".to_owned(), "e".to_owned()], Some("false"))
     );
     assert_eq!(page.elements("CommonPrefixes").len(), 0);
-    assert_eq!(
-        list("list-type=2&start-after=b%2F1").await.elements("Key"),
-        ["b/2", "c d", "e"]
-    );
-    assert_eq!(
-        list("encoding-type=url&list-type=2&prefix=c").await.elements("Key"),
-        ["c%20d"]
-    );
-    assert_eq!(
-        list("list-type=2&max-keys=0").await.element("IsTruncated").as_deref(),
-        Some("false")
-    );
+    assert_eq!(list("list-type=2&start-after=b%2F1").await.elements("Key"), ["b/2", "c d", "e"]);
+    assert_eq!(list("encoding-type=url&list-type=2&prefix=c").await.elements("Key"), ["c%20d"]);
+    assert_eq!(list("list-type=2&max-keys=0").await.element("IsTruncated").as_deref(), Some("false"));
     let version_1_page = list("delimiter=%2F&max-keys=2").await;
     assert_eq!(
-        (
-            version_1_page.element("NextMarker").as_deref(),
-            version_1_page.elements("Key")
-        ),
+        (version_1_page.element("NextMarker").as_deref(), version_1_page.elements("Key")),
         (Some("b/"), vec!["a".to_owned()])
     );
     assert_eq!(list("delimiter=%2F&marker=b%2F").await.elements("Key"), ["c d", "e"]);
@@ -415,13 +278,8 @@ async fn listings_apply_page_limits_and_delimiters() {
     for invalid in ["max-keys=-1", "max-keys=x", "max-keys=99999999999", "encoding-type=x"] {
         list(invalid).await.expect(400, "InvalidArgument");
     }
-    list("continuation-token=%21&list-type=2")
-        .await
-        .expect(400, "InvalidArgument");
-    assert_eq!(
-        list("list-type=2&max-keys=5000").await.element("MaxKeys").as_deref(),
-        Some("1000")
-    );
+    list("continuation-token=%21&list-type=2").await.expect(400, "InvalidArgument");
+    assert_eq!(list("list-type=2&max-keys=5000").await.element("MaxKeys").as_deref(), Some("1000"));
 }
 
 #[tokio::test]

@@ -18,20 +18,15 @@ async fn failed_condition_is_named_in_the_wording_of_s3() {
         ("PUT", &[("If-None-Match", "*")]),
         ("PUT", &[("If-None-Match", "*"), ("If-Match", "*")]),
         ("PUT", &[("If-None-Match", "*"), source]),
-        (
-            "PUT",
-            &[("x-amz-copy-source-If-Match", other), ("If-Match", "*"), source],
-        ),
+        ("PUT", &[("x-amz-copy-source-If-Match", other), ("If-Match", "*"), source]),
         ("PUT", &[("x-amz-copy-source-If-None-Match", "*"), source]),
         ("DELETE", &[("If-Match", other)]),
         ("DELETE", &[("x-amz-if-match-size", "1"), ("If-Match", "*")]),
     ];
     for (method, headers) in cases {
-        let request = headers
-            .iter()
-            .fold(Request::new(method, "/bucket/key"), |request, (name, value)| {
-                request.header(&name.to_lowercase(), *value)
-            });
+        let request = headers.iter().fold(Request::new(method, "/bucket/key"), |request, (name, value)| {
+            request.header(&name.to_lowercase(), *value)
+        });
         let response = request.body("").send(&server).await;
         response.expect(412, "PreconditionFailed");
         assert_eq!(response.elements("Condition"), [headers[0].0], "{method}");

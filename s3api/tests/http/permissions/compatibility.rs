@@ -36,19 +36,13 @@ fn put(path: &str, header: &str, value: &str) -> Request {
 async fn put_object_covers_tags_and_discarded_acls() {
     for (mode, status) in [("minio", 200), ("garage", 200), ("off", 403)] {
         let server = in_mode(mode).await;
-        put("/bucket/a", "x-amz-tagging", "a=b")
-            .send(&server)
-            .await
-            .expect(200, "");
+        put("/bucket/a", "x-amz-tagging", "a=b").send(&server).await.expect(200, "");
         for (request, status) in [
             (put("/bucket/b", "x-amz-tagging", "a=b"), status),
             (put("/bucket/b", "x-amz-copy-source", "bucket/a"), status),
             (put("/bucket/b", "x-amz-grant-read", &format!("id={GUEST}")), status),
             (put("/bucket/a", "x-amz-acl", "public-read"), status),
-            (
-                put("/bucket/a?acl", "x-amz-acl", "public-read"),
-                if mode == "off" { 403 } else { 501 },
-            ),
+            (put("/bucket/a?acl", "x-amz-acl", "public-read"), if mode == "off" { 403 } else { 501 }),
             (put("/bucket/secret/a?acl", "x-amz-acl", "public-read"), 403),
             (put("/bucket/untagged", "x-amz-tagging", "a=b"), 403),
             (Request::new("GET", "/bucket/a?tagging"), 403),
@@ -56,10 +50,7 @@ async fn put_object_covers_tags_and_discarded_acls() {
         ] {
             assert_eq!(by_guest(request).send(&server).await.status, status, "{mode}");
         }
-        assert_eq!(
-            server.get("/bucket/a?acl").await.elements("Permission"),
-            ["FULL_CONTROL"]
-        );
+        assert_eq!(server.get("/bucket/a?acl").await.elements("Permission"), ["FULL_CONTROL"]);
     }
 }
 
@@ -93,14 +84,8 @@ async fn harmless_requests_are_tolerated_and_publish_nothing() {
         let link = anonymous("/bucket/a?response-content-disposition=attachment%3B%20filename%3Da.exe");
         let download = link.send(&server).await;
         assert_eq!(download.status, status(200, 400));
-        assert_eq!(
-            download.header("content-disposition"),
-            is_tolerant.then_some("attachment")
-        );
-        for query in [
-            "response-content-disposition=inline",
-            "response-content-type=attachment",
-        ] {
+        assert_eq!(download.header("content-disposition"), is_tolerant.then_some("attachment"));
+        for query in ["response-content-disposition=inline", "response-content-type=attachment"] {
             assert_eq!(anonymous(&format!("/bucket/a?{query}")).send(&server).await.status, 400);
         }
     }
@@ -115,23 +100,13 @@ async fn empty_session_token_is_no_token() {
 
 #[tokio::test]
 async fn leading_slashes_are_dropped_wherever_a_request_names_a_key() {
-    for (mode, keys) in [
-        ("minio", ["a/b", "copy"]),
-        ("garage", ["a//b", "copy"]),
-        ("off", ["//a//b", "/copy"]),
-    ] {
+    for (mode, keys) in [("minio", ["a/b", "copy"]), ("garage", ["a//b", "copy"]), ("off", ["//a//b", "/copy"])] {
         let server = in_mode(mode).await;
         server.put("/bucket///a//b", "").await.expect(200, "");
         let form = signed_form(&[("key", "/form")], "[\"starts-with\",\"$key\",\"\"]", "content");
         form.send(&server).await.expect(204, "");
-        put("/bucket//copy", "x-amz-copy-source", "bucket//form")
-            .send(&server)
-            .await
-            .expect(200, "");
-        server
-            .post("/bucket?delete", "<Delete><Object><Key>/form</Key></Object></Delete>")
-            .await
-            .expect(200, "");
+        put("/bucket//copy", "x-amz-copy-source", "bucket//form").send(&server).await.expect(200, "");
+        server.post("/bucket?delete", "<Delete><Object><Key>/form</Key></Object></Delete>").await.expect(200, "");
         assert_eq!(server.get("/bucket").await.elements("Key"), keys);
         assert_eq!(server.get("/bucket//copy").await.text(), "content");
     }
@@ -195,11 +170,9 @@ async fn leading_slash_does_not_bypass_a_denial() {
 #[tokio::test]
 async fn permission_to_set_tags_neither_changes_nor_removes_the_mode() {
     let server = in_mode("minio").await;
-    for (request, status) in [
-        (set_mode("off"), 403),
-        (set_mode("minio"), 204),
-        (Request::new("DELETE", "/bucket?tagging"), 204),
-    ] {
+    for (request, status) in
+        [(set_mode("off"), 403), (set_mode("minio"), 204), (Request::new("DELETE", "/bucket?tagging"), 204)]
+    {
         assert_eq!(by_guest(request).send(&server).await.status, status);
         assert_eq!(server.get("/bucket?tagging").await.elements("Value"), ["minio"]);
     }
@@ -223,18 +196,9 @@ async fn imported_key_creates_buckets_without_acls_and_leaves_existing_ones_unch
         assert_eq!(server.get(&format!("/{bucket}?tagging")).await.status, tagging_status);
         let block = server.get(&format!("/{bucket}?publicAccessBlock")).await;
         assert_eq!(block.element("BlockPublicAcls").as_deref(), rejects_acls);
-        assert_eq!(
-            block.element("IgnorePublicAcls").as_deref(),
-            rejects_acls.and(Some("true"))
-        );
+        assert_eq!(block.element("IgnorePublicAcls").as_deref(), rejects_acls.and(Some("true")));
     }
-    assert!(
-        server
-            .get("/new?ownershipControls")
-            .await
-            .text()
-            .contains("BucketOwnerEnforced")
-    );
+    assert!(server.get("/new?ownershipControls").await.text().contains("BucketOwnerEnforced"));
     for (path, acl, status) in [
         ("/new/a", "private", 200),
         ("/new/a", "public-read", 200),

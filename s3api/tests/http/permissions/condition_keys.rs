@@ -49,20 +49,14 @@ fn with_customer_key(request: Request) -> Request {
     request
         .header(&format!("{SSE}-customer-algorithm"), "AES256")
         .header(&format!("{SSE}-customer-key"), STANDARD.encode_to_string([7; 32]))
-        .header(
-            &format!("{SSE}-customer-key-md5"),
-            STANDARD.encode_to_string(Md5::digest([7; 32])),
-        )
+        .header(&format!("{SSE}-customer-key-md5"), STANDARD.encode_to_string(Md5::digest([7; 32])))
 }
 
 /// Asserts that the request satisfies the condition with the first value and not with the second, under both effects.
 async fn assert_condition(operator: &str, key: &str, [matching, other]: [&str; 2], request: &Request) {
-    for (effect, value, is_allowed) in [
-        ("Allow", matching, true),
-        ("Allow", other, false),
-        ("Deny", matching, false),
-        ("Deny", other, true),
-    ] {
+    for (effect, value, is_allowed) in
+        [("Allow", matching, true), ("Allow", other, false), ("Deny", matching, false), ("Deny", other, true)]
+    {
         let server = server_for(effect).await;
         let mut statements = vec![statement(effect, json!({operator: {key: value}}))];
         if request.headers.iter().any(|(name, _)| name == "x-amz-copy-source") {
@@ -182,11 +176,9 @@ async fn object_ownership_condition_applies_when_a_bucket_is_recreated() {
 
 #[tokio::test]
 async fn username_variable_matches_both_the_key_name_and_the_key_id() {
-    for (effect, element, own_status) in [
-        ("Allow", "Resource", 200),
-        ("Deny", "Resource", 403),
-        ("Deny", "NotResource", 200),
-    ] {
+    for (effect, element, own_status) in
+        [("Allow", "Resource", 200), ("Deny", "Resource", 403), ("Deny", "NotResource", 200)]
+    {
         let server = server_for(effect).await;
         let statement = json!({"Effect": effect, "Principal": "*", "Action": "s3:PutObject",
             element: "arn:aws:s3:::bucket/of/${aws:username}/*"});
@@ -231,11 +223,7 @@ async fn parts_are_authorised_with_the_headers_of_their_upload() {
             // The bucket's default encryption does not satisfy a condition on the header.
             let encrypt = server.put("/bucket?encryption", default_encryption.clone()).await;
             encrypt.expect(200, "");
-            let plain = server
-                .post("/bucket/new?uploads", "")
-                .await
-                .element("UploadId")
-                .unwrap();
+            let plain = server.post("/bucket/new?uploads", "").await.element("UploadId").unwrap();
             let mut writes = statement(effect, json!({operator: {key: value.trim_start_matches("color=")}}));
             writes["Action"] = json!("s3:Put*");
             let mut reads = statement("Allow", json!({}));
@@ -272,15 +260,10 @@ async fn a_key_that_applies_to_no_action_of_its_statement_is_rejected() {
     let server = Server::start().await;
     let mut deny = statement("Deny", json!({"StringLike": {"s3:prefix": "secret/*"}}));
     deny["Action"] = json!("s3:GetObject");
-    let response = server
-        .put("/bucket?policy", json!({"Statement": deny}).to_string())
-        .await;
+    let response = server.put("/bucket?policy", json!({"Statement": deny}).to_string()).await;
     response.expect(400, "MalformedPolicy");
     let message = response.element("Message").unwrap();
-    assert!(
-        message.contains("s3:prefix") && message.contains("s3:ListBucket"),
-        "{message}"
-    );
+    assert!(message.contains("s3:prefix") && message.contains("s3:ListBucket"), "{message}");
 }
 
 #[tokio::test]
@@ -297,8 +280,5 @@ async fn an_alias_does_not_evade_a_deny_on_the_copy_source() {
         }
     }
     let policy = json!({"Statement": deny("alias/*")}).to_string();
-    server
-        .put("/bucket?policy", policy)
-        .await
-        .expect(400, "MalformedPolicy");
+    server.put("/bucket?policy", policy).await.expect(400, "MalformedPolicy");
 }

@@ -40,11 +40,7 @@ const INPUTS: &[Input] = &[
 /// The operations on a bucket or its objects. Forms carry their input in the body.
 fn operations() -> Vec<&'static Operation> {
     let is_served = |row: &&Operation| row.support != Support::Refused && row.scope != Scope::Service;
-    TABLE
-        .iter()
-        .filter(is_served)
-        .filter(|row| row.name != "PostObject")
-        .collect()
+    TABLE.iter().filter(is_served).filter(|row| row.name != "PostObject").collect()
 }
 
 fn ignored_by(operation: &Operation) -> Vec<Input> {
@@ -106,12 +102,7 @@ async fn ignored_input_satisfies_no_allow() {
     for operation in operations().into_iter().filter(|row| row.name != "CreateBucket") {
         let source = copies(operation).then(|| source.clone());
         set_policy(&server, INPUTS.iter().map(allow).chain(source).collect()).await;
-        assert_eq!(
-            decision(&server, operation, &[]).await,
-            Some(false),
-            "{}",
-            operation.name
-        );
+        assert_eq!(decision(&server, operation, &[]).await, Some(false), "{}", operation.name);
         for input in ignored_by(operation) {
             let is_authorised = decision(&server, operation, &[input]).await;
             assert_ne!(is_authorised, Some(true), "{} with {input:?}", operation.name);
@@ -132,9 +123,7 @@ async fn ignored_input_never_changes_a_decision() {
         let mut decisions = Vec::new();
         for sent in [&[], inputs.as_slice()] {
             let server = server_for(effect).await;
-            let statements = inputs
-                .iter()
-                .map(|input| statement(effect, condition(operator, *input)));
+            let statements = inputs.iter().map(|input| statement(effect, condition(operator, *input)));
             set_policy(&server, statements.collect()).await;
             decisions.extend(decision(&server, operation, sent).await);
         }

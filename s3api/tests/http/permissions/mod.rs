@@ -45,9 +45,7 @@ async fn access_key_has_only_the_granted_permissions() {
     guest(&server, "GET", "/bucket").await.expect(200, "");
     assert!(guest(&server, "GET", "/").await.text().contains("bucket</Name>"));
     guest(&server, "PUT", "/bucket/new").await.expect(403, "AccessDenied");
-    guest(&server, "DELETE", "/bucket/key")
-        .await
-        .expect(403, "AccessDenied");
+    guest(&server, "DELETE", "/bucket/key").await.expect(403, "AccessDenied");
 
     grant(&server, GUEST, Access::ReadWrite);
     guest(&server, "PUT", "/bucket/new").await.expect(200, "");
@@ -59,9 +57,7 @@ async fn access_key_has_only_the_granted_permissions() {
 async fn public_bucket_allows_only_reading_objects() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
-    anonymous(&server, "GET", "/bucket/key")
-        .await
-        .expect(403, "AccessDenied");
+    anonymous(&server, "GET", "/bucket/key").await.expect(403, "AccessDenied");
 
     grant(&server, EVERYONE, Access::Read);
     assert_eq!(anonymous(&server, "GET", "/bucket/key").await.text(), "hello");
@@ -106,10 +102,7 @@ async fn objects_of_a_public_bucket_are_shown_as_public() {
     put("/bucket/key").send(&server).await.expect(200, "");
     put("/bucket/key?acl").send(&server).await.expect(200, "");
     let acl = server.get("/bucket/key?acl").await.text();
-    assert!(
-        acl.contains("global/AllUsers") && acl.contains("<Permission>READ</Permission>"),
-        "{acl}"
-    );
+    assert!(acl.contains("global/AllUsers") && acl.contains("<Permission>READ</Permission>"), "{acl}");
     server.put("/bucket/key?acl", acl).await.expect(200, "");
     // Public read access does not allow writes.
     let guests = put("/bucket/key").with(|request| request.key = GUEST.to_owned());
@@ -145,11 +138,7 @@ async fn a_policy_exported_from_minio_is_accepted_and_enforced() {
             "Principal": {"AWS": ["*"]}, "Action": actions, "Resource": ["arn:aws:s3:::bucket"]}]});
         server.put("/bucket?policy", policy.to_string()).await.expect(204, "");
     };
-    set(
-        "Allow",
-        &["s3:HeadBucket", "s3:ListAllMyBuckets", "s3:ListenBucketNotification"],
-    )
-    .await;
+    set("Allow", &["s3:HeadBucket", "s3:ListAllMyBuckets", "s3:ListenBucketNotification"]).await;
     assert_eq!(anonymous(&server, "HEAD", "/bucket").await.status, 200);
     anonymous(&server, "GET", "/bucket").await.expect(403, "AccessDenied");
     anonymous(&server, "GET", "/").await.expect(403, "AccessDenied");

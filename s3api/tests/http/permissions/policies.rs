@@ -40,14 +40,8 @@ async fn policy_grants_access_and_is_returned_verbatim() {
     let server = Server::start().await;
     server.put("/bucket/key", "hello").await.expect(200, "");
     server.get("/bucket?policy").await.expect(404, "NoSuchBucketPolicy");
-    server
-        .get("/bucket?policyStatus")
-        .await
-        .expect(404, "NoSuchBucketPolicy");
-    let text = format!(
-        "\u{feff}{}",
-        policy("Allow", "\"s3:GetObject\"", "").replace('\n', "\r\n")
-    );
+    server.get("/bucket?policyStatus").await.expect(404, "NoSuchBucketPolicy");
+    let text = format!("\u{feff}{}", policy("Allow", "\"s3:GetObject\"", "").replace('\n', "\r\n"));
     server.put("/bucket?policy", text.clone()).await.expect(204, "");
     assert_eq!(server.get("/bucket?policy").await.text(), text);
     let status = server.get("/bucket?policyStatus").await;
@@ -64,9 +58,7 @@ async fn policy_grants_access_and_is_returned_verbatim() {
         anonymous(&server, method, path).await.expect(403, "AccessDenied");
     }
     server.delete("/bucket?policy").await.expect(204, "");
-    anonymous(&server, "GET", "/bucket/key")
-        .await
-        .expect(403, "AccessDenied");
+    anonymous(&server, "GET", "/bucket/key").await.expect(403, "AccessDenied");
 }
 
 #[tokio::test]
@@ -76,10 +68,7 @@ async fn invalid_policy_is_rejected_and_changes_nothing() {
     server.put("/bucket?policy", valid.clone()).await.expect(204, "");
     for (invalid, cause) in [
         (valid.replace("GetObject", "GetObjekt"), "s3:GetObjekt"),
-        (
-            valid.replace("\"*\"", "{\"AWS\": \"arn:aws:iam::1:user/nobody\"}"),
-            "nobody",
-        ),
+        (valid.replace("\"*\"", "{\"AWS\": \"arn:aws:iam::1:user/nobody\"}"), "nobody"),
         (valid.replace("bucket/*", "other/*"), "other/*"),
         (valid.replace("2012-10-17", "2012-10-18"), "2012-10-18"),
         ("{".to_owned(), "JSON"),
@@ -87,11 +76,7 @@ async fn invalid_policy_is_rejected_and_changes_nothing() {
     ] {
         let response = server.put("/bucket?policy", invalid).await;
         response.expect(400, "MalformedPolicy");
-        assert!(
-            response.element("Message").unwrap().contains(cause),
-            "{}",
-            response.text()
-        );
+        assert!(response.element("Message").unwrap().contains(cause), "{}", response.text());
     }
     assert_eq!(server.get("/bucket?policy").await.text(), valid);
 }
@@ -105,19 +90,13 @@ async fn policy_can_refer_to_an_access_key_by_name() {
     let policy_for =
         |name: &str| policy("Allow", "\"s3:GetObject\"", "").replace("\"*\"", &format!("{{\"AWS\": \"{name}\"}}"));
     let policy_by_name = policy_for("arn:aws:iam:::user/anna b");
-    server
-        .put("/bucket?policy", policy_by_name.clone())
-        .await
-        .expect(204, "");
+    server.put("/bucket?policy", policy_by_name.clone()).await.expect(204, "");
     assert_eq!(server.get("/bucket?policy").await.text(), policy_by_name);
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
     // A name in a policy refers to the access key that had that name when the policy was set.
     store.name_key(KEY, "anna b");
     guest(&server, "GET", "/bucket/key").await.expect(200, "");
-    server
-        .put("/bucket?policy", policy_by_name)
-        .await
-        .expect(400, "MalformedPolicy");
+    server.put("/bucket?policy", policy_by_name).await.expect(400, "MalformedPolicy");
     // Names have no effect once the policy no longer uses them.
     server.put("/bucket?policy", policy_for(KEY)).await.expect(204, "");
     guest(&server, "GET", "/bucket/key").await.expect(403, "AccessDenied");
@@ -140,10 +119,7 @@ async fn policy_with_key_ids_is_set_only_if_its_names_have_them() {
     assert_eq!(server.get("/bucket?policy").await.text(), text);
     let reported = inspecting("GET").send(&server).await.text();
     assert_eq!(reported.parse::<serde_json::Value>().unwrap(), document(GUEST));
-    by_guest(inspecting("GET"))
-        .send(&server)
-        .await
-        .expect(403, "AccessDenied");
+    by_guest(inspecting("GET")).send(&server).await.expect(403, "AccessDenied");
 }
 
 #[tokio::test]
@@ -155,27 +131,16 @@ async fn conditions_are_evaluated_on_the_received_request() {
                 \"DateLessThan\": {\"aws:CurrentTime\": \"2013-05-25\"}, \"StringEquals\": {\"s3:authType\": \"REST-HEADER\"}";
     set(policy("Allow", "\"s3:*\"", matching_conditions)).await;
     guest(&server, "GET", "/bucket/public/a").await.expect(200, "");
-    anonymous(&server, "GET", "/bucket/public/a")
-        .await
-        .expect(403, "AccessDenied");
+    anonymous(&server, "GET", "/bucket/public/a").await.expect(403, "AccessDenied");
     let presigned = by_guest(Request::new("GET", "/bucket/public/a")).presigned(&server, 60);
     presigned.send(&server).await.expect(403, "AccessDenied");
     set(policy("Allow", "\"s3:*\"", &matching_conditions.replace("127.", "10."))).await;
-    guest(&server, "GET", "/bucket/public/a")
-        .await
-        .expect(403, "AccessDenied");
+    guest(&server, "GET", "/bucket/public/a").await.expect(403, "AccessDenied");
 
     // Permission to list a prefix reveals which keys are missing under that prefix, but not elsewhere.
-    set(policy(
-        "Allow",
-        "\"s3:ListBucket\"",
-        "\"StringLike\": {\"s3:prefix\": \"public/*\"}",
-    ))
-    .await;
+    set(policy("Allow", "\"s3:ListBucket\"", "\"StringLike\": {\"s3:prefix\": \"public/*\"}")).await;
     guest(&server, "GET", "/bucket?prefix=public%2F").await.expect(200, "");
-    guest(&server, "GET", "/bucket?prefix=private%2F")
-        .await
-        .expect(403, "AccessDenied");
+    guest(&server, "GET", "/bucket?prefix=private%2F").await.expect(403, "AccessDenied");
     assert_eq!(guest(&server, "HEAD", "/bucket/public/none").await.status, 404);
     assert_eq!(guest(&server, "HEAD", "/bucket/private/none").await.status, 403);
     assert_eq!(guest(&server, "HEAD", "/bucket/public/a").await.status, 403);
@@ -195,17 +160,11 @@ async fn each_object_of_a_batch_or_copy_is_authorised_separately() {
         server.put(&format!("/bucket/{key}"), "hello").await.expect(200, "");
     }
     let policy_allowing = |actions| policy("Allow", actions, "").replace("bucket/*", "bucket/in/*");
-    server
-        .put("/bucket?policy", policy_allowing("\"s3:DeleteObject\""))
-        .await
-        .expect(204, "");
+    server.put("/bucket?policy", policy_allowing("\"s3:DeleteObject\"")).await.expect(204, "");
     let keys = "<Object><Key>in/a</Key></Object><Object><Key>out/a</Key></Object>";
     let delete = by_guest(Request::new("POST", "/bucket?delete")).body(xml("Delete", keys));
     let response = delete.send(&server).await;
-    assert_eq!(
-        (response.status, response.elements("Key")),
-        (200, vec!["in/a".to_owned(), "out/a".to_owned()])
-    );
+    assert_eq!((response.status, response.elements("Key")), (200, vec!["in/a".to_owned(), "out/a".to_owned()]));
     assert_eq!(response.elements("Code"), ["AccessDenied"]);
     server.get("/bucket/out/a").await.expect(200, "");
 
@@ -214,29 +173,18 @@ async fn each_object_of_a_batch_or_copy_is_authorised_separately() {
     let key = AccessKey(GUEST.to_owned());
     server.store.grant(&guests, &key, Access::ReadWrite).unwrap();
     let copy = async |from: &str, to: &str| {
-        by_guest(Request::new("PUT", to).header("x-amz-copy-source", from))
-            .send(&server)
-            .await
+        by_guest(Request::new("PUT", to).header("x-amz-copy-source", from)).send(&server).await
     };
     copy("/bucket/in/b", "/guests/b").await.expect(403, "AccessDenied");
-    server
-        .put("/bucket?policy", policy_allowing("[\"s3:GetObject\"]"))
-        .await
-        .expect(204, "");
+    server.put("/bucket?policy", policy_allowing("[\"s3:GetObject\"]")).await.expect(204, "");
     copy("/bucket/in/b", "/guests/b").await.expect(200, "");
     copy("/bucket/out/a", "/guests/b").await.expect(403, "AccessDenied");
     copy("/guests/b", "/bucket/in/c").await.expect(403, "AccessDenied");
-    server
-        .put("/bucket?policy", policy_allowing("\"s3:PutObject\""))
-        .await
-        .expect(204, "");
+    server.put("/bucket?policy", policy_allowing("\"s3:PutObject\"")).await.expect(204, "");
     copy("/guests/b", "/bucket/in/c").await.expect(200, "");
 
     // Permission to write an object includes listing the parts of the caller's own uploads, and aborting them.
-    let upload = guest(&server, "POST", "/bucket/in/d?uploads")
-        .await
-        .element("UploadId")
-        .unwrap();
+    let upload = guest(&server, "POST", "/bucket/in/d?uploads").await.element("UploadId").unwrap();
     let path = format!("/bucket/in/d?uploadId={upload}");
     guest(&server, "GET", &path).await.expect(200, "");
     guest(&server, "DELETE", &path).await.expect(204, "");
@@ -246,9 +194,7 @@ async fn each_object_of_a_batch_or_copy_is_authorised_separately() {
     for method in ["GET", "DELETE"] {
         guest(&server, method, &path).await.expect(403, "AccessDenied");
     }
-    guest(&server, "GET", "/bucket?uploads")
-        .await
-        .expect(403, "AccessDenied");
+    guest(&server, "GET", "/bucket?uploads").await.expect(403, "AccessDenied");
 }
 
 #[tokio::test]
@@ -261,19 +207,10 @@ async fn public_access_is_blocked_in_four_ways() {
         assert_eq!(server.get(path).await.element(name).as_deref(), Some("true"));
     };
     let read = policy("Allow", "\"s3:GetObject\"", "");
-    server
-        .get(path)
-        .await
-        .expect(404, "NoSuchPublicAccessBlockConfiguration");
+    server.get(path).await.expect(404, "NoSuchPublicAccessBlockConfiguration");
     server.put("/bucket/by-policy", "hello").await.expect(200, "");
-    server
-        .put("/bucket?policy", read.replace("bucket/*", "bucket/by-policy"))
-        .await
-        .expect(204, "");
-    with_acl("PUT", "/bucket/by-list", "public-read")
-        .send(&server)
-        .await
-        .expect(200, "");
+    server.put("/bucket?policy", read.replace("bucket/*", "bucket/by-policy")).await.expect(204, "");
+    with_acl("PUT", "/bucket/by-list", "public-read").send(&server).await.expect(200, "");
     let anonymous_statuses = async || {
         let by_policy = anonymous(&server, "GET", "/bucket/by-policy").await.status;
         (by_policy, anonymous(&server, "GET", "/bucket/by-list").await.status)
@@ -282,51 +219,26 @@ async fn public_access_is_blocked_in_four_ways() {
 
     set("BlockPublicAcls").await;
     assert_eq!(anonymous_statuses().await, (200, 200));
-    with_acl("PUT", "/bucket/new", "public-read")
-        .send(&server)
-        .await
-        .expect(403, "AccessDenied");
-    with_acl("PUT", "/bucket?acl", "public-read")
-        .body("")
-        .send(&server)
-        .await
-        .expect(403, "AccessDenied");
-    with_acl("PUT", "/bucket/new", "private")
-        .send(&server)
-        .await
-        .expect(200, "");
+    with_acl("PUT", "/bucket/new", "public-read").send(&server).await.expect(403, "AccessDenied");
+    with_acl("PUT", "/bucket?acl", "public-read").body("").send(&server).await.expect(403, "AccessDenied");
+    with_acl("PUT", "/bucket/new", "private").send(&server).await.expect(200, "");
 
     set("IgnorePublicAcls").await;
     assert_eq!(anonymous_statuses().await, (200, 403));
-    with_acl("PUT", "/bucket/new", "public-read")
-        .send(&server)
-        .await
-        .expect(200, "");
+    with_acl("PUT", "/bucket/new", "public-read").send(&server).await.expect(200, "");
 
     set("BlockPublicPolicy").await;
     assert_eq!(anonymous_statuses().await, (200, 200));
-    server
-        .put("/bucket?policy", read.clone())
-        .await
-        .expect(403, "AccessDenied");
-    let narrow = policy(
-        "Allow",
-        "\"s3:GetObject\"",
-        "\"IpAddress\": {\"aws:SourceIp\": \"127.0.0.1\"}",
-    );
+    server.put("/bucket?policy", read.clone()).await.expect(403, "AccessDenied");
+    let narrow = policy("Allow", "\"s3:GetObject\"", "\"IpAddress\": {\"aws:SourceIp\": \"127.0.0.1\"}");
     server.put("/bucket?policy", narrow).await.expect(204, "");
-    assert_eq!(
-        server.get("/bucket?policyStatus").await.element("IsPublic").as_deref(),
-        Some("false")
-    );
+    assert_eq!(server.get("/bucket?policyStatus").await.element("IsPublic").as_deref(), Some("false"));
     server.delete(path).await.expect(204, "");
     server.put("/bucket?policy", read).await.expect(204, "");
 
     set("RestrictPublicBuckets").await;
     assert_eq!(anonymous_statuses().await, (403, 200));
-    guest(&server, "GET", "/bucket/by-policy")
-        .await
-        .expect(403, "AccessDenied");
+    guest(&server, "GET", "/bucket/by-policy").await.expect(403, "AccessDenied");
     server.get("/bucket/by-policy").await.expect(200, "");
 }
 
@@ -334,10 +246,7 @@ async fn public_access_is_blocked_in_four_ways() {
 async fn create_only_policy_prevents_overwrites() {
     let server = Server::start().await;
     let condition = "\"Null\": {\"s3:if-none-match\": \"true\"}, \"Bool\": {\"s3:ObjectCreationOperation\": \"true\"}";
-    server
-        .put("/bucket?policy", policy("Deny", "\"s3:PutObject\"", condition))
-        .await
-        .expect(204, "");
+    server.put("/bucket?policy", policy("Deny", "\"s3:PutObject\"", condition)).await.expect(204, "");
     let put = async |etag: &str| {
         let request = Request::new("PUT", "/bucket/key").header("if-none-match", etag);
         request.body("hello").send(&server).await
@@ -356,12 +265,7 @@ async fn deny_statements_cannot_be_bypassed() {
     let set = async |text: String| server.put("/bucket?policy", text).await.expect(204, "");
 
     // Addressing the null version does not bypass a `Deny`.
-    set(policy(
-        "Deny",
-        "[\"s3:GetObject\", \"s3:DeleteObject\", \"s3:PutObjectAcl\"]",
-        "",
-    ))
-    .await;
+    set(policy("Deny", "[\"s3:GetObject\", \"s3:DeleteObject\", \"s3:PutObjectAcl\"]", "")).await;
     for (method, path) in [
         ("GET", "/bucket/key?versionId=null"),
         ("DELETE", "/bucket/key?versionId=null"),

@@ -27,10 +27,7 @@ impl PortalHandler for Echo {
         let (status, text) = match request {
             Ok(request) => {
                 let body = String::from_utf8_lossy(&request.body).into_owned();
-                (
-                    StatusCode::OK,
-                    format!("{:?} {} {body}", request.visitor, request.uri.path()),
-                )
+                (StatusCode::OK, format!("{:?} {} {body}", request.visitor, request.uri.path()))
             }
             Err(error) => (error.status, error.code.to_owned()),
         };
@@ -67,10 +64,7 @@ async fn start_portal() -> Server {
 /// A server whose address is that of a portal, with a bucket named `bucket`.
 async fn start_portal_with(handler: impl PortalHandler) -> Server {
     let mut server = Server::start().await;
-    let config = S3ServerConfig {
-        clock: Arc::new(|| WallTime::from_seconds(NOW)),
-        ..S3ServerConfig::default()
-    };
+    let config = S3ServerConfig { clock: Arc::new(|| WallTime::from_seconds(NOW)), ..S3ServerConfig::default() };
     let portal = Portal::new(Arc::new(MemoryStore::new().with_key(KEY, SECRET)), config, handler);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     server.address = listener.local_addr().unwrap();
@@ -106,35 +100,19 @@ async fn handler_receives_the_authenticated_caller() {
     let server = start_portal().await;
     let key = format!("Key(AccessKey({KEY:?}))");
     let request = Request::new("POST", "/v1/keys?x=1").body("{}");
-    assert_eq!(
-        status_and_body(&request.clone().send(&server).await),
-        (200, format!("{key} /v1/keys {{}}"))
-    );
+    assert_eq!(status_and_body(&request.clone().send(&server).await), (200, format!("{key} /v1/keys {{}}")));
     let changed = request.clone().hash(&"0".repeat(64)).send(&server).await;
     assert_eq!(status_and_body(&changed), (400, "XAmzContentSHA256Mismatch".to_owned()));
-    let wrong = request
-        .clone()
-        .with(|request| request.secret = "wrong".to_owned())
-        .send(&server)
-        .await;
+    let wrong = request.clone().with(|request| request.secret = "wrong".to_owned()).send(&server).await;
     assert_eq!(status_and_body(&wrong), (403, "SignatureDoesNotMatch".to_owned()));
     let bearer = request.clone().anonymous().unsigned("authorization", "bearer abc ");
     let bearer = bearer.send(&server).await;
-    assert_eq!(
-        status_and_body(&bearer),
-        (200, "Bearer(\"abc\") /v1/keys {}".to_owned())
-    );
+    assert_eq!(status_and_body(&bearer), (200, "Bearer(\"abc\") /v1/keys {}".to_owned()));
     // A presigned or anonymous request is unauthenticated, and its body is not passed to the handler.
     for unauthenticated in [request.clone().presigned(&server, 60), request.anonymous()] {
-        assert_eq!(
-            status_and_body(&unauthenticated.send(&server).await),
-            (200, "Stranger /v1/keys ".to_owned())
-        );
+        assert_eq!(status_and_body(&unauthenticated.send(&server).await), (200, "Stranger /v1/keys ".to_owned()));
     }
-    assert_eq!(
-        status_and_body(&server.get("/s3x").await),
-        (200, format!("{key} /s3x "))
-    );
+    assert_eq!(status_and_body(&server.get("/s3x").await), (200, format!("{key} /s3x ")));
 }
 
 #[tokio::test]

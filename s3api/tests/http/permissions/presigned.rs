@@ -131,20 +131,13 @@ async fn version_2_urls_from_the_sdks_are_accepted() {
         (disposition, Some("text/x"))
     );
     for url in UPLOADS {
-        let put = send_url(&server, "PUT", url, |request| {
-            request.unsigned("content-type", "text/x").body("new")
-        });
+        let put = send_url(&server, "PUT", url, |request| request.unsigned("content-type", "text/x").body("new"));
         put.await.expect(200, "");
         let stored = server.get("/bucket/new").await;
-        assert_eq!(
-            (stored.text().as_str(), stored.header("content-type")),
-            ("new", Some("text/x"))
-        );
+        assert_eq!((stored.text().as_str(), stored.header("content-type")), ("new", Some("text/x")));
         assert_eq!(stored.header("x-amz-meta-colour"), Some("dark  blue"));
         // The signature covers the content type.
-        let other = send_url(&server, "PUT", url, |request| {
-            request.unsigned("content-type", "text/y").body("new")
-        });
+        let other = send_url(&server, "PUT", url, |request| request.unsigned("content-type", "text/y").body("new"));
         other.await.expect(403, "SignatureDoesNotMatch");
         server.delete("/bucket/new").await.expect(204, "");
     }
@@ -156,10 +149,7 @@ async fn javascript_sdk_urls_accept_any_body() {
     let put = send_url(&server, "PUT", JS_UPLOAD, |request| request.body("hello"));
     put.await.expect(200, "");
     let stored = server.get("/bucket/js").await;
-    assert_eq!(
-        (stored.text().as_str(), stored.header("x-amz-meta-colour")),
-        ("hello", Some("dark  blue"))
-    );
+    assert_eq!((stored.text().as_str(), stored.header("x-amz-meta-colour")), ("hello", Some("dark  blue")));
     // The signature is valid, but the upload does not exist.
     let part = send_url(&server, "PUT", JS_PART, |request| request.body("hello"));
     part.await.expect(404, "NoSuchUpload");
@@ -168,12 +158,7 @@ async fn javascript_sdk_urls_accept_any_body() {
 #[tokio::test]
 async fn expired_or_invalid_version_2_urls_get_specific_errors() {
     let server = with_objects().await;
-    let get = async |query: &str| {
-        Request::new("GET", &format!("/bucket/a?{query}"))
-            .anonymous()
-            .send(&server)
-            .await
-    };
+    let get = async |query: &str| Request::new("GET", &format!("/bucket/a?{query}")).anonymous().send(&server).await;
     let signed = |expires: &str| version_2_query(&format!("GET\n\n\n{expires}\n/bucket/a"), expires);
     assert_eq!(get(&signed(TOMORROW)).await.text(), "hello");
     // Expiry in the current second, and in about the year 12000.
@@ -196,16 +181,12 @@ async fn expired_or_invalid_version_2_urls_get_specific_errors() {
     changed.expect(403, "SignatureDoesNotMatch");
     let expected = "GET\n\n\n1369440001\n/bucket/a";
     assert_eq!(changed.element("StringToSign").as_deref(), Some(expected));
-    get(&signed(TOMORROW).replace(KEY, "nobody"))
-        .await
-        .expect(403, "InvalidAccessKeyId");
+    get(&signed(TOMORROW).replace(KEY, "nobody")).await.expect(403, "InvalidAccessKeyId");
     let parts = signed(TOMORROW);
     for part in parts.split('&').take(2) {
         get(part).await.expect(403, "AccessDenied");
     }
-    get(&format!("{parts}&x-amz-security-token=t"))
-        .await
-        .expect(400, "InvalidToken");
+    get(&format!("{parts}&x-amz-security-token=t")).await.expect(400, "InvalidToken");
     let signed_twice = Request::new("GET", &format!("/bucket/a?{parts}"));
     signed_twice.send(&server).await.expect(400, "InvalidArgument");
 }
@@ -215,9 +196,7 @@ async fn version_2_upload_rejects_unsigned_headers_and_parameters() {
     let server = with_objects().await;
     let query = version_2_query(&format!("PUT\n\n\n{TOMORROW}\n/bucket/new"), TOMORROW);
     let put = |extra_parameters: &str| {
-        Request::new("PUT", &format!("/bucket/new?{query}{extra_parameters}"))
-            .anonymous()
-            .body("new")
+        Request::new("PUT", &format!("/bucket/new?{query}{extra_parameters}")).anonymous().body("new")
     };
     // Every parameter that selects an operation is either covered by the signature or rejected.
     let selectors = TABLE.iter().filter_map(|row| row.selectors.first());
@@ -225,16 +204,9 @@ async fn version_2_upload_rejects_unsigned_headers_and_parameters() {
     for parameter in parameters {
         let response = put(&format!("&{parameter}")).send(&server).await;
         let code = response.element("Code").unwrap_or_default();
-        assert!(
-            ["SignatureDoesNotMatch", "InvalidArgument"].contains(&code.as_str()),
-            "{parameter}: {code}"
-        );
+        assert!(["SignatureDoesNotMatch", "InvalidArgument"].contains(&code.as_str()), "{parameter}: {code}");
     }
-    for parameter in [
-        "x-amz-copy-source=bucket%2Fa",
-        "x-amz-meta-a=1",
-        "X-Amz-Acl=public-read",
-    ] {
+    for parameter in ["x-amz-copy-source=bucket%2Fa", "x-amz-meta-a=1", "X-Amz-Acl=public-read"] {
         let response = put(&format!("&{parameter}")).send(&server).await;
         response.expect(403, "SignatureDoesNotMatch");
     }
@@ -245,10 +217,7 @@ async fn version_2_upload_rejects_unsigned_headers_and_parameters() {
     server.get("/bucket/new").await.expect(404, "NoSuchKey");
     let hash = |text: &str| hex(&Checksum::of(Algorithm::Sha256, text.as_bytes()).to_bytes());
     let with_hash = |text: &str| put("").unsigned("x-amz-content-sha256", hash(text));
-    with_hash("old")
-        .send(&server)
-        .await
-        .expect(400, "XAmzContentSHA256Mismatch");
+    with_hash("old").send(&server).await.expect(400, "XAmzContentSHA256Mismatch");
     with_hash("new").send(&server).await.expect(200, "");
 }
 
@@ -285,10 +254,7 @@ async fn version_4_upload_rejects_unsigned_headers() {
     }
     // The sender cannot override a payload hash that the signer specified.
     let pinned = format!("/bucket/new?X-Amz-Content-Sha256={}", hash("old"));
-    put(&pinned)
-        .send(&server)
-        .await
-        .expect(400, "XAmzContentSHA256Mismatch");
+    put(&pinned).send(&server).await.expect(400, "XAmzContentSHA256Mismatch");
     for other in ["UNSIGNED-PAYLOAD", &hash("new")] {
         let response = sent(&pinned, other).send(&server).await;
         response.expect(400, "XAmzContentSHA256Mismatch");

@@ -13,10 +13,7 @@ use trellis_s3api::front::S3ServerConfig;
 use crate::common::{GUEST, KEY, Request, Response, Server};
 
 /// One byte per second, so that a single transfer exhausts the limit for the rest of a test.
-const SLOW: Rate = Rate {
-    requests: None,
-    bytes: Some(1),
-};
+const SLOW: Rate = Rate { requests: None, bytes: Some(1) };
 
 fn assert_slow_down(response: &Response) {
     response.expect(503, "SlowDown");
@@ -32,9 +29,7 @@ async fn key_over_its_limit_is_rejected_before_the_body_is_read() {
     server.put("/bucket/key", "x".repeat(5000)).await.expect(200, "");
     assert_slow_down(&server.get("/bucket/key").await);
     let upload = Request::new("PUT", "/bucket/other").body("x".repeat(1 << 20));
-    let head = upload
-        .header("expect", "100-continue")
-        .bytes(&server.address.to_string());
+    let head = upload.header("expect", "100-continue").bytes(&server.address.to_string());
     let mut stream = server.connect().await;
     stream.write_all(&head[..head.len() - (1 << 20)]).await.unwrap();
     assert_slow_down(&Response::read(&mut stream).await);
@@ -48,10 +43,7 @@ async fn key_over_its_limit_is_rejected_before_the_body_is_read() {
 #[tokio::test]
 async fn default_limit_applies_to_all_keys_and_counts_response_bytes() {
     let rates = Arc::new(Rates::new(SLOW));
-    let config = S3ServerConfig {
-        rates: Arc::clone(&rates),
-        ..S3ServerConfig::default()
-    };
+    let config = S3ServerConfig { rates: Arc::clone(&rates), ..S3ServerConfig::default() };
     let server = Server::start_with(config).await;
     // The response to `ListBuckets` is large enough to exhaust the limit.
     server.get("/").await.expect(200, "");
@@ -67,10 +59,7 @@ async fn default_limit_applies_to_all_keys_and_counts_response_bytes() {
 #[expect(clippy::disallowed_methods, reason = "this test runs on the real runtime")]
 async fn transfers_beyond_the_limit_are_slowed_and_succeed() {
     let server = Server::start().await;
-    let rate = Rate {
-        requests: Some(8),
-        bytes: Some(2 << 20),
-    };
+    let rate = Rate { requests: Some(8), bytes: Some(2 << 20) };
     server.store.limit_key(KEY, rate);
     let (start, body) = (Instant::now(), "x".repeat(256 << 10));
     let transfer = async |number: u32| {

@@ -8,10 +8,7 @@ use crate::connections::addresses::send_to;
 const VARY: &str = "Origin, Access-Control-Request-Headers, Access-Control-Request-Method";
 
 fn rule(origin: &str, methods: &[&str], extra_elements: &str) -> String {
-    let methods: String = methods
-        .iter()
-        .map(|method| format!("<AllowedMethod>{method}</AllowedMethod>"))
-        .collect();
+    let methods: String = methods.iter().map(|method| format!("<AllowedMethod>{method}</AllowedMethod>")).collect();
     format!("<CORSRule><AllowedOrigin>{origin}</AllowedOrigin>{methods}{extra_elements}</CORSRule>")
 }
 
@@ -22,9 +19,7 @@ async fn set_rules(server: &Server, rules: &[String]) {
 
 async fn preflight(server: &Server, path: &str, headers: &[(&str, &str)]) -> Response {
     let request = Request::new("OPTIONS", path).anonymous();
-    let request = headers
-        .iter()
-        .fold(request, |request, (name, value)| request.unsigned(name, *value));
+    let request = headers.iter().fold(request, |request, (name, value)| request.unsigned(name, *value));
     request.send(server).await
 }
 
@@ -39,14 +34,7 @@ async fn cors_rules_are_stored_validated_and_deleted() {
     server.delete("/bucket?cors").await.expect(204, "");
     let extra_elements =
         "<AllowedHeader>x-AMZ-a</AllowedHeader><ExposeHeader>ETag</ExposeHeader><MaxAgeSeconds>3000</MaxAgeSeconds>";
-    set_rules(
-        &server,
-        &[
-            rule("*", &["GET", "PUT"], extra_elements),
-            rule("https://b", &["HEAD"], ""),
-        ],
-    )
-    .await;
+    set_rules(&server, &[rule("*", &["GET", "PUT"], extra_elements), rule("https://b", &["HEAD"], "")]).await;
     let stored = server.get("/bucket?cors").await;
     assert_eq!(stored.elements("AllowedMethod"), ["GET", "PUT", "HEAD"]);
     assert_eq!(stored.elements("AllowedOrigin"), ["*", "https://b"]);
@@ -68,25 +56,12 @@ async fn preflight_needs_no_signature() {
     let server = Server::start().await;
     let put = [("origin", "https://a"), ("access-control-request-method", "PUT")];
     preflight(&server, "/bucket/key", &[]).await.expect(400, "BadRequest");
-    preflight(&server, "/bucket/key", &put)
-        .await
-        .expect(403, "AccessForbidden");
-    preflight(&server, "/none/key", &put)
-        .await
-        .expect(403, "AccessForbidden");
+    preflight(&server, "/bucket/key", &put).await.expect(403, "AccessForbidden");
+    preflight(&server, "/none/key", &put).await.expect(403, "AccessForbidden");
 
-    set_rules(
-        &server,
-        &[rule("https://a", &["PUT"], "<AllowedHeader>*</AllowedHeader>")],
-    )
-    .await;
+    set_rules(&server, &[rule("https://a", &["PUT"], "<AllowedHeader>*</AllowedHeader>")]).await;
     let headers = [("access-control-request-headers", "Content-Type,x-amz-date")];
-    let response = preflight(
-        &server,
-        "/bucket/key?X-Amz-Signature=00",
-        &[&put[..], &headers[..]].concat(),
-    )
-    .await;
+    let response = preflight(&server, "/bucket/key?X-Amz-Signature=00", &[&put[..], &headers[..]].concat()).await;
     response.expect(200, "");
     for (name, value) in [
         ("access-control-allow-origin", "https://a"),
@@ -98,9 +73,7 @@ async fn preflight_needs_no_signature() {
     ] {
         assert_eq!(response.header(name), Some(value), "{name}");
     }
-    preflight(&server, "/bucket/key", &put[..1])
-        .await
-        .expect(400, "BadRequest");
+    preflight(&server, "/bucket/key", &put[..1]).await.expect(400, "BadRequest");
     let other = [("origin", "https://b"), put[1]];
     let rejected = preflight(&server, "/bucket/key", &other).await;
     rejected.expect(403, "AccessForbidden");
@@ -114,16 +87,9 @@ async fn responses_have_the_cors_headers_of_the_matching_rule() {
     let (bucket, everyone) = (BucketName::parse("bucket").unwrap(), AccessKey(EVERYONE.to_owned()));
     server.store.grant(&bucket, &everyone, Access::Read).unwrap();
     server.put("/bucket/key", "hello").await.expect(200, "");
-    set_rules(
-        &server,
-        &[rule("https://a", &["GET", "PUT"], ""), rule("*", &["GET"], "")],
-    )
-    .await;
+    set_rules(&server, &[rule("https://a", &["GET", "PUT"], ""), rule("*", &["GET"], "")]).await;
 
-    let read = origin("GET", "/bucket/key", "https://a")
-        .anonymous()
-        .send(&server)
-        .await;
+    let read = origin("GET", "/bucket/key", "https://a").anonymous().send(&server).await;
     assert_eq!((read.text().as_str(), read.header("vary")), ("hello", Some(VARY)));
     assert_eq!(read.header("access-control-allow-origin"), Some("https://a"));
     let read = origin("GET", "/bucket/key", "https://b").send(&server).await;
@@ -131,10 +97,7 @@ async fn responses_have_the_cors_headers_of_the_matching_rule() {
     // Errors also have CORS headers, so that a page can read them.
     for (request, code) in [
         (origin("PUT", "/bucket/key", "https://a").anonymous(), "AccessDenied"),
-        (
-            origin("PUT", "/bucket/key", "https://a").with(|request| request.secret.clear()),
-            "SignatureDoesNotMatch",
-        ),
+        (origin("PUT", "/bucket/key", "https://a").with(|request| request.secret.clear()), "SignatureDoesNotMatch"),
     ] {
         let rejected = request.send(&server).await;
         rejected.expect(403, code);
@@ -145,33 +108,19 @@ async fn responses_have_the_cors_headers_of_the_matching_rule() {
         origin("HEAD", "/bucket/key", "https://a"),
         Request::new("GET", "/bucket/key"),
     ] {
-        let vary = if request.method == "PUT" {
-            "Origin"
-        } else {
-            "Origin, Authorization"
-        };
+        let vary = if request.method == "PUT" { "Origin" } else { "Origin, Authorization" };
         let response = request.send(&server).await;
         assert_eq!(response.status, 200);
-        assert_eq!(
-            (response.header("access-control-allow-origin"), response.header("vary")),
-            (None, Some(vary))
-        );
+        assert_eq!((response.header("access-control-allow-origin"), response.header("vary")), (None, Some(vary)));
     }
     for (request, status) in [
         (Request::new("GET", "/bucket/key").header("if-none-match", "*"), 304),
         (Request::new("GET", "/bucket/none"), 404),
-        (
-            Request::new("GET", "/bucket/key").with(|request| request.secret.clear()),
-            403,
-        ),
+        (Request::new("GET", "/bucket/key").with(|request| request.secret.clear()), 403),
         (Request::new("OPTIONS", "/bucket/key").anonymous(), 400),
     ] {
         let response = request.send(&server).await;
-        let vary = if status == 400 {
-            "Origin"
-        } else {
-            "Origin, Authorization"
-        };
+        let vary = if status == 400 { "Origin" } else { "Origin, Authorization" };
         assert_eq!((response.status, response.header("vary")), (status, Some(vary)));
     }
     server.put("/plain", "").await.expect(200, "");
@@ -190,10 +139,6 @@ async fn cors_rules_apply_to_virtual_hosted_requests() {
         let request = origin(method, "/key", "https://a").anonymous();
         let request = request.unsigned("access-control-request-method", "GET");
         let response = send_to("bucket.localhost", request, &server).await;
-        assert_eq!(
-            response.header("access-control-allow-origin"),
-            Some("https://a"),
-            "{method}"
-        );
+        assert_eq!(response.header("access-control-allow-origin"), Some("https://a"), "{method}");
     }
 }

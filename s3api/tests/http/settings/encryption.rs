@@ -76,12 +76,7 @@ impl Sse {
             Sse::Kms => [Some("aws:kms"), Some("photos"), None],
             Sse::Customer(_) => [None, None, Some("AES256")],
         };
-        assert_eq!(
-            (response.status / 100, actual),
-            (2, expected),
-            "{self:?}: {}",
-            response.text()
-        );
+        assert_eq!((response.status / 100, actual), (2, expected), "{self:?}: {}", response.text());
     }
 }
 
@@ -116,23 +111,13 @@ async fn objects_are_stored_encrypted_and_read_as_plaintext() {
         sse.assert_headers(&head);
         assert_eq!(head.header("content-length"), Some("400"));
         for (range, expected) in [("bytes=17-50", &text[17..51]), ("bytes=-3", &text[397..])] {
-            let part = sse
-                .read("GET", "/bucket/key")
-                .header("range", range)
-                .send(&server)
-                .await;
+            let part = sse.read("GET", "/bucket/key").header("range", range).send(&server).await;
             assert_eq!((part.status, part.text().as_str()), (206, expected), "{sse:?}");
         }
         let attributes = sse.read("GET", "/bucket/key?attributes");
-        let attributes = attributes
-            .header("x-amz-object-attributes", "ObjectSize,ETag")
-            .send(&server)
-            .await;
+        let attributes = attributes.header("x-amz-object-attributes", "ObjectSize,ETag").send(&server).await;
         assert_eq!(attributes.element("ObjectSize").as_deref(), Some("400"));
-        assert_eq!(
-            server.get("/bucket?list-type=2").await.element("Size").as_deref(),
-            Some("400")
-        );
+        assert_eq!(server.get("/bucket?list-type=2").await.element("Size").as_deref(), Some("400"));
         server.delete("/bucket/key").await.expect(204, "");
     }
 }
@@ -240,25 +225,12 @@ async fn sse_c_requires_the_key_for_reads_copies_and_parts() {
         read(Sse::Customer(1)).send(&server).await.expect(200, "");
     }
     assert_eq!(server.head("/bucket/key").await.status, 400);
-    let copy = Sse::Plain
-        .copy(Sse::Plain, "bucket/key", "/bucket/copy")
-        .send(&server)
-        .await;
+    let copy = Sse::Plain.copy(Sse::Plain, "bucket/key", "/bucket/copy").send(&server).await;
     copy.expect(400, "InvalidRequest");
-    let initiated = Sse::Customer(1)
-        .write("POST", "/bucket/parts?uploads")
-        .send(&server)
-        .await;
-    let part = format!(
-        "/bucket/parts?partNumber=1&uploadId={}",
-        initiated.element("UploadId").unwrap()
-    );
+    let initiated = Sse::Customer(1).write("POST", "/bucket/parts?uploads").send(&server).await;
+    let part = format!("/bucket/parts?partNumber=1&uploadId={}", initiated.element("UploadId").unwrap());
     for other in [Sse::Plain, Sse::Customer(2)] {
-        other
-            .read("PUT", &part)
-            .send(&server)
-            .await
-            .expect(400, "InvalidRequest");
+        other.read("PUT", &part).send(&server).await.expect(400, "InvalidRequest");
     }
     server.put("/bucket/plain", "hello").await.expect(200, "");
     let for_plain = Sse::Customer(1).read("GET", "/bucket/plain").send(&server).await;
@@ -278,10 +250,7 @@ async fn sse_c_completion_requires_the_key_if_parts_have_checksums() {
         let upload = initiate.send(&server).await.element("UploadId").unwrap();
         let path = format!("/bucket/key?partNumber=1&uploadId={upload}");
         let part = Sse::Customer(1).read("PUT", &path).body("hello").send(&server).await;
-        let part = format!(
-            "<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>",
-            part.header("etag").unwrap()
-        );
+        let part = format!("<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>", part.header("etag").unwrap());
         let complete = async |sse: Sse| {
             let request = sse.read("POST", &format!("/bucket/key?uploadId={upload}"));
             let document = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
@@ -307,37 +276,26 @@ async fn default_encryption_comes_from_the_bucket_or_else_the_server() {
     let not_found = "ServerSideEncryptionConfigurationNotFoundError";
     server.get(encryption).await.expect(404, not_found);
     server.put(encryption, DEFAULT).await.expect(200, "");
-    assert_eq!(
-        server.get(encryption).await.element("SSEAlgorithm").as_deref(),
-        Some("AES256")
-    );
+    assert_eq!(server.get(encryption).await.element("SSEAlgorithm").as_deref(), Some("AES256"));
     Sse::S3.assert_headers(&server.put("/bucket/key", "hello").await);
     Sse::S3.assert_headers(&server.post("/bucket/key?uploads", "").await);
     Sse::Kms.assert_headers(&Sse::Kms.write("PUT", "/bucket/key").send(&server).await);
     Sse::Customer(1).assert_headers(&Sse::Customer(1).write("PUT", "/bucket/key").send(&server).await);
     let blocked = "<BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes></Rule>";
-    server
-        .put(encryption, DEFAULT.replace("</Rule>", blocked))
-        .await
-        .expect(200, "");
+    server.put(encryption, DEFAULT.replace("</Rule>", blocked)).await.expect(200, "");
     let rejected = Sse::Customer(1).write("PUT", "/bucket/key").send(&server).await;
     rejected.expect(403, "AccessDenied");
     server.delete(encryption).await.expect(204, "");
     server.get(encryption).await.expect(404, not_found);
     Sse::Plain.assert_headers(&server.put("/bucket/key", "hello").await);
 
-    let config = S3ServerConfig {
-        default_encryption: Some("aws:kms:photos".parse().unwrap()),
-        ..S3ServerConfig::default()
-    };
+    let config =
+        S3ServerConfig { default_encryption: Some("aws:kms:photos".parse().unwrap()), ..S3ServerConfig::default() };
     let server = Server::start_with(config).await;
     server.store.rotate("photos");
     server.put("/bucket", "").await.expect(200, "");
     Sse::Kms.assert_headers(&server.put("/bucket/key", "hello").await);
-    assert_eq!(
-        server.get(encryption).await.element("KMSMasterKeyID").as_deref(),
-        Some("photos")
-    );
+    assert_eq!(server.get(encryption).await.element("KMSMasterKeyID").as_deref(), Some("photos"));
     server.put(encryption, DEFAULT).await.expect(200, "");
     Sse::S3.assert_headers(&server.put("/bucket/key", "hello").await);
 }
@@ -363,25 +321,14 @@ async fn default_key_is_verified_only_on_request() {
 async fn old_objects_stay_readable_when_keys_are_rotated() {
     let server = start().await;
     for sse in [Sse::S3, Sse::Kms] {
-        sse.write("PUT", "/bucket/old")
-            .body("old")
-            .send(&server)
-            .await
-            .expect(200, "");
+        sse.write("PUT", "/bucket/old").body("old").send(&server).await.expect(200, "");
         let before = stored(&server, "old");
         server.store.rotate("default");
         server.store.rotate("photos");
         assert_eq!(server.get("/bucket/old").await.text(), "old");
-        sse.write("PUT", "/bucket/new")
-            .body("new")
-            .send(&server)
-            .await
-            .expect(200, "");
+        sse.write("PUT", "/bucket/new").body("new").send(&server).await.expect(200, "");
         assert_eq!(server.get("/bucket/new").await.text(), "new");
-        sse.copy(sse, "bucket/old", "/bucket/old")
-            .send(&server)
-            .await
-            .expect(200, "");
+        sse.copy(sse, "bucket/old", "/bucket/old").send(&server).await.expect(200, "");
         assert_eq!(server.get("/bucket/old").await.text(), "old");
         assert_ne!(stored(&server, "old"), before, "a copy onto itself has a new key");
     }
@@ -392,9 +339,7 @@ async fn invalid_encryption_headers_are_rejected() {
     let server = start().await;
     let put = async |headers: &[(&str, &str)]| {
         let request = Request::new("PUT", "/bucket/key").body("hello");
-        let request = headers
-            .iter()
-            .fold(request, |request, (name, value)| request.header(name, *value));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(name, *value));
         request.send(&server).await.error().1
     };
     let aes = (ALGORITHM, "AES256");

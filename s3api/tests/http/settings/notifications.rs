@@ -14,17 +14,11 @@ fn configuration(webhook: &str) -> String {
 
 #[tokio::test]
 async fn notification_configuration_accepts_only_configured_webhooks() {
-    let config = S3ServerConfig {
-        webhooks: vec!["audit".to_owned()],
-        ..S3ServerConfig::default()
-    };
+    let config = S3ServerConfig { webhooks: vec!["audit".to_owned()], ..S3ServerConfig::default() };
     let (server, path) = (Server::start_with(config).await, "/bucket?notification");
     server.put("/bucket", "").await.expect(200, "");
     let empty = server.get(path).await.text();
-    server
-        .put(path, configuration("nobody"))
-        .await
-        .expect(400, "InvalidArgument");
+    server.put(path, configuration("nobody")).await.expect(400, "InvalidArgument");
     assert_eq!(server.get(path).await.text(), empty);
     server.put(path, configuration("audit")).await.expect(200, "");
     let stored = server.get(path).await;

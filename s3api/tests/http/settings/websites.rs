@@ -117,27 +117,13 @@ async fn host_header_selects_the_bucket() {
         ("<script>", "NoSuchBucket"),
     ] {
         let response = site.send("GET", host, "/", &[]).await;
-        assert_eq!(
-            (response.status, response.header("x-amz-error-code")),
-            (404, Some(code)),
-            "{host}"
-        );
+        assert_eq!((response.status, response.header("x-amz-error-code")), (404, Some(code)), "{host}");
         assert_eq!(response.header("content-type"), Some("text/html; charset=utf-8"));
-        assert!(
-            response.text().contains(&format!("<li>Code: {code}</li>")),
-            "{}",
-            response.text()
-        );
+        assert!(response.text().contains(&format!("<li>Code: {code}</li>")), "{}", response.text());
         assert!(!response.text().contains("<script>"));
     }
-    site.server
-        .put("/www.example.org?website", document(INDEX))
-        .await
-        .expect(200, "");
-    site.server
-        .put("/www.example.org/index.html", "whole name")
-        .await
-        .expect(200, "");
+    site.server.put("/www.example.org?website", document(INDEX)).await.expect(200, "");
+    site.server.put("/www.example.org/index.html", "whole name").await.expect(200, "");
     let name = BucketName::parse("www.example.org").unwrap();
     let everyone = AccessKey(EVERYONE.to_owned());
     site.server.store.grant(&name, &everyone, Access::Read).unwrap();
@@ -149,8 +135,7 @@ async fn website_serves_index_documents_redirects_and_ranges() {
     let site = Site::start(&format!("{INDEX}{ERROR}")).await;
     site.put("a%20b/index.html", "folder", &[]).await;
     site.put("oops.html", "oops", &[]).await;
-    site.put("moved", "", &[("x-amz-website-redirect-location", "/a%20b/")])
-        .await;
+    site.put("moved", "", &[("x-amz-website-redirect-location", "/a%20b/")]).await;
     for (path, expected) in [
         ("/?x=1", outcome(200, "home")),
         ("/index.html", outcome(200, "home")),
@@ -171,18 +156,12 @@ async fn website_serves_index_documents_redirects_and_ranges() {
     let part = site.send("GET", host, "/", &[("range", "bytes=1-2")]).await;
     assert_eq!((part.status, part.text().as_str()), (206, "om"));
     let beyond = site.send("GET", host, "/", &[("range", "bytes=9-")]).await;
-    assert_eq!(
-        (beyond.status, beyond.header("content-range")),
-        (416, Some("bytes */4"))
-    );
+    assert_eq!((beyond.status, beyond.header("content-range")), (416, Some("bytes */4")));
     // The requested range does not apply to the error document.
     let missing = site.send("GET", host, "/none", &[("range", "bytes=1-2")]).await;
     assert_eq!((missing.status, missing.text().as_str()), (404, "oops"));
     let head = site.send("HEAD", host, "/", &[]).await;
-    assert_eq!(
-        (head.status, head.header("content-length"), head.body.len()),
-        (200, Some("4"), 0)
-    );
+    assert_eq!((head.status, head.header("content-length"), head.body.len()), (200, Some("4"), 0));
     let put = site.send("PUT", host, "/index.html", &[]).await;
     assert_eq!((put.status, put.header("allow")), (405, Some("GET, HEAD, OPTIONS")));
     assert_eq!(site.visit("/").await, outcome(200, "home"));
@@ -194,14 +173,8 @@ async fn error_pages_escape_html() {
     let response = site.get("/%3Cb%3E%22").await;
     let text = response.text();
     assert_eq!(response.status, 404);
-    assert!(
-        text.contains("<h1>404 Not Found</h1>") && text.contains("Key: &lt;b&gt;&quot;"),
-        "{text}"
-    );
-    assert!(
-        text.contains("Custom Error Document") && text.contains("Key: oops.html"),
-        "{text}"
-    );
+    assert!(text.contains("<h1>404 Not Found</h1>") && text.contains("Key: &lt;b&gt;&quot;"), "{text}");
+    assert!(text.contains("Custom Error Document") && text.contains("Key: oops.html"), "{text}");
     let head = site.send("HEAD", "bucket.localhost", "/none", &[]).await;
     assert_eq!((head.status, head.body.len()), (404, 0));
     assert_ne!(head.header("content-length"), Some("0"));
@@ -224,10 +197,7 @@ async fn routing_rule_serves_a_single_page_application_on_every_path() {
         "<RedirectAllRequestsTo><HostName>new.example</HostName><Protocol>https</Protocol></RedirectAllRequestsTo>",
     )
     .await;
-    assert_eq!(
-        site.visit("/users/7?tab=1").await,
-        outcome(301, "https://new.example/users/7?tab=1")
-    );
+    assert_eq!(site.visit("/users/7?tab=1").await, outcome(301, "https://new.example/users/7?tab=1"));
 }
 
 #[tokio::test]
@@ -242,24 +212,11 @@ async fn only_the_owner_manages_the_website_configuration() {
     put.expect(403, "AccessDenied");
     let put = server.put("/bucket?website", document("")).await;
     put.expect(400, "InvalidArgument");
-    server
-        .put("/bucket?website", "<Website")
-        .await
-        .expect(400, "MalformedXML");
-    assert_eq!(
-        site.visit("/").await,
-        outcome(200, "home"),
-        "a rejected configuration changes nothing"
-    );
+    server.put("/bucket?website", "<Website").await.expect(400, "MalformedXML");
+    assert_eq!(site.visit("/").await, outcome(200, "home"), "a rejected configuration changes nothing");
     server.delete("/bucket?website").await.expect(204, "");
-    server
-        .get("/bucket?website")
-        .await
-        .expect(404, "NoSuchWebsiteConfiguration");
-    assert_eq!(
-        site.get("/").await.header("x-amz-error-code"),
-        Some("NoSuchWebsiteConfiguration")
-    );
+    server.get("/bucket?website").await.expect(404, "NoSuchWebsiteConfiguration");
+    assert_eq!(site.get("/").await.header("x-amz-error-code"), Some("NoSuchWebsiteConfiguration"));
 }
 
 #[tokio::test]
@@ -277,15 +234,9 @@ async fn website_does_not_serve_objects_denied_to_anonymous_users() {
     site.server.put("/bucket?policy", policy).await.expect(204, "");
     assert_eq!(site.visit("/").await, outcome(200, "home"));
     assert_eq!(site.get("/staff/").await.status, 403);
-    assert_eq!(
-        site.get("/staff").await.status,
-        404,
-        "a redirect must not reveal the directory"
-    );
+    assert_eq!(site.get("/staff").await.status, 404, "a redirect must not reveal the directory");
     for (page, status) in [("https://blog.example/1", 200), ("https://elsewhere.example/", 403)] {
-        let response = site
-            .send("GET", "bucket.localhost", "/photo", &[("referer", page)])
-            .await;
+        let response = site.send("GET", "bucket.localhost", "/photo", &[("referer", page)]).await;
         assert_eq!(response.status, status, "{page}");
     }
     assert_eq!(site.get("/photo").await.status, 403);
@@ -315,10 +266,7 @@ async fn public_access_block_disables_the_website() {
 async fn website_applies_the_cors_rules_of_the_bucket() {
     let site = Site::start(INDEX).await;
     let host = "bucket.localhost";
-    let origin = [
-        ("origin", "https://app.example"),
-        ("access-control-request-method", "GET"),
-    ];
+    let origin = [("origin", "https://app.example"), ("access-control-request-method", "GET")];
     assert_eq!(site.send("OPTIONS", host, "/", &origin).await.status, 403);
     let rules = "<CORSConfiguration><CORSRule><AllowedOrigin>https://app.example</AllowedOrigin>\
                  <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>";
@@ -326,11 +274,7 @@ async fn website_applies_the_cors_rules_of_the_bucket() {
     for (method, path, status) in [("OPTIONS", "/", 200), ("GET", "/", 200), ("GET", "/none", 404)] {
         let response = site.send(method, host, path, &origin).await;
         let allowed = response.header("access-control-allow-origin");
-        assert_eq!(
-            (response.status, allowed),
-            (status, Some("https://app.example")),
-            "{method} {path}"
-        );
+        assert_eq!((response.status, allowed), (status, Some("https://app.example")), "{method} {path}");
     }
     for path in ["/", "/none"] {
         assert_eq!(site.get(path).await.header("vary"), Some("Origin"), "{path}");
@@ -348,33 +292,15 @@ async fn website_serves_only_what_a_policy_grants_to_anonymous_users() {
     // The statuses of `/`, `/docs`, `/docs/` and `/docs/none`.
     let (all_served, all_denied) = ([200, 302, 200, 404], [403; 4]);
     for (principal, action, resource, condition, expected) in [
-        (
-            json!("*"),
-            "s3:GetObject",
-            "bucket/docs/*",
-            json!({}),
-            [403, 302, 200, 404],
-        ),
+        (json!("*"), "s3:GetObject", "bucket/docs/*", json!({}), [403, 302, 200, 404]),
         (json!("*"), "s3:*", "bucket/*", from("192.0.2.0/24"), all_denied),
         (json!("*"), "s3:*", "bucket/*", from("127.0.0.0/8"), all_served),
         // The following cases grant no anonymous reads.
-        (
-            json!({"AWS": GUEST}),
-            "s3:GetObject",
-            "bucket/docs/*",
-            json!({}),
-            all_denied,
-        ),
+        (json!({"AWS": GUEST}), "s3:GetObject", "bucket/docs/*", json!({}), all_denied),
         (json!("*"), "s3:PutObject", "bucket/docs/*", json!({}), all_denied),
         // A visitor who may list the bucket learns which keys are missing, as through S3.
         (json!("*"), "s3:*", "bucket", json!({}), [403, 404, 403, 404]),
-        (
-            json!("*"),
-            "s3:GetObject",
-            "bucket/${aws:username}/*",
-            json!({}),
-            all_denied,
-        ),
+        (json!("*"), "s3:GetObject", "bucket/${aws:username}/*", json!({}), all_denied),
         (json!("*"), "s3:GetObject", "bucket/docs/*", guest_only, all_denied),
     ] {
         let statement = json!({"Effect": "Allow", "Principal": principal, "Action": action,
@@ -397,8 +323,7 @@ async fn website_of_a_private_bucket_serves_only_objects_with_a_public_acl() {
     let public = [("x-amz-acl", "public-read")];
     site.put("docs/index.html", "docs", &public).await;
     site.put("oops.html", "secret", &[]).await;
-    site.put("moved", "", &[("x-amz-website-redirect-location", "/secret")])
-        .await;
+    site.put("moved", "", &[("x-amz-website-redirect-location", "/secret")]).await;
     assert_eq!(site.visit("/docs").await, outcome(302, "/docs/"));
     assert_eq!(site.visit("/docs/").await, outcome(200, "docs"));
     for path in ["/", "/oops.html", "/moved", "/none"] {
@@ -418,9 +343,7 @@ async fn a_website_serves_only_current_versions_and_hides_locks() {
     let site = Site::on(server, INDEX).await;
     let old = site.server.put("/bucket/docs/index.html", "old").await;
     site.put("docs/index.html", "new", &[(HOLD, "ON")]).await;
-    let page = site
-        .get(&format!("/docs/?versionId={}", old.header("x-amz-version-id").unwrap()))
-        .await;
+    let page = site.get(&format!("/docs/?versionId={}", old.header("x-amz-version-id").unwrap())).await;
     assert_eq!((page.text().as_str(), page.header(HOLD)), ("new", None));
     site.server.delete("/bucket/docs/index.html").await.expect(204, "");
     for path in ["/docs/", "/docs"] {

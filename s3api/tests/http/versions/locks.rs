@@ -21,9 +21,7 @@ pub(super) async fn with_object_lock() -> Server {
 }
 
 pub(super) fn put_retained(mode: &str, until: &str) -> Request {
-    Request::new("PUT", "/bucket/key")
-        .header(MODE, mode)
-        .header(UNTIL, until)
+    Request::new("PUT", "/bucket/key").header(MODE, mode).header(UNTIL, until)
 }
 
 pub(super) fn put_retention(mode: &str, until: &str) -> Request {
@@ -58,23 +56,15 @@ async fn a_bucket_without_object_lock_rejects_locks() {
     ] {
         request.send(&server).await.expect(400, "InvalidRequest");
     }
-    server
-        .get("/bucket?object-lock")
-        .await
-        .expect(404, "ObjectLockConfigurationNotFoundError");
-    configure("<Days>1</Days>")
-        .send(&server)
-        .await
-        .expect(409, "InvalidBucketState");
+    server.get("/bucket?object-lock").await.expect(404, "ObjectLockConfigurationNotFoundError");
+    configure("<Days>1</Days>").send(&server).await.expect(409, "InvalidBucketState");
 }
 
 #[tokio::test]
 async fn the_configuration_is_validated_and_survives_recreating_the_bucket() {
     let server = with_object_lock().await;
     assert_eq!(server.get("/bucket?versioning").await.elements("Status"), ["Enabled"]);
-    set_versioning(&server, "<Status>Suspended</Status>")
-        .await
-        .expect(409, "InvalidBucketState");
+    set_versioning(&server, "<Status>Suspended</Status>").await.expect(409, "InvalidBucketState");
     for (period, code) in [
         ("", "MalformedXML"),
         ("<Days>1</Days><Years>1</Years>", "MalformedXML"),
@@ -117,47 +107,26 @@ async fn invalid_locks_are_rejected() {
     ] {
         request.send(&server).await.expect(400, code);
     }
-    server
-        .get("/bucket/key?retention")
-        .await
-        .expect(404, "NoSuchObjectLockConfiguration");
+    server.get("/bucket/key?retention").await.expect(404, "NoSuchObjectLockConfiguration");
 }
 
 #[tokio::test]
 async fn retention_and_legal_hold_protect_a_version() {
     let server = with_object_lock().await;
-    let version = version_id(
-        &put_retained("GOVERNANCE", FUTURE)
-            .header(HOLD, "ON")
-            .send(&server)
-            .await,
-    );
+    let version = version_id(&put_retained("GOVERNANCE", FUTURE).header(HOLD, "ON").send(&server).await);
     let head = server.head("/bucket/key").await;
-    assert_eq!(
-        [MODE, UNTIL, HOLD].map(|name| head.header(name)),
-        ["GOVERNANCE", FUTURE, "ON"].map(Some)
-    );
-    assert_eq!(
-        server.get("/bucket/key?retention").await.elements("RetainUntilDate"),
-        [FUTURE]
-    );
+    assert_eq!([MODE, UNTIL, HOLD].map(|name| head.header(name)), ["GOVERNANCE", FUTURE, "ON"].map(Some));
+    assert_eq!(server.get("/bucket/key?retention").await.elements("RetainUntilDate"), [FUTURE]);
     copy("/bucket/copy", &version).send(&server).await.expect(200, "");
     let of_copy = server.head("/bucket/copy").await;
     assert_eq!((of_copy.header(MODE), of_copy.header(HOLD)), (None, None));
 
     let delete = || Request::new("DELETE", &format!("/bucket/key?versionId={version}"));
-    delete()
-        .header(BYPASS, "true")
-        .send(&server)
-        .await
-        .expect(403, "AccessDenied");
+    delete().header(BYPASS, "true").send(&server).await.expect(403, "AccessDenied");
     put_hold("OFF").send(&server).await.expect(200, "");
     assert_eq!(server.get("/bucket/key?legal-hold").await.elements("Status"), ["OFF"]);
     delete().send(&server).await.expect(403, "AccessDenied");
-    assert_eq!(
-        delete_many(&[&version]).send(&server).await.elements("Code"),
-        ["AccessDenied"]
-    );
+    assert_eq!(delete_many(&[&version]).send(&server).await.elements("Code"), ["AccessDenied"]);
 
     let remove = Request::new("PUT", "/bucket/key?retention").body("<Retention/>");
     remove.clone().send(&server).await.expect(403, "AccessDenied");
@@ -169,12 +138,8 @@ async fn retention_and_legal_hold_protect_a_version() {
 async fn a_form_upload_creates_a_locked_version() {
     let server = with_object_lock().await;
     let conditions = format!(r#"{{"key": "key"}}, {{"{HOLD}": "ON"}}"#);
-    let posted = signed_form(&[("key", "key"), (HOLD, "ON")], &conditions, "text")
-        .send(&server)
-        .await;
-    let head = server
-        .head(&format!("/bucket/key?versionId={}", version_id(&posted)))
-        .await;
+    let posted = signed_form(&[("key", "key"), (HOLD, "ON")], &conditions, "text").send(&server).await;
+    let head = server.head(&format!("/bucket/key?versionId={}", version_id(&posted))).await;
     assert_eq!(head.header(HOLD), Some("ON"));
 }
 
@@ -183,10 +148,7 @@ async fn retention_date_without_a_zone_means_utc() {
     let server = with_object_lock().await;
     let in_header = put_retained("GOVERNANCE", "2060-01-01T00:00:00");
     let in_document = put_retention("GOVERNANCE", "2061-01-01T00:00:00.25");
-    for (request, stored) in [
-        (in_header, "2060-01-01T00:00:00.000Z"),
-        (in_document, "2061-01-01T00:00:00.250Z"),
-    ] {
+    for (request, stored) in [(in_header, "2060-01-01T00:00:00.000Z"), (in_document, "2061-01-01T00:00:00.250Z")] {
         request.send(&server).await.expect(200, "");
         assert_eq!(server.head("/bucket/key").await.header(UNTIL), Some(stored));
     }

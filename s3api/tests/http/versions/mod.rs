@@ -17,9 +17,7 @@ async fn set_versioning(server: &Server, content: &str) -> Response {
 /// A versioned bucket, and the IDs of the versions `old` and `new` of `key`.
 async fn versioned() -> (Server, String, String) {
     let server = Server::start().await;
-    set_versioning(&server, "<Status>Enabled</Status>")
-        .await
-        .expect(200, "");
+    set_versioning(&server, "<Status>Enabled</Status>").await.expect(200, "");
     let old = version_id(&server.put("/bucket/key", "old").await);
     let new = version_id(&server.put("/bucket/key", "new").await);
     (server, old, new)
@@ -93,22 +91,12 @@ async fn a_delete_marker_is_404_as_the_current_version_and_405_by_id() {
     ] {
         let response = Request::new(method, &format!("/bucket/key{query}")).send(&server).await;
         let actual = (response.status, response.header(MARKER), response.header(VERSION));
-        assert_eq!(
-            actual,
-            (status, Some("true"), Some(marker.as_str())),
-            "{method} {query}"
-        );
+        assert_eq!(actual, (status, Some("true"), Some(marker.as_str())), "{method} {query}");
         assert_eq!(response.header("last-modified").is_some(), status == 405);
     }
-    copy("/bucket/copy", &marker)
-        .send(&server)
-        .await
-        .expect(400, "InvalidRequest");
+    copy("/bucket/copy", &marker).send(&server).await.expect(400, "InvalidRequest");
     let if_any = |path: &str| Request::new("DELETE", path).header("if-match", "*");
-    if_any("/bucket/key")
-        .send(&server)
-        .await
-        .expect(412, "PreconditionFailed");
+    if_any("/bucket/key").send(&server).await.expect(412, "PreconditionFailed");
     if_any("/bucket/none").send(&server).await.expect(404, "NoSuchKey");
 
     let undeleted = server.delete(&format!("/bucket/key?versionId={marker}")).await;
@@ -121,10 +109,7 @@ async fn a_delete_marker_is_404_as_the_current_version_and_405_by_id() {
         assert_eq!((version_id(&deleted), deleted.header(MARKER)), (old.clone(), None));
     }
     server.get(&path).await.expect(404, "NoSuchVersion");
-    server
-        .get("/bucket/key?versionId=a%2Fb")
-        .await
-        .expect(400, "InvalidArgument");
+    server.get("/bucket/key?versionId=a%2Fb").await.expect(400, "InvalidArgument");
 }
 
 #[tokio::test]
@@ -165,24 +150,15 @@ async fn copies_read_a_version_and_write_a_new_one() {
     copy("/plain/key", &new).send(&server).await.expect(200, "");
     assert_eq!(server.get("/plain/key").await.header(VERSION), None);
 
-    let upload = server
-        .post("/bucket/big?uploads", "")
-        .await
-        .element("UploadId")
-        .unwrap();
-    let part = copy(&format!("/bucket/big?partNumber=1&uploadId={upload}"), &new)
-        .send(&server)
-        .await;
+    let upload = server.post("/bucket/big?uploads", "").await.element("UploadId").unwrap();
+    let part = copy(&format!("/bucket/big?partNumber=1&uploadId={upload}"), &new).send(&server).await;
     assert_eq!(part.header("x-amz-copy-source-version-id"), Some(new.as_str()));
     let etag = part.element("ETag").unwrap();
     let parts = format!(
         "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
     );
     let completed = version_id(&server.post(&format!("/bucket/big?uploadId={upload}"), parts).await);
-    assert_eq!(
-        server.get(&format!("/bucket/big?versionId={completed}")).await.text(),
-        "new"
-    );
+    assert_eq!(server.get(&format!("/bucket/big?versionId={completed}")).await.text(), "new");
 }
 
 #[tokio::test]
@@ -201,18 +177,14 @@ async fn listings_and_batch_deletes_report_versions_and_markers() {
     assert_eq!(deleted.elements("VersionId"), [&*marker, &new, "?"]);
     assert_eq!(deleted.elements("DeleteMarkerVersionId"), [marker]);
     assert_eq!(deleted.elements("Code"), ["InvalidArgument"]);
-    let rest = server
-        .get(&format!("/bucket?key-marker=key&version-id-marker={new}&versions"))
-        .await;
+    let rest = server.get(&format!("/bucket?key-marker=key&version-id-marker={new}&versions")).await;
     assert_eq!(rest.elements("VersionId"), [old]);
 }
 
 #[tokio::test]
 async fn a_listing_continues_after_a_null_version_that_was_deleted() {
     let (server, old, new) = versioned().await;
-    set_versioning(&server, "<Status>Suspended</Status>")
-        .await
-        .expect(200, "");
+    set_versioning(&server, "<Status>Suspended</Status>").await.expect(200, "");
     server.put("/bucket/key", "null").await.expect(200, "");
     let first = server.get("/bucket?max-keys=1&versions").await;
     assert_eq!(first.elements("VersionId"), ["null"]);

@@ -36,16 +36,8 @@ async fn a_version_needs_the_version_action_and_only_that() {
         (to_old_version("GET", ""), "GetObject", "GetObjectVersion"),
         (copy("/bucket/copy", &old), "GetObject", "GetObjectVersion"),
         (to_old_version("GET", "acl&"), "GetObjectAcl", "GetObjectVersionAcl"),
-        (
-            to_old_version("GET", "tagging&"),
-            "GetObjectTagging",
-            "GetObjectVersionTagging",
-        ),
-        (
-            to_old_version("PUT", "tagging&").body(TAGS),
-            "PutObjectTagging",
-            "PutObjectVersionTagging",
-        ),
+        (to_old_version("GET", "tagging&"), "GetObjectTagging", "GetObjectVersionTagging"),
+        (to_old_version("PUT", "tagging&").body(TAGS), "PutObjectTagging", "PutObjectVersionTagging"),
         (to_old_version("DELETE", ""), "DeleteObject", "DeleteObjectVersion"),
         (delete_many(&[&new]), "DeleteObject", "DeleteObjectVersion"),
     ] {
@@ -62,9 +54,7 @@ async fn a_public_bucket_exposes_neither_old_versions_nor_markers() {
     grant(&server, EVERYONE, Access::Read);
     let get = |path: &str| Request::new("GET", path).anonymous().send(&server);
     get("/bucket/key").await.expect(200, "");
-    get(&format!("/bucket/key?versionId={old}"))
-        .await
-        .expect(403, "AccessDenied");
+    get(&format!("/bucket/key?versionId={old}")).await.expect(403, "AccessDenied");
     let marker = version_id(&server.delete("/bucket/key").await);
     for path in ["/bucket/key".to_owned(), format!("/bucket/key?versionId={marker}")] {
         let response = get(&path).await;
@@ -77,10 +67,7 @@ async fn acls_tags_and_ids_are_those_of_the_addressed_version() {
     let (server, old, new) = versioned().await;
     let version_path = |query: &str, version: &str| format!("/bucket/key?{query}versionId={version}");
     server.put(&version_path("tagging&", &old), TAGS).await.expect(200, "");
-    for condition in [
-        json!({"s3:ExistingObjectTag/color": "red"}),
-        json!({"s3:VersionId": old}),
-    ] {
+    for condition in [json!({"s3:ExistingObjectTag/color": "red"}), json!({"s3:VersionId": old})] {
         let actions = ["GetObjectVersion", "GetObjectVersionTagging"];
         set_policy(&server, rule("Allow", &actions, json!({"StringEquals": condition}))).await;
         for query in ["", "tagging&"] {
@@ -100,17 +87,13 @@ async fn a_writer_deletes_objects_but_needs_a_policy_to_delete_versions() {
     for status in ["Enabled", "Suspended"] {
         let server = Server::start().await;
         server.put("/bucket/key", "null").await.expect(200, "");
-        set_versioning(&server, "<Status>Enabled</Status>")
-            .await
-            .expect(200, "");
+        set_versioning(&server, "<Status>Enabled</Status>").await.expect(200, "");
         let version = version_id(&server.put("/bucket/key", "new").await);
         grant(&server, GUEST, Access::ReadWrite);
         let acl = Request::new("PUT", "/bucket?acl").header("x-amz-grant-write", format!("id={GUEST}"));
         acl.send(&server).await.expect(200, "");
         let marker = version_id(&by_guest(Request::new("DELETE", "/bucket/key")).send(&server).await);
-        set_versioning(&server, &format!("<Status>{status}</Status>"))
-            .await
-            .expect(200, "");
+        set_versioning(&server, &format!("<Status>{status}</Status>")).await.expect(200, "");
 
         let ids = ["null", version.as_str(), marker.as_str()];
         for id in ids {
@@ -144,17 +127,13 @@ async fn a_writer_deletes_no_version_with_a_request_that_started_before_versioni
     // The body is unsigned and padded, so that it can name a version that does not exist yet.
     let request = by_guest(Request::new("POST", "/bucket?delete")).body([b' '; 1000]);
     let request = request.hash("UNSIGNED-PAYLOAD").header("expect", "100-continue");
-    let bytes = request
-        .unsigned("connection", "close")
-        .bytes(&server.address.to_string());
+    let bytes = request.unsigned("connection", "close").bytes(&server.address.to_string());
     let mut stream = server.connect().await;
     stream.write_all(&bytes[..bytes.len() - 1000]).await.unwrap();
     // `100 Continue` shows that the server has read the bucket's settings.
     stream.read_exact(&mut [0; 25]).await.unwrap();
 
-    set_versioning(&server, "<Status>Enabled</Status>")
-        .await
-        .expect(200, "");
+    set_versioning(&server, "<Status>Enabled</Status>").await.expect(200, "");
     let version = version_id(&server.put("/bucket/key", "new").await);
     let mut body = delete_many(&["null", &version]).body;
     body.resize(1000, b' ');
@@ -196,11 +175,7 @@ async fn lock_headers_need_their_own_permissions() {
     let server = with_object_lock().await;
     let put = || put_retained("GOVERNANCE", FUTURE).header(HOLD, "ON");
     for missing in ["PutObjectRetention", "PutObjectLegalHold"] {
-        set_policy(
-            &server,
-            json!([statement("Allow", json!({})), rule("Deny", &[missing], json!({}))]),
-        )
-        .await;
+        set_policy(&server, json!([statement("Allow", json!({})), rule("Deny", &[missing], json!({}))])).await;
         assert!(!is_allowed(&server, put()).await, "{missing}");
     }
     let mut public = statement("Allow", json!({}));
@@ -208,10 +183,7 @@ async fn lock_headers_need_their_own_permissions() {
     set_policy(&server, public).await;
     put().anonymous().send(&server).await.expect(400, "InvalidArgument");
     assert!(is_allowed(&server, put()).await);
-    for (action, expected_headers) in [
-        ("GetObjectRetention", [true, false]),
-        ("GetObjectLegalHold", [false, true]),
-    ] {
+    for (action, expected_headers) in [("GetObjectRetention", [true, false]), ("GetObjectLegalHold", [false, true])] {
         allow(&server, &["GetObject", action]).await;
         let head = by_guest(Request::new("HEAD", "/bucket/key")).send(&server).await;
         assert_eq!([MODE, HOLD].map(|name| head.header(name).is_some()), expected_headers);
@@ -223,28 +195,12 @@ async fn lock_conditions_apply_to_headers_and_documents() {
     // The server's clock shows 2013-05-24, so this is 10 days ahead.
     let (soon, later) = ("2013-06-03T00:00:00Z", "2013-06-03t00:00:01z");
     for (condition, mode, until) in [
-        (
-            json!({"StringEquals": {"s3:object-lock-mode": "COMPLIANCE"}}),
-            "COMPLIANCE",
-            soon,
-        ),
-        (
-            json!({"NumericGreaterThan": {"s3:object-lock-remaining-retention-days": "10"}}),
-            "GOVERNANCE",
-            later,
-        ),
-        (
-            json!({"DateGreaterThan": {"s3:object-lock-retain-until-date": soon}}),
-            "GOVERNANCE",
-            later,
-        ),
+        (json!({"StringEquals": {"s3:object-lock-mode": "COMPLIANCE"}}), "COMPLIANCE", soon),
+        (json!({"NumericGreaterThan": {"s3:object-lock-remaining-retention-days": "10"}}), "GOVERNANCE", later),
+        (json!({"DateGreaterThan": {"s3:object-lock-retain-until-date": soon}}), "GOVERNANCE", later),
     ] {
         let server = with_object_lock().await;
-        set_policy(
-            &server,
-            json!([statement("Allow", json!({})), statement("Deny", condition)]),
-        )
-        .await;
+        set_policy(&server, json!([statement("Allow", json!({})), statement("Deny", condition)])).await;
         for request in [put_retained, put_retention] {
             assert!(is_allowed(&server, request("GOVERNANCE", soon)).await);
             assert!(!is_allowed(&server, request(mode, until)).await, "{mode} {until}");

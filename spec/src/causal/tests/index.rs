@@ -5,20 +5,9 @@ use crate::causal::index::{EmptinessCheck, IndexPage, IndexReport, IndexScan, Oc
 use crate::gate::{Emptiness, GateState};
 use crate::stamp::Stamp;
 
-const ONE_ITEM: Counts = Counts {
-    entries: 1,
-    conflicts: 0,
-    values: 1,
-    bytes: 1,
-};
-const BALLOT: Stamp = Stamp {
-    time: 7,
-    by: Incarnation(1),
-};
-const CLOSED: GateState = GateState {
-    gate: Gate::Closed,
-    ballot: BALLOT,
-};
+const ONE_ITEM: Counts = Counts { entries: 1, conflicts: 0, values: 1, bytes: 1 };
+const BALLOT: Stamp = Stamp { time: 7, by: Incarnation(1) };
+const CLOSED: GateState = GateState { gate: Gate::Closed, ballot: BALLOT };
 
 /// A response in the first round, in which each partition key has one item with the given digest.
 fn report(node: usize, digests: &[(Key, u64)], bound: Option<Key>) -> Input<IndexReport<Key>> {
@@ -45,10 +34,7 @@ fn run<T, O>(
 ) -> Step<(), O> {
     let mut step = machine.on(Input::Start);
     for input in inputs {
-        assert!(
-            !matches!(step, Step::Done(_)),
-            "the machine finished before its last input"
-        );
+        assert!(!matches!(step, Step::Done(_)), "the machine finished before its last input");
         step = machine.on(input);
     }
     step
@@ -81,13 +67,7 @@ fn index_has_no_counts_for_a_key_whose_digests_differ() {
 
 #[test]
 fn straggler_decides_between_differing_index_reports() {
-    let with_straggler = |digests| {
-        scan([
-            report(0, &[(0, 1)], None),
-            report(1, &[], None),
-            report(2, digests, None),
-        ])
-    };
+    let with_straggler = |digests| scan([report(0, &[(0, 1)], None), report(1, &[], None), report(2, digests, None)]);
     assert_eq!(with_straggler(&[(0, 1)]), page(&[(0, Some(ONE_ITEM))], None));
     assert_eq!(with_straggler(&[]), page(&[], None));
 }
@@ -103,18 +83,12 @@ fn index_needs_a_quorum_in_one_view() {
 
 #[test]
 fn partition_is_empty_only_if_a_quorum_has_no_live_value() {
-    let (empty, live) = (
-        |node| occupancy(node, CLOSED, false),
-        |node| occupancy(node, CLOSED, true),
-    );
+    let (empty, live) = (|node| occupancy(node, CLOSED, false), |node| occupancy(node, CLOSED, true));
     let finished_with = |emptiness| Step::Done(Some(emptiness));
     assert_eq!(check([empty(0), empty(1)]), finished_with(Emptiness::Empty));
     assert_eq!(check([empty(0), live(1), empty(2)]), finished_with(Emptiness::Empty));
     assert_eq!(check([live(0), live(1)]), finished_with(Emptiness::Live));
-    assert_eq!(
-        check([empty(0), live(1), Input::Timeout]),
-        finished_with(Emptiness::Live)
-    );
+    assert_eq!(check([empty(0), live(1), Input::Timeout]), finished_with(Emptiness::Live));
     assert_eq!(check([empty(0), Input::Timeout, Input::Deadline]), Step::Done(None));
     assert_eq!(check([empty(0), Input::View(sets(ALL))]), Step::Done(None));
 }

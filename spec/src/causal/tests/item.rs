@@ -10,10 +10,7 @@ struct Client {
 
 impl Client {
     fn new() -> Self {
-        Client {
-            cluster: Cluster::default(),
-            issuer: DotIssuer::new(Incarnation(1)),
-        }
+        Client { cluster: Cluster::default(), issuer: DotIssuer::new(Incarnation(1)) }
     }
 
     /// Writes, and then reads.

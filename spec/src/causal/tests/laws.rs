@@ -33,9 +33,7 @@ fn writes() -> impl Strategy<Value = Vec<(Key, Value<Bytes>)>> {
 /// A replica that has received the writes whose bit is set.
 fn node_with(writes: &[(Key, Value<Bytes>)], received: u8) -> Node {
     let mut node = Node::default();
-    let received = writes
-        .iter()
-        .filter(|(_, value)| received >> (value.dot.number - 1) & 1 == 1);
+    let received = writes.iter().filter(|(_, value)| received >> (value.dot.number - 1) & 1 == 1);
     received.for_each(|(key, value)| node.write(*key, value));
     node
 }

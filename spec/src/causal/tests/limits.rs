@@ -31,10 +31,7 @@ fn duplicates_leave_room_for_other_values_and_are_replaced_by_an_equal_one() {
     assert!(!try_write(&mut node, &sized(count + 2, b"a", 1)));
     assert!(try_write(&mut node, &sized(count + 3, b"b", 1)));
     let token = Token::default().with_equal_values::<_, Sound>(&node.rows(KEY).to_values(), Some(b"a"));
-    assert!(try_write(
-        &mut node,
-        &Value::new(dot(1, count + 4), &token, Some(b"a"), 0)
-    ));
+    assert!(try_write(&mut node, &Value::new(dot(1, count + 4), &token, Some(b"a"), 0)));
     assert_eq!(node.numbers(KEY), [count + 3, count + 4]);
 }
 
@@ -54,15 +51,8 @@ fn duplicates_have_their_own_limit_in_bytes() {
 
 #[test]
 fn tombstones_equal_only_each_other() {
-    let lost = Value {
-        bytes: None,
-        ..value(3, &[])
-    };
-    let values = [
-        sized(1, b"", 0),
-        Value::new(dot(1, 2), &Token::default(), None, 2),
-        lost,
-    ];
+    let lost = Value { bytes: None, ..value(3, &[]) };
+    let values = [sized(1, b"", 0), Value::new(dot(1, 2), &Token::default(), None, 2), lost];
     assert_eq!(token([9]).with_equal_values::<_, Sound>(&values, None), token([2, 9]));
     assert_eq!(token([]).with_equal_values::<_, Sound>(&values, Some(b"")), token([1]));
 }

@@ -33,11 +33,7 @@ const KEY: Key = 0;
 const ALL: &[usize] = &[0, 1, 2];
 
 fn seeded_config() -> Config {
-    Config {
-        rng_seed: RngSeed::Fixed(1),
-        failure_persistence: None,
-        ..Config::default()
-    }
+    Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() }
 }
 
 fn dot(by: u64, number: u64) -> Dot {
@@ -92,8 +88,7 @@ impl Node {
 
     fn serve(&mut self, key: Key, request: &Request<Bytes>) -> Response<Bytes> {
         let (response, batch) =
-            self.replica
-                .serve::<_, Sound>(&key, &self.rows(key), self.gate, request, &ContentDigests::new());
+            self.replica.serve::<_, Sound>(&key, &self.rows(key), self.gate, request, &ContentDigests::new());
         self.commit(batch);
         response
     }
@@ -195,9 +190,7 @@ impl Cluster {
 
     fn read(&mut self, key: Key, reachable: &[usize]) -> Siblings<Bytes> {
         let outcome = self.run(key, Command::Read(Audience::One(id(reachable[0]))), reachable);
-        let Outcome::Found(siblings) = outcome else {
-            panic!("the read ended with {outcome:?}")
-        };
+        let Outcome::Found(siblings) = outcome else { panic!("the read ended with {outcome:?}") };
         siblings
     }
 }

@@ -9,10 +9,7 @@ fn tombstone(number: u64, replaces: u64) -> Value<Bytes> {
 #[test]
 fn write_and_read_take_one_round_trip() {
     let mut cluster = Cluster::default();
-    assert_eq!(
-        cluster.run(KEY, Command::Write(value(1, &[])), &[0, 1]),
-        Outcome::Written
-    );
+    assert_eq!(cluster.run(KEY, Command::Write(value(1, &[])), &[0, 1]), Outcome::Written);
     assert_eq!(cluster.requests.len(), 1);
     assert_eq!(cluster.read(KEY, &[0, 2, 1]).values(), [value(1, &[])]);
     assert_eq!(cluster.requests.len(), 1, "the straggler makes an offer unnecessary");
@@ -22,10 +19,7 @@ fn write_and_read_take_one_round_trip() {
 fn deadline_without_a_quorum_has_no_definite_result() {
     let mut cluster = Cluster::default();
     assert_eq!(cluster.run(KEY, Command::Write(value(1, &[])), &[0]), Outcome::Unknown);
-    assert_eq!(
-        cluster.run(KEY, Command::Read(Audience::All), &[0]),
-        Outcome::Unavailable
-    );
+    assert_eq!(cluster.run(KEY, Command::Read(Audience::All), &[0]), Outcome::Unavailable);
     assert_eq!(cluster.run(KEY, Command::Poll(token([1])), &[0]), Outcome::Unavailable);
 }
 
@@ -43,26 +37,14 @@ fn write_is_rejected_only_when_no_quorum_can_accept_it() {
 fn read_fetches_content_that_the_nearest_replica_has_lost() {
     let mut cluster = Cluster::default();
     cluster.put(KEY, &value(1, &[]), ALL);
-    let corrupt = |node: &mut Node| {
-        node.rows
-            .get_mut(&KEY)
-            .unwrap()
-            .values
-            .insert(dot(1, 1), ValueRow::Corrupt)
-    };
+    let corrupt = |node: &mut Node| node.rows.get_mut(&KEY).unwrap().values.insert(dot(1, 1), ValueRow::Corrupt);
     corrupt(&mut cluster.nodes[0]);
     assert_eq!(cluster.read(KEY, &[0, 1]).values(), [value(1, &[])]);
     corrupt(&mut cluster.nodes[1]);
-    assert_eq!(
-        cluster.run(KEY, Command::Read(Audience::All), &[0, 1]),
-        Outcome::Unavailable
-    );
+    assert_eq!(cluster.run(KEY, Command::Read(Audience::All), &[0, 1]), Outcome::Unavailable);
     assert_eq!(cluster.read(KEY, ALL).values(), [value(1, &[])]);
     corrupt(&mut cluster.nodes[2]);
-    assert_eq!(
-        cluster.run(KEY, Command::Read(Audience::All), ALL),
-        Outcome::Unreadable(token([1]))
-    );
+    assert_eq!(cluster.run(KEY, Command::Read(Audience::All), ALL), Outcome::Unreadable(token([1])));
 }
 
 #[test]
@@ -80,20 +62,14 @@ fn poll_repairs_a_stale_replica_instead_of_spinning() {
     cluster.put(KEY, &value(1, &[]), ALL);
     cluster.put(KEY, &value(2, &[1]), &[0, 1]);
     cluster.put(KEY, &value(3, &[2]), &[0, 1]);
-    assert_eq!(
-        cluster.run(KEY, Command::Poll(token([3])), &[2, 0, 1]),
-        Outcome::Unchanged
-    );
+    assert_eq!(cluster.run(KEY, Command::Poll(token([3])), &[2, 0, 1]), Outcome::Unchanged);
     assert_eq!(cluster.nodes[2].numbers(KEY), [3]);
 }
 
 #[test]
 fn poll_returns_a_value_that_only_one_replica_reported() {
     let mut cluster = Cluster::default();
-    assert_eq!(
-        cluster.run(KEY, Command::Poll(Token::default()), ALL),
-        Outcome::Unchanged
-    );
+    assert_eq!(cluster.run(KEY, Command::Poll(Token::default()), ALL), Outcome::Unchanged);
     cluster.put(KEY, &value(1, &[]), &[2]);
     let outcome = cluster.run(KEY, Command::Poll(Token::default()), ALL);
     assert_eq!(outcome, Outcome::Found(cluster.read(KEY, &[0, 1])));

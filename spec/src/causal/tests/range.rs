@@ -40,12 +40,7 @@ fn changes(cluster: &mut Cluster, marker: &Marker, reachable: &[usize]) -> (Vec<
             };
             page.items.insert(key, siblings);
         }
-        keys.extend(
-            page.items
-                .iter()
-                .filter(|(_, item)| changes.add_item(item))
-                .map(|(key, _)| *key),
-        );
+        keys.extend(page.items.iter().filter(|(_, item)| changes.add_item(item)).map(|(key, _)| *key));
         next = page.bound;
     }
     (keys, changes.finish())
@@ -83,10 +78,7 @@ fn compaction_forgets_only_returned_dots_that_the_pages_cover() {
     let mut cluster = Cluster::default();
     cluster.put(0, &value(1, &[]), ALL);
     cluster.put(1, &value(2, &[]), &[0, 1]);
-    let (page, empty_page) = (
-        scan(&cluster, 0, &[2, 0]).unwrap(),
-        scan(&Cluster::default(), 0, ALL).unwrap(),
-    );
+    let (page, empty_page) = (scan(&cluster, 0, &[2, 0]).unwrap(), scan(&Cluster::default(), 0, ALL).unwrap());
     let covered_after = |dots_max| {
         let mut changes = Changes::since(Marker::default());
         changes.add_page::<_, _, Sound>(&page);
@@ -149,14 +141,8 @@ fn agreed_value_is_copied_once_and_is_a_suspect_if_no_replica_sent_its_content()
             let (vector, items, bound) = (VersionVector::default(), (0..100).map(item).collect(), None);
             step = scan.on(Input::Response(1, id(node), Scanned { vector, items, bound }));
         }
-        let Step::Done(Some(page)) = step else {
-            panic!("all replicas have responded")
-        };
-        let expected = if has_content.contains(&true) {
-            [100, 100, 0]
-        } else {
-            [0, 0, 100]
-        };
+        let Step::Done(Some(page)) = step else { panic!("all replicas have responded") };
+        let expected = if has_content.contains(&true) { [100, 100, 0] } else { [0, 0, 100] };
         assert_eq!([copies.get(), page.items.len(), page.suspects.len()], expected);
     }
 }

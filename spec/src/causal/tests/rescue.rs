@@ -11,10 +11,7 @@ use crate::flaw::Sound;
 use crate::quorum::{NodeId, ReplicaSets};
 
 fn without_content() -> Value<Bytes> {
-    Value {
-        bytes: None,
-        ..value(1, &[])
-    }
+    Value { bytes: None, ..value(1, &[]) }
 }
 
 /// One reply per letter: the intact value, only its entry, an empty item, or none.
@@ -42,10 +39,7 @@ fn rescue_waits_for_the_remaining_replicas_unless_the_value_is_intact_or_unackno
         let replies = replies(letters);
         let rescue = Rescue {
             sources: ReplicaSets::new(vec![[0, 1, 2].map(id).to_vec()]),
-            vectors: replies
-                .iter()
-                .map(|(node, values)| (*node, adopted(values).0))
-                .collect(),
+            vectors: replies.iter().map(|(node, values)| (*node, adopted(values).0)).collect(),
             remaining: vec![id(1), id(2)],
         };
         rescue.decide::<_, Sound>(&BTreeMap::from([(dot(1, 1), id(0))]), &replies)
@@ -64,12 +58,7 @@ fn rebuilt_item_gets_a_placeholder_only_if_no_replica_has_the_entry() {
     assert_eq!(rebuild("-i-"), Some(vec![value(1, &[])]));
     assert_eq!(rebuild("-ec"), Some(vec![without_content()]));
     let values = rebuild("-ee").unwrap();
-    assert!(
-        values
-            .iter()
-            .map(|value| (value.dot, value.is_complete()))
-            .eq([(dot(1, 1), false)])
-    );
+    assert!(values.iter().map(|value| (value.dot, value.is_complete())).eq([(dot(1, 1), false)]));
 }
 
 #[test]

@@ -18,10 +18,7 @@ fn text_form_is_stable() {
 #[test]
 fn date_survives_a_node_that_does_not_know_dates() {
     for date_ms in [None, Some(1_800_000_000_000)] {
-        let mut dated = DatedMarker {
-            date_ms,
-            ..DatedMarker::default()
-        };
+        let mut dated = DatedMarker { date_ms, ..DatedMarker::default() };
         dated.seen.0.insert(dot(1, 1));
         let mut plain = Marker::decode(&dated.encode()).unwrap();
         plain.0.insert(dot(2, 7));
@@ -48,24 +45,10 @@ fn malformed_text_is_rejected() {
     let unsorted = encode(0x11, &[dot(2, 1), dot(1, 1)]);
     let (padded, garage_token) = (token([1]).encode() + "=", "AAAAAAAAAC4AAAAAAAAABAAAAAAAAAAq");
     let endless_varint = "_".repeat(64);
-    for text in [
-        "",
-        "A",
-        "é",
-        garage_token,
-        &marker,
-        &duplicate,
-        &unsorted,
-        &padded,
-        &endless_varint,
-    ] {
+    for text in ["", "A", "é", garage_token, &marker, &duplicate, &unsorted, &padded, &endless_varint] {
         assert_eq!(Token::decode(text), Err(DecodeError::Malformed), "{text}");
     }
-    for text in [
-        token([1, 2]).encode(),
-        encode(0x20, &[dot(1, 1)]),
-        encode(0x20, &[dot(1, 1), dot(2, 1)]),
-    ] {
+    for text in [token([1, 2]).encode(), encode(0x20, &[dot(1, 1)]), encode(0x20, &[dot(1, 1), dot(2, 1)])] {
         assert_eq!(Marker::decode(&text), Err(DecodeError::Malformed), "{text}");
     }
     let long = "A".repeat(TOKEN_CHARS_MAX + 1);

@@ -123,8 +123,7 @@ fn legal_sets(problem: &Problem, placement: &Placement) -> Result<Vec<Vec<usize>
         return Err(Violation::Left);
     }
     let sets = (0..).map(Partition).zip(&problem.partitions).zip(&placement.replicas);
-    sets.map(|((partition, constraints), nodes)| legal_set(problem, constraints, partition, nodes))
-        .collect()
+    sets.map(|((partition, constraints), nodes)| legal_set(problem, constraints, partition, nodes)).collect()
 }
 
 fn legal_set(
@@ -179,10 +178,7 @@ fn check_moves_are_minimal(
         if set.iter().map(|node| cost(*node)).sum::<u64>() > min_cost(problem, constraints, cost) {
             return Err(Violation::Moves(partition));
         }
-        moves += set
-            .iter()
-            .map(|node| u64::from(constraints.is_new_to(*node)))
-            .sum::<u64>();
+        moves += set.iter().map(|node| u64::from(constraints.is_new_to(*node))).sum::<u64>();
     }
     Ok(moves)
 }
@@ -216,11 +212,9 @@ impl fmt::Display for Violation {
             }
             Violation::Left => f.write_str("partitions that must stay unchanged were changed"),
             Violation::Replicas(partition) => write!(f, "partition {} has the wrong number of replicas", partition.0),
-            Violation::Barred(partition) => write!(
-                f,
-                "partition {} is assigned to a node that is not eligible for it",
-                partition.0
-            ),
+            Violation::Barred(partition) => {
+                write!(f, "partition {} is assigned to a node that is not eligible for it", partition.0)
+            }
             Violation::Zones(partition) => write!(f, "partition {} is in too few zones", partition.0),
             Violation::TooMuch(node) => write!(f, "node {:016x} is assigned more than its capacity", node.0),
             Violation::Size => f.write_str("the assignment does not prove that the partition size is maximal"),

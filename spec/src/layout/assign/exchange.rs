@@ -59,21 +59,13 @@ impl<'a> ExchangeGraph<'a> {
     pub(super) fn routes(&self) -> Vec<Route> {
         let nodes = self.load.len();
         let initial_route = |node| Route {
-            moves: if self.load[node] < self.max_load[node] {
-                0
-            } else {
-                self.infinite_cost()
-            },
+            moves: if self.load[node] < self.max_load[node] { 0 } else { self.infinite_cost() },
             exchanges: 0,
             next: node,
         };
         let mut routes: Vec<Route> = (0..nodes).map(initial_route).collect();
         self.relax_edges(|from, to, moves| {
-            let route = Route {
-                moves: moves + routes[to].moves,
-                exchanges: routes[to].exchanges + 1,
-                next: to,
-            };
+            let route = Route { moves: moves + routes[to].moves, exchanges: routes[to].exchanges + 1, next: to };
             let is_better = (route.moves, route.exchanges) < (routes[from].moves, routes[from].exchanges);
             if is_better {
                 routes[from] = route;
@@ -145,9 +137,7 @@ impl<'a> ExchangeGraph<'a> {
             let (constraints, set) = (&self.problem.partitions[*partition], &self.sets[*partition]);
             cheapest == Some(moves(constraints, from, to)) && self.problem.may_exchange(constraints, set, from, to)
         };
-        (0..self.sets.len())
-            .find(allows_exchange)
-            .expect("a partition allows every counted exchange")
+        (0..self.sets.len()).find(allows_exchange).expect("a partition allows every counted exchange")
     }
 
     fn exchange(&mut self, partition: usize, from: usize, to: usize) {
@@ -164,10 +154,7 @@ impl<'a> ExchangeGraph<'a> {
     /// Applies `change` to the counter of every exchange that the partition allows.
     fn count(&mut self, partition: usize, change: impl Fn(&mut u32)) {
         let (constraints, set) = (&self.problem.partitions[partition], &self.sets[partition]);
-        for (from, to) in set
-            .iter()
-            .flat_map(|from| (0..self.load.len()).map(move |to| (*from, to)))
-        {
+        for (from, to) in set.iter().flat_map(|from| (0..self.load.len()).map(move |to| (*from, to))) {
             if self.problem.may_exchange(constraints, set, from, to) {
                 let pair = from * self.load.len() + to;
                 let counts = &mut self.counts[pair];

@@ -149,8 +149,5 @@ fn placement(problem: &Problem, solution: Solution, bottleneck: &Bottleneck, par
         bottleneck: problem.node_ids(&bottleneck).into_iter().collect(),
         prices: prices.filter(|(_, price)| *price > 0).collect(),
     };
-    Placement {
-        replicas: solution.sets.iter().map(|set| problem.node_ids(set)).collect(),
-        proof,
-    }
+    Placement { replicas: solution.sets.iter().map(|set| problem.node_ids(set)).collect(), proof }
 }

@@ -75,12 +75,8 @@ impl Plan {
         let (previous, replicas) = (&history.previous, &placement.replicas);
         count(&mut nodes, pairs(previous), |change| change.before += 1);
         count(&mut nodes, pairs(replicas), |change| change.after += 1);
-        count(&mut nodes, &pairs(replicas) - &pairs(previous), |change| {
-            change.gains += 1
-        });
-        count(&mut nodes, &pairs(previous) - &pairs(replicas), |change| {
-            change.loses += 1
-        });
+        count(&mut nodes, &pairs(replicas) - &pairs(previous), |change| change.gains += 1);
+        count(&mut nodes, &pairs(previous) - &pairs(replicas), |change| change.loses += 1);
         let moves = nodes.values().map(|node| node.change.gains).sum();
         let size_before = largest_size(nodes_before, previous);
         Plan {
@@ -101,10 +97,7 @@ impl Plan {
 fn largest_size(specs: &[NodeSpec], replicas: &[Vec<NodeId>]) -> u64 {
     let capacity: BTreeMap<NodeId, u64> = with_capacity(specs).map(|(spec, bytes)| (spec.node, bytes)).collect();
     let mut load: BTreeMap<NodeId, u64> = BTreeMap::new();
-    replicas
-        .iter()
-        .flatten()
-        .for_each(|node| *load.entry(*node).or_default() += 1);
+    replicas.iter().flatten().for_each(|node| *load.entry(*node).or_default() += 1);
     let size = |(node, load): (&NodeId, &u64)| capacity.get(node).map_or(0, |bytes| bytes / load);
     load.iter().map(size).min().unwrap_or(0)
 }
@@ -119,9 +112,7 @@ fn without_capacity(specs: &[NodeSpec]) -> impl Iterator<Item = (&NodeSpec, u64)
 
 fn pairs(replicas: &[Vec<NodeId>]) -> BTreeSet<(usize, NodeId)> {
     let partitions = replicas.iter().enumerate();
-    partitions
-        .flat_map(|(partition, nodes)| nodes.iter().map(move |node| (partition, *node)))
-        .collect()
+    partitions.flat_map(|(partition, nodes)| nodes.iter().map(move |node| (partition, *node))).collect()
 }
 
 fn count(nodes: &mut BTreeMap<NodeId, NodeChange>, pairs: BTreeSet<(usize, NodeId)>, change: impl Fn(&mut Change)) {
@@ -139,9 +130,7 @@ fn by_zone(nodes_before: &[NodeSpec], nodes: &BTreeMap<NodeId, NodeChange>) -> B
         new_zone.capacity_bytes = new_zone.capacity_bytes.saturating_add(change.capacity_bytes);
         new_zone.after += change.after;
         new_zone.gains += change.gains;
-        let old_zone = zones
-            .entry(zone_before.get(node).copied().unwrap_or(zone).clone())
-            .or_default();
+        let old_zone = zones.entry(zone_before.get(node).copied().unwrap_or(zone).clone()).or_default();
         old_zone.before += change.before;
         old_zone.loses += change.loses;
     }

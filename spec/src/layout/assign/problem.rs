@@ -75,13 +75,7 @@ impl Problem {
         }
         let nodes = storage_nodes(&requirements.nodes)?;
         let (replicas, zones) = replicas_and_zones(requirements, &nodes)?;
-        let mut problem = Problem {
-            partitions: Vec::new(),
-            nodes,
-            replicas,
-            zones,
-            zone_limit,
-        };
+        let mut problem = Problem { partitions: Vec::new(), nodes, replicas, zones, zone_limit };
         // Every number below `PARTITIONS_MAX` fits in a `u16`.
         for partition in (0..now).map(|number| Partition(number as u16)) {
             let constraints = problem.constraints(history, partition)?;
@@ -91,16 +85,10 @@ impl Problem {
     }
 
     fn constraints(&self, history: &History, partition: Partition) -> Result<Constraints, AssignError> {
-        let previous = history
-            .previous
-            .get(usize::from(partition.0))
-            .map_or(&[][..], Vec::as_slice);
+        let previous = history.previous.get(usize::from(partition.0)).map_or(&[][..], Vec::as_slice);
         let mut constraints = Constraints {
             before: self.indices(previous),
-            barred: history
-                .barred
-                .get(&partition)
-                .map_or_else(Vec::new, |nodes| self.indices(nodes)),
+            barred: history.barred.get(&partition).map_or_else(Vec::new, |nodes| self.indices(nodes)),
             mobility: Mobility::Movable,
         };
         let is_stuck = !constraints.barred.is_empty() && self.cheapest(&constraints, |_| 0).is_none();
@@ -254,27 +242,18 @@ fn replicas_and_zones(requirements: &Requirements, nodes: &[Node]) -> Result<(us
         return Err(AssignError::NoReplicas);
     }
     if nodes.len() < replicas {
-        return Err(AssignError::TooFewNodes {
-            storage_nodes: nodes.len(),
-            replication_factor,
-        });
+        return Err(AssignError::TooFewNodes { storage_nodes: nodes.len(), replication_factor });
     }
     let zones = nodes.iter().map(|node| node.zone).collect::<BTreeSet<_>>().len();
     let required_zones = match requirements.redundancy {
         ZoneRedundancy::Maximum => zones.min(replicas),
         ZoneRedundancy::AtLeast(zones) if zones == 0 || zones > replication_factor => {
-            return Err(AssignError::Redundancy {
-                zones,
-                replication_factor,
-            });
+            return Err(AssignError::Redundancy { zones, replication_factor });
         }
         ZoneRedundancy::AtLeast(zones) => usize::from(zones),
     };
     if zones < required_zones {
-        return Err(AssignError::TooFewZones {
-            zones,
-            wanted: required_zones,
-        });
+        return Err(AssignError::TooFewZones { zones, wanted: required_zones });
     }
     Ok((replicas, required_zones))
 }

@@ -47,9 +47,7 @@ impl Bottleneck {
 /// the nodes that weighted rendezvous hashing ranks best, which spreads partitions in proportion to capacity.
 pub(super) fn preferred(problem: &Problem) -> Vec<Vec<usize>> {
     let partitions = (0..).zip(&problem.partitions);
-    partitions
-        .map(|(partition, constraints)| preferred_set(problem, partition, constraints))
-        .collect()
+    partitions.map(|(partition, constraints)| preferred_set(problem, partition, constraints)).collect()
 }
 
 fn preferred_set(problem: &Problem, partition: u32, constraints: &Constraints) -> Vec<usize> {
@@ -59,9 +57,7 @@ fn preferred_set(problem: &Problem, partition: u32, constraints: &Constraints) -
     };
     match constraints.mobility {
         Mobility::Fixed => constraints.before.clone(),
-        Mobility::Movable => problem
-            .cheapest(constraints, rank)
-            .expect("a movable partition has a legal set"),
+        Mobility::Movable => problem.cheapest(constraints, rank).expect("a movable partition has a legal set"),
     }
 }
 
@@ -72,15 +68,11 @@ pub(super) fn repair(problem: &Problem, start: &[Vec<usize>], size: u64) -> Resu
         let routes = graph.routes();
         let mut overloaded = (0..problem.nodes.len()).filter(|node| graph.is_overloaded(*node));
         let Some(node) = overloaded.next() else {
-            return Ok(Solution {
-                prices: graph.prices(),
-                sets: graph.sets,
-            });
+            return Ok(Solution { prices: graph.prices(), sets: graph.sets });
         };
         if graph.is_unreachable(&routes[node]) {
-            let nodes: Vec<usize> = (0..problem.nodes.len())
-                .filter(|node| graph.is_unreachable(&routes[*node]))
-                .collect();
+            let nodes: Vec<usize> =
+                (0..problem.nodes.len()).filter(|node| graph.is_unreachable(&routes[*node])).collect();
             let replicas = nodes.iter().map(|node| graph.load[*node]).sum();
             return Err(Bottleneck { nodes, replicas });
         }

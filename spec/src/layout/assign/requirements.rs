@@ -214,12 +214,7 @@ impl Requirements {
 
 impl From<&Member> for NodeSpec {
     fn from(member: &Member) -> Self {
-        NodeSpec {
-            node: member.id,
-            zone: member.zone.clone(),
-            role: member.role,
-            tags: member.tags.clone(),
-        }
+        NodeSpec { node: member.id, zone: member.zone.clone(), role: member.role, tags: member.tags.clone() }
     }
 }
 
@@ -229,10 +224,7 @@ impl fmt::Display for AssignError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             AssignError::Partitions(partitions) => {
-                write!(
-                    f,
-                    "{partitions} partitions: specify a power of two from 1 to {PARTITIONS_MAX}"
-                )
+                write!(f, "{partitions} partitions: specify a power of two from 1 to {PARTITIONS_MAX}")
             }
             AssignError::PartitionsChanged { before, now } => {
                 write!(
@@ -242,34 +234,23 @@ impl fmt::Display for AssignError {
             }
             AssignError::TooManyNodes(nodes) => write!(f, "{nodes} nodes: specify at most {NODES_MAX}"),
             AssignError::NamedTwice(node) => write!(f, "node {:016x} is listed twice: list it only once", node.0),
-            AssignError::NoCapacity(node) => write!(
-                f,
-                "node {:016x} has no capacity: give it a capacity or make it a gateway",
-                node.0
-            ),
+            AssignError::NoCapacity(node) => {
+                write!(f, "node {:016x} has no capacity: give it a capacity or make it a gateway", node.0)
+            }
             AssignError::CapacityTooLarge => {
                 f.write_str("the capacities add up to more than 2^63 bytes: check their units")
             }
             AssignError::NoReplicas => f.write_str("the replication factor is 0: specify at least 1"),
-            AssignError::TooFewNodes {
-                storage_nodes,
-                replication_factor,
-            } => write!(
+            AssignError::TooFewNodes { storage_nodes, replication_factor } => write!(
                 f,
                 "{replication_factor} replicas cannot be stored on {storage_nodes} storage nodes: add nodes or lower \
                  the replication factor"
             ),
-            AssignError::Redundancy {
-                zones,
-                replication_factor,
-            } => write!(
+            AssignError::Redundancy { zones, replication_factor } => write!(
                 f,
                 "{replication_factor} replicas cannot be in {zones} zones: specify 1 to {replication_factor} zones"
             ),
-            AssignError::TooFewZones {
-                zones,
-                wanted: required,
-            } => write!(
+            AssignError::TooFewZones { zones, wanted: required } => write!(
                 f,
                 "partitions cannot be in {required} zones, because the storage nodes are in {zones}: add a zone or \
                  lower the zone redundancy"

@@ -73,10 +73,7 @@ impl<K: Ord + Clone> PageSettling<K> {
         let mut step = SyncStep::Wait;
         for (key, above) in &self.rows {
             // A result from an earlier page can precede a promise that this page has reported.
-            let is_settled = self
-                .settled
-                .get(key)
-                .is_some_and(|settled_above| settled_above >= above);
+            let is_settled = self.settled.get(key).is_some_and(|settled_above| settled_above >= above);
             step = on_input(match is_settled || R::has_flaw(Flaw::UnreportedRowSettled) {
                 true => SyncInput::Rerouted,
                 false => SyncInput::SetAside,
@@ -92,17 +89,10 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
     /// After [`SyncInput::Start`], it ends with [`SyncStep::Done`], which announces no layout, or with
     /// [`SyncStep::Pull`] if the row was set aside.
     pub fn of_row(sources: Sources, key: K, above: Stamp) -> Self {
-        let page = Page {
-            unsettled: Vec::new(),
-            bound: None,
-        };
+        let page = Page { unsettled: Vec::new(), bound: None };
         let settle = Settle::new(sources.settled.clone(), 0);
         let mut sync = Sync::new(sources);
-        sync.row = Some(RowTask {
-            key: key.clone(),
-            above,
-            is_finished: false,
-        });
+        sync.row = Some(RowTask { key: key.clone(), above, is_finished: false });
         sync.phase = Phase::Settling { page, key, settle };
         sync
     }
@@ -125,9 +115,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
     /// The quorum that settles the row can exclude the source with the highest promise, so no rejection would report it.
     pub(super) fn start_row(&self) -> SyncStep<K, V> {
         let row = self.row.as_ref().filter(|_| !R::has_flaw(Flaw::RowSettledBelowPromise));
-        SyncStep::Again {
-            above: row.map_or(Stamp::ZERO, |row| row.above),
-        }
+        SyncStep::Again { above: row.map_or(Stamp::ZERO, |row| row.above) }
     }
 
     pub(super) fn finish_row(&mut self) -> SyncStep<K, V> {
@@ -139,9 +127,6 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             true => announcement.version,
             false => LayoutVersion::default(),
         };
-        SyncStep::Done(Synced(Announcement {
-            version,
-            ..announcement
-        }))
+        SyncStep::Done(Synced(Announcement { version, ..announcement }))
     }
 }

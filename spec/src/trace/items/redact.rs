@@ -95,11 +95,7 @@ impl<B: Redact> Redact for Value<B> {
     type Output = Value<B::Output>;
 
     fn redact(&self) -> Self::Output {
-        Value {
-            bytes: self.bytes.redact(),
-            entry: self.entry.clone(),
-            dot: self.dot,
-        }
+        Value { bytes: self.bytes.redact(), entry: self.entry.clone(), dot: self.dot }
     }
 }
 
@@ -115,10 +111,7 @@ impl<B: Redact> Redact for Offer<B> {
     type Output = Offer<B::Output>;
 
     fn redact(&self) -> Self::Output {
-        Offer {
-            values: self.values.redact(),
-            gone: self.gone.clone(),
-        }
+        Offer { values: self.values.redact(), gone: self.gone.clone() }
     }
 }
 
@@ -200,10 +193,7 @@ impl<Q: Redact, O: Redact> Redact for Step<Q, O> {
     fn redact(&self) -> Self::Output {
         match self {
             Step::Wait => Step::Wait,
-            Step::Send { round, request } => Step::Send {
-                round: *round,
-                request: request.redact(),
-            },
+            Step::Send { round, request } => Step::Send { round: *round, request: request.redact() },
             Step::Done(outcome) => Step::Done(outcome.redact()),
         }
     }
@@ -225,10 +215,7 @@ impl<B: Redact> Redact for ItemRows<B> {
     type Output = ItemRows<B::Output>;
 
     fn redact(&self) -> Self::Output {
-        ItemRows {
-            values: self.values.redact(),
-            item: self.item.clone(),
-        }
+        ItemRows { values: self.values.redact(), item: self.item.clone() }
     }
 }
 
@@ -236,11 +223,7 @@ impl<B: Redact> Redact for ItemChange<B> {
     type Output = ItemChange<B::Output>;
 
     fn redact(&self) -> Self::Output {
-        ItemChange {
-            put: self.put.redact(),
-            item: self.item.clone(),
-            delete: self.delete.clone(),
-        }
+        ItemChange { put: self.put.redact(), item: self.item.clone(), delete: self.delete.clone() }
     }
 }
 
@@ -249,11 +232,7 @@ impl<K: Redact, B: Redact> Redact for Batch<K, B> {
 
     fn redact(&self) -> Self::Output {
         let items = self.items.iter().map(|(key, change)| (key.redact(), change.redact()));
-        Batch {
-            items: items.collect(),
-            received: self.received.clone(),
-            generation: self.generation,
-        }
+        Batch { items: items.collect(), received: self.received.clone(), generation: self.generation }
     }
 }
 
@@ -261,11 +240,7 @@ impl<B: Redact> Redact for SourceRow<B> {
     type Output = SourceRow<B::Output>;
 
     fn redact(&self) -> Self::Output {
-        SourceRow {
-            values: self.values.redact(),
-            early: self.early.clone(),
-            lost: self.lost.clone(),
-        }
+        SourceRow { values: self.values.redact(), early: self.early.clone(), lost: self.lost.clone() }
     }
 }
 
@@ -273,11 +248,7 @@ impl<K: Redact<Output: Ord>, B: Redact> Redact for SourcePage<K, B> {
     type Output = SourcePage<K::Output, B::Output>;
 
     fn redact(&self) -> Self::Output {
-        SourcePage {
-            rows: self.rows.redact(),
-            bound: self.bound.redact(),
-            generation: self.generation,
-        }
+        SourcePage { rows: self.rows.redact(), bound: self.bound.redact(), generation: self.generation }
     }
 }
 
@@ -285,11 +256,7 @@ impl<K: Redact<Output: Ord>, B: Redact> Redact for Scanned<K, B> {
     type Output = Scanned<K::Output, B::Output>;
 
     fn redact(&self) -> Self::Output {
-        Scanned {
-            items: self.items.redact(),
-            bound: self.bound.redact(),
-            vector: self.vector.clone(),
-        }
+        Scanned { items: self.items.redact(), bound: self.bound.redact(), vector: self.vector.clone() }
     }
 }
 
@@ -333,10 +300,7 @@ impl<K: Redact<Output: Ord>> Redact for IndexReport<K> {
     type Output = IndexReport<K::Output>;
 
     fn redact(&self) -> Self::Output {
-        IndexReport {
-            totals: self.totals.redact(),
-            bound: self.bound.redact(),
-        }
+        IndexReport { totals: self.totals.redact(), bound: self.bound.redact() }
     }
 }
 
@@ -344,9 +308,6 @@ impl<K: Redact<Output: Ord>> Redact for IndexPage<K> {
     type Output = IndexPage<K::Output>;
 
     fn redact(&self) -> Self::Output {
-        IndexPage {
-            counts: self.counts.redact(),
-            bound: self.bound.redact(),
-        }
+        IndexPage { counts: self.counts.redact(), bound: self.bound.redact() }
     }
 }

@@ -72,11 +72,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// [`take_repairs`](Self::take_repairs), and it may call [`skip`](Self::skip).
     #[must_use]
     pub fn delegating(mut self) -> Self {
-        self.role = Role::Delegating(Delegation {
-            tasks: Vec::new(),
-            read_rows: BTreeSet::new(),
-            may_skip: false,
-        });
+        self.role = Role::Delegating(Delegation { tasks: Vec::new(), read_rows: BTreeSet::new(), may_skip: false });
         self
     }
 
@@ -171,9 +167,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         let is_consistent = |snapshots: Vec<&Snapshot<P>>| matches!(self.plan(snapshots), Plan::Consistent(_));
         let mut subset = Subset::Missing;
         for anchor in snapshots.values().filter(|anchor| anchor.agrees) {
-            let matching = snapshots
-                .iter()
-                .filter(|(_, other)| is_consistent(vec![anchor, *other]));
+            let matching = snapshots.iter().filter(|(_, other)| is_consistent(vec![anchor, *other]));
             let group: BTreeMap<NodeId, &Snapshot<P>> = matching.map(|(node, other)| (*node, other)).collect();
             let vote = |node| match (group.contains_key(&node), snapshots.contains_key(&node)) {
                 (true, _) => Vote::Yes,

@@ -39,13 +39,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// Sends the chosen proposal again as a `Write`, which a replica treats as its activation.
     pub(super) fn activate_null(&mut self, version: Version<P>) -> Step<P> {
         let stamp = version.stamp;
-        let write = Write::new(
-            WriteMode::Available,
-            self.sets.clone(),
-            self.op,
-            Content::Value(version),
-            u64::MAX,
-        );
+        let write = Write::new(WriteMode::Available, self.sets.clone(), self.op, Content::Value(version), u64::MAX);
         // A later proposal is that of another request with the same operation ID, and implies nothing about the first
         // one.
         self.chosen_null.get_or_insert(stamp);
@@ -102,28 +96,18 @@ mod tests {
 
     #[test]
     fn chosen_proposal_is_void_only_if_an_older_value_has_a_higher_ballot() {
-        let (new, stamp) = (NewVersion::unlocked(Body::Object(Text("a"))), |time| {
-            Stamp::new(time, 1)
-        });
+        let (new, stamp) = (NewVersion::unlocked(Body::Object(Text("a"))), |time| Stamp::new(time, 1));
         let is_void = |ballot, base: Option<u64>, content| {
             let (command, op) = (Command::PutNullIf(new.clone(), Always), OpId::default());
             let mut operation = Operation::<_, _, Sound>::new(command, ReplicaSets::default(), op, u64::MAX);
             operation.chosen_null = Some(stamp(5));
-            operation.discard_void_null(Some(&Accepted {
-                ballot: stamp(ballot),
-                op,
-                base: base.map(stamp),
-                content,
-            }));
+            operation.discard_void_null(Some(&Accepted { ballot: stamp(ballot), op, base: base.map(stamp), content }));
             operation.chosen_null.is_none()
         };
         let version = |time| Content::Value(new.to_version(VersionId::Null, stamp(time), State::Live));
         assert!(is_void(9, None, version(4)) && is_void(9, Some(4), Content::Tombstone));
         assert!(!is_void(4, None, version(4)), "the proposal can still be activated");
         assert!(!is_void(9, None, version(5)), "the proposal was activated");
-        assert!(
-            !is_void(9, Some(5), Content::Tombstone),
-            "it was activated, and then deleted"
-        );
+        assert!(!is_void(9, Some(5), Content::Tombstone), "it was activated, and then deleted");
     }
 }

@@ -40,11 +40,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         }
         self.enter(Phase::Scanning(BTreeMap::new()));
         self.start_round(0);
-        Step::Send {
-            round: self.round,
-            audience: Audience::All,
-            request: Request::Scan(self.window()),
-        }
+        Step::Send { round: self.round, audience: Audience::All, request: Request::Scan(self.window()) }
     }
 
     /// The window of the command, if it is the subject of the next scan.
@@ -134,9 +130,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// Searches for the newest live version at or below `bound`, or among the newest rows.
     fn search(&mut self, bound: Option<Stamp>, current: Stamp) -> Step<P> {
         let limit = self.window().limit.saturating_mul(WINDOW_GROWTH).min(WINDOW_MAX);
-        self.scope = bound.map_or(Scope::Newest, |bound| {
-            Scope::Older(Window::at_or_below(bound, limit), current)
-        });
+        self.scope = bound.map_or(Scope::Newest, |bound| Scope::Older(Window::at_or_below(bound, limit), current));
         self.allow_skip(true);
         self.scan()
     }

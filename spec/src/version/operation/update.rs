@@ -20,12 +20,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
         let is_null = row == RowId::Version(VersionId::Null);
         let settles_null = is_null && !R::has_flaw(Flaw::NullRefusalUnsettled);
         let settles_refusals = kind.is_from_client() && (settles_null || self.clause == Clause::Settle);
-        let change = Update {
-            kind,
-            clause: self.clause,
-            rules: PhantomData,
-            now_ms: 0,
-        };
+        let change = Update { kind, clause: self.clause, rules: PhantomData, now_ms: 0 };
         let mut update = Conditional::new(self.sets.clone(), op_id(self.stamp), change, u64::MAX);
         update.settles_refusals = settles_refusals;
         self.enter(Phase::Updating(row, update));

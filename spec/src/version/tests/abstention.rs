@@ -24,19 +24,7 @@ fn repairing(sets: Vec<Vec<u64>>) -> Operation<Object, ExpectName, Sound> {
         let response = cluster.serve(index, request.clone());
         operation.on(Input::Response(round, NodeId(index as u64), response))
     });
-    assert!(
-        matches!(
-            &steps,
-            [
-                Step::Wait,
-                Step::Send {
-                    request: Request::Row(..),
-                    ..
-                }
-            ]
-        ),
-        "{steps:?}"
-    );
+    assert!(matches!(&steps, [Step::Wait, Step::Send { request: Request::Row(..), .. }]), "{steps:?}");
     operation
 }
 

@@ -9,10 +9,7 @@ use crate::version::{Command, Request, RowId, VersionId};
 
 impl Cluster {
     fn delegating() -> Self {
-        Cluster {
-            delegates: true,
-            ..Cluster::new()
-        }
+        Cluster { delegates: true, ..Cluster::new() }
     }
 
     /// Adds a version that one replica has missed, and whose write-back it rejects.
@@ -21,10 +18,7 @@ impl Cluster {
         let id = self.write(Command::Put(new_version(name)));
         let (ballot, purpose) = (Stamp::new(self.clock_us + 50, 1), Purpose::Propose);
         for row in [RowId::Current, RowId::Version(id)] {
-            self.serve(
-                replica,
-                Request::Row(row, register::Request::Prepare { ballot, purpose }),
-            );
+            self.serve(replica, Request::Row(row, register::Request::Prepare { ballot, purpose }));
         }
         self.reachable = vec![0, 1, 2];
         id

@@ -68,10 +68,7 @@ struct Cluster {
 
 impl Value for Object {
     fn head(&self) -> Self {
-        Object {
-            has_body: false,
-            ..*self
-        }
+        Object { has_body: false, ..*self }
     }
 
     fn is_whole(&self) -> bool {
@@ -128,9 +125,7 @@ impl Cluster {
         if let (0, Request::Scan(window)) = (index, &mut request) {
             window.limit = window.limit.min(self.scan_rows_max);
         }
-        self.replicas[index]
-            .serve::<Sound>(Stamp::ZERO, self.clocks_ms[index], &request)
-            .response
+        self.replicas[index].serve::<Sound>(Stamp::ZERO, self.clocks_ms[index], &request).response
     }
 
     /// Runs a PUT whose coordinator, on replica 1, fails after only replica 0 has accepted the version.
@@ -148,10 +143,8 @@ impl Cluster {
         let sets = ReplicaSets::new(vec![(0..3).map(NodeId).collect()]);
         let op = self.op.unwrap_or(OpId(u128::from(self.operations).to_le_bytes()));
         let mut operation = Operation::<_, _, Sound>::new(command, sets, op, u64::MAX).with_clause(self.clause);
-        operation = operation.with_route(Route {
-            near: self.reachable.first().map(|index| NodeId(*index as u64)),
-            silent: Vec::new(),
-        });
+        operation = operation
+            .with_route(Route { near: self.reachable.first().map(|index| NodeId(*index as u64)), silent: Vec::new() });
         if self.delegates {
             operation = operation.delegating();
         }
@@ -183,11 +176,7 @@ impl Cluster {
                     self.reachable = vec![2];
                     operation.on(Input::View(ReplicaSets::new(vec![vec![NodeId(2)]])))
                 }
-                Step::Send {
-                    round,
-                    audience,
-                    request,
-                } => {
+                Step::Send { round, audience, request } => {
                     assert!(round < 50, "the operation makes no progress");
                     let is_reservation = matches!(&request, Request::Row(_, row) if row.reserved_kind().is_some());
                     local_rounds += u32::from(is_reservation && audience != Audience::All);

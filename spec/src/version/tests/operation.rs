@@ -14,10 +14,7 @@ impl Cluster {
         let mut cluster = Cluster::new();
         let promised = Stamp::new(1, 1);
         for replica in &mut cluster.replicas {
-            let accepted = Some(Accepted::anonymous(
-                promised,
-                Content::Value(Version::legacy(object("legacy"))),
-            ));
+            let accepted = Some(Accepted::anonymous(promised, Content::Value(Version::legacy(object("legacy")))));
             replica.versions.insert(VersionId::Null, Cell { promised, accepted });
         }
         cluster
@@ -109,10 +106,7 @@ fn suspended_put_replaces_only_the_null_version() {
     cluster.write(Command::Put(new_version("a")));
     cluster.write(Command::PutNull(new_version("null")));
     assert_eq!(cluster.list(), ["null", "a"]);
-    assert_eq!(
-        cluster.read(Command::GetVersion(VersionId::Null, Fetch::Full)),
-        Some("null")
-    );
+    assert_eq!(cluster.read(Command::GetVersion(VersionId::Null, Fetch::Full)), Some("null"));
 }
 
 #[test]
@@ -131,10 +125,7 @@ fn rejected_attempt_leaves_no_version() {
 fn retention_expires_only_when_every_clock_of_the_quorum_has_passed_it() {
     let mut cluster = Cluster::new();
     let id = cluster.write(Command::Put(new_version("a")));
-    let retention = Some(Retention {
-        mode: Mode::Compliance,
-        until_ms: 100,
-    });
+    let retention = Some(Retention { mode: Mode::Compliance, until_ms: 100 });
     let lock = || Command::ChangeLock(id, LockChange::Retention(retention, Bypass::None));
     assert_eq!(cluster.run(lock()), Outcome::Completed);
     for clocks_ms in [[100, 99, 99], [99, 100, 99]] {
@@ -152,10 +143,7 @@ fn without_a_quorum_only_a_sent_value_makes_the_outcome_unknown() {
     let id = cluster.write(Command::Put(new_version("a")));
     cluster.reachable = vec![0];
     assert_eq!(cluster.delete(id), Outcome::Unavailable);
-    assert_eq!(
-        cluster.run(Command::PutIf(new_version("b"), ExpectName(Some("a")))),
-        Outcome::Unavailable
-    );
+    assert_eq!(cluster.run(Command::PutIf(new_version("b"), ExpectName(Some("a")))), Outcome::Unavailable);
     assert_eq!(cluster.run(Command::List(Window::newest(100))), Outcome::Unavailable);
     assert_eq!(cluster.run(Command::Put(new_version("c"))), Outcome::Unknown);
 }
@@ -167,11 +155,7 @@ fn only_stamps_that_can_create_a_version_are_marked() {
     let deleted = cluster.write(Command::Put(new_version("b")));
     cluster.delete(deleted);
     cluster.write(Command::PutIf(new_version("c"), ExpectName(Some("a"))));
-    assert_eq!(
-        cluster.creation_stamps.len(),
-        2,
-        "the stamp of the repair is not among them"
-    );
+    assert_eq!(cluster.creation_stamps.len(), 2, "the stamp of the repair is not among them");
 }
 
 #[test]
@@ -191,10 +175,7 @@ fn null_version_that_was_chosen_but_not_activated_leaves_the_previous_one() {
     let mut cluster = Cluster::new();
     cluster.write(Command::PutNull(new_version("a")));
     cluster.rounds_max = 3;
-    assert_eq!(
-        cluster.run(Command::PutNullIf(new_version("b"), ExpectName(Some("a")))),
-        Outcome::Unknown
-    );
+    assert_eq!(cluster.run(Command::PutNullIf(new_version("b"), ExpectName(Some("a")))), Outcome::Unknown);
     cluster.rounds_max = u32::MAX;
     assert_eq!(cluster.get(), Some("a"));
     assert_eq!(cluster.list(), ["a"]);
@@ -206,11 +187,7 @@ fn overtaken_null_version_on_a_minority_does_not_appear_after_a_listing() {
     cluster.rounds_max = 3;
     let outcome = cluster.run(Command::PutNullIf(new_version("a"), ExpectName(None)));
     assert_eq!(outcome, Outcome::Unknown);
-    let proposal = cluster.replicas[2]
-        .current
-        .accepted
-        .clone()
-        .expect("the proposal was chosen");
+    let proposal = cluster.replicas[2].current.accepted.clone().expect("the proposal was chosen");
     let activation = register::Request::Write(proposal);
     cluster.serve(2, Request::Row(RowId::Current, activation));
     assert!(cluster.replicas[2].versions[&VersionId::Null].accepted.is_some());

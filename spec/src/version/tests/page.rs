@@ -38,11 +38,7 @@ fn stamped(time: u64) -> VersionId {
 
 fn row(id: VersionId, time: u64, text: Option<&'static str>) -> VersionRow {
     let stamp = Stamp::new(time, 1);
-    let version = text.map(|text| Version {
-        id,
-        stamp,
-        ..Version::legacy(Text(text))
-    });
+    let version = text.map(|text| Version { id, stamp, ..Version::legacy(Text(text)) });
     Accepted::anonymous(stamp, version.map_or(Content::Tombstone, Content::Value))
 }
 
@@ -55,35 +51,21 @@ fn snapshot_of(letters: &str) -> Snapshot<Text> {
     let rows = (1..).zip(letters.chars()).filter(|(_, letter)| *letter != '-');
     let rows = rows.map(|(time, letter)| match letter {
         'c' => (stamped(time), corrupt()),
-        _ => (
-            stamped(time),
-            row(stamped(time), time, (letter == 'l').then_some("known")),
-        ),
+        _ => (stamped(time), row(stamped(time), time, (letter == 'l').then_some("known"))),
     });
-    Snapshot {
-        current: None,
-        versions: rows.collect(),
-        agrees: true,
-        bound: None,
-    }
+    Snapshot { current: None, versions: rows.collect(), agrees: true, bound: None }
 }
 
 /// The time and the payload of each listed version, and the time of the current one.
 fn shown(snapshots: &[Snapshot<Text>], window: Window) -> (Vec<(u64, &'static str)>, Option<u64>) {
     let listed = list_unreadable::<_, Sound>(snapshots, window, &Text("?"));
     let entry = |version: &Version<Text>| (version.stamp.time, version.body.object().unwrap().0);
-    (
-        listed.versions.iter().map(entry).collect(),
-        listed.current.map(|stamp| stamp.time),
-    )
+    (listed.versions.iter().map(entry).collect(), listed.current.map(|stamp| stamp.time))
 }
 
 #[test]
 fn key_that_is_corrupt_in_all_pages_is_not_taken_for_deleted() {
-    let page = VersionsPage {
-        keys: vec![(vec![1], snapshot_of("c"))],
-        bound: None,
-    };
+    let page = VersionsPage { keys: vec![(vec![1], snapshot_of("c"))], bound: None };
     let (keys, _) = merge_versions::<_, Sound>(vec![page; 2], (&[], None), 8);
     assert_eq!(keys[0].listed, None);
 }
@@ -103,8 +85,5 @@ fn corrupt_null_version_is_listed_at_the_position_of_its_copy() {
     let mut snapshots = [snapshot_of("l")];
     snapshots[0].versions.insert(VersionId::Null, corrupt());
     snapshots[0].current = Some(row(VersionId::Null, 2, Some("copy")));
-    assert_eq!(
-        shown(&snapshots, Window::newest(8)),
-        (vec![(2, "?"), (1, "known")], Some(2))
-    );
+    assert_eq!(shown(&snapshots, Window::newest(8)), (vec![(2, "?"), (1, "known")], Some(2)));
 }

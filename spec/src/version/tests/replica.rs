@@ -22,10 +22,7 @@ fn tombstone(time: u64) -> Row {
 
 fn value(id: VersionId, time: u64, state: State) -> Row {
     let content = Content::Value(new_version("a").to_version(id, stamp(time), state));
-    Accepted {
-        content,
-        ..tombstone(time)
-    }
+    Accepted { content, ..tombstone(time) }
 }
 
 fn put(id: VersionId, time: u64) -> Request<Object> {
@@ -81,11 +78,7 @@ fn put_changes_neither_row_if_one_rejects_it() {
 #[test]
 fn settling_the_current_row_does_not_restore_a_deleted_version() {
     let settled = accept(RowId::Current, value(id(5), 5, State::Live).with_ballot(stamp(9)));
-    let deleted = rows_after(&[
-        put(id(5), 5),
-        accept(RowId::Version(id(5)), tombstone(6)),
-        settled.clone(),
-    ]);
+    let deleted = rows_after(&[put(id(5), 5), accept(RowId::Version(id(5)), tombstone(6)), settled.clone()]);
     assert_eq!(deleted.versions[&id(5)].accepted, Some(tombstone(6)));
     assert!(!deleted.agrees::<Sound>());
 
@@ -106,12 +99,8 @@ fn pending_row_is_stored_just_below_its_creation_stamp() {
 #[test]
 fn current_row_disagrees_with_newer_versions_but_not_with_older_ones() {
     for state in [State::Live, State::Pending] {
-        let with_version_at = |time| {
-            rows_after(&[
-                put(id(5), 5),
-                accept(RowId::Version(id(time)), value(id(time), time, state)),
-            ])
-        };
+        let with_version_at =
+            |time| rows_after(&[put(id(5), 5), accept(RowId::Version(id(time)), value(id(time), time, state))]);
         assert!(with_version_at(4).agrees::<Sound>());
         assert!(!with_version_at(6).agrees::<Sound>());
     }
@@ -135,10 +124,7 @@ fn promise_for_a_missing_or_null_row_must_exceed_the_current_row() {
 
 #[test]
 fn current_row_accepts_a_legacy_version_without_creating_its_row() {
-    let legacy = Accepted {
-        content: Content::Value(Version::legacy(super::object("a"))),
-        ..tombstone(5)
-    };
+    let legacy = Accepted { content: Content::Value(Version::legacy(super::object("a"))), ..tombstone(5) };
     let rows = rows_after(&[Request::Row(RowId::Current, register::Request::Write(legacy))]);
     assert!(rows.current.accepted.is_some() && rows.versions.is_empty());
 }

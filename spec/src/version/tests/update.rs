@@ -64,24 +64,15 @@ fn pinned_marker_is_deleted_only_in_the_revision_that_was_found() {
         cluster.clause = clause;
         cluster.run(command)
     };
-    let (pin, delete) = (
-        Command::Amend(id, ExpectName(None)),
-        Command::DeleteVersion(id, Bypass::None),
-    );
+    let (pin, delete) = (Command::Amend(id, ExpectName(None)), Command::DeleteVersion(id, Bypass::None));
     let (Outcome::Amended(first), Outcome::Amended(second)) = (run(Clause::Pin, pin.clone()), run(Clause::Pin, pin))
     else {
         panic!("the marker was not pinned");
     };
     for clause in [Clause::IfUnpinned, Clause::if_unchanged(&first)] {
-        assert_eq!(
-            run(clause, delete.clone()),
-            Outcome::PreconditionFailed(Some(second.clone()))
-        );
+        assert_eq!(run(clause, delete.clone()), Outcome::PreconditionFailed(Some(second.clone())));
     }
-    assert_eq!(
-        run(Clause::if_unchanged(&second), delete),
-        Outcome::Deleted(Some(second))
-    );
+    assert_eq!(run(Clause::if_unchanged(&second), delete), Outcome::Deleted(Some(second)));
 }
 
 #[test]

@@ -10,9 +10,7 @@ use crate::version::{Command, Outcome, VersionId, Window};
 impl Cluster {
     /// Adds versions and deletes them again, without repairing the current row.
     pub(super) fn add_tombstones(&mut self, count: usize) {
-        let ids: Vec<_> = (0..count)
-            .map(|_| self.write(Command::Put(new_version("deleted"))))
-            .collect();
+        let ids: Vec<_> = (0..count).map(|_| self.write(Command::Put(new_version("deleted")))).collect();
         for id in ids {
             self.delete(id);
         }

@@ -67,14 +67,7 @@ impl Clients {
         let objects: Vec<Object> = (0..count).map(object).collect();
         let mut sorted: Vec<usize> = (0..objects.len()).collect();
         sorted.sort_unstable_by_key(|number| &objects[*number].key);
-        Clients {
-            system,
-            size,
-            objects,
-            sorted,
-            latencies: RefCell::default(),
-            failures: Cell::new(0),
-        }
+        Clients { system, size, objects, sorted, latencies: RefCell::default(), failures: Cell::new(0) }
     }
 
     /// The number of failed requests and wrong responses so far.
@@ -134,11 +127,7 @@ impl Clients {
 
     fn client(&self, number: usize) -> Client<'_> {
         let endpoints = self.system.target.endpoints.iter().cloned();
-        Client {
-            shared: self,
-            connections: endpoints.map(Connection::new).collect(),
-            node: number,
-        }
+        Client { shared: self, connections: endpoints.map(Connection::new).collect(), node: number }
     }
 
     fn body(&self, object: &Object) -> Vec<u8> {

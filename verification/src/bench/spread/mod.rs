@@ -69,9 +69,7 @@ impl Spread {
     #[expect(clippy::print_stdout, reason = "this is the command's output")]
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let temporary = tempfile::tempdir()?;
-        let mut cluster = self
-            .start(self.directory.as_deref().unwrap_or(temporary.path()))
-            .await?;
+        let mut cluster = self.start(self.directory.as_deref().unwrap_or(temporary.path())).await?;
         let system = System::started("trellis", &cluster);
         system.create_bucket().await?;
         let clients = Clients::new(system, self.keys, self.objects, self.size);
@@ -95,10 +93,7 @@ impl Spread {
         }
         let moves = report::moves(&cluster);
         let moved = moves.iter().sum::<u64>() as f64 / MIB;
-        println!(
-            "{} moves of an estimated {moved:.1} MiB, before replication",
-            moves.len()
-        );
+        println!("{} moves of an estimated {moved:.1} MiB, before replication", moves.len());
 
         clients.verify().await;
         if clients.failures() > 0 {
@@ -108,10 +103,7 @@ impl Spread {
         if !problems.is_empty() {
             return Err(problems.join("; ").into());
         }
-        println!(
-            "no request failed, and all {} objects are listed in order",
-            self.objects
-        );
+        println!("no request failed, and all {} objects are listed in order", self.objects);
         Ok(())
     }
 
@@ -121,10 +113,7 @@ impl Spread {
             return Err(format!("{} exists; remove it, or choose another --folder", directory.display()).into());
         }
         std::fs::create_dir_all(&directory)?;
-        let harness = Harness {
-            settings: self.settings(),
-            ..Harness::default()
-        };
+        let harness = Harness { settings: self.settings(), ..Harness::default() };
         let launch = Launch {
             binary: self.binary.clone(),
             directory,
@@ -139,10 +128,7 @@ impl Spread {
 
     /// The limits that the options override.
     fn settings(&self) -> String {
-        let limits = [
-            ("shard_min_imbalance_bytes", self.min_imbalance_bytes),
-            ("shard_interval_ms", self.interval_ms),
-        ];
+        let limits = [("shard_min_imbalance_bytes", self.min_imbalance_bytes), ("shard_interval_ms", self.interval_ms)];
         let lines = limits.map(|(key, value)| value.map(|value| format!("{key} = {value}\n")).unwrap_or_default());
         format!("\n[limits]\n{}", lines.concat())
     }

@@ -61,12 +61,7 @@ fn balanced_shards(bucket: &Value) -> Result<Vec<Value>, String> {
     for shard in shards {
         let bytes = shard["row_bytes"].as_f64();
         let bytes = bytes.ok_or_else(|| format!("a shard has no size: {shard}"))?;
-        for node in shard["nodes"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str)
-        {
+        for node in shard["nodes"].as_array().into_iter().flatten().filter_map(Value::as_str) {
             *nodes.entry(node).or_default() += bytes;
         }
     }
@@ -83,9 +78,6 @@ fn balanced_shards(bucket: &Value) -> Result<Vec<Value>, String> {
 pub(super) fn moves(cluster: &Cluster) -> Vec<u64> {
     let logs: String = (0..cluster.len()).map(|member| cluster.log(member)).collect();
     let is_move = |line: &&str| line.contains(STAGE_MESSAGE) && line.contains("stage=Moved");
-    let bytes = |line: &str| {
-        line.split_whitespace()
-            .find_map(|field| field.strip_prefix("bytes=")?.parse().ok())
-    };
+    let bytes = |line: &str| line.split_whitespace().find_map(|field| field.strip_prefix("bytes=")?.parse().ok());
     logs.lines().filter(is_move).filter_map(bytes).collect()
 }

@@ -171,12 +171,7 @@ impl<'a> Checker<'a> {
         let (mut writes, mut reads) = (Vec::new(), Vec::new());
         for operation in operations {
             match operation {
-                Operation::Write {
-                    span,
-                    value,
-                    token,
-                    is_acknowledged,
-                } => writes.push(Write {
+                Operation::Write { span, value, token, is_acknowledged } => writes.push(Write {
                     start: span.start,
                     value: *value,
                     token: token.as_ref(),
@@ -198,11 +193,8 @@ impl<'a> Checker<'a> {
         for write in &mut writes {
             let returned = first_read(&|view| write.value.is_some_and(|value| view.values.contains(&value)));
             write.established_at = write.acknowledged_at.min(returned);
-            let is_missing = |view: &View| {
-                write
-                    .value
-                    .map_or(!view.has_tombstone, |value| !view.values.contains(&value))
-            };
+            let is_missing =
+                |view: &View| write.value.map_or(!view.has_tombstone, |value| !view.values.contains(&value));
             write.seen_replaced_at = first_read(&|view| write.precedes(view) && is_missing(view));
         }
         for index in 0..writes.len() {

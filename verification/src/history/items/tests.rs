@@ -16,10 +16,7 @@ struct History {
 impl History {
     fn span(&mut self) -> Span {
         self.now += 10;
-        Span {
-            start: self.now,
-            end: self.now + 5,
-        }
+        Span { start: self.now, end: self.now + 5 }
     }
 
     fn concurrently(&mut self) -> &mut Self {
@@ -64,10 +61,7 @@ impl History {
     #[track_caller]
     fn assert_last_breaks(&self, rule: Rule) {
         let violations = check(&self.operations, PURGE_AGE);
-        let broken: Vec<_> = violations
-            .iter()
-            .map(|violation| (violation.rule, violation.operation))
-            .collect();
+        let broken: Vec<_> = violations.iter().map(|violation| (violation.rule, violation.operation)).collect();
         assert_eq!(broken, [(rule, self.operations.len() - 1)]);
     }
 

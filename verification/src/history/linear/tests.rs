@@ -32,11 +32,8 @@ fn step() -> impl Strategy<Value = Step> {
 /// response is forged.
 fn register_history() -> impl Strategy<Value = Vec<Step>> {
     let planned_step = (0_u64..25, 0_u64..25, 0..8, 0_u32..8, 0..6);
-    (
-        proptest::collection::vec(planned_step, 1..9),
-        proptest::option::of((0_usize..9, 0_u32..8)),
-    )
-        .prop_map(|(plan, forged)| {
+    (proptest::collection::vec(planned_step, 1..9), proptest::option::of((0_usize..9, 0_u32..8))).prop_map(
+        |(plan, forged)| {
             let mut state = State::Absent;
             let mut steps = Vec::new();
             for (index, (before, after, kind, value, outcome_roll)) in plan.into_iter().enumerate() {
@@ -57,12 +54,7 @@ fn register_history() -> impl Strategy<Value = Vec<Step>> {
                     state = to;
                 }
                 let is_known = outcome_roll > 0 || !matches!(effect, Effect::Write { .. });
-                steps.push(Step {
-                    operation: 0,
-                    call: point - before,
-                    end: is_known.then_some(point + after),
-                    effect,
-                });
+                steps.push(Step { operation: 0, call: point - before, end: is_known.then_some(point + after), effect });
             }
             if let Some((position, value)) = forged
                 && let Some(step) = steps.get_mut(position)
@@ -71,20 +63,15 @@ fn register_history() -> impl Strategy<Value = Vec<Step>> {
                 *state = State::Value(value);
             }
             steps
-        })
+        },
+    )
 }
 
 fn assert_checkers_agree(steps: &[Step]) -> Result<(), TestCaseError> {
     let expected = brute::is_linearizable(steps);
     let verdict = check(steps);
     prop_assert_ne!(verdict, Linearizability::Undecided);
-    prop_assert_eq!(
-        verdict == Linearizability::Linearizable,
-        expected,
-        "{:?} of {:#?}",
-        verdict,
-        steps
-    );
+    prop_assert_eq!(verdict == Linearizability::Linearizable, expected, "{:?} of {:#?}", verdict, steps);
     Ok(())
 }
 
@@ -106,13 +93,9 @@ proptest! {
 #[test]
 fn generators_produce_valid_and_invalid_histories() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    for strategy in [
-        proptest::collection::vec(step(), 0..8).boxed(),
-        register_history().boxed(),
-    ] {
-        let valid = (0..400)
-            .filter(|_| brute::is_linearizable(&strategy.new_tree(&mut runner).unwrap().current()))
-            .count();
+    for strategy in [proptest::collection::vec(step(), 0..8).boxed(), register_history().boxed()] {
+        let valid =
+            (0..400).filter(|_| brute::is_linearizable(&strategy.new_tree(&mut runner).unwrap().current())).count();
         assert!((20..=380).contains(&valid), "{valid} of 400 are valid");
     }
 }
@@ -126,10 +109,7 @@ fn a_long_run_of_unknown_outcomes_stays_cheap() {
             operation: 0,
             call,
             end,
-            effect: Effect::Write {
-                to: State::Value(value),
-                guard,
-            },
+            effect: Effect::Write { to: State::Value(value), guard },
         };
         steps.push(write(3 * round, Guard::Always, Some(call + 3)));
         steps.push(write(3 * round + 1, Guard::Always, None));
@@ -154,10 +134,7 @@ fn racing_writes_explain_as_many_changes_as_there_are_writes() {
             operation: 0,
             call: 0,
             end,
-            effect: Effect::Write {
-                to: state(number),
-                guard: Guard::Always,
-            },
+            effect: Effect::Write { to: state(number), guard: Guard::Always },
         };
         let read = |number| Step {
             operation: 0,

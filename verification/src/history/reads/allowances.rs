@@ -21,10 +21,7 @@ impl History {
             (Allowance::FailedWriteTookEffect, self.values_of_failed_writes()),
             (Allowance::PageIsNoSnapshot, pages),
             (Allowance::OfflineReadOfUnchosenWrite, adjusted.ignored_offline_reads),
-            (
-                Allowance::StaleLocalRead,
-                self.keys_with_stale_reads(adjusted.operations),
-            ),
+            (Allowance::StaleLocalRead, self.keys_with_stale_reads(adjusted.operations)),
         ]
     }
 
@@ -51,8 +48,6 @@ impl History {
             adjusted[*index].call = self.operations[*index].call;
         }
         let verdicts = key::split(&adjusted).into_values().map(|key| linear::check(&key.steps));
-        verdicts
-            .filter(|verdict| matches!(verdict, Linearizability::Violated { .. }))
-            .count()
+        verdicts.filter(|verdict| matches!(verdict, Linearizability::Violated { .. })).count()
     }
 }

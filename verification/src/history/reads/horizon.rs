@@ -58,11 +58,7 @@ pub(super) fn apply(history: &History, claim: Claim) -> AdjustedHistory {
             ignore(&mut operations[index]);
         }
     }
-    AdjustedHistory {
-        operations,
-        older_than_token,
-        ignored_offline_reads,
-    }
+    AdjustedHistory { operations, older_than_token, ignored_offline_reads }
 }
 
 /// The horizon of a read, without regard to its session token.

@@ -126,11 +126,8 @@ impl History {
     pub fn check(&self) -> Verdict {
         let adjusted = horizon::apply(self, Claim::A2);
         let result = super::check(&adjusted.operations);
-        let mut verdict = Verdict {
-            violations: Vec::new(),
-            keys: result.keys,
-            undecided: result.undecided.into_iter().collect(),
-        };
+        let mut verdict =
+            Verdict { violations: Vec::new(), keys: result.keys, undecided: result.undecided.into_iter().collect() };
         if !result.findings.is_empty() {
             for claim in [Claim::Linearizability, Claim::L1, Claim::L3, Claim::L2, Claim::L4] {
                 verdict.add(claim, super::check(&horizon::apply(self, claim).operations).findings);
@@ -151,9 +148,7 @@ impl History {
     fn reads_beyond_bound(&self) -> Vec<Finding> {
         let reads = self.local_reads.iter();
         let stale = reads.filter(|(_, read)| read.staleness > read.bound);
-        stale
-            .map(|(index, _)| self.finding(Kind::TooStale, vec![*index]))
-            .collect()
+        stale.map(|(index, _)| self.finding(Kind::TooStale, vec![*index])).collect()
     }
 
     fn finding(&self, kind: Kind, operations: Vec<usize>) -> Finding {
@@ -168,11 +163,7 @@ impl History {
 impl Verdict {
     fn add(&mut self, claim: Claim, findings: Vec<Finding>) {
         for finding in findings {
-            if self
-                .violations
-                .iter()
-                .all(|violation| violation.finding.key != finding.key)
-            {
+            if self.violations.iter().all(|violation| violation.finding.key != finding.key) {
                 self.violations.push(Violation { claim, finding });
             }
         }
@@ -202,10 +193,7 @@ impl Display for Explanation<'_> {
                 Mode::ContentAddressed => "content-addressed".to_owned(),
             };
             let staleness = seconds(read.staleness);
-            writeln!(
-                f,
-                "  the GET at {start:.6} s is local: {mode}, staleness {staleness:.3} s"
-            )?;
+            writeln!(f, "  the GET at {start:.6} s is local: {mode}, staleness {staleness:.3} s")?;
         }
         Ok(())
     }

@@ -60,11 +60,7 @@ impl History {
         let (key, value) = (KEY.to_owned(), value.to_owned());
         let entries = (value != NONE).then_some(Entry { key, value }).into_iter().collect();
         let (prefix, after, until) = (String::new(), String::new(), None);
-        let index = self.push(
-            start_s..start_s + 1,
-            Action::List { prefix, after },
-            Outcome::Page { entries, until },
-        );
+        let index = self.push(start_s..start_s + 1, Action::List { prefix, after }, Outcome::Page { entries, until });
         self.searches.insert(index);
         self.matching.insert("red".to_owned());
     }
@@ -163,11 +159,7 @@ fn a_read_must_be_within_the_bound_and_the_reported_staleness() {
                 history.write(1..2, before);
                 history.write(20..21, after);
                 history.read_with_staleness(start_s, before, mode, staleness_s);
-                assert_eq!(
-                    history.violated_claim(),
-                    expected,
-                    "{mode:?} at {start_s}, {staleness_s} s"
-                );
+                assert_eq!(history.violated_claim(), expected, "{mode:?} at {start_s}, {staleness_s} s");
             }
         }
     }

@@ -10,10 +10,7 @@ use crate::allowances::Allowance;
 pub(super) fn used(evidence: &Evidence<'_>) -> Vec<Allowance> {
     let mut versions = evidence.versions.values();
     let uses = [
-        (
-            Allowance::FailedWriteTookEffect,
-            versions.any(|version| version.acknowledged.is_none()),
-        ),
+        (Allowance::FailedWriteTookEffect, versions.any(|version| version.acknowledged.is_none())),
         (Allowance::LateVersion, evidence.has_late_version()),
         (Allowance::WriteFromBeforeVersioning, evidence.has_late_null_version()),
         (Allowance::ReplacedSourceMissing, evidence.has_missed_null_source()),
@@ -30,11 +27,7 @@ fn needs_clock_error(history: &KeyHistory) -> bool {
     if history.clock_error == 0 && !history.has_wrong_clocks {
         return false;
     }
-    let with_correct_clocks = KeyHistory {
-        clock_error: 0,
-        has_wrong_clocks: false,
-        ..history.clone()
-    };
+    let with_correct_clocks = KeyHistory { clock_error: 0, has_wrong_clocks: false, ..history.clone() };
     !rules::violations(&Evidence::of(&with_correct_clocks)).is_empty()
 }
 
@@ -48,16 +41,15 @@ impl Evidence<'_> {
         let mut unacknowledged = (self.versions.iter()).filter(|(_, version)| version.acknowledged.is_none());
         unacknowledged.any(|(stamp, version)| {
             let id = Id::Stamped(*stamp);
-            self.operations()
-                .any(|listing| match (&listing.action, &listing.outcome) {
-                    (Action::ListVersions(window), Outcome::Versions(listed)) => {
-                        window.contains(*stamp)
-                            && listing.span.end < version.last_seen.0
-                            && listed.iter().any(|(other, ..)| *other > id)
-                            && listed.iter().all(|(other, ..)| *other != id)
-                    }
-                    _ => false,
-                })
+            self.operations().any(|listing| match (&listing.action, &listing.outcome) {
+                (Action::ListVersions(window), Outcome::Versions(listed)) => {
+                    window.contains(*stamp)
+                        && listing.span.end < version.last_seen.0
+                        && listed.iter().any(|(other, ..)| *other > id)
+                        && listed.iter().all(|(other, ..)| *other != id)
+                }
+                _ => false,
+            })
         })
     }
 

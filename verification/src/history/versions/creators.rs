@@ -12,9 +12,7 @@ pub(super) type Candidates = BTreeMap<u128, Vec<usize>>;
 pub(super) fn unmatched(candidates: &Candidates) -> BTreeSet<u128> {
     let mut created = BTreeMap::new();
     let stamps = candidates.keys().copied();
-    stamps
-        .filter(|&stamp| !assign(stamp, candidates, &mut created, &mut BTreeSet::new()))
-        .collect()
+    stamps.filter(|&stamp| !assign(stamp, candidates, &mut created, &mut BTreeSet::new())).collect()
 }
 
 /// Finds a write for a version, and reassigns other versions if necessary. `created` maps writes to their versions.

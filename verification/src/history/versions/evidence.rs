@@ -60,10 +60,8 @@ impl<'a> Evidence<'a> {
     /// The writes that were acknowledged or have an unknown outcome.
     pub(super) fn writes(&self) -> impl Iterator<Item = &'a Operation> + use<'a> {
         self.history.operations.iter().filter(|operation| {
-            let may_have_effect = matches!(
-                operation.outcome,
-                Outcome::Written(..) | Outcome::Done | Outcome::Unknown(_)
-            );
+            let may_have_effect =
+                matches!(operation.outcome, Outcome::Written(..) | Outcome::Done | Outcome::Unknown(_));
             may_have_effect && matches!(operation.action, Action::Write(..))
         })
     }
@@ -115,13 +113,7 @@ impl<'a> Evidence<'a> {
     fn add_null_writes(&mut self) {
         self.null.write(None, Span { start: 0, end: 0 });
         if self.history.noncurrent_expiry.is_some() {
-            self.null.may_write(
-                None,
-                Span {
-                    start: 0,
-                    end: u64::MAX,
-                },
-            );
+            self.null.may_write(None, Span { start: 0, end: u64::MAX });
         }
         // Once the null version has been locked, an earlier write with an unknown outcome can no longer replace it.
         let locks = self.history.operations.iter().filter(|operation| {
@@ -170,14 +162,10 @@ impl<'a> Evidence<'a> {
     }
 
     fn all_tags(&self) -> Vec<Option<String>> {
-        let changes = self
-            .history
-            .operations
-            .iter()
-            .filter_map(|operation| match &operation.action {
-                Action::SetTags(_, tags) => Some(Some(tags.clone())),
-                _ => None,
-            });
+        let changes = self.history.operations.iter().filter_map(|operation| match &operation.action {
+            Action::SetTags(_, tags) => Some(Some(tags.clone())),
+            _ => None,
+        });
         let uploaded = self.uploads().map(|(_, attributes)| attributes.tags.clone());
         uploaded.chain(changes).collect()
     }
@@ -246,19 +234,13 @@ impl<'a> Evidence<'a> {
     /// The times at which requests and lifecycle rules can have tried to delete a version, until it was found missing.
     pub(super) fn deletions(&self, stamp: u128) -> Vec<(Span, Bypass)> {
         let version = &self.versions[&stamp];
-        let requests = self
-            .history
-            .operations
-            .iter()
-            .filter_map(|operation| match operation.action {
-                Action::Delete(id, bypass) if id == Id::Stamped(stamp) => (operation.is_unknown()
-                    || operation.outcome == Outcome::Done)
-                    .then_some((operation.effect(), bypass)),
-                _ => None,
-            });
-        let expiry = self
-            .expiry(stamp)
-            .map(|start| (Span { start, end: u64::MAX }, Bypass::None));
+        let requests = self.history.operations.iter().filter_map(|operation| match operation.action {
+            Action::Delete(id, bypass) if id == Id::Stamped(stamp) => {
+                (operation.is_unknown() || operation.outcome == Outcome::Done).then_some((operation.effect(), bypass))
+            }
+            _ => None,
+        });
+        let expiry = self.expiry(stamp).map(|start| (Span { start, end: u64::MAX }, Bypass::None));
         let deleted_by = version.deleted_by.map_or(u64::MAX, |(time, _)| time);
         let bounded = requests.chain(expiry).map(|(span, bypass)| {
             let end = span.end.min(deleted_by);

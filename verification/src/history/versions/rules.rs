@@ -14,15 +14,11 @@ type Accepts<'a> = &'a dyn Fn(Option<(Id, &Content)>) -> bool;
 pub(super) fn violations(evidence: &Evidence<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (stamp, version) in &evidence.versions {
-        violations.extend(
-            evidence
-                .check_lifetime(*stamp, version)
-                .map(|(rule, operation)| Violation {
-                    rule,
-                    version: Some(Id::Stamped(*stamp)),
-                    operation,
-                }),
-        );
+        violations.extend(evidence.check_lifetime(*stamp, version).map(|(rule, operation)| Violation {
+            rule,
+            version: Some(Id::Stamped(*stamp)),
+            operation,
+        }));
     }
     for (index, operation) in evidence.history.operations.iter().enumerate() {
         let rules = [
@@ -51,14 +47,8 @@ impl Evidence<'_> {
     fn check_lifetime(&self, stamp: u128, version: &Lifetime<'_>) -> Option<(Rule, usize)> {
         if self.surplus.contains(&stamp) {
             let (created_by, sighting) = version.created_by;
-            let has_content = |write| {
-                version
-                    .content
-                    .is_some_and(|content| self.contents(write).contains(content))
-            };
-            let is_written = self
-                .writes()
-                .any(|write| write.span.start < created_by && has_content(write));
+            let has_content = |write| version.content.is_some_and(|content| self.contents(write).contains(content));
+            let is_written = self.writes().any(|write| write.span.start < created_by && has_content(write));
             return Some(match is_written {
                 true => (Rule::RepeatedWrite, sighting),
                 false => (Rule::UnwrittenVersion, sighting),
@@ -140,9 +130,7 @@ impl Evidence<'_> {
             _ => None,
         };
         let null_may_be_missing = self.null.may_hold(span, Option::is_none);
-        let null_writes = self
-            .writes()
-            .filter(|write| matches!(write.outcome, Outcome::Written(Id::Null, _)));
+        let null_writes = self.writes().filter(|write| matches!(write.outcome, Outcome::Written(Id::Null, _)));
         let null_writes = null_writes.filter(|write| write.span.end < span.start && !null_may_be_missing);
         let null_written_after = null_writes.map(|write| write.span.start).max().unwrap_or(0);
 
@@ -150,9 +138,7 @@ impl Evidence<'_> {
             let may_exist = self.created_after.get(stamp).is_none_or(|after| *after < span.end)
                 && version.deleted_by.is_none_or(|(time, _)| time > span.start);
             let is_older_than_null = version.created_by.0 < null_written_after;
-            let is_accepted = version
-                .content
-                .is_some_and(|content| accepts(Some((Id::Stamped(*stamp), content))));
+            let is_accepted = version.content.is_some_and(|content| accepts(Some((Id::Stamped(*stamp), content))));
             if may_exist && !is_older_than_null && is_accepted {
                 return true;
             }
@@ -167,8 +153,7 @@ impl Evidence<'_> {
                 });
             }
         }
-        self.null
-            .may_hold(span, |null| accepts(null.as_ref().map(|null| (Id::Null, null))))
+        self.null.may_hold(span, |null| accepts(null.as_ref().map(|null| (Id::Null, null))))
     }
 
     /// Whether a write with an unknown outcome can have left a version whose ETag satisfies `accepts`, which was current
@@ -201,20 +186,14 @@ impl Evidence<'_> {
         };
         let (span, now) = (operation.span, self.latest_clock(operation.span));
         let retention = &self.attributes[id].retention;
-        retention.may_show(span, |old, written| {
-            written != span && retention_lock(*old).changed(*change, now).is_ok()
-        })
+        retention.may_show(span, |old, written| written != span && retention_lock(*old).changed(*change, now).is_ok())
     }
 
     fn is_denial_justified(&self, operation: &Operation) -> bool {
         let (Some(id), Outcome::Locked) = (operation.target(), &operation.outcome) else {
             return true;
         };
-        let (registers, span, now) = (
-            &self.attributes[&id],
-            operation.span,
-            self.earliest_clock(operation.span),
-        );
+        let (registers, span, now) = (&self.attributes[&id], operation.span, self.earliest_clock(operation.span));
         match operation.action {
             Action::Delete(_, bypass) => {
                 registers.legal_hold.may_hold(span, |is_held| *is_held)

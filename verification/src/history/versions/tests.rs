@@ -31,15 +31,8 @@ fn write(etag: &str, condition: Condition, versioning: Option<Versioning>) -> Ac
 }
 
 fn put_if(number: u128, etag: &str, condition: Condition) -> Step {
-    let versioning = if number == 0 {
-        Some(Versioning::Suspended)
-    } else {
-        ENABLED
-    };
-    (
-        write(etag, condition, versioning),
-        Outcome::Written(id(number), content(etag)),
-    )
+    let versioning = if number == 0 { Some(Versioning::Suspended) } else { ENABLED };
+    (write(etag, condition, versioning), Outcome::Written(id(number), content(etag)))
 }
 
 fn put(number: u128, etag: &str) -> Step {
@@ -71,10 +64,7 @@ fn retain(number: u128, mode: Mode, until_ms: u64) -> Step {
 }
 
 fn hold(number: u128, is_held: bool) -> Step {
-    (
-        Action::ChangeLock(id(number), LockChange::LegalHold(is_held)),
-        Outcome::Done,
-    )
+    (Action::ChangeLock(id(number), LockChange::LegalHold(is_held)), Outcome::Done)
 }
 
 /// Runs one step every 10 ms.
@@ -84,10 +74,7 @@ fn sequential(steps: &[Step]) -> KeyHistory {
         let span = Span { start, end };
         Operation { span, action, outcome }
     };
-    KeyHistory {
-        operations: (1..).zip(steps.iter().cloned()).map(operation).collect(),
-        ..KeyHistory::default()
-    }
+    KeyHistory { operations: (1..).zip(steps.iter().cloned()).map(operation).collect(), ..KeyHistory::default() }
 }
 
 fn first_violation(history: &KeyHistory) -> Option<Rule> {
@@ -106,40 +93,20 @@ fn assert_valid(steps: &[Step]) {
 
 #[test]
 fn versions_stay_until_they_are_deleted_and_never_return() {
-    assert_valid(&[
-        put(1, "a"),
-        put(2, "b"),
-        delete(2, Bypass::None),
-        get(1, "a"),
-        list(&[(1, "a")]),
-    ]);
+    assert_valid(&[put(1, "a"), put(2, "b"), delete(2, Bypass::None), get(1, "a"), list(&[(1, "a")])]);
     assert_violates(Rule::LostVersion, &[put(1, "a"), put(2, "b"), list(&[(2, "b")])]);
     assert_violates(Rule::LostVersion, &[put(1, "a"), put(2, "b"), get(1, "a")]);
-    assert_violates(
-        Rule::DeletedVersionReturned,
-        &[put(1, "a"), delete(1, Bypass::None), get(1, "a")],
-    );
+    assert_violates(Rule::DeletedVersionReturned, &[put(1, "a"), delete(1, Bypass::None), get(1, "a")]);
     let undecided = [put(1, "a"), unknown(delete(1, Bypass::None))];
     assert_valid(&[&undecided[..], &[get(1, "a"), list(&[])]].concat());
-    assert_violates(
-        Rule::DeletedVersionReturned,
-        &[&undecided[..], &[list(&[]), get(1, "a")]].concat(),
-    );
+    assert_violates(Rule::DeletedVersionReturned, &[&undecided[..], &[list(&[]), get(1, "a")]].concat());
 }
 
 #[test]
 fn only_unknown_outcomes_explain_versions_that_no_response_named() {
-    assert_valid(&[
-        put(2, "a"),
-        unknown(put(1, "b")),
-        get(2, "a"),
-        list(&[(2, "a"), (1, "b")]),
-    ]);
+    assert_valid(&[put(2, "a"), unknown(put(1, "b")), get(2, "a"), list(&[(2, "a"), (1, "b")])]);
     assert_violates(Rule::LostVersion, &[unknown(put(1, "a")), get(1, "a"), list(&[])]);
-    assert_violates(
-        Rule::RepeatedWrite,
-        &[put_if(2, "a", Condition::Absent), list(&[(2, "a"), (1, "a")])],
-    );
+    assert_violates(Rule::RepeatedWrite, &[put_if(2, "a", Condition::Absent), list(&[(2, "a"), (1, "a")])]);
     assert_violates(Rule::UnwrittenVersion, &[put(1, "a"), put(2, "b"), get(2, "a")]);
 }
 
@@ -178,10 +145,7 @@ fn acknowledged_versions_are_in_real_time_order() {
     let mut concurrent = sequential(&[put(2, "a"), put(1, "b"), list(&[(2, "a"), (1, "b")])]);
     concurrent.operations[1].span.start = 0;
     assert_eq!(first_violation(&concurrent), None);
-    assert_violates(
-        Rule::MalformedPage,
-        &[put(1, "a"), put(2, "b"), list(&[(1, "a"), (2, "b")])],
-    );
+    assert_violates(Rule::MalformedPage, &[put(1, "a"), put(2, "b"), list(&[(1, "a"), (2, "b")])]);
 }
 
 #[test]
@@ -194,20 +158,9 @@ fn a_listing_shows_all_versions_at_one_instant() {
 #[test]
 fn conditions_and_object_listings_use_the_current_version() {
     let if_match = |etag: &str| Condition::Is(etag.to_owned());
-    assert_valid(&[
-        put(1, "a"),
-        put_if(2, "b", if_match("a")),
-        put(3, ""),
-        put_if(4, "c", Condition::Absent),
-    ]);
-    assert_violates(
-        Rule::WrongCurrentVersion,
-        &[put(1, "a"), put(2, "b"), put_if(3, "c", if_match("a"))],
-    );
-    assert_violates(
-        Rule::WrongCurrentVersion,
-        &[put(1, "a"), (write("b", if_match("a"), ENABLED), Outcome::Refused)],
-    );
+    assert_valid(&[put(1, "a"), put_if(2, "b", if_match("a")), put(3, ""), put_if(4, "c", Condition::Absent)]);
+    assert_violates(Rule::WrongCurrentVersion, &[put(1, "a"), put(2, "b"), put_if(3, "c", if_match("a"))]);
+    assert_violates(Rule::WrongCurrentVersion, &[put(1, "a"), (write("b", if_match("a"), ENABLED), Outcome::Refused)]);
     let listed = (Action::ListObjects, Outcome::Current(Some("a".to_owned())));
     assert_violates(Rule::WrongCurrentVersion, &[put(1, "a"), put(2, ""), listed]);
     let mut race = sequential(&[put_if(1, "a", Condition::Absent), put_if(2, "b", Condition::Absent)]);
@@ -222,10 +175,7 @@ fn the_null_version_is_replaced_and_has_a_position() {
     assert_violates(Rule::WrongNullVersion, &[put(0, "a"), put(1, "b"), list(&[(1, "b")])]);
     assert_violates(Rule::WrongCurrentVersion, &[put(0, "a"), put(1, "b"), get(0, "a")]);
     assert_violates(Rule::WrongCurrentVersion, &[put(1, "a"), put(0, "b"), get(1, "a")]);
-    assert_violates(
-        Rule::WrongVersioningState,
-        &[(write("a", Condition::Always, ENABLED), put(0, "a").1)],
-    );
+    assert_violates(Rule::WrongVersioningState, &[(write("a", Condition::Always, ENABLED), put(0, "a").1)]);
 }
 
 #[test]
@@ -234,43 +184,21 @@ fn locks_prevent_deletion_while_they_apply() {
     assert_valid(&[put(1, "a"), retain(1, Mode::Compliance, 25), plain.clone()]);
     assert_valid(&[put(1, "a"), retain(1, Mode::Governance, 99), bypass.clone()]);
     assert_valid(&[put(1, "a"), hold(1, true), hold(1, false), plain.clone()]);
-    assert_violates(
-        Rule::LockIgnored,
-        &[put(1, "a"), retain(1, Mode::Governance, 99), plain.clone()],
-    );
-    assert_violates(
-        Rule::LockIgnored,
-        &[put(1, "a"), retain(1, Mode::Compliance, 99), bypass.clone()],
-    );
-    assert_violates(
-        Rule::LockIgnored,
-        &[put(1, "a"), hold(1, true), unknown(bypass), list(&[])],
-    );
-    let shortened = [
-        put(1, "a"),
-        retain(1, Mode::Compliance, 99),
-        retain(1, Mode::Compliance, 98),
-    ];
+    assert_violates(Rule::LockIgnored, &[put(1, "a"), retain(1, Mode::Governance, 99), plain.clone()]);
+    assert_violates(Rule::LockIgnored, &[put(1, "a"), retain(1, Mode::Compliance, 99), bypass.clone()]);
+    assert_violates(Rule::LockIgnored, &[put(1, "a"), hold(1, true), unknown(bypass), list(&[])]);
+    let shortened = [put(1, "a"), retain(1, Mode::Compliance, 99), retain(1, Mode::Compliance, 98)];
     assert_violates(Rule::LockIgnored, &shortened);
     assert_violates(Rule::DeniedWithoutLock, &[put(1, "a"), (plain.0, Outcome::Locked)]);
     assert_violates(
         Rule::WrongNullVersion,
-        &[
-            put(0, "a"),
-            unknown(put(0, "b")),
-            hold(0, true),
-            get(0, "a"),
-            get(0, "b"),
-        ],
+        &[put(0, "a"), unknown(put(0, "b")), hold(0, true), get(0, "a"), get(0, "b")],
     );
 }
 
 #[test]
 fn reads_return_the_latest_attributes() {
-    let read = (
-        Action::Get(None),
-        Outcome::Found(id(1), content("a"), Some(Attributes::default())),
-    );
+    let read = (Action::Get(None), Outcome::Found(id(1), content("a"), Some(Attributes::default())));
     let tag = (Action::SetTags(id(1), "k=v".to_owned()), Outcome::Done);
     assert_valid(&[put(1, "a"), unknown(tag.clone()), read.clone()]);
     assert_violates(Rule::WrongAttributes, &[put(1, "a"), tag, read.clone()]);
@@ -280,10 +208,7 @@ fn reads_return_the_latest_attributes() {
 #[test]
 fn lifecycle_rules_delete_only_eligible_versions() {
     let with_rule = |expiry_ms: u64, steps: &[Step]| {
-        first_violation(&KeyHistory {
-            noncurrent_expiry: Some(expiry_ms * MS),
-            ..sequential(steps)
-        })
+        first_violation(&KeyHistory { noncurrent_expiry: Some(expiry_ms * MS), ..sequential(steps) })
     };
     let expired = [put(1, "a"), put(2, "b"), list(&[(2, "b")])];
     assert_eq!(with_rule(5, &expired), None);

@@ -55,10 +55,7 @@ struct Team {
 impl Attributes {
     pub(super) async fn create(world: &World) -> Self {
         let session = Session::new(FIRST_CLIENT, world, WaitMode::Forever);
-        Attributes {
-            world: world.clone(),
-            subjects: subject::create(&session).await,
-        }
+        Attributes { world: world.clone(), subjects: subject::create(&session).await }
     }
 
     pub(super) async fn run(&self, until: Duration) {
@@ -84,11 +81,7 @@ impl Attributes {
         let attribute = sim.choose(Choice::Attribute, *sim.pick(&Attribute::WEIGHTED));
         let kind: Option<BucketKind> = sim.forced(Choice::AttributeBucket);
         // Only one kind of bucket has locks, whichever the setup forces.
-        let kind = if attribute.is_lock() {
-            Some(BucketKind::Locked)
-        } else {
-            kind
-        };
+        let kind = if attribute.is_lock() { Some(BucketKind::Locked) } else { kind };
         let subjects = self.subjects.iter();
         let candidates = Vec::from_iter(subjects.filter(|subject| kind.is_none_or(|kind| subject.kind == kind)));
         (*sim.pick(&candidates), attribute)
@@ -121,11 +114,7 @@ impl Team {
             let client = FIRST_CLIENT + CLIENTS_PER_TEAM * number + role;
             Session::new(client, world, WaitMode::MayAbandon)
         };
-        Team {
-            writer: session(0),
-            watcher: session(1),
-            rival: session(2),
-        }
+        Team { writer: session(0), watcher: session(1), rival: session(2) }
     }
 
     async fn change_and_undo(&self, subject: &Subject, attribute: Attribute) {
@@ -195,8 +184,6 @@ impl Team {
         sim.sleep_up_to(2 * (WATCH_PAUSE + world.params.flush)).await;
         let node = sim.below(world.cluster.len());
         let values = attribute.values();
-        self.rival
-            .set_attribute(node, subject, attribute, sim.pick(&values))
-            .await;
+        self.rival.set_attribute(node, subject, attribute, sim.pick(&values)).await;
     }
 }

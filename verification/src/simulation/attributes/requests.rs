@@ -28,10 +28,7 @@ pub(super) const FIRST_KEY_NAME: &str = "first";
 /// The entry of an object's internal metadata that has its ACL.
 const ACL: &str = "x-amz-acl";
 /// The document of a bucket's tags, before and after their only value.
-const BUCKET_TAGS: [&str; 2] = [
-    "<Tagging><TagSet><Tag><Key>state</Key><Value>",
-    "</Value></Tag></TagSet></Tagging>",
-];
+const BUCKET_TAGS: [&str; 2] = ["<Tagging><TagSet><Tag><Key>state</Key><Value>", "</Value></Tag></TagSet></Tagging>"];
 /// The document of the policy, before and after its only value.
 const POLICY: [&str; 2] = [
     r#"{"Version":"2012-10-17","Statement":[{"Effect":"Allow","Action":"s3:GetObject","Resource":"*","Sid":""#,
@@ -109,17 +106,14 @@ impl Session {
         let node = random_node();
         let deleted_id = id.clone();
         let exposure = self.expose(Change::DeleteKey, node);
-        let response = self.send(node, |store| async move {
-            key_outcome(store.access_keys.delete_key(deleted_id.as_str()).await)
-        });
+        let response = self
+            .send(node, |store| async move { key_outcome(store.access_keys.delete_key(deleted_id.as_str()).await) });
         let (Ok(outcome) | Err(outcome)) = self.result_of(&register, response.await);
         drop(exposure);
         self.record_write(call, register.clone(), None, outcome);
 
         let call = world.journal.now();
-        let response = self.send(random_node(), |store| async move {
-            store.access_keys.key_uncached(&id).await
-        });
+        let response = self.send(random_node(), |store| async move { store.access_keys.key_uncached(&id).await });
         if let Ok(key) = self.result_of(&register, response.await) {
             self.record_read(call, register, key.map(|_| EXISTS.to_owned()));
         }
@@ -212,11 +206,7 @@ impl Request {
                 let key = store.access_keys.key_uncached(&subject.access_key).await?;
                 Some(key.ok_or(StoreError::NoSuchKey)?.name).filter(|name| name != FIRST_KEY_NAME)
             }
-            Attribute::Alias => store
-                .buckets
-                .resolve_name(&self.alias())
-                .await?
-                .map(|_| EXISTS.to_owned()),
+            Attribute::Alias => store.buckets.resolve_name(&self.alias()).await?.map(|_| EXISTS.to_owned()),
             Attribute::Policy => {
                 let [start, end] = POLICY;
                 let document = store.policy(IDENTITY_NAME).await?;
@@ -295,9 +285,7 @@ impl Request {
 
     async fn change_header(&self, name: &str, value: Value) -> Result<(), StoreError> {
         let change = InternalMetadataChange::from([(name.to_owned(), value)]);
-        let written = self
-            .store
-            .change_internal_metadata(&self.origin, self.address(), change);
+        let written = self.store.change_internal_metadata(&self.origin, self.address(), change);
         written.await.map(drop)
     }
 
@@ -314,10 +302,7 @@ impl Request {
             let deleted = store.delete_annotation(origin, self.address(), &name, condition, Bypass::Governance);
             return deleted.await;
         };
-        let put = PutAnnotation {
-            name,
-            object: condition,
-        };
+        let put = PutAnnotation { name, object: condition };
         let text = Body::from_bytes(Bytes::from(text));
         let written = store.put_annotation(origin, self.address(), put, text, Bypass::Governance);
         written.await.map(drop)
@@ -325,17 +310,8 @@ impl Request {
 
     async fn change_permission(&self, is_allowed: bool) -> Result<(), StoreError> {
         let Subject { bucket, access_key, .. } = &self.subject;
-        let change = if is_allowed {
-            RightChange::AllowWrite
-        } else {
-            RightChange::DenyAll
-        };
-        match self
-            .store
-            .buckets
-            .change_permission(&bucket.name, access_key, change)
-            .await
-        {
+        let change = if is_allowed { RightChange::AllowWrite } else { RightChange::DenyAll };
+        match self.store.buckets.change_permission(&bucket.name, access_key, change).await {
             Ok(_) => Ok(()),
             Err(RightsError::Store(error)) => Err(error),
             Err(error) => Err(StoreError::InvalidRequest(error.to_string())),
@@ -377,9 +353,7 @@ fn identity_outcome<T>(result: Result<T, IdentityError>) -> Result<Outcome, Stor
 }
 
 fn failed(reason: &str) -> Outcome {
-    Outcome::Failed {
-        reason: reason.to_owned(),
-    }
+    Outcome::Failed { reason: reason.to_owned() }
 }
 
 fn annotation_name() -> AnnotationName {

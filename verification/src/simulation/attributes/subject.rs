@@ -179,21 +179,14 @@ pub(super) async fn create(session: &Session) -> Vec<Subject> {
     for (kind, name, states) in [
         (BucketKind::Unversioned, "attributes", &[Unversioned][..]),
         (BucketKind::Locked, "attributes-locked", &[Unversioned, Enabled]),
-        (
-            BucketKind::Suspended,
-            "attributes-suspended",
-            &[Unversioned, Enabled, Suspended],
-        ),
+        (BucketKind::Suspended, "attributes-suspended", &[Unversioned, Enabled, Suspended]),
     ] {
         let bucket = retry(async || create_bucket(session, name).await).await;
         for &state in states {
             if state != Unversioned {
                 configure(session, &bucket, Setting::Versioning, state.document()).await;
             }
-            let path = ObjectPath {
-                bucket: bucket.clone(),
-                key: format!("{state:?}").to_lowercase(),
-            };
+            let path = ObjectPath { bucket: bucket.clone(), key: format!("{state:?}").to_lowercase() };
             subjects.push(Subject {
                 kind,
                 version: retry(async || create_object(session, &path).await).await,
@@ -235,9 +228,8 @@ async fn create_object(session: &Session, path: &ObjectPath) -> Option<VersionId
     session.put(0, path, Size::Small, Condition::Absent).await;
     let bucket = path.bucket.clone();
     let key = key(path);
-    let response = session.send(0, |store| async move {
-        store.head_object(HeadObject::current(&bucket, &key)).await.result
-    });
+    let response =
+        session.send(0, |store| async move { store.head_object(HeadObject::current(&bucket, &key)).await.result });
     let Response::Received(Ok(info)) = response.await else {
         return None;
     };

@@ -63,11 +63,7 @@ pub(crate) async fn verify(world: &World, workloads: &Workloads) {
     let check = Check {
         world,
         // A node that may have lost data already counts as faulty.
-        faulty: if params.has_victim() {
-            VICTIM
-        } else {
-            sim.below(params.nodes)
-        },
+        faulty: if params.has_victim() { VICTIM } else { sim.below(params.nodes) },
         fault: sim.pick(&faults).0,
         may_stall: Cell::new(false),
     };
@@ -115,15 +111,10 @@ impl Check<'_> {
     /// synced without being able to announce it, so only the knowledge of the others counts.
     fn is_awaited(&self) -> bool {
         let (cluster, (newest, _)) = (&self.world.cluster, relayout::newest_layout(self.world));
-        let others = Vec::from_iter(
-            self.healthy()
-                .filter_map(|node| Some(cluster.layouts(node)?.knowledge())),
-        );
+        let others = Vec::from_iter(self.healthy().filter_map(|node| Some(cluster.layouts(node)?.knowledge())));
         let is_faulty = |id| cluster.index_of(id).is_none_or(|node| node == self.faulty);
         let waits = |partition| {
-            others
-                .iter()
-                .all(|knowledge| knowledge.view(partition).lo < newest.version)
+            others.iter().all(|knowledge| knowledge.view(partition).lo < newest.version)
                 && newest.replicas(partition).into_iter().any(is_faulty)
         };
         let is_awaited = newest.has_shares() && newest.block_partitions().any(waits);
@@ -138,8 +129,7 @@ impl Check<'_> {
             for _ in 0..MOVE_REQUESTS_MAX {
                 if shards::request_move(world, workloads, self.healthy_node()).await {
                     let has_finished = async || shards::has_no_move(world, self.healthy_node()).await;
-                    self.require("shard moves", "progress: a move finished", has_finished)
-                        .await?;
+                    self.require("shard moves", "progress: a move finished", has_finished).await?;
                     break;
                 }
             }
@@ -151,11 +141,9 @@ impl Check<'_> {
                 self.healthy().any(|node| self.knows_newer_layout(node, before))
             };
             self.may_stall.set(true);
-            self.require("elections", "progress: a layout was elected", elect)
-                .await?;
+            self.require("elections", "progress: a layout was elected", elect).await?;
             let has_finished = async || self.healthy().all(|node| self.has_one_layout(node, before));
-            self.require("layout changes", "progress: a transition finished", has_finished)
-                .await?;
+            self.require("layout changes", "progress: a transition finished", has_finished).await?;
         }
         Some(())
     }

@@ -110,17 +110,12 @@ impl<'a> Inspector<'a> {
         bucket_keys
             .into_iter()
             .step_by(step)
-            .map(|key| ObjectPath {
-                bucket: bucket.clone(),
-                key: key.to_owned(),
-            })
+            .map(|key| ObjectPath { bucket: bucket.clone(), key: key.to_owned() })
             .collect()
     }
 
     fn fail(&self, path: &ObjectPath, problem: &str) {
-        self.world
-            .journal
-            .fail_key(path.name(), format!("without faults, {problem}"));
+        self.world.journal.fail_key(path.name(), format!("without faults, {problem}"));
     }
 
     /// Reads every key through every node. The history checker decides whether the results agree, because any read may
@@ -173,15 +168,8 @@ impl<'a> Inspector<'a> {
         for (number, path) in paths.iter().rev().take(REWRITTEN_MAX).enumerate() {
             let nth_node = |offset: usize| (number + offset) % self.nodes();
             self.write(nth_node(0), path, Condition::Always, &[Outcome::Done]).await;
-            self.write(nth_node(1), path, Condition::Absent, &[Outcome::Refused, Outcome::Done])
-                .await;
-            self.write(
-                nth_node(2),
-                path,
-                Condition::Present,
-                &[Outcome::Refused, Outcome::Done],
-            )
-            .await;
+            self.write(nth_node(1), path, Condition::Absent, &[Outcome::Refused, Outcome::Done]).await;
+            self.write(nth_node(2), path, Condition::Present, &[Outcome::Refused, Outcome::Done]).await;
             self.delete(nth_node(0), path).await;
         }
     }
@@ -190,37 +178,24 @@ impl<'a> Inspector<'a> {
     async fn write_new_keys(&self, bucket: &BucketInfo) {
         for number in 0..NEW_KEYS {
             let nth_node = |offset: usize| (number + offset) % self.nodes();
-            let path = ObjectPath {
-                bucket: bucket.clone(),
-                key: format!("peace/{number}"),
-            };
-            self.write(nth_node(0), &path, Condition::Absent, &[Outcome::Done])
-                .await;
-            self.write(nth_node(1), &path, Condition::Absent, &[Outcome::Refused])
-                .await;
+            let path = ObjectPath { bucket: bucket.clone(), key: format!("peace/{number}") };
+            self.write(nth_node(0), &path, Condition::Absent, &[Outcome::Done]).await;
+            self.write(nth_node(1), &path, Condition::Absent, &[Outcome::Refused]).await;
             let Outcome::Found { value } = self.read(nth_node(2), &path).await else {
                 self.fail(&path, "the object is missing after it was written");
                 continue;
             };
-            self.write(nth_node(1), &path, Condition::Is(value.clone()), &[Outcome::Done])
-                .await;
-            self.write(nth_node(2), &path, Condition::Is(value), &[Outcome::Refused])
-                .await;
+            self.write(nth_node(1), &path, Condition::Is(value.clone()), &[Outcome::Done]).await;
+            self.write(nth_node(2), &path, Condition::Is(value), &[Outcome::Refused]).await;
             self.delete(nth_node(0), &path).await;
-            self.write(nth_node(2), &path, Condition::Present, &[Outcome::Refused])
-                .await;
-            self.write(nth_node(1), &path, Condition::Always, &[Outcome::Done])
-                .await;
+            self.write(nth_node(2), &path, Condition::Present, &[Outcome::Refused]).await;
+            self.write(nth_node(1), &path, Condition::Always, &[Outcome::Done]).await;
         }
     }
 
     /// Writes a key, and checks that the outcome is one of `expected`.
     async fn write(&self, node: usize, path: &ObjectPath, condition: Condition, expected: &[Outcome]) {
-        let size = if self.world.sim.percent(50) {
-            Size::Large
-        } else {
-            Size::Small
-        };
+        let size = if self.world.sim.percent(50) { Size::Large } else { Size::Small };
         let outcome = self.session.put(node, path, size, condition.clone()).await;
         if !expected.contains(&outcome) {
             self.fail(
@@ -246,9 +221,7 @@ impl<'a> Inspector<'a> {
             let created = self.session.create_bucket(node, name).await;
             // An earlier creation with an unknown outcome may still take effect.
             if !matches!(created, Outcome::Done | Outcome::Refused) {
-                self.world
-                    .journal
-                    .fail(format!("without faults, creating {name} ended with {created:?}"));
+                self.world.journal.fail(format!("without faults, creating {name} ended with {created:?}"));
             }
             self.remove_bucket((node + 1) % self.nodes(), name).await;
         }
@@ -273,8 +246,6 @@ impl<'a> Inspector<'a> {
             self.world.counters.allow(Allowance::RetryWithoutFaults);
             self.world.sim.sleep(RETRY_DELAY).await;
         }
-        self.world.journal.fail(format!(
-            "without faults, deleting {name} at node {node} ended with {last:?}"
-        ));
+        self.world.journal.fail(format!("without faults, deleting {name} at node {node} ended with {last:?}"));
     }
 }

@@ -27,10 +27,7 @@ pub(crate) async fn verify(world: &World) {
     loop {
         queried = (queried + 1) % nodes;
         let redundancy = world.cluster.redundancy(queried).await;
-        if let Some(report) = redundancy
-            .as_ref()
-            .filter(|report| is_full(world, report, &wall_times_us))
-        {
+        if let Some(report) = redundancy.as_ref().filter(|report| is_full(world, report, &wall_times_us)) {
             inspection::check_redundancy(world, queried, report);
             break;
         }
@@ -43,9 +40,7 @@ pub(crate) async fn verify(world: &World) {
     world.counters.count("full redundancy was reported after the faults");
     for node in 0..nodes {
         if world.cluster.lists_corrupt_rows(node) {
-            world
-                .journal
-                .fail(format!("node {node} has corrupt rows, and full redundancy is reported"));
+            world.journal.fail(format!("node {node} has corrupt rows, and full redundancy is reported"));
         }
         if let Some(block) = world.cluster.block_disk(node).corrupt_blocks().first() {
             let failure = format!("node {node} has the corrupt block {block}, and full redundancy is reported");

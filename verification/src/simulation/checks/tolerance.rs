@@ -50,11 +50,7 @@ async fn await_healthy(world: &World) -> Option<(Tolerance, Layout)> {
         let Some((verdict, stated)) = evaluate(world, node).await else {
             continue;
         };
-        healthy_polls = if verdict == Verdict::Healthy {
-            healthy_polls + 1
-        } else {
-            0
-        };
+        healthy_polls = if verdict == Verdict::Healthy { healthy_polls + 1 } else { 0 };
         if healthy_polls == HEALTHY_POLLS {
             return Some((stated, layout_state(world, node)?.peer.knowledge.newest()?.clone()));
         }
@@ -85,31 +81,19 @@ fn check_disks(world: &World, stated: &Tolerance, layout: &Layout) {
 /// succeed, and the verdict must change.
 async fn check_service(world: &World, stated: &Tolerance, layout: &Layout) -> Option<()> {
     let (tolerated, all) = (stated.without_stopping, 0..world.cluster.len());
-    let (relays, mut replicas) = (
-        0..world.params.relays,
-        nodes_of(world, layout, partition_of(world, layout)?),
-    );
+    let (relays, mut replicas) = (0..world.params.relays, nodes_of(world, layout, partition_of(world, layout)?));
     replicas.retain(|node| !relays.contains(node));
     let needed = Vec::from_iter(relays.chain(replicas));
-    let zones = Vec::from_iter(
-        needed
-            .iter()
-            .take(tolerated.zones)
-            .map(|node| zone(world, layout, *node)),
-    );
+    let zones = Vec::from_iter(needed.iter().take(tolerated.zones).map(|node| zone(world, layout, *node)));
     let by_zone = Vec::from_iter(all.clone().filter(|node| zones.contains(&zone(world, layout, *node))));
     let by_node = Vec::from_iter(needed.into_iter().take(tolerated.nodes));
     let victims = std::cmp::max_by_key(by_node, by_zone, Vec::len);
     let survivors = all.filter(|node| !victims.contains(node));
     let survivor = survivors.max_by_key(|node| zone(world, layout, *node).is_some())?;
-    world.journal.log_fault(format!(
-        "the nodes {victims:?} stop, which the cluster states that it survives"
-    ));
+    world.journal.log_fault(format!("the nodes {victims:?} stop, which the cluster states that it survives"));
     victims.iter().for_each(|node| world.cluster.node(*node).crash());
     if !victims.is_empty() && matches!(evaluate(world, survivor).await, Some((Verdict::Healthy, _))) {
-        world
-            .journal
-            .fail(format!("node {survivor} is healthy without the nodes {victims:?}"));
+        world.journal.fail(format!("node {survivor} is healthy without the nodes {victims:?}"));
     }
     for _ in 0..ATTEMPTS_MAX {
         if recovery::write_once(world, survivor, world.journal.main_bucket()?).await {
@@ -153,9 +137,6 @@ mod tests {
             stated.without_stopping.nodes += 1;
             stated.without_data_loss.nodes += 2;
         });
-        assert!(
-            report.contains("but requests fail") && report.contains("but only the nodes"),
-            "{report}"
-        );
+        assert!(report.contains("but requests fail") && report.contains("but only the nodes"), "{report}");
     }
 }

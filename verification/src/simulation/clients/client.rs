@@ -23,10 +23,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(number: u32, world: &World) -> Self {
-        Client {
-            session: Session::new(number, world, WaitMode::MayAbandon),
-            last_etags: Mutex::default(),
-        }
+        Client { session: Session::new(number, world, WaitMode::MayAbandon), last_etags: Mutex::default() }
     }
 
     pub(crate) async fn run(self, until: Duration) {
@@ -47,30 +44,19 @@ impl Client {
     /// The node for the next request, usually the client's preferred one.
     fn pick_node(&self) -> usize {
         let (sim, nodes) = (&self.session.world.sim, self.session.world.cluster.len());
-        if sim.percent(70) {
-            self.session.number as usize % nodes
-        } else {
-            sim.below(nodes)
-        }
+        if sim.percent(70) { self.session.number as usize % nodes } else { sim.below(nodes) }
     }
 
     async fn send_random_request(&self, node: usize) {
         let Some(bucket) = self.session.world.journal.main_bucket() else {
             return;
         };
-        let path = |key: String| ObjectPath {
-            bucket: bucket.clone(),
-            key,
-        };
+        let path = |key: String| ObjectPath { bucket: bucket.clone(), key };
         let key_set = self.session.world.key_set();
         let number = self.session.world.sim.below(self.session.world.params.keys);
         let object = path(self.session.world.key(number));
         let copy_target = path(format!("{key_set:04}/copy-{number:02}"));
-        let list_start = path(if self.session.world.sim.percent(50) {
-            String::new()
-        } else {
-            object.key.clone()
-        });
+        let list_start = path(if self.session.world.sim.percent(50) { String::new() } else { object.key.clone() });
         let outcome = match self.session.world.sim.below(100) {
             0..30 => self.get(node, &object).await,
             30..48 => self.put(node, &object, Condition::Always).await,
@@ -93,9 +79,7 @@ impl Client {
             }
             _ => {
                 let limit = self.session.world.sim.below(12) + 1;
-                self.session
-                    .list(node, &list_start, &format!("{key_set:04}/"), limit)
-                    .await
+                self.session.list(node, &list_start, &format!("{key_set:04}/"), limit).await
             }
         };
         if let Outcome::Unknown { .. } | Outcome::Failed { .. } = outcome {
@@ -113,27 +97,17 @@ impl Client {
     }
 
     pub(crate) async fn put(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
-        let size = if self.session.world.sim.percent(30) {
-            Size::Large
-        } else {
-            Size::Small
-        };
+        let size = if self.session.world.sim.percent(30) { Size::Large } else { Size::Small };
         self.session.put(node, path, size, condition).await
     }
 
     /// `If-Match` with the last ETag that was read, or `If-None-Match: *` if none was.
     pub(super) fn if_unchanged(&self, path: &ObjectPath) -> Condition {
         let last_etags = self.last_etags.lock();
-        last_etags
-            .get(&path.name())
-            .map_or(Condition::Absent, |value| Condition::Is(value.clone()))
+        last_etags.get(&path.name()).map_or(Condition::Absent, |value| Condition::Is(value.clone()))
     }
 
     fn random_create_condition(&self) -> Condition {
-        if self.session.world.sim.percent(30) {
-            Condition::Absent
-        } else {
-            Condition::Always
-        }
+        if self.session.world.sim.percent(30) { Condition::Absent } else { Condition::Always }
     }
 }

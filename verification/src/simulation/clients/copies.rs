@@ -17,13 +17,8 @@ impl Session {
         };
         self.record(
             call,
-            Action::Get {
-                key: from.name(),
-                condition: Condition::Always,
-            },
-            Outcome::Found {
-                value: source.info().etag.as_str().to_owned(),
-            },
+            Action::Get { key: from.name(), condition: Condition::Always },
+            Outcome::Found { value: source.info().etag.as_str().to_owned() },
         );
         if source.info().etag.md5().is_none() {
             // The copy of a multipart object may be written as a single part, and then has a different ETag.
@@ -37,11 +32,7 @@ impl Session {
         let (bucket, key) = (from.bucket.clone(), key(from));
         let opened = self
             .send(node, |store| async move {
-                unlock(
-                    &store,
-                    store.get_object(GetObject::current(&bucket, &key)).await.result?,
-                )
-                .await
+                unlock(&store, store.get_object(GetObject::current(&bucket, &key)).await.result?).await
             })
             .await;
         match opened {
@@ -62,25 +53,15 @@ impl Session {
         let call = self.world.journal.now();
         let value = source.info().etag.as_str().to_owned();
         let (bucket, key, origin) = (to.bucket.clone(), key(to), self.origin(None));
-        let copy = CopyObject {
-            condition: write_condition(&condition),
-            ..CopyObject::default()
-        };
+        let copy = CopyObject { condition: write_condition(&condition), ..CopyObject::default() };
         let response = self
             .send(node, |store| async move {
-                store
-                    .copy_object(&origin, source, &bucket, &key, copy)
-                    .await
-                    .map(|written| written.info)
+                store.copy_object(&origin, source, &bucket, &key, copy).await.map(|written| written.info)
             })
             .await;
         let outcome = self.write_outcome(response, &condition);
         self.world.counters.count("a copy was tried");
-        let action = Action::Put {
-            key: to.name(),
-            value,
-            condition,
-        };
+        let action = Action::Put { key: to.name(), value, condition };
         self.record(call, action, outcome.clone());
         outcome
     }

@@ -57,9 +57,5 @@ pub(crate) async fn unlock(store: &ClusterStore, mut reader: Reader) -> Result<R
 }
 
 fn store_error(error: UnsealError) -> StoreError {
-    if let UnsealError::Store(error) = error {
-        error
-    } else {
-        StoreError::Internal(error.to_string())
-    }
+    if let UnsealError::Store(error) = error { error } else { StoreError::Internal(error.to_string()) }
 }

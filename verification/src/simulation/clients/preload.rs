@@ -23,9 +23,7 @@ pub(crate) async fn fill(world: &World) {
             for number in (writer..world.params.keys).step_by(WRITERS) {
                 let (bucket, key) = (bucket.clone(), world.key(number));
                 let node = number % world.cluster.len();
-                session
-                    .put(node, &ObjectPath { bucket, key }, Size::Small, Condition::Always)
-                    .await;
+                session.put(node, &ObjectPath { bucket, key }, Size::Small, Condition::Always).await;
             }
         }
     };

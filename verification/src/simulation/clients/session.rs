@@ -83,11 +83,7 @@ impl ObjectPath {
 
 impl Session {
     pub(crate) fn new(number: u32, world: &World, wait_mode: WaitMode) -> Self {
-        Session {
-            number,
-            world: world.clone(),
-            wait_mode,
-        }
+        Session { number, world: world.clone(), wait_mode }
     }
 
     /// Runs `work` on the store of the node with this index.
@@ -108,11 +104,7 @@ impl Session {
     }
 
     pub(crate) fn origin(&self, invocation: Option<String>) -> Origin {
-        Origin {
-            caller: caller(),
-            invocation,
-            request: None,
-        }
+        Origin { caller: caller(), invocation, request: None }
     }
 
     /// Reads an object, and compares its bytes with those that were written under its ETag.
@@ -121,27 +113,18 @@ impl Session {
         let (bucket, key) = (path.bucket.clone(), key(path));
         let response = self
             .send(node, |store| async move {
-                download(
-                    &store,
-                    store.get_object(GetObject::current(&bucket, &key)).await.result?,
-                )
-                .await
+                download(&store, store.get_object(GetObject::current(&bucket, &key)).await.result?).await
             })
             .await;
         let outcome = self.read_outcome(response.map(|(info, bytes)| {
             self.record_download(&path.bucket, &info);
             let value = info.etag.as_str().to_owned();
             if self.world.journal.body(&value).is_some_and(|written| written != bytes) {
-                self.world
-                    .journal
-                    .fail_key(path.name(), format!("the bytes are not those of {value}"));
+                self.world.journal.fail_key(path.name(), format!("the bytes are not those of {value}"));
             }
             Outcome::Found { value }
         }));
-        let action = Action::Get {
-            key: path.name(),
-            condition: Condition::Always,
-        };
+        let action = Action::Get { key: path.name(), condition: Condition::Always };
         self.record(call, action, outcome.clone());
         outcome
     }
@@ -171,9 +154,7 @@ impl Session {
         let (mut node, mut outcome) = (node, Outcome::Unknown { reason: String::new() });
         for attempt in 0..attempts {
             let origin = self.origin((attempts > 1).then(|| invocation.clone()));
-            let response = self
-                .put_once(node, origin, path, chunks.clone(), body.len(), &condition)
-                .await;
+            let response = self.put_once(node, origin, path, chunks.clone(), body.len(), &condition).await;
             let attempt_outcome = self.write_outcome(response, &condition);
             self.world.counters.allow_if(attempt > 0, Allowance::RetryIsSecondWrite);
             outcome = match (attempt, attempt_outcome) {
@@ -190,11 +171,7 @@ impl Session {
             }
             node = self.world.sim.below(self.world.cluster.len());
         }
-        let action = Action::Put {
-            key: path.name(),
-            value: etag,
-            condition,
-        };
+        let action = Action::Put { key: path.name(), value: etag, condition };
         self.record(call, action, outcome.clone());
         outcome
     }
@@ -211,18 +188,11 @@ impl Session {
         let _exposure = self.expose(Change::Put, node);
         let (bucket, key, condition) = (path.bucket.clone(), key(path), write_condition(condition));
         let encryption = self.encryption();
-        let mut put = PutObject {
-            metadata: Metadata::default(),
-            condition,
-            ..PutObject::default()
-        };
+        let mut put = PutObject { metadata: Metadata::default(), condition, ..PutObject::default() };
         self.send(node, |store| async move {
             let body_key = encryption.seal(&store, &mut put.metadata).await?;
             let body = Body::from_stream(stream_of(chunks), size as u64).encrypted(body_key.as_ref());
-            store
-                .put_object(&origin, &bucket, &key, put, body)
-                .await
-                .map(|written| written.info)
+            store.put_object(&origin, &bucket, &key, put, body).await.map(|written| written.info)
         })
         .await
     }
@@ -232,31 +202,17 @@ impl Session {
         let (body, etag) = self.body(Size::Large);
         let call = self.world.journal.now();
         let chunks = self.chunks(&body.slice(..body.len() / 2));
-        let response = self
-            .put_once(node, self.origin(None), path, chunks, body.len(), &Condition::Always)
-            .await;
+        let response = self.put_once(node, self.origin(None), path, chunks, body.len(), &Condition::Always).await;
         let outcome = match response {
             Response::Received(Ok(_)) => {
-                self.world
-                    .journal
-                    .fail_key(path.name(), "half a body was accepted".to_owned());
+                self.world.journal.fail_key(path.name(), "half a body was accepted".to_owned());
                 unknown("half a body was accepted")
             }
             Response::Received(Err(_)) | Response::NotSent | Response::Crashed | Response::Abandoned => {
-                Outcome::Failed {
-                    reason: "the body was truncated".to_owned(),
-                }
+                Outcome::Failed { reason: "the body was truncated".to_owned() }
             }
         };
-        self.record(
-            call,
-            Action::Put {
-                key: path.name(),
-                value: etag,
-                condition: Condition::Always,
-            },
-            outcome.clone(),
-        );
+        self.record(call, Action::Put { key: path.name(), value: etag, condition: Condition::Always }, outcome.clone());
         outcome
     }
 
@@ -268,21 +224,11 @@ impl Session {
         let precondition = write_condition(&condition);
         let response = self
             .send(node, |store| async move {
-                store
-                    .delete_object(&origin, &bucket, &key, DeleteObject::current(precondition))
-                    .await
-                    .map(drop)
+                store.delete_object(&origin, &bucket, &key, DeleteObject::current(precondition)).await.map(drop)
             })
             .await;
         let outcome = self.write_outcome(response, &condition);
-        self.record(
-            call,
-            Action::Delete {
-                key: path.name(),
-                condition,
-            },
-            outcome.clone(),
-        );
+        self.record(call, Action::Delete { key: path.name(), condition }, outcome.clone());
         outcome
     }
 
@@ -290,17 +236,8 @@ impl Session {
     pub(crate) async fn list(&self, node: usize, from: &ObjectPath, prefix: &str, limit: usize) -> Outcome {
         let call = self.world.journal.now();
         let bucket = from.bucket.clone();
-        let start = if from.key.is_empty() {
-            Bound::Unbounded
-        } else {
-            Bound::Excluded(from.key.clone())
-        };
-        let scan = Scan {
-            prefix: prefix.to_owned(),
-            from: start,
-            limit,
-            until: None,
-        };
+        let start = if from.key.is_empty() { Bound::Unbounded } else { Bound::Excluded(from.key.clone()) };
+        let scan = Scan { prefix: prefix.to_owned(), from: start, limit, until: None };
         let response = self
             .send(node, |store| async move {
                 let page = store.scan(&bucket, scan).await?;
@@ -309,26 +246,15 @@ impl Session {
             .await;
         let scope = scope(&from.bucket);
         let outcome = match response {
-            Response::Received(Err(StoreError::NoSuchBucket)) => Outcome::Page {
-                entries: Vec::new(),
-                until: None,
-            },
+            Response::Received(Err(StoreError::NoSuchBucket)) => Outcome::Page { entries: Vec::new(), until: None },
             response @ (Response::Received(_) | Response::NotSent | Response::Crashed | Response::Abandoned) => self
-                .read_outcome(response.map(|page| {
-                    Outcome::Page {
-                        entries: page
-                            .entries
-                            .iter()
-                            .map(|listed| entry(&scope, listed.key.as_str(), &listed.etag))
-                            .collect(),
-                        until: page.resume.map(|key| format!("{scope}{key}")),
-                    }
+                .read_outcome(response.map(|page| Outcome::Page {
+                    entries:
+                        page.entries.iter().map(|listed| entry(&scope, listed.key.as_str(), &listed.etag)).collect(),
+                    until: page.resume.map(|key| format!("{scope}{key}")),
                 })),
         };
-        let action = Action::List {
-            prefix: format!("{scope}{prefix}"),
-            after: from.name(),
-        };
+        let action = Action::List { prefix: format!("{scope}{prefix}"), after: from.name() };
         self.record(call, action, outcome.clone());
         outcome
     }
@@ -378,23 +304,17 @@ impl Session {
             Response::Received(Ok(_)) => Outcome::Done,
             Response::Received(Err(StoreError::PreconditionFailed | StoreError::NoSuchKey)) => {
                 if condition.is_always() {
-                    self.world
-                        .journal
-                        .fail("an unconditional write failed a precondition".to_owned());
+                    self.world.journal.fail("an unconditional write failed a precondition".to_owned());
                 }
                 self.world.counters.count_failed(condition);
                 Outcome::Refused
             }
-            Response::Received(Err(StoreError::Body(error))) => Outcome::Failed {
-                reason: error.to_string(),
-            },
+            Response::Received(Err(StoreError::Body(error))) => Outcome::Failed { reason: error.to_string() },
             Response::Received(Err(error)) => {
                 self.count_error(&error);
                 unknown(&error.to_string())
             }
-            Response::NotSent => Outcome::Failed {
-                reason: "the node was down".to_owned(),
-            },
+            Response::NotSent => Outcome::Failed { reason: "the node was down".to_owned() },
             Response::Crashed | Response::Abandoned => unknown("no response"),
         }
     }
@@ -410,10 +330,7 @@ impl Session {
             | StoreError::EntityTooSmall { .. }
             | StoreError::EntityTooLarge
             | StoreError::BadDigest
-            | StoreError::QuotaExceeded(_) => self
-                .world
-                .journal
-                .fail(format!("a valid request was rejected: {error}")),
+            | StoreError::QuotaExceeded(_) => self.world.journal.fail(format!("a valid request was rejected: {error}")),
             StoreError::Internal(message) => self.world.journal.fail(format!("internal error: {message}")),
             StoreError::ConditionalConflict => counters.count("a conditional write ended in a conflict"),
             StoreError::OutcomeUnknown => counters.count("an outcome was unknown"),
@@ -452,9 +369,7 @@ pub(crate) async fn download(store: &ClusterStore, reader: Reader) -> Result<(Ob
 }
 
 pub(crate) fn unknown(reason: &str) -> Outcome {
-    Outcome::Unknown {
-        reason: reason.to_owned(),
-    }
+    Outcome::Unknown { reason: reason.to_owned() }
 }
 
 /// The access key that all clients use.
@@ -467,10 +382,7 @@ pub(crate) fn key(path: &ObjectPath) -> ObjectKey {
 }
 
 fn entry(scope: &str, key: &str, etag: &Etag) -> Entry {
-    Entry {
-        key: format!("{scope}{key}"),
-        value: etag.as_str().to_owned(),
-    }
+    Entry { key: format!("{scope}{key}"), value: etag.as_str().to_owned() }
 }
 
 pub(crate) fn write_condition(condition: &Condition) -> WriteCondition {
@@ -482,8 +394,5 @@ pub(crate) fn write_condition(condition: &Condition) -> WriteCondition {
         Condition::Is(etag) => (etag_set(etag), None),
         Condition::IsNot(etag) => (None, etag_set(etag)),
     };
-    WriteCondition {
-        if_match,
-        if_none_match,
-    }
+    WriteCondition { if_match, if_none_match }
 }

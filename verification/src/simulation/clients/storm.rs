@@ -20,23 +20,14 @@ impl Client {
         };
         let (node, key_set) = (self.any_node(), world.key_set());
         let number = world.sim.below(world.params.keys);
-        let path = |key: String| ObjectPath {
-            bucket: bucket.clone(),
-            key,
-        };
+        let path = |key: String| ObjectPath { bucket: bucket.clone(), key };
         let (object, copy_target) = (path(world.key(number)), path(format!("{key_set:04}/copy-{number:02}")));
         match self.session.number % ROLES {
             0..2 => self.write_object(node, &object, &copy_target).await,
             2..4 if world.sim.percent(80) => drop(self.get(node, &object).await),
             2..4 => drop(self.get(node, &copy_target).await),
-            4 => {
-                self.write_and_delete(node, &path(format!("{key_set:04}q/{number:02}")))
-                    .await
-            }
-            _ => {
-                self.list_everywhere(&path(String::new()), &format!("{key_set:04}q/"))
-                    .await
-            }
+            4 => self.write_and_delete(node, &path(format!("{key_set:04}q/{number:02}"))).await,
+            _ => self.list_everywhere(&path(String::new()), &format!("{key_set:04}q/")).await,
         }
     }
 
@@ -66,9 +57,7 @@ impl Client {
     async fn write_and_copy(&self, node: usize, object: &ObjectPath, copy_target: &ObjectPath) {
         let outcome = self.session.put(node, object, Size::Large, Condition::Always).await;
         if outcome == Outcome::Done {
-            self.session
-                .copy(self.any_node(), object, copy_target, Condition::Always)
-                .await;
+            self.session.copy(self.any_node(), object, copy_target, Condition::Always).await;
         }
     }
 
@@ -85,8 +74,6 @@ impl Client {
     /// Writes and deletes a key that is listed but never read, because a read would repair it.
     async fn write_and_delete(&self, node: usize, unread_key: &ObjectPath) {
         self.session.put(node, unread_key, Size::Small, Condition::Always).await;
-        self.session
-            .delete(self.any_node(), unread_key, Condition::Always)
-            .await;
+        self.session.delete(self.any_node(), unread_key, Condition::Always).await;
     }
 }

@@ -44,18 +44,7 @@ impl Session {
                     35..42 => drop(self.put(node, &path, Size::Large, Condition::Absent).await),
                     42..60 => drop(self.get(node, &path).await),
                     60..70 => drop(self.delete(node, &path, Condition::Always).await),
-                    70..75 => drop(
-                        self.list(
-                            node,
-                            &ObjectPath {
-                                key: String::new(),
-                                ..path
-                            },
-                            "",
-                            100,
-                        )
-                        .await,
-                    ),
+                    70..75 => drop(self.list(node, &ObjectPath { key: String::new(), ..path }, "", 100).await),
                     75..80 => self.upload(node, &path, Condition::Always).await,
                     80..85 => drop(self.remove_bucket(node, &path.bucket).await),
                     _ => drop(self.empty_and_delete(node, &path.bucket).await),
@@ -84,11 +73,8 @@ impl Session {
         let _exposure = self.expose(Change::CreateBucket, node);
         let call = self.world.journal.now();
         let (parsed_name, origin) = (bucket_name(name), self.origin(None));
-        let response = self
-            .send(node, |store| async move {
-                store.create_bucket(&origin, &parsed_name, None).await
-            })
-            .await;
+        let response =
+            self.send(node, |store| async move { store.create_bucket(&origin, &parsed_name, None).await }).await;
         let outcome = match response {
             Response::Received(Ok(bucket)) => {
                 self.world.journal.add_bucket(&bucket);
@@ -99,9 +85,7 @@ impl Session {
                 self.count_error(&error);
                 unknown(&error.to_string())
             }
-            Response::NotSent => Outcome::Failed {
-                reason: "the node was down".to_owned(),
-            },
+            Response::NotSent => Outcome::Failed { reason: "the node was down".to_owned() },
             Response::Crashed | Response::Abandoned => unknown("no response"),
         };
         self.record(call, name_write(name, Some(EXISTS)), outcome.clone());
@@ -116,9 +100,8 @@ impl Session {
             let (bucket, change, origin) = (bucket.clone(), change.clone(), self.origin(None));
             let node = sim.below(self.world.cluster.len());
             let exposure = self.expose(Change::Settings, node);
-            let response = self.send(node, |store| async move {
-                store.change_settings(&origin, &bucket, change).await
-            });
+            let response =
+                self.send(node, |store| async move { store.change_settings(&origin, &bucket, change).await });
             if let Response::Received(Ok(())) = response.await {
                 return true;
             }
@@ -130,22 +113,11 @@ impl Session {
 
     /// Empties a bucket, then deletes it.
     pub(crate) async fn empty_and_delete(&self, node: usize, bucket: &BucketInfo) -> Outcome {
-        let start = ObjectPath {
-            bucket: bucket.clone(),
-            key: String::new(),
-        };
+        let start = ObjectPath { bucket: bucket.clone(), key: String::new() };
         if let Outcome::Page { entries, .. } = self.list(node, &start, "", DELETES_MAX).await {
             for Entry { key, .. } in entries {
                 let key = key.trim_start_matches(&scope(bucket)).to_owned();
-                self.delete(
-                    node,
-                    &ObjectPath {
-                        bucket: bucket.clone(),
-                        key,
-                    },
-                    Condition::Always,
-                )
-                .await;
+                self.delete(node, &ObjectPath { bucket: bucket.clone(), key }, Condition::Always).await;
             }
         }
         self.abort_uploads(node, bucket).await;
@@ -157,9 +129,7 @@ impl Session {
         let _exposure = self.expose(Change::DeleteBucket, node);
         let call = self.world.journal.now();
         let (target, origin) = (bucket.clone(), self.origin(None));
-        let response = self
-            .send(node, |store| async move { store.delete_bucket(&origin, &target).await })
-            .await;
+        let response = self.send(node, |store| async move { store.delete_bucket(&origin, &target).await }).await;
         let outcome = match response {
             Response::Received(Ok(())) => {
                 self.world.counters.count("a bucket was deleted");
@@ -168,24 +138,18 @@ impl Session {
             }
             Response::Received(Err(StoreError::BucketNotEmpty)) => {
                 self.world.counters.count("a bucket was not empty");
-                Outcome::Failed {
-                    reason: "the bucket is not empty".to_owned(),
-                }
+                Outcome::Failed { reason: "the bucket is not empty".to_owned() }
             }
             Response::Received(Err(StoreError::NoSuchBucket)) => {
                 self.record_empty_since(call, bucket);
-                Outcome::Failed {
-                    reason: "the bucket did not exist".to_owned(),
-                }
+                Outcome::Failed { reason: "the bucket did not exist".to_owned() }
             }
             Response::Received(Err(error)) => {
                 self.world.counters.count("the deletion of a bucket did not finish");
                 self.count_error(&error);
                 unknown(&error.to_string())
             }
-            Response::NotSent => Outcome::Failed {
-                reason: "the node was down".to_owned(),
-            },
+            Response::NotSent => Outcome::Failed { reason: "the node was down".to_owned() },
             Response::Crashed | Response::Abandoned => unknown("no response"),
         };
         self.record(call, name_write(bucket.name.as_str(), None), outcome.clone());
@@ -195,46 +159,26 @@ impl Session {
     /// Records that a deleted bucket was empty at some instant since `call`, and is empty from now on.
     pub(crate) fn record_empty_since(&self, call: u64, bucket: &BucketInfo) {
         for call in [call, self.world.journal.now()] {
-            let action = Action::List {
-                prefix: scope(bucket),
-                after: String::new(),
-            };
-            self.record(
-                call,
-                action,
-                Outcome::Page {
-                    entries: Vec::new(),
-                    until: None,
-                },
-            );
+            let action = Action::List { prefix: scope(bucket), after: String::new() };
+            self.record(call, action, Outcome::Page { entries: Vec::new(), until: None });
         }
     }
 
     /// Lists the buckets, and records the result as a read of each name's register.
     pub(crate) async fn list_buckets(&self, node: usize) {
         let call = self.world.journal.now();
-        let Response::Received(Ok(listed)) = self
-            .send(node, |store| async move { store.buckets.buckets_of(&caller()).await })
-            .await
+        let Response::Received(Ok(listed)) =
+            self.send(node, |store| async move { store.buckets.buckets_of(&caller()).await }).await
         else {
             return;
         };
         for name in NAMES {
             let outcome = if listed.iter().any(|bucket| bucket.name.as_str() == name) {
-                Outcome::Found {
-                    value: EXISTS.to_owned(),
-                }
+                Outcome::Found { value: EXISTS.to_owned() }
             } else {
                 Outcome::NotFound
             };
-            self.record(
-                call,
-                Action::Get {
-                    key: register_key(name),
-                    condition: Condition::Always,
-                },
-                outcome,
-            );
+            self.record(call, Action::Get { key: register_key(name), condition: Condition::Always }, outcome);
         }
     }
 }
@@ -258,15 +202,8 @@ fn register_key(name: &str) -> String {
 fn name_write(name: &str, value: Option<&str>) -> Action {
     let key = register_key(name);
     match value {
-        Some(value) => Action::Put {
-            key,
-            value: value.to_owned(),
-            condition: Condition::Absent,
-        },
-        None => Action::Delete {
-            key,
-            condition: Condition::Present,
-        },
+        Some(value) => Action::Put { key, value: value.to_owned(), condition: Condition::Absent },
+        None => Action::Delete { key, condition: Condition::Present },
     }
 }
 

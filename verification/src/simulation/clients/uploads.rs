@@ -63,10 +63,7 @@ impl Session {
         node: usize,
         path: &ObjectPath,
     ) -> Option<(UploadId, Vec<NamedPart>, String)> {
-        let (upload, count) = (
-            self.create_upload(node, path).await?,
-            *self.world.sim.pick(&PART_COUNTS[..2]),
-        );
+        let (upload, count) = (self.create_upload(node, path).await?, *self.world.sim.pick(&PART_COUNTS[..2]));
         let uploaded = join_all((1..=count).map(|number| self.send_part(path, &upload, number))).await;
         let parts: Vec<UploadedPart> = uploaded.into_iter().collect::<Option<_>>()?;
         Some((upload, named_parts(&parts), self.multipart_etag(&parts)))
@@ -77,20 +74,14 @@ impl Session {
         let mut next = Some(UploadBound::Key(Bound::Unbounded));
         while let Some(from) = next.take() {
             let (scanned_bucket, scan) = (bucket.clone(), all_uploads(from));
-            let response = self
-                .send(
-                    node,
-                    |store| async move { store.scan_uploads(&scanned_bucket, scan).await },
-                )
-                .await;
+            let response =
+                self.send(node, |store| async move { store.scan_uploads(&scanned_bucket, scan).await }).await;
             let Response::Received(Ok(page)) = response else { return };
             for upload_entry in page.entries {
                 let _exposure = self.expose(Change::AbortUpload, node);
                 let (bucket, origin) = (bucket.clone(), self.origin(None));
                 self.send(node, |store| async move {
-                    store
-                        .abort_upload(&origin, &bucket, &upload_entry.key, &upload_entry.id)
-                        .await
+                    store.abort_upload(&origin, &bucket, &upload_entry.key, &upload_entry.id).await
                 })
                 .await;
             }
@@ -130,10 +121,7 @@ impl Session {
         }
         let second = self.put_part(path, upload, number).await?;
         self.world.counters.count("a part replaced another");
-        Some(UploadedPart {
-            replaced: Some(first.named),
-            ..second
-        })
+        Some(UploadedPart { replaced: Some(first.named), ..second })
     }
 
     /// Copies the key's current object into a part, if it has one that is not a multipart object.
@@ -146,15 +134,10 @@ impl Session {
         let range = 0..source.info().size;
         let bucket = path.bucket.clone();
         let origin = self.origin(None);
-        let target = PartTarget {
-            key: key(path),
-            upload: upload.clone(),
-            number,
-        };
+        let target = PartTarget { key: key(path), upload: upload.clone(), number };
         let _exposure = self.expose(Change::CopyPart, node);
-        let copy = self.send(node, |store| async move {
-            store.copy_part(&origin, source, range, &bucket, &target).await
-        });
+        let copy =
+            self.send(node, |store| async move { store.copy_part(&origin, source, range, &bucket, &target).await });
         let Response::Received(Ok(part)) = copy.await else {
             return None;
         };
@@ -163,16 +146,8 @@ impl Session {
             self.world.journal.fail_key(path.name(), problem);
         }
         self.world.counters.count("a part was copied");
-        let named = NamedPart {
-            number,
-            etag,
-            checksum: None,
-        };
-        Some(UploadedPart {
-            named,
-            body,
-            replaced: None,
-        })
+        let named = NamedPart { number, etag, checksum: None };
+        Some(UploadedPart { named, body, replaced: None })
     }
 
     /// Uploads a part, with retries.
@@ -183,32 +158,18 @@ impl Session {
             let node = self.world.sim.below(self.world.cluster.len());
             let _exposure = self.expose(Change::PutPart, node);
             let (bucket, origin, bytes) = (path.bucket.clone(), self.origin(None), body.clone());
-            let target = PartTarget {
-                key: key(path),
-                upload: upload.clone(),
-                number,
-            };
-            let stored = self
-                .send(node, |store| async move {
+            let target = PartTarget { key: key(path), upload: upload.clone(), number };
+            let stored =
+                self.send(node, |store| async move {
                     store.put_part(&origin, &bucket, &target, Body::from_bytes(bytes)).await
                 })
                 .await;
             if let Response::Received(Ok(part)) = stored {
                 if part.etag != etag {
-                    self.world
-                        .journal
-                        .fail_key(path.name(), "a part has the wrong ETag".to_owned());
+                    self.world.journal.fail_key(path.name(), "a part has the wrong ETag".to_owned());
                 }
-                let named = NamedPart {
-                    number,
-                    etag,
-                    checksum: None,
-                };
-                return Some(UploadedPart {
-                    named,
-                    body,
-                    replaced: None,
-                });
+                let named = NamedPart { number, etag, checksum: None };
+                return Some(UploadedPart { named, body, replaced: None });
             }
         }
         None
@@ -240,22 +201,14 @@ impl Session {
         let (attempts, mut node) = (if condition.is_always() { ATTEMPTS_MAX } else { 1 }, node);
         let value = self.multipart_etag(parts);
         let call = self.world.journal.now();
-        let action = Action::Put {
-            key: path.name(),
-            value: value.clone(),
-            condition: condition.clone(),
-        };
+        let action = Action::Put { key: path.name(), value: value.clone(), condition: condition.clone() };
         self.world.counters.count("the completion of an upload was requested");
         for _ in 0..attempts {
-            let response = self
-                .send_completion(node, path, upload, named_parts(parts), &condition)
-                .await;
+            let response = self.send_completion(node, path, upload, named_parts(parts), &condition).await;
             if let Response::Received(Ok(object)) = &response
                 && object.etag.as_str() != value
             {
-                self.world
-                    .journal
-                    .fail_key(path.name(), format!("completed as {}, not as {value}", object.etag));
+                self.world.journal.fail_key(path.name(), format!("completed as {}, not as {value}", object.etag));
             }
             let outcome = self.write_outcome(response, &condition);
             if outcome == Outcome::Done && parts.len() > 1 {
@@ -273,14 +226,11 @@ impl Session {
     /// object were created, a reader would see an ETag that no write in the history has.
     async fn complete_invalid(&self, node: usize, path: &ObjectPath, upload: &UploadId, parts: &[UploadedPart]) {
         let (named, expected) = self.invalid_parts(parts);
-        let response = self
-            .send_completion(node, path, upload, named, &Condition::Always)
-            .await;
+        let response = self.send_completion(node, path, upload, named, &Condition::Always).await;
         match response {
-            Response::Received(Ok(_)) => self
-                .world
-                .journal
-                .fail_key(path.name(), format!("an upload was completed, although {expected}")),
+            Response::Received(Ok(_)) => {
+                self.world.journal.fail_key(path.name(), format!("an upload was completed, although {expected}"))
+            }
             Response::Received(Err(error)) if error == expected => {
                 self.world.counters.count("an invalid completion was rejected")
             }
@@ -306,11 +256,7 @@ impl Session {
             return (named, StoreError::InvalidPartOrder);
         }
         let number = named.last().map_or(1, |last| last.number + 1);
-        named.push(NamedPart {
-            number,
-            etag: Etag::parse("of a part that nobody sent"),
-            checksum: None,
-        });
+        named.push(NamedPart { number, etag: Etag::parse("of a part that nobody sent"), checksum: None });
         (named, StoreError::InvalidPart { number })
     }
 
@@ -325,18 +271,10 @@ impl Session {
         let _exposure = self.expose(Change::CompleteUpload, node);
         let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
         let (upload, precondition) = (upload.clone(), write_condition(condition));
-        let completion = Completion {
-            parts,
-            ..Completion::default()
-        };
+        let completion = Completion { parts, ..Completion::default() };
         self.send(node, |store| async move {
             store
-                .complete_upload(
-                    &origin,
-                    &bucket,
-                    &key,
-                    CompleteUpload::new(&upload, completion, precondition),
-                )
+                .complete_upload(&origin, &bucket, &key, CompleteUpload::new(&upload, completion, precondition))
                 .await
                 .map(|written| written.info)
         })
@@ -349,22 +287,9 @@ impl Session {
         let _exposure = self.expose(Change::AbortUpload, node);
         let call = self.world.journal.now();
         let (bucket, key, origin, upload) = (path.bucket.clone(), key(path), self.origin(None), upload.clone());
-        self.send(node, |store| async move {
-            store.abort_upload(&origin, &bucket, &key, &upload).await
-        })
-        .await;
-        let action = Action::Put {
-            key: path.name(),
-            value,
-            condition: Condition::Always,
-        };
-        self.record(
-            call,
-            action,
-            Outcome::Failed {
-                reason: "the upload was aborted".to_owned(),
-            },
-        );
+        self.send(node, |store| async move { store.abort_upload(&origin, &bucket, &key, &upload).await }).await;
+        let action = Action::Put { key: path.name(), value, condition: Condition::Always };
+        self.record(call, action, Outcome::Failed { reason: "the upload was aborted".to_owned() });
     }
 }
 
@@ -373,9 +298,5 @@ fn named_parts(parts: &[UploadedPart]) -> Vec<NamedPart> {
 }
 
 fn all_uploads(from: UploadBound) -> UploadScan {
-    UploadScan {
-        prefix: String::new(),
-        from,
-        limit: 100,
-    }
+    UploadScan { prefix: String::new(), from, limit: 100 }
 }

@@ -30,10 +30,7 @@ impl SimulatedCluster {
             let running = slot.process().running().cloned();
             if let Some(node) = running {
                 let confirm = async move { _ = node.confirm_date().await };
-                self.node(index)
-                    .env()
-                    .spawner
-                    .spawn("confirm the date", Box::pin(confirm));
+                self.node(index).env().spawner.spawn("confirm the date", Box::pin(confirm));
             }
         }
     }

@@ -48,11 +48,7 @@ impl Connections {
 
     /// Passes the calls of the node `me` through these connections.
     pub(super) fn wrap_network(&self, me: PeerId, network: Arc<dyn Network>) -> Arc<dyn Network> {
-        Arc::new(ConnectedNetwork {
-            connections: self.clone(),
-            me,
-            network,
-        })
+        Arc::new(ConnectedNetwork { connections: self.clone(), me, network })
     }
 
     fn reset_signal(&self, node: PeerId) -> Arc<Notify> {

@@ -26,11 +26,7 @@ impl SimulatedCluster {
             holds: DiskContents::Blocks,
             size_bytes: None,
             free_bytes: None,
-            state: if is_mounted {
-                DiskState::InUse
-            } else {
-                DiskState::Offline
-            },
+            state: if is_mounted { DiskState::InUse } else { DiskState::Offline },
             why: None,
         };
         self.report_disk(index, report);

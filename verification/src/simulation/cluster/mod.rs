@@ -53,9 +53,7 @@ pub(crate) use response::Response;
 pub(super) use secrets::SecretFiles;
 
 /// The names under which the simulation records the events of the nodes.
-const NAMES: [&str; 10] = [
-    "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten",
-];
+const NAMES: [&str; 10] = ["one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"];
 
 /// The nodes of a run.
 pub(crate) struct SimulatedCluster {
@@ -257,10 +255,7 @@ impl SimulatedCluster {
     /// node is down or crashes.
     pub(crate) async fn call_replica(&self, index: usize, envelope: &Envelope) -> Option<CallReply> {
         let process = self.slots[index].process().clone();
-        let message = Message {
-            head: encode(envelope),
-            body: Bytes::new(),
-        };
+        let message = Message { head: encode(envelope), body: Bytes::new() };
         let serving = process.service?.serve(self.peer((index + 1) % self.len()), message);
         let reply = process.node.run(serving).await.ok()?;
         decode(&reply.head).ok()
@@ -297,9 +292,7 @@ impl SimulatedCluster {
     /// A node's assessment of the cluster's redundancy, or `None` if it is down or crashes.
     pub(crate) async fn redundancy(&self, index: usize) -> Option<Redundancy> {
         let (node, coordinator) = self.coordinator(index)?;
-        node.run(async move { assess_redundancy(&coordinator).await })
-            .await
-            .ok()
+        node.run(async move { assess_redundancy(&coordinator).await }).await.ok()
     }
 
     /// A node's status, or `None` if it is down, crashes, or has never been in a layout.
@@ -364,9 +357,7 @@ impl SimulatedCluster {
             assembled.coordinator.disable_holds();
         }
         // The worker named "standing" checks whether the peers accept this node's data.
-        self.start_workers(&assembled, &env, |name| {
-            self.interceptor.is_none() || name == "standing"
-        });
+        self.start_workers(&assembled, &env, |name| self.interceptor.is_none() || name == "standing");
         *slot.process() = Process {
             node,
             assembled: Some(assembled),
@@ -400,17 +391,12 @@ impl SimulatedCluster {
     /// Whether a node is up, and has learned that its peers reject its data as outdated, so that it must not serve.
     pub(super) fn is_rejected(&self, index: usize) -> bool {
         let process = self.slots[index].process();
-        process
-            .running()
-            .is_some_and(|node| node.trust.refusal_message().is_some())
+        process.running().is_some_and(|node| node.trust.refusal_message().is_some())
     }
 
     /// Backs up the rows of a node for its later starts.
     pub(crate) fn back_up(&self, index: usize) {
-        self.slots[index]
-            .backup()
-            .get_or_insert_default()
-            .add(&self.row_disk(index));
+        self.slots[index].backup().get_or_insert_default().add(&self.row_disk(index));
     }
 
     fn start_workers(&self, node: &AssembledNode, env: &Env, is_selected: impl Fn(&str) -> bool) {

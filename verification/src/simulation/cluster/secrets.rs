@@ -38,18 +38,12 @@ impl Default for SecretFiles {
 
 impl SecretFiles {
     fn new(configured: [u8; 32]) -> Self {
-        SecretFiles {
-            configured: ClusterSecret::new(configured),
-            stored: Arc::default(),
-        }
+        SecretFiles { configured: ClusterSecret::new(configured), stored: Arc::default() }
     }
 
     /// An independent copy.
     pub(in crate::simulation) fn copy(&self) -> Self {
-        SecretFiles {
-            configured: self.configured.clone(),
-            stored: Arc::new(Mutex::new(self.load())),
-        }
+        SecretFiles { configured: self.configured.clone(), stored: Arc::new(Mutex::new(self.load())) }
     }
 
     fn load(&self) -> Option<KeychainState> {
@@ -97,10 +91,7 @@ impl SimulatedCluster {
         let newest = histories.max_by_key(History::generation);
         let secrets = SecretFiles::new(newest.map_or(FIRST_SECRET, |history| history.current().0));
         let slot = &self.slots[index];
-        slot.install(Machine {
-            secrets,
-            ..slot.machine()
-        });
+        slot.install(Machine { secrets, ..slot.machine() });
     }
 
     /// Starts a machine that belongs to no slot, without its background workers. Returns `None` if its disk is corrupt.
@@ -110,10 +101,7 @@ impl SimulatedCluster {
         machine.rows.cut_power_or_kill(self.simulation.draw(u64::MAX));
         machine.rows.restore_flipped_bits();
         machine.rows.set_full(false);
-        let flush = Flush::After {
-            least: FLUSH_MIN,
-            most: 2 * FLUSH_MIN,
-        };
+        let flush = Flush::After { least: FLUSH_MIN, most: 2 * FLUSH_MIN };
         let (rows, opened) = MemoryRows::open(&machine.rows, env.clone(), flush).ok()?;
         let parts = NodeParts {
             id: machine.member.id,
@@ -128,9 +116,7 @@ impl SimulatedCluster {
         let attach = |service: ReplicaService| (self.network.attach(&node, key, Arc::new(service)), ());
         let builder = NodeBuilder::open(&env, parts).ok()?;
         let (assembled, ()) = builder.connect(self.open_keychain(machine, &env), attach).ok()?;
-        let others: Vec<_> = (0..self.len())
-            .map(|index| (self.id(index), self.peer(index)))
-            .collect();
+        let others: Vec<_> = (0..self.len()).map(|index| (self.id(index), self.peer(index))).collect();
         assembled.meet(&others);
         // Nodes serve only peers that they have greeted. A real node announces itself if it can connect.
         for slot in &self.slots {

@@ -29,11 +29,7 @@ impl SimulatedCluster {
     pub(super) fn open_rows(&self, index: usize, env: &Env) -> (Arc<dyn Rows>, OpenReport) {
         let (rows, open_report) = self.open_unwatched_rows(index, env);
         self.removals.attach(index, &self.slots[index].machine());
-        let rows = Arc::new(WatchedRows {
-            rows,
-            node: self.id(index),
-            removals: self.removals.clone(),
-        });
+        let rows = Arc::new(WatchedRows { rows, node: self.id(index), removals: self.removals.clone() });
         (self.sabotage.wrap_rows(rows, env, self.sabotage_one_in), open_report)
     }
 
@@ -51,10 +47,7 @@ impl SimulatedCluster {
         let disk = &self.row_disk(index);
         // Opening a simulated disk copies all of its rows in one scan, which would start over after every miss.
         disk.set_cold_cache(None);
-        let flush = Flush::After {
-            least: FLUSH_MIN,
-            most: FLUSH_MIN + self.simulation.draw_duration(self.flush_max),
-        };
+        let flush = Flush::After { least: FLUSH_MIN, most: FLUSH_MIN + self.simulation.draw_duration(self.flush_max) };
         let (rows, open_report) = MemoryRows::open(disk, env.clone(), flush).unwrap_or_else(|error| {
             self.counters.count(match error {
                 OpenError::Damaged { .. } => "a node did not start on a damaged log",

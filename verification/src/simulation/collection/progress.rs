@@ -72,9 +72,7 @@ async fn describe_leftover(world: &World, node: usize, allows_retention: bool) -
     let is_justified = |file: &BlockName| allows_retention && may_retain(world, node, file);
     if let Some(file) = files.iter().find(|file| !is_justified(file)) {
         let file = describe_file(world, node, file, &references);
-        return Ok(Some(format!(
-            "node {node} keeps an unused file that no force justifies: {file}"
-        )));
+        return Ok(Some(format!("node {node} keeps an unused file that no force justifies: {file}")));
     }
     let Some(file) = files.first() else { return Ok(None) };
     let unused_bytes = bytes_of(world, node, &files);
@@ -97,8 +95,7 @@ fn bytes_of(world: &World, node: usize, files: &[BlockName]) -> u64 {
 }
 
 fn references_to<'a>(file: &'a BlockName, all: &'a [BlockReference]) -> impl Iterator<Item = &'a BlockReference> {
-    all.iter()
-        .filter(move |reference| common_prefix(&reference.block) == common_prefix(file))
+    all.iter().filter(move |reference| common_prefix(&reference.block) == common_prefix(file))
 }
 
 fn describe_file(world: &World, node: usize, file: &BlockName, references: &[BlockReference]) -> String {

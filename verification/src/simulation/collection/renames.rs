@@ -68,9 +68,7 @@ async fn rename(objects: &Objects<'_>, source: &Key) -> Result<Key, String> {
         let (bucket, from, to) = (source.bucket.clone(), source.object_key(), target.object_key());
         let request = |store: ClusterStore| async move {
             let opened = store.get_object(GetObject::current(&bucket, &from)).await.result?;
-            store
-                .copy_object(&origin(), opened, &bucket, &to, CopyObject::default())
-                .await
+            store.copy_object(&origin(), opened, &bucket, &to, CopyObject::default()).await
         };
         let info = send(world, world.running_node(), request).await?.info;
         target.writes.push(Write::of(source.writes[0].body.clone(), &info));

@@ -145,9 +145,8 @@ mod tests {
 
     #[test]
     fn every_pair_of_features_is_drawn_in_all_four_combinations() {
-        let runs: Vec<Features> = (0..500)
-            .map(|seed| Setup::with_profile(FaultProfile::Any, seed, 4).features())
-            .collect();
+        let runs: Vec<Features> =
+            (0..500).map(|seed| Setup::with_profile(FaultProfile::Any, seed, 4).features()).collect();
         for first in Feature::all() {
             for second in Feature::all().filter(|second| first < *second) {
                 let combination = |run: &Features| (run.contains(&first), run.contains(&second));

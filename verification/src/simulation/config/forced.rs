@@ -376,8 +376,7 @@ impl Forced {
         let choice = Choice::from_str(name, false).map_err(|_| invalid(&"no such choice; --help lists them"))?;
         let is_valid = values.split(',').try_for_each(|value| choice.validate(value));
         is_valid.map_err(|error| invalid(&error))?;
-        self.choices
-            .insert(choice, values.split(',').map(str::to_owned).collect());
+        self.choices.insert(choice, values.split(',').map(str::to_owned).collect());
         Ok(())
     }
 

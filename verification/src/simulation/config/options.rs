@@ -92,9 +92,7 @@ impl SetupOptions {
         let (quantity, _, maximum) = bounds
             .into_iter()
             .find(|(_, requested, maximum)| requested.is_some_and(|requested| requested > *maximum))?;
-        Some(format!(
-            "no seed chooses more than {maximum} {quantity} with this fault profile"
-        ))
+        Some(format!("no seed chooses more than {maximum} {quantity} with this fault profile"))
     }
 
     /// An error message if the other arguments rule out a feature that `--with` requires.

@@ -21,11 +21,7 @@ use crate::simulation::sabotage::Sabotage;
 use crate::simulation::{busy, disasters, healing, lasting, relays, uplinks};
 
 /// The maximum duration of a flush on fast, ordinary and slow disks.
-const FLUSHES_MAX: [Duration; 3] = [
-    Duration::from_millis(3),
-    Duration::from_millis(30),
-    Duration::from_millis(300),
-];
+const FLUSHES_MAX: [Duration; 3] = [Duration::from_millis(3), Duration::from_millis(30), Duration::from_millis(300)];
 /// The range of the number of keys in a large bucket.
 const PLENTY_KEYS: (u64, u64) = (1_000, 5_000);
 /// The number of row partitions, and also of block partitions.
@@ -334,14 +330,7 @@ impl Params {
 
     /// Adjusts the sizes and timings to the features and the scale.
     fn adjust_sizes(&mut self, sim: &SimHandle, setup: &Setup) {
-        let (
-            scale,
-            ObjectWorkloads {
-                ordinary,
-                versions,
-                reads,
-            },
-        ) = (&setup.scale, self.workloads);
+        let (scale, ObjectWorkloads { ordinary, versions, reads }) = (&setup.scale, self.workloads);
         let workloads = [ordinary, versions, reads, self.has(Feature::K2v)].map(u32::from);
         let clients = self.clients.min(scale.clients_max);
         self.clients = (clients / workloads.iter().sum::<u32>()).max(2).min(clients);
@@ -399,9 +388,7 @@ impl Params {
             && !(self.has(Feature::K2v) && (self.workloads.ordinary || self.workloads.versions))
             && !self.workloads.reads
             && !self.rotates_secret
-            && [Feature::Shards, Feature::Snapshots, Feature::ForcedLayouts]
-                .iter()
-                .all(|feature| !self.has(*feature));
+            && [Feature::Shards, Feature::Snapshots, Feature::ForcedLayouts].iter().all(|feature| !self.has(*feature));
         let drawn = match sim.below(100) {
             0..25 => ClockSkew::None,
             25..40 if is_cheap => ClockSkew::Large,

@@ -117,56 +117,30 @@ const FEATURE: Filter = Filter {
 };
 
 /// The defaults of the profiles that use only ordinary objects.
-const ORDINARY: Filter = Filter {
-    required: &[Layouts],
-    optional: &[],
-    paces: &[(Pace::Varied, 1)],
-    nodes: &[3, 1, 3, 5],
-    ..FEATURE
-};
+const ORDINARY: Filter =
+    Filter { required: &[Layouts], optional: &[], paces: &[(Pace::Varied, 1)], nodes: &[3, 1, 3, 5], ..FEATURE };
 
 impl FaultProfile {
     pub(super) fn filter(self) -> Filter {
         match self {
             FaultProfile::Any => Filter {
                 optional: Feature::value_variants(),
-                paces: &[
-                    (Pace::Varied, 15),
-                    (Pace::Storm, 8),
-                    (Pace::Plenty, 1),
-                    (Pace::Uplinks, 1),
-                ],
+                paces: &[(Pace::Varied, 15), (Pace::Storm, 8), (Pace::Plenty, 1), (Pace::Uplinks, 1)],
                 nodes: &[4, 3, 4, 5, 4, 3, 4, 5, 4, 3, 1],
                 bounds: (10, 5_000, 30),
                 ..FEATURE
             },
-            FaultProfile::Varied => Filter {
-                optional: &[Corruption],
-                damages: &[Damage::BitRot],
-                ..ORDINARY
-            },
-            FaultProfile::Storm => Filter {
-                paces: &[(Pace::Storm, 1)],
-                nodes: &[5, 4, 5, 3],
-                bounds: (10, 3, 6),
-                ..ORDINARY
-            },
-            FaultProfile::Plenty => Filter {
-                paces: &[(Pace::Plenty, 1)],
-                bounds: (9, 5_000, 10),
-                ..ORDINARY
-            },
-            FaultProfile::Uplinks | FaultProfile::Relays => Filter {
-                paces: &[(Pace::Uplinks, 1)],
-                nodes: FEATURE.nodes,
-                bounds: (4, 3, 30),
-                ..ORDINARY
-            },
-            FaultProfile::Busy | FaultProfile::Idle | FaultProfile::HealingGuards => Filter {
-                required: &[],
-                nodes: FEATURE.nodes,
-                ..ORDINARY
-            },
+            FaultProfile::Varied => Filter { optional: &[Corruption], damages: &[Damage::BitRot], ..ORDINARY },
+            FaultProfile::Storm => {
+                Filter { paces: &[(Pace::Storm, 1)], nodes: &[5, 4, 5, 3], bounds: (10, 3, 6), ..ORDINARY }
+            }
+            FaultProfile::Plenty => Filter { paces: &[(Pace::Plenty, 1)], bounds: (9, 5_000, 10), ..ORDINARY },
+            FaultProfile::Uplinks | FaultProfile::Relays => {
+                Filter { paces: &[(Pace::Uplinks, 1)], nodes: FEATURE.nodes, bounds: (4, 3, 30), ..ORDINARY }
+            }
+            FaultProfile::Busy | FaultProfile::Idle | FaultProfile::HealingGuards => {
+                Filter { required: &[], nodes: FEATURE.nodes, ..ORDINARY }
+            }
             FaultProfile::Healing => Filter {
                 required: &[],
                 optional: &[
@@ -215,33 +189,15 @@ impl FaultProfile {
                 bounds: (6, 5, 30),
                 ..FEATURE
             },
-            FaultProfile::Decay => Filter {
-                required: &[Corruption],
-                damages: &[Damage::Decay],
-                nodes: &[3, 3, 5, 4],
-                ..ORDINARY
-            },
-            FaultProfile::Dates => Filter {
-                required: &[WrongClocks],
-                bounds: (4, 3, 30),
-                ..ORDINARY
-            },
-            FaultProfile::Snapshots | FaultProfile::Rollbacks => Filter {
-                required: &[Snapshots],
-                nodes: &[3, 3, 5, 4],
-                bounds: (4, 3, 30),
-                ..ORDINARY
-            },
-            FaultProfile::Versions => Filter {
-                required: &[Versions, Locks, Lifecycle],
-                bounds: (9, 3, 30),
-                ..FEATURE
-            },
-            FaultProfile::K2v => Filter {
-                required: &[K2v],
-                bounds: (9, 6, 30),
-                ..FEATURE
-            },
+            FaultProfile::Decay => {
+                Filter { required: &[Corruption], damages: &[Damage::Decay], nodes: &[3, 3, 5, 4], ..ORDINARY }
+            }
+            FaultProfile::Dates => Filter { required: &[WrongClocks], bounds: (4, 3, 30), ..ORDINARY },
+            FaultProfile::Snapshots | FaultProfile::Rollbacks => {
+                Filter { required: &[Snapshots], nodes: &[3, 3, 5, 4], bounds: (4, 3, 30), ..ORDINARY }
+            }
+            FaultProfile::Versions => Filter { required: &[Versions, Locks, Lifecycle], bounds: (9, 3, 30), ..FEATURE },
+            FaultProfile::K2v => Filter { required: &[K2v], bounds: (9, 6, 30), ..FEATURE },
             FaultProfile::Shards => Filter {
                 required: &[Shards],
                 optional: &[Versions, Lifecycle, Corruption, Layouts],

@@ -80,11 +80,7 @@ impl Setup {
 
     /// A full-size run with this profile.
     pub fn with_profile(profile: FaultProfile, seed: u64, nodes: usize) -> Self {
-        Setup {
-            profile,
-            scale: profile.scale(),
-            ..Setup::new(seed, nodes)
-        }
+        Setup { profile, scale: profile.scale(), ..Setup::new(seed, nodes) }
     }
 }
 
@@ -111,18 +107,9 @@ impl Scale {
         }
         let (clients_max, keys_max) = (self.clients_max.div_ceil(2), self.keys_max.div_ceil(2));
         let fault_time_max_s = self.fault_time_max_s.div_ceil(2);
-        smaller.push(Scale {
-            fault_time_max_s,
-            ..self.clone()
-        });
-        smaller.push(Scale {
-            clients_max,
-            ..self.clone()
-        });
-        smaller.push(Scale {
-            keys_max,
-            ..self.clone()
-        });
+        smaller.push(Scale { fault_time_max_s, ..self.clone() });
+        smaller.push(Scale { clients_max, ..self.clone() });
+        smaller.push(Scale { keys_max, ..self.clone() });
         smaller.retain(|scale| scale != self);
         smaller
     }
@@ -155,11 +142,7 @@ impl Display for Setup {
     /// Formats the arguments of `simulate` that reproduce the run.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let (scale, full_scale) = (&self.scale, self.profile.scale());
-        write!(
-            f,
-            "--seed {} --nodes {} --profile {}",
-            self.seed, self.nodes, self.profile
-        )?;
+        write!(f, "--seed {} --nodes {} --profile {}", self.seed, self.nodes, self.profile)?;
         if self.sabotage != Sabotage::None {
             write!(f, " --sabotage {}", self.sabotage)?;
         }

@@ -37,11 +37,7 @@ fn find_smaller(failed: &Run, scale: &Scale, runs_left: &mut usize) -> Option<Ru
         for number in 0..SEEDS_PER_SCALE {
             *runs_left = runs_left.checked_sub(1)?;
             let (seed, scale) = (failed.setup.seed.wrapping_add(number), scale.clone());
-            let candidate = run(Setup {
-                seed,
-                scale,
-                ..failed.setup.clone()
-            });
+            let candidate = run(Setup { seed, scale, ..failed.setup.clone() });
             if fails_in_same_way(failed, &candidate) {
                 return Some(candidate);
             }

@@ -55,13 +55,7 @@ enum Kind {
     IdleUpload,
 }
 
-const KINDS: [Kind; 5] = [
-    Kind::Object,
-    Kind::NoncurrentVersion,
-    Kind::LockedVersion,
-    Kind::Upload,
-    Kind::IdleUpload,
-];
+const KINDS: [Kind; 5] = [Kind::Object, Kind::NoncurrentVersion, Kind::LockedVersion, Kind::Upload, Kind::IdleUpload];
 
 /// An acknowledged write.
 #[derive(Clone)]
@@ -133,10 +127,7 @@ impl Canaries {
 
     async fn add(&self, kind: Kind) {
         let (world, node) = (self.world(), self.any_node());
-        let key = format!(
-            "{kind:?}-{}-through-{node}",
-            self.next_key.replace(self.next_key.get() + 1)
-        );
+        let key = format!("{kind:?}-{}-through-{node}", self.next_key.replace(self.next_key.get() + 1));
         let canary = Canary {
             kind,
             bucket: match kind {
@@ -151,9 +142,7 @@ impl Canaries {
         let (now_ms, start) = (world.cluster.correct_time_us() / 1000, world.sim.now());
         let response = self.session.send(node, |store| canary.write(store, now_ms)).await;
         if let Response::Received(Ok(canary)) = response {
-            world
-                .journal
-                .log_fault(format!("{} was written from {start:?}", canary.key));
+            world.journal.log_fault(format!("{} was written from {start:?}", canary.key));
             self.stored.borrow_mut().push(canary);
         }
     }
@@ -165,14 +154,9 @@ impl Canaries {
             return;
         }
         let canary = self.world().sim.pick(&locked).clone();
-        let delete = DeleteObject {
-            version: canary.version,
-            ..DeleteObject::default()
-        };
+        let delete = DeleteObject { version: canary.version, ..DeleteObject::default() };
         let response = self.session.send(self.any_node(), |store| async move {
-            store
-                .delete_object(&origin(), &canary.bucket, &canary.key, delete)
-                .await
+            store.delete_object(&origin(), &canary.bucket, &canary.key, delete).await
         });
         // If the deletion succeeds, the final check reports the missing version.
         if let Response::Received(Err(StoreError::ObjectLocked)) = response.await {
@@ -206,10 +190,7 @@ impl Canaries {
         for attempt in 1..=WRITE_ATTEMPTS {
             let mut next = canary.clone();
             next.body = self.session.body(Size::Large).0;
-            let response = self.session.send(
-                node,
-                |store| async move { next.put(&store, PutObject::default()).await },
-            );
+            let response = self.session.send(node, |store| async move { next.put(&store, PutObject::default()).await });
             let Response::Received(Err(error)) = response.await else {
                 return;
             };
@@ -237,10 +218,7 @@ impl Kind {
 impl Canary {
     async fn put(&self, store: &ClusterStore, put: PutObject) -> Result<ObjectInfo, StoreError> {
         let body = Body::from_bytes(self.body.clone());
-        store
-            .put_object(&origin(), &self.bucket, &self.key, put, body)
-            .await
-            .map(|written| written.info)
+        store.put_object(&origin(), &self.bucket, &self.key, put, body).await.map(|written| written.info)
     }
 
     async fn write(mut self, store: ClusterStore, now_ms: u64) -> Result<Self, StoreError> {
@@ -248,14 +226,8 @@ impl Canary {
         self.bucket = store.bucket(&self.bucket.name).await?;
         let mut put = PutObject::default();
         if self.kind == Kind::LockedVersion {
-            let retention = Retention {
-                mode: Mode::Compliance,
-                until: Timestamp::from_ms(now_ms + RETENTION_MS),
-            };
-            let lock = Lock {
-                retention: Some(retention),
-                legal_hold: false,
-            };
+            let retention = Retention { mode: Mode::Compliance, until: Timestamp::from_ms(now_ms + RETENTION_MS) };
+            let lock = Lock { retention: Some(retention), legal_hold: false };
             lock.write_to(&mut put.metadata);
         }
         match self.kind {
@@ -272,17 +244,10 @@ impl Canary {
     async fn start_upload(&self, store: &ClusterStore) -> Result<(UploadId, NamedPart), StoreError> {
         let (origin, bucket) = (origin(), &self.bucket);
         let upload = store.create_upload(&origin, bucket, &self.key, NewUpload::default());
-        let target = PartTarget {
-            key: self.key.clone(),
-            upload: upload.await?,
-            number: 1,
-        };
+        let target = PartTarget { key: self.key.clone(), upload: upload.await?, number: 1 };
         let body = Body::from_bytes(self.body.clone());
-        let part = NamedPart {
-            number: 1,
-            etag: store.put_part(&origin, bucket, &target, body).await?.etag,
-            checksum: None,
-        };
+        let part =
+            NamedPart { number: 1, etag: store.put_part(&origin, bucket, &target, body).await?.etag, checksum: None };
         Ok((target.upload, part))
     }
 
@@ -290,10 +255,7 @@ impl Canary {
     async fn read(self, store: ClusterStore) -> Result<Vec<u8>, StoreError> {
         let (origin, bucket, key) = (origin(), &self.bucket, &self.key);
         if let Some((upload, part)) = &self.upload {
-            let completion = Completion {
-                parts: vec![part.clone()],
-                ..Completion::default()
-            };
+            let completion = Completion { parts: vec![part.clone()], ..Completion::default() };
             let complete = || {
                 let completion = completion.clone();
                 store.complete_upload(
@@ -309,10 +271,7 @@ impl Canary {
         }
         let object = match &self.version {
             Some(version) => {
-                store
-                    .get_object(GetObject::new(ObjectAddress::by_id(bucket, key, version)))
-                    .await
-                    .result?
+                store.get_object(GetObject::new(ObjectAddress::by_id(bucket, key, version))).await.result?
             }
             None => store.get_object(GetObject::current(bucket, key)).await.result?,
         };
@@ -346,9 +305,7 @@ async fn create_bucket(session: &Session, name: &str, settings: &[(Setting, Opti
     };
     for setting in settings {
         let change = SettingsChange::from([setting.clone()]);
-        let is_set = session
-            .change_settings(&bucket, change, session.world.sim.now() + SETUP_TIMEOUT)
-            .await;
+        let is_set = session.change_settings(&bucket, change, session.world.sim.now() + SETUP_TIMEOUT).await;
         assert!(is_set, "cannot change {:?} before the faults", setting.0);
     }
     bucket

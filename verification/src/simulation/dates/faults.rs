@@ -46,16 +46,11 @@ async fn inject_clock_error(world: &World) {
     let count = sim.choose(Choice::WrongDates, 1 + sim.below(count_max)).min(count_max);
     let skewed: Vec<usize> = (0..count).map(|_| correct.remove(sim.below(correct.len()))).collect();
     let down: Vec<usize> = match may_crash && sim.decide(Choice::PeersDown, 70) {
-        true => correct
-            .into_iter()
-            .filter(|_| sim.decide(Choice::PeerDown, 50))
-            .collect(),
+        true => correct.into_iter().filter(|_| sim.decide(Choice::PeerDown, 50)).collect(),
         false => Vec::new(),
     };
     if !down.is_empty() {
-        world
-            .counters
-            .count("dates: a clock was wrong while another node was down");
+        world.counters.count("dates: a clock was wrong while another node was down");
         world.journal.log_fault(format!("crash of {down:?}"));
         down.iter().for_each(|&node| cluster.node(node).crash());
     }
@@ -73,8 +68,7 @@ async fn inject_clock_error(world: &World) {
         let restarts = may_crash && sim.decide(Choice::RestartWithDate, 50);
         set_clock(world, node, years, restarts);
     }
-    sim.sleep(WRONG_MIN + sim.up_to(WRONG_EXTRA_MAX.min(world.params.fault_time / 2)))
-        .await;
+    sim.sleep(WRONG_MIN + sim.up_to(WRONG_EXTRA_MAX.min(world.params.fault_time / 2))).await;
     let start_others = || {
         for &node in down.iter().filter(|node| !cluster.is_up(**node)) {
             world.journal.log_fault(format!("node {node} starts again"));
@@ -85,9 +79,7 @@ async fn inject_clock_error(world: &World) {
         start_others();
         sim.sleep_up_to(WRONG_MIN).await;
     }
-    skewed
-        .iter()
-        .for_each(|&node| set_clock(world, node, 0, may_crash && sim.percent(30)));
+    skewed.iter().for_each(|&node| set_clock(world, node, 0, may_crash && sim.percent(30)));
     start_others();
     verify_purge_watermarks(world);
 }

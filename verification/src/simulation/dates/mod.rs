@@ -94,10 +94,8 @@ fn verify_purge_watermarks(world: &World) {
     let latest_us = world.cluster.correct_time_us() - world.params.limits.tombstone_age_s * 1_000_000 / 2;
     for node in 0..world.cluster.len() {
         let row_store = world.cluster.row_store(node);
-        let watermarks = row_store.and_then(|rows| {
-            rows.scan(&[stored::PURGE_WATERMARKS], &[stored::PURGE_WATERMARKS + 1], usize::MAX)
-                .ok()
-        });
+        let watermarks = row_store
+            .and_then(|rows| rows.scan(&[stored::PURGE_WATERMARKS], &[stored::PURGE_WATERMARKS + 1], usize::MAX).ok());
         let watermarks = watermarks.into_iter().flat_map(|watermarks| watermarks.value);
         let newest = watermarks.filter_map(|(_, value)| decode::<Stamp>(&value).ok()).max();
         if let Some(watermark) = newest.filter(|watermark| watermark.time > latest_us) {
@@ -111,10 +109,7 @@ async fn write_every_key(world: &World) {
     let Some(bucket) = world.journal.main_bucket() else {
         return;
     };
-    let (session, names) = (
-        Session::new(FINAL_WRITER, world, WaitMode::Forever),
-        world.journal.keys(),
-    );
+    let (session, names) = (Session::new(FINAL_WRITER, world, WaitMode::Forever), world.journal.keys());
     let keys = names.iter().filter_map(|name| name.strip_prefix(&scope(&bucket)));
     for key in keys.filter(|key| !key.starts_with(EXPIRING)).rev().take(KEYS_MAX) {
         let (bucket, key) = (bucket.clone(), key.to_owned());

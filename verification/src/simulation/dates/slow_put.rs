@@ -82,11 +82,7 @@ impl SlowPut {
             Response::NotSent | Response::Crashed | Response::Abandoned => return,
         }
         let read = world.cluster.send(self.node, None, |store| async move {
-            download(
-                &store,
-                store.get_object(GetObject::current(&bucket, &key())).await.result?,
-            )
-            .await
+            download(&store, store.get_object(GetObject::current(&bucket, &key())).await.result?).await
         });
         match read.await {
             Response::Received(Ok((_, bytes))) if bytes == self.body => {

@@ -99,18 +99,11 @@ fn destroy_blocks(targets: &mut Targets<'_>, node: usize, has_disk_failed: bool)
 fn destroy_rows(targets: &mut Targets<'_>, node: usize, table: u8) -> usize {
     let cluster = &targets.world.cluster;
     let store = cluster.row_store(node).expect("the node is up");
-    let mut rows = store
-        .scan(&[table], &[table + 1], usize::MAX)
-        .expect("the store is open")
-        .value;
+    let mut rows = store.scan(&[table], &[table + 1], usize::MAX).expect("the store is open").value;
     rows.retain(|(physical, value)| {
         let (_, _, key) = stored::parse(physical).expect("the key has a partition");
         // The current row of a versioned key repeats the body of a version.
-        let identity = if table == stored::INLINE_BODIES {
-            &value[..]
-        } else {
-            &key
-        };
+        let identity = if table == stored::INLINE_BODIES { &value[..] } else { &key };
         (table == stored::ITEM_VALUES || OBJECT_TABLES.contains(&key[0])) && targets.hits(identity)
     });
     for (key, _) in &rows {
@@ -119,9 +112,7 @@ fn destroy_rows(targets: &mut Targets<'_>, node: usize, table: u8) -> usize {
             _ => Change::Put(Bytes::from_static(CORRUPT_VALUE)),
         };
         let batch = vec![(corrupt_key(key), Change::Put(Bytes::new())), (key.clone(), change)];
-        let applied = cluster
-            .removals()
-            .inject(|| store.apply_within(batch, SpaceClass::Upkeep));
+        let applied = cluster.removals().inject(|| store.apply_within(batch, SpaceClass::Upkeep));
         applied.expect("the disk has space");
     }
     rows.len()

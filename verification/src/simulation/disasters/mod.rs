@@ -128,11 +128,7 @@ pub(super) async fn run(world: &World) {
         Ok(workload) => workload,
         Err(problem) => return world.journal.fail(format!("before any disaster: {problem}")),
     };
-    let mut run = Disasters {
-        world,
-        workload,
-        operator: world.operator(),
-    };
+    let mut run = Disasters { world, workload, operator: world.operator() };
     for _ in 0..world.sim.choose(Choice::Disasters, 1 + world.sim.below(3)) {
         if let Err(problem) = Box::pin(run.strike()).await {
             world.journal.fail(problem);
@@ -157,17 +153,7 @@ impl Disasters<'_> {
         let (world, sim) = (self.world, &self.world.sim);
         let disaster = sim.choose(
             Choice::Disaster,
-            *sim.pick(&[
-                Death,
-                Death,
-                Retirement,
-                Majority,
-                Interruption,
-                Expansion,
-                Restore,
-                Rebuild,
-                Unmount,
-            ]),
+            *sim.pick(&[Death, Death, Retirement, Majority, Interruption, Expansion, Restore, Rebuild, Unmount]),
         );
         let phase = *sim.pick(&[Phase::Before, Phase::During, Phase::After]);
         let phase = sim.choose(Choice::DestructionPhase, phase);
@@ -204,9 +190,7 @@ impl Disasters<'_> {
                 Vec::new()
             }
         };
-        self.workload
-            .run(sim.choose(Choice::DisasterRequests, sim.below(12)))
-            .await;
+        self.workload.run(sim.choose(Choice::DisasterRequests, sim.below(12))).await;
         let destroy_in = |now| {
             if now == phase {
                 damage::destroy(world, &victims[..usize::from(disaster == Retirement)]);
@@ -237,8 +221,7 @@ impl Disasters<'_> {
         world.cluster.network().heal();
         disks::lift_bandwidth_limits(world);
         if sim.decide(Choice::LateReturn, 50) {
-            sim.sleep(Duration::from_secs(world.params.limits.upload_timeout_max_s) + CLEANUP_TIME / 2)
-                .await;
+            sim.sleep(Duration::from_secs(world.params.limits.upload_timeout_max_s) + CLEANUP_TIME / 2).await;
         }
         destroy_in(Phase::After);
 
@@ -288,17 +271,12 @@ impl Disasters<'_> {
         sim.sleep(RETIREMENT_TIME).await;
         cluster.heal_links();
         let version = newest_layout(self.world).0.version;
-        let is_unaware = |node: &usize| {
-            cluster
-                .layouts(*node)
-                .is_some_and(|layouts| layouts.now().newest() < version)
-        };
+        let is_unaware = |node: &usize| cluster.layouts(*node).is_some_and(|layouts| layouts.now().newest() < version);
         let (members, deadline) = (self.operator.members(), sim.now() + CLEANUP_TIME);
         while members.iter().any(is_unaware) && sim.now() < deadline {
             sim.sleep(Duration::from_millis(1)).await;
         }
-        sim.sleep(sim.choose_duration(Choice::CopyTimeMs, *sim.pick(&COPY_TIMES)))
-            .await;
+        sim.sleep(sim.choose_duration(Choice::CopyTimeMs, *sim.pick(&COPY_TIMES))).await;
         dead.extend(self.kill(sources));
         disks::lift_bandwidth_limits(self.world);
         self.world.counters.count("disasters: a replacement was interrupted");
@@ -326,10 +304,7 @@ impl Disasters<'_> {
         use Fate::{Destroyed, Returns, ReturnsEarly, Stopped};
         let (sim, cluster) = (&self.world.sim, &self.world.cluster);
         let kill = |&node: &usize| {
-            let fate = sim.choose(
-                Choice::Fate,
-                *sim.pick(&[ReturnsEarly, Returns, Returns, Stopped, Destroyed]),
-            );
+            let fate = sim.choose(Choice::Fate, *sim.pick(&[ReturnsEarly, Returns, Returns, Stopped, Destroyed]));
             self.world.journal.log_fault(format!("node {node} dies: {fate:?}"));
             cluster.node(node).crash();
             if fate == Destroyed {
@@ -361,14 +336,9 @@ impl Disasters<'_> {
             self.workload.run(6).await;
         }
         // The peers learn of the newer state, and conversions finish.
-        world
-            .sim
-            .sleep(Duration::from_secs(3) + world.sim.up_to(CLEANUP_TIME))
-            .await;
+        world.sim.sleep(Duration::from_secs(3) + world.sim.up_to(CLEANUP_TIME)).await;
         for (node, backup) in backups {
-            world
-                .journal
-                .log_fault(format!("node {node} is restored from a backup"));
+            world.journal.log_fault(format!("node {node} is restored from a backup"));
             world.cluster.restore(node, backup);
         }
         world.counters.count("disasters: nodes were restored");

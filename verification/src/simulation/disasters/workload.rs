@@ -180,10 +180,7 @@ impl TrackedKey {
         let node = world.running_node();
         let (bucket, key) = (source.bucket.name.clone(), source.object_key());
         let open = |store: ClusterStore| async move {
-            store
-                .get_object(GetObject::current(&store.bucket(&bucket).await?, &key))
-                .await
-                .result
+            store.get_object(GetObject::current(&store.bucket(&bucket).await?, &key)).await.result
         };
         let opened = send(world, node, open).await?;
         let version = VersionId::from_metadata(&opened.info().metadata);
@@ -191,16 +188,10 @@ impl TrackedKey {
         let original = writes.find(|write| write.etag == opened.info().etag.as_str());
         let body = original.ok_or("the source is not an acknowledged write")?.body.clone();
         let (bucket, key) = (self.key.bucket.name.clone(), self.key.object_key());
-        let request = CopyObject {
-            condition: WriteCondition::default(),
-            ..CopyObject::default()
-        };
+        let request = CopyObject { condition: WriteCondition::default(), ..CopyObject::default() };
         let copy = |store: ClusterStore| async move {
             let bucket = store.bucket(&bucket).await?;
-            store
-                .copy_object(&origin(), opened, &bucket, &key, request)
-                .await
-                .map(|written| written.info)
+            store.copy_object(&origin(), opened, &bucket, &key, request).await.map(|written| written.info)
         };
         let result = send(world, node, copy).await;
         self.record(result.map(|info| Write::of(body.clone(), &info)), body)?;
@@ -243,9 +234,7 @@ impl TrackedKey {
         let versions = writes.iter().filter_map(|write| write.version.clone());
         for version in [None].into_iter().chain(versions.map(Some)) {
             let is_written = |found: &Bytes| {
-                let mut writes = writes
-                    .iter()
-                    .filter(|write| version.is_none() || write.version == version);
+                let mut writes = writes.iter().filter(|write| version.is_none() || write.version == version);
                 writes.any(|write| write.body == found) || version.is_none() && failed.contains(found)
             };
             let node = world.running_node();
@@ -256,9 +245,7 @@ impl TrackedKey {
                     self.key
                 )),
                 Ok(found) => {
-                    world
-                        .counters
-                        .add("disasters: a read returned data", found.is_some().into());
+                    world.counters.add("disasters: a read returned data", found.is_some().into());
                     let is_latest = found.as_ref() == writes.last().map(|write| &write.body);
                     let is_unchecked = found.is_none() || version.is_none() && !is_latest;
                     world.counters.allow_if(is_unchecked, Allowance::DisasterRevertedKey);
@@ -285,24 +272,12 @@ async fn delete_version(world: &World, key: Key, version: Option<VersionId>) -> 
 /// Uploads a body in two parts, of which the second is inline.
 async fn upload(store: ClusterStore, key: Key, body: Bytes) -> Result<Write, StoreError> {
     let (bucket, key, origin) = (store.bucket(&key.bucket.name).await?, key.object_key(), origin());
-    let upload = store
-        .create_upload(&origin, &bucket, &key, NewUpload::default())
-        .await?;
+    let upload = store.create_upload(&origin, &bucket, &key, NewUpload::default()).await?;
     let (mut completion, boundary) = (Completion::default(), body.len() - BLOCK_BYTES / 2);
     for (number, bytes) in [(1, body.slice(..boundary)), (2, body.slice(boundary..))] {
-        let target = PartTarget {
-            key: key.clone(),
-            upload: upload.clone(),
-            number,
-        };
-        let part = store
-            .put_part(&origin, &bucket, &target, Body::from_bytes(bytes))
-            .await?;
-        completion.parts.push(NamedPart {
-            number,
-            etag: part.etag,
-            checksum: None,
-        });
+        let target = PartTarget { key: key.clone(), upload: upload.clone(), number };
+        let part = store.put_part(&origin, &bucket, &target, Body::from_bytes(bytes)).await?;
+        completion.parts.push(NamedPart { number, etag: part.etag, checksum: None });
     }
     let info = (store.complete_upload(
         &origin,

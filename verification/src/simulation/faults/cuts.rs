@@ -169,12 +169,7 @@ impl Session {
             vacancy.sender.send(Target { change, node, progress }).ok()?;
             Some(receiver)
         });
-        Exposure {
-            world,
-            change,
-            started,
-            progress,
-        }
+        Exposure { world, change, started, progress }
     }
 }
 
@@ -219,12 +214,7 @@ async fn next_target(world: &World, until: Duration) -> Option<Target> {
     let (sender, receiver) = oneshot::channel();
     let forced = world.sim.forced(Choice::CutRequest);
     let is_reserved = world.params.changes_attributes && world.sim.percent(50);
-    world.cluster.cuts().0.lock().vacancy = Some(Vacancy {
-        since,
-        forced,
-        is_reserved,
-        sender,
-    });
+    world.cluster.cuts().0.lock().vacancy = Some(Vacancy { since, forced, is_reserved, sender });
     tokio::select! {
         biased;
         () = world.sim.sleep(until.saturating_sub(since)) => None,

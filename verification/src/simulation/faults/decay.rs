@@ -34,13 +34,7 @@ const DAMAGES: [FileDamage; 8] = [
     FileDamage::Truncate,
     FileDamage::Remove,
 ];
-const FILES: [StoreFile; 5] = [
-    StoreFile::Log,
-    StoreFile::Log,
-    StoreFile::Log,
-    StoreFile::Index,
-    StoreFile::Note,
-];
+const FILES: [StoreFile; 5] = [StoreFile::Log, StoreFile::Log, StoreFile::Log, StoreFile::Index, StoreFile::Note];
 
 /// Damage that a setup can force.
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -111,9 +105,7 @@ async fn damage_rows(world: &World, kind: StoreFile, damage: FileDamage, must_co
         (StoreFile::Index, _) => "an index file was damaged",
         (StoreFile::Note, _) => "the list of segments was damaged",
     });
-    world
-        .journal
-        .log_fault(format!("{damage:?} of {} at node {VICTIM}", path.display()));
+    world.journal.log_fault(format!("{damage:?} of {} at node {VICTIM}", path.display()));
     // A running node could repair the rows before its restart.
     if !must_corrupt_rows && world.sim.percent(70) {
         world.sim.sleep_up_to(RUNNING_MAX).await;
@@ -140,11 +132,7 @@ async fn damage_block(world: &World) {
     let (Some(blocks), disk) = (world.cluster.blocks(VICTIM), world.cluster.block_disk(VICTIM)) else {
         return;
     };
-    let names = blocks
-        .list(None, usize::MAX)
-        .await
-        .map(|names| names.found)
-        .unwrap_or_default();
+    let names = blocks.list(None, usize::MAX).await.map(|names| names.found).unwrap_or_default();
     if names.is_empty() {
         return;
     }
@@ -157,8 +145,6 @@ async fn damage_block(world: &World) {
         world.journal.record_fault(Feature::Corruption);
         world.counters.count("a block file was damaged");
         count_damage(world, VICTIM, name);
-        world
-            .journal
-            .log_fault(format!("block {name} is damaged at node {VICTIM}"));
+        world.journal.log_fault(format!("block {name} is damaged at node {VICTIM}"));
     }
 }

@@ -66,28 +66,16 @@ pub(crate) async fn run(world: &World, until: Duration) {
     let (has_bad_links, is_decaying) = (params.injects(FaultClass::Links), params.damage == Some(Damage::Decay));
     let has_bad_disks = params.injects(FaultClass::Disks) && !is_decaying && (!is_storm || params.damage.is_some());
     let injectors: [(bool, LocalBoxFuture<'_, ()>); 10] = [
-        (
-            params.injects(FaultClass::Processes),
-            crash_repeatedly(world, until).boxed_local(),
-        ),
+        (params.injects(FaultClass::Processes), crash_repeatedly(world, until).boxed_local()),
         (has_bad_links && !is_storm, disrupt_links(world, until).boxed_local()),
         (has_bad_links && is_storm, storm::run(world, until).boxed_local()),
         (params.has_cuts, cuts::run(world, until).boxed_local()),
         (has_bad_disks, disrupt_disks(world, until).boxed_local()),
         (is_decaying, decay::run(world, until).boxed_local()),
-        (
-            params.clocks != ClockSkew::None,
-            skew_clocks(world, until).boxed_local(),
-        ),
-        (
-            params.has(Feature::WrongClocks),
-            dates::inject(world, until).boxed_local(),
-        ),
+        (params.clocks != ClockSkew::None, skew_clocks(world, until).boxed_local()),
+        (params.has(Feature::WrongClocks), dates::inject(world, until).boxed_local()),
         (params.has(Feature::Layouts), relayout::run(world, until).boxed_local()),
-        (
-            params.has(Feature::ForcedLayouts),
-            replacement::lose_machine(world, until).boxed_local(),
-        ),
+        (params.has(Feature::ForcedLayouts), replacement::lose_machine(world, until).boxed_local()),
     ];
     let enabled = injectors.into_iter().filter(|(is_enabled, _)| *is_enabled);
     join_all(enabled.map(|(_, injector)| injector)).await;
@@ -131,11 +119,7 @@ async fn crash_repeatedly(world: &World, until: Duration) {
         sim.sleep_up_to(2 * world.params.fault_gap).await;
         moment::wait(world, Choice::CrashMoment, until).await;
         let all_nodes: Vec<usize> = (0..world.cluster.len()).collect();
-        let victims = if sim.decide(Choice::CrashAll, 25) {
-            all_nodes
-        } else {
-            vec![*sim.pick(&all_nodes)]
-        };
+        let victims = if sim.decide(Choice::CrashAll, 25) { all_nodes } else { vec![*sim.pick(&all_nodes)] };
         crash(world, &victims).await;
         sim.sleep_up_to(world.params.downtime_max).await;
         for node in victims {
@@ -148,17 +132,10 @@ async fn crash_repeatedly(world: &World, until: Duration) {
 async fn crash(world: &World, victims: &[usize]) {
     let sim = &world.sim;
     world.journal.log_fault(format!("crash of {victims:?}"));
-    world.counters.count(if victims.len() > 1 {
-        "all nodes crashed"
-    } else {
-        "a node crashed"
-    });
+    world.counters.count(if victims.len() > 1 { "all nodes crashed" } else { "a node crashed" });
     if sim.decide(Choice::CrashAtPoll, 60) {
         for &node in victims {
-            world
-                .cluster
-                .node(node)
-                .crash_after_polls(sim.between(0, POLLS_BEFORE_CRASH_MAX));
+            world.cluster.node(node).crash_after_polls(sim.between(0, POLLS_BEFORE_CRASH_MAX));
         }
         sim.sleep(CRASH_WAIT).await;
     }
@@ -191,10 +168,7 @@ async fn disrupt_links(world: &World, until: Duration) {
                 world.counters.count("links were slow");
                 world.journal.log_fault("links are slow".to_owned());
                 world.cluster.outages().begin(Impairment::Network);
-                world.cluster.network().set_faults(Faults {
-                    jitter_max: SLOW_JITTER,
-                    ..Faults::none()
-                });
+                world.cluster.network().set_faults(Faults { jitter_max: SLOW_JITTER, ..Faults::none() });
             }
             LinkFault::OneWay => cut_one_way(world),
             LinkFault::Isolation => isolate(world),
@@ -207,10 +181,7 @@ async fn disrupt_links(world: &World, until: Duration) {
 }
 
 pub(super) fn cut_one_way(world: &World) {
-    let (from, to) = (
-        world.sim.below(world.cluster.len()),
-        world.sim.below(world.cluster.len()),
-    );
+    let (from, to) = (world.sim.below(world.cluster.len()), world.sim.below(world.cluster.len()));
     if from != to {
         world.counters.count("a link was cut in one direction");
         world.journal.log_fault(format!("the link from {from} to {to} is cut"));
@@ -277,9 +248,7 @@ async fn fill_disk(world: &World, node: usize) {
     rows.set_full(false);
     blocks.set_full(false);
     end_disk_fault(world, node);
-    world
-        .journal
-        .log_fault(format!("the disk of node {node} has free space"));
+    world.journal.log_fault(format!("the disk of node {node} has free space"));
 }
 
 /// Makes a disk write fail, which closes the store until the node is restarted.
@@ -308,9 +277,7 @@ async fn corrupt_log(world: &World, node: usize) {
         world.journal.record_fault(Feature::Corruption);
         world.cluster.outages().begin(Impairment::Disk(node));
         world.counters.count("a log was corrupted");
-        world
-            .journal
-            .log_fault(format!("a commit is corrupted in the log of node {node}"));
+        world.journal.log_fault(format!("a commit is corrupted in the log of node {node}"));
         restart(world, node).await;
     }
 }
@@ -343,9 +310,7 @@ async fn corrupt_block(world: &World) {
         count_damage(world, VICTIM, name);
         world.journal.record_fault(Feature::Corruption);
         world.counters.count("a block was corrupted");
-        world
-            .journal
-            .log_fault(format!("a block is corrupted at node {VICTIM}"));
+        world.journal.log_fault(format!("a block is corrupted at node {VICTIM}"));
     }
 }
 
@@ -372,9 +337,7 @@ async fn skew_clocks(world: &World, until: Duration) {
         let draw_signed = |max: u64| sim.between(0, 2 * max).cast_signed() - max.cast_signed();
         let (offset_us, drift) = (draw_signed(max_us), draw_signed(DRIFT_PPM));
         world.counters.count("a clock jumped");
-        world
-            .journal
-            .log_fault(format!("the clock of node {node} is off by {} ms", offset_us / 1000));
+        world.journal.log_fault(format!("the clock of node {node} is off by {} ms", offset_us / 1000));
         if world.params.clocks == ClockSkew::Large {
             world.cluster.outages().begin(Impairment::Clock(node));
         }

@@ -41,9 +41,7 @@ pub(crate) async fn run(world: &World, until: Duration) {
             && world.cluster.request_repairs(node).is_some()
         {
             world.counters.count("an operator requested repairs");
-            world
-                .journal
-                .log_fault(format!("node {node} starts anti-entropy repair and a scrub"));
+            world.journal.log_fault(format!("node {node} starts anti-entropy repair and a scrub"));
         }
         if sim.decide(Choice::RivalLayout, 20) {
             let rival = sim.below(world.cluster.len());
@@ -79,25 +77,18 @@ pub(crate) async fn change(world: &World, node: usize, replicas_min: usize) {
         world.journal.record_fault(Feature::Layouts);
         shards::count_if_moving(world, "shards: a layout was elected during a move");
         if is_recoding {
-            world
-                .counters
-                .count("shares: the code changed together with the owners");
+            world.counters.count("shares: the code changed together with the owners");
         }
     }
     if let Some(coverage_event) = coverage_event.filter(|_| outcome == ELECTED) {
         world.counters.count(coverage_event);
     }
-    world
-        .journal
-        .log_fault(format!("{description}, from node {node}: {outcome}"));
+    world.journal.log_fault(format!("{description}, from node {node}: {outcome}"));
 }
 
 pub(crate) fn describe(world: &World, layout: &Layout) -> String {
     let version = layout.version.0;
-    match (
-        layout.code(),
-        layout.witness().and_then(|id| world.cluster.index_of(id)),
-    ) {
+    match (layout.code(), layout.witness().and_then(|id| world.cluster.index_of(id))) {
         (Some(code), _) => format!("layout {version} with the code {code}"),
         (None, Some(witness)) => format!("layout {version} with the witness {witness}"),
         (None, None) => format!("layout {version} with {} replicas", layout.replication_factor),
@@ -131,12 +122,7 @@ fn coverage_event(world: &World) -> Option<&'static str> {
 pub(crate) fn is_in_transition(world: &World) -> bool {
     let has_several_layouts = |layouts: &Arc<Layouts>| {
         let layout_state = layouts.now();
-        let views = layout_state
-            .peer
-            .knowledge
-            .newest()
-            .into_iter()
-            .flat_map(Layout::partitions);
+        let views = layout_state.peer.knowledge.newest().into_iter().flat_map(Layout::partitions);
         let mut views = views.map(|partition| layout_state.peer.knowledge.view(partition));
         views.any(|view| view.lo < view.hi)
     };
@@ -193,10 +179,7 @@ pub(super) fn with_proof(newest: &Layout, drawn: &Layout) -> Layout {
     let proven = successor(newest, drawn.requirements(), barred.collect()).expect("the drawn placement is valid");
     let has_drawn_owners = |partition| proven.replicas(partition) == drawn.replicas(partition);
     assert!(drawn.row_partitions().all(has_drawn_owners));
-    Layout {
-        forced: drawn.forced.clone(),
-        ..proven
-    }
+    Layout { forced: drawn.forced.clone(), ..proven }
 }
 
 /// Marks the nodes without partitions as offline, so that they do not vote on the next layout.
@@ -246,16 +229,11 @@ pub(crate) async fn await_transitions(world: &World) {
     let (started, limit) = (world.sim.now(), timeout(&world.params));
     while let Some(missing) = unfinished_transitions(world) {
         if world.sim.now() - started > limit {
-            world
-                .journal
-                .fail(format!("without faults, a transition does not finish: {missing}"));
+            world.journal.fail(format!("without faults, a transition does not finish: {missing}"));
             return;
         }
         let waited = world.sim.now() - started;
-        world
-            .sim
-            .sleep(waited.clamp(Duration::from_millis(500), Duration::from_secs(60)))
-            .await;
+        world.sim.sleep(waited.clamp(Duration::from_millis(500), Duration::from_secs(60))).await;
     }
     if newest_version(world) > LayoutVersion(1) {
         world.counters.count("all older layouts were retired");
@@ -266,9 +244,7 @@ pub(crate) async fn await_transitions(world: &World) {
 pub(crate) fn replicas(world: &World) -> u8 {
     let layouts = world.cluster.layouts(0);
     let layout_state = layouts.map(|layouts| layouts.now());
-    let newest = layout_state
-        .as_ref()
-        .and_then(|layout_state| layout_state.peer.knowledge.newest());
+    let newest = layout_state.as_ref().and_then(|layout_state| layout_state.peer.knowledge.newest());
     newest.map_or(0, |newest| newest.replication_factor)
 }
 
@@ -282,10 +258,7 @@ pub(crate) fn newest_layout(world: &World) -> (Layout, usize) {
 /// The version of the newest layout that any running node knows.
 pub(crate) fn newest_version(world: &World) -> LayoutVersion {
     let all_layouts = (0..world.cluster.len()).filter_map(|node| world.cluster.layouts(node));
-    all_layouts
-        .map(|layouts| layouts.now().newest())
-        .max()
-        .unwrap_or_default()
+    all_layouts.map(|layouts| layouts.now().newest()).max().unwrap_or_default()
 }
 
 /// Describes the unfinished transitions, if there are any.
@@ -300,14 +273,7 @@ pub(crate) fn unfinished_transitions(world: &World) -> Option<String> {
         let Some(layout) = layout_state.peer.knowledge.layout(newest) else {
             return Some(format!("node {node} does not know layout {}", newest.0));
         };
-        if !world
-            .cluster
-            .coordinator(node)?
-            .1
-            .recovery
-            .now()
-            .allows_deletion::<Sound>()
-        {
+        if !world.cluster.coordinator(node)?.1.recovery.now().allows_deletion::<Sound>() {
             return Some(format!("node {node} has not reconciled its buckets"));
         }
         let node_id = layout_state.peer.me;

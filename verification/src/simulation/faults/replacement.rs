@@ -56,10 +56,7 @@ fn count_forced_layouts(world: &World) {
         return;
     };
     let knowledge = layouts.knowledge();
-    for forced in knowledge
-        .since(LayoutVersion::default())
-        .filter_map(|layout| layout.forced.as_ref())
-    {
+    for forced in knowledge.since(LayoutVersion::default()).filter_map(|layout| layout.forced.as_ref()) {
         world.counters.count(match forced.doubtful.is_empty() {
             true => "a layout was forced with a surviving majority",
             false => "a layout was forced with doubtful partitions",
@@ -89,10 +86,8 @@ pub(super) async fn propose(world: &World) -> bool {
     if let (Some(_), Some(Ok(ElectionResult::Won))) = (&forced, &outcome) {
         world.journal.record_fault(Feature::ForcedLayouts);
     }
-    let (lost, outcome) = (
-        forced.map(|forced| forced.lost),
-        outcome.map(|result| result.map(|result| result == ElectionResult::Won)),
-    );
+    let (lost, outcome) =
+        (forced.map(|forced| forced.lost), outcome.map(|result| result.map(|result| result == ElectionResult::Won)));
     let fault = format!("layout {version} is to replace node {VICTIM}, and declares {lost:?} lost: won {outcome:?}");
     world.journal.log_fault(fault);
     true
@@ -118,9 +113,7 @@ fn replacing_layout(world: &World, knowledge: &Knowledge) -> Option<Layout> {
     let new_position = |old: &u16| {
         let id = newest.members[usize::from(*old)].id;
         let id = world.cluster.index_of(id).map_or(new_id, |_| id);
-        (0..)
-            .zip(&members)
-            .find_map(|(position, member)| (member.id == id).then_some(position))
+        (0..).zip(&members).find_map(|(position, member)| (member.id == id).then_some(position))
     };
     let new_positions = |old: &Vec<u16>| {
         let mut positions: Vec<u16> = old.iter().filter_map(new_position).collect();

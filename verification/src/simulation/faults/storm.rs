@@ -21,11 +21,7 @@ use crate::simulation::config::forced::Choice;
 use crate::simulation::records::outages::Impairment;
 
 /// The maximum delays, of which one is drawn for each burst.
-const DELAYS_MAX: [Duration; 3] = [
-    Duration::from_millis(60),
-    Duration::from_millis(300),
-    Duration::from_millis(1_500),
-];
+const DELAYS_MAX: [Duration; 3] = [Duration::from_millis(60), Duration::from_millis(300), Duration::from_millis(1_500)];
 /// The percentage of link directions that are delayed when a burst affects all links.
 const DELAYED_PERCENT: u32 = 40;
 /// The longest duration of a burst.
@@ -79,9 +75,7 @@ pub(super) async fn run(world: &World, until: Duration) {
 fn delay_all_links(world: &World, delay_max: Duration) {
     world.cluster.outages().begin(Impairment::Network);
     world.counters.count("each link had its own delay");
-    world
-        .journal
-        .log_fault(format!("links are delayed by up to {delay_max:?}"));
+    world.journal.log_fault(format!("links are delayed by up to {delay_max:?}"));
     for from in 0..world.cluster.len() {
         for to in 0..world.cluster.len() {
             if world.sim.percent(DELAYED_PERCENT) {
@@ -94,18 +88,14 @@ fn delay_all_links(world: &World, delay_max: Duration) {
 fn delay_inbound(world: &World, node: usize, delay_max: Duration) {
     world.cluster.outages().begin(Impairment::Links(node));
     world.counters.count("a node's inbound links were delayed");
-    world
-        .journal
-        .log_fault(format!("links to node {node} are delayed by up to {delay_max:?}"));
+    world.journal.log_fault(format!("links to node {node} are delayed by up to {delay_max:?}"));
     (0..world.cluster.len()).for_each(|other| delay_link(world, other, node, delay_max));
 }
 
 fn delay_outbound(world: &World, node: usize, delay_max: Duration) {
     world.cluster.outages().begin(Impairment::Links(node));
     world.counters.count("a node's outbound links were delayed");
-    world
-        .journal
-        .log_fault(format!("links from node {node} are delayed by up to {delay_max:?}"));
+    world.journal.log_fault(format!("links from node {node} are delayed by up to {delay_max:?}"));
     (0..world.cluster.len()).for_each(|other| delay_link(world, node, other, delay_max));
 }
 

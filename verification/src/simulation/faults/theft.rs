@@ -87,19 +87,14 @@ impl Theft {
         for key in self.keys.take() {
             let (node, id) = (world.sim.below(cluster.len()), key.id.clone());
             let lookup = cluster.send(node, None, |store| async move {
-                store
-                    .signer(&id)
-                    .await
-                    .map(|signer| signer.map(|signer| signer.credential))
+                store.signer(&id).await.map(|signer| signer.map(|signer| signer.credential))
             });
             match lookup.await {
                 Response::Received(Ok(Some(credential))) if credential.secret.0 == key.secret.0 => {
                     world.counters.count("rotation: an access key was decrypted");
                 }
                 Response::Received(_) | Response::NotSent | Response::Crashed | Response::Abandoned => {
-                    world
-                        .journal
-                        .fail(format!("node {node} cannot use the access key {}", key.id.0));
+                    world.journal.fail(format!("node {node} cannot use the access key {}", key.id.0));
                 }
             }
         }
@@ -107,9 +102,7 @@ impl Theft {
 
     fn steal(&self, world: &World) {
         let cluster = &world.cluster;
-        world
-            .journal
-            .log_fault(format!("the machine of node {VICTIM} is stolen"));
+        world.journal.log_fault(format!("the machine of node {VICTIM} is stolen"));
         cluster.node(VICTIM).crash();
         self.stolen.replace(Some(cluster.snapshot(VICTIM)));
         cluster.replace_machine(VICTIM);
@@ -132,19 +125,12 @@ impl Theft {
             && cluster.is_up(index)
             && sim.decide(Choice::RotationCrash, 40);
         if crashes {
-            cluster
-                .node(index)
-                .crash_after_polls(sim.between(0, POLLS_BEFORE_CRASH_MAX));
+            cluster.node(index).crash_after_polls(sim.between(0, POLLS_BEFORE_CRASH_MAX));
         }
         let generation = cluster.secret_history(index).generation();
-        world
-            .journal
-            .log_fault(format!("node {index} rotates the secret of generation {generation}"));
+        world.journal.log_fault(format!("node {index} rotates the secret of generation {generation}"));
         let rotation = cluster.send(index, None, |store| async move {
-            let result = store
-                .rotate_cluster_secret(membership)
-                .await
-                .map_err(|error| error.to_string());
+            let result = store.rotate_cluster_secret(membership).await.map_err(|error| error.to_string());
             Ok((result, store.create_key("rotation", false).await.ok()))
         });
         let response = rotation.await;
@@ -160,9 +146,7 @@ impl Theft {
             }
             return false;
         };
-        world
-            .journal
-            .log_fault(format!("the rotation through node {index} ends: {result:?}"));
+        world.journal.log_fault(format!("the rotation through node {index} ends: {result:?}"));
         self.keys.borrow_mut().extend(key);
         if result.is_err() {
             return false;
@@ -185,10 +169,8 @@ impl Theft {
             return;
         };
         let has_revoked = |node: &usize| cluster.secret_history(*node).revoked().contains(&stolen.member.key);
-        let switched: BTreeSet<NodeKey> = (0..cluster.len())
-            .filter(has_revoked)
-            .map(|node| cluster.peer(node).0)
-            .collect();
+        let switched: BTreeSet<NodeKey> =
+            (0..cluster.len()).filter(has_revoked).map(|node| cluster.peer(node).0).collect();
         let (machine, rejection) = match world.sim.decide(Choice::ThiefKeepsKey, 50) {
             true => (stolen, "rotation: the stolen node was rejected"),
             false => {

@@ -61,18 +61,10 @@ const SCENARIOS: [(Scenario, &str, &[&str]); 16] = [
     (Scenario::Witness, "abcde", &["healing-ignores-witness"]),
     (Scenario::Restarts, "abcd", &["healing-timers-lost-on-restart"]),
     (Scenario::Minority, "abcd", &["healing-counts-in-minority"]),
-    (
-        Scenario::Return,
-        "abcd",
-        &["healing-timer-not-reset", "healing-reset-not-persisted"],
-    ),
+    (Scenario::Return, "abcd", &["healing-timer-not-reset", "healing-reset-not-persisted"]),
     (Scenario::Migration, "abcde", &["healing-during-migration"]),
     (Scenario::Spacing, "abcde", &["healing-twice-per-period"]),
-    (
-        Scenario::Flapping,
-        "abcd",
-        &["readmission-without-period", "flapping-node-readmitted"],
-    ),
+    (Scenario::Flapping, "abcd", &["readmission-without-period", "flapping-node-readmitted"]),
     (Scenario::Zones, "aabc", &["healing-narrows-zones"]),
     (Scenario::SiteOutage, "aabbccdd", &["healing-during-site-outage"]),
     (Scenario::MassFailure, "aaaabbcc", &["healing-during-mass-failure"]),
@@ -131,11 +123,7 @@ pub(in crate::simulation) async fn run(world: &World, number: u64) -> Option<()>
             let is_expected = |blocker| matches!(blocker, Blocker::SiteOutage(_));
             script.outage(&[0, 1], is_expected).await
         }
-        Scenario::MassFailure => {
-            script
-                .outage(&[0, 1, 2], |blocker| blocker == Blocker::MassFailure)
-                .await
-        }
+        Scenario::MassFailure => script.outage(&[0, 1, 2], |blocker| blocker == Blocker::MassFailure).await,
         Scenario::Quorum => script.quorum().await,
         Scenario::FaultyDisk => {
             let expected = Blocker::UnhealthyReceiver(world.cluster.id(0));
@@ -187,9 +175,7 @@ impl Script<'_> {
 
     fn disconnect(&self, node: usize, others: &[usize]) {
         let world = self.world;
-        world
-            .journal
-            .log_fault(format!("node {node} is cut off from {others:?}"));
+        world.journal.log_fault(format!("node {node} is cut off from {others:?}"));
         for &other in others {
             world.cluster.cut(node, other);
             world.cluster.cut(other, node);
@@ -209,8 +195,7 @@ impl Script<'_> {
     /// One node has missed the subject for much longer than the others.
     async fn agreement(&self) -> Option<usize> {
         self.disconnect(SUBJECT, &[0]);
-        self.require_blocked(|blocker| matches!(blocker, Blocker::SeenBy(_)))
-            .await?;
+        self.require_blocked(|blocker| matches!(blocker, Blocker::SeenBy(_))).await?;
         stop(self.world, SUBJECT);
         self.require_no_layout(MOST_OF_PERIOD).await?;
         Some(SUBJECT)
@@ -344,8 +329,7 @@ impl Script<'_> {
         let bytes: u64 = counts.ok()?.values().map(|count| count.amount.bytes).sum();
         self.set_capacities(bytes * 100 / 90).await?;
         stop(self.world, SUBJECT);
-        self.require_blocked(|blocker| matches!(blocker, Blocker::Capacity(_)))
-            .await?;
+        self.require_blocked(|blocker| matches!(blocker, Blocker::Capacity(_))).await?;
         self.set_capacities(bytes * 100 / 80).await?;
         Some(SUBJECT)
     }

@@ -110,10 +110,7 @@ async fn await_role_despite_crashes(world: &World, subject: usize, stores: bool)
     let is_due = |pending: &Pending| pending.remaining_ms == 0 && pending.blocker.is_none();
     let is_decided = || has_role(world, subject, stores) || pending(world).iter().any(is_due);
     require(world, "no automatic layout becomes due", is_decided).await?;
-    let (has_rival, has_crash) = (
-        sim.decide(Choice::RivalLayout, 30),
-        sim.decide(Choice::HealingCrash, 70),
-    );
+    let (has_rival, has_crash) = (sim.decide(Choice::RivalLayout, 30), sim.decide(Choice::HealingCrash, 70));
     let rival = async {
         sim.sleep_up_to(CRASH_WAIT / 2).await;
         // The admin API rejects a third active layout that would wait for a dead node.
@@ -201,13 +198,11 @@ async fn await_role(world: &World, node: usize, stores: bool) -> Option<()> {
 fn has_role(world: &World, node: usize, stores: bool) -> bool {
     let all_layouts = (0..world.cluster.len()).filter_map(|node| world.cluster.layouts(node));
     let snapshots = all_layouts.map(|layouts| layouts.now());
-    snapshots
-        .max_by_key(|snapshot| snapshot.newest())
-        .is_some_and(|snapshot| {
-            let newest = snapshot.peer.knowledge.newest();
-            let member = newest.and_then(|newest| newest.member(world.cluster.id(node)));
-            member.is_some_and(|member| member.role.stores() == stores)
-        })
+    snapshots.max_by_key(|snapshot| snapshot.newest()).is_some_and(|snapshot| {
+        let newest = snapshot.peer.knowledge.newest();
+        let member = newest.and_then(|newest| newest.member(world.cluster.id(node)));
+        member.is_some_and(|member| member.role.stores() == stores)
+    })
 }
 
 /// The pending changes that the running nodes report.

@@ -31,9 +31,8 @@ pub(crate) fn acknowledge(world: &World, action: &Action, outcome: &Outcome) {
 
 fn record(world: &World, name: &str, etag: &str) {
     let Some(row) = row_of(world, name) else { return };
-    let states: Vec<Arc<LayoutSnapshot>> = (0..world.cluster.len())
-        .filter_map(|node| layout_state(world, node))
-        .collect();
+    let states: Vec<Arc<LayoutSnapshot>> =
+        (0..world.cluster.len()).filter_map(|node| layout_state(world, node)).collect();
     let Some(newest) = states.iter().max_by_key(|state| state.newest()) else {
         return;
     };

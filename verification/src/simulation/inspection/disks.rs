@@ -41,11 +41,7 @@ pub(super) fn cells(
     let layouts = layout_state.peer.knowledge.since(LayoutVersion::default());
     let versions: Vec<LayoutVersion> = layouts.map(|layout| layout.version).collect();
     let nodes = 0..world.cluster.len();
-    let cells_of_node = |node| {
-        versions
-            .iter()
-            .filter_map(move |entered| cell(world, node, partition, *entered, row))
-    };
+    let cells_of_node = |node| versions.iter().filter_map(move |entered| cell(world, node, partition, *entered, row));
     nodes.flat_map(cells_of_node).collect()
 }
 
@@ -57,18 +53,12 @@ pub(crate) fn cell(
     entered: LayoutVersion,
     row: &RowKey,
 ) -> Option<Cell<Row>> {
-    let stored = world
-        .cluster
-        .row_disk(node)
-        .durable(&stored::row(partition, entered, row))?;
+    let stored = world.cluster.row_disk(node).durable(&stored::row(partition, entered, row))?;
     decode(&stored).ok()
 }
 
 pub(crate) fn purge_watermark(world: &World, node: usize, partition: Partition, entered: LayoutVersion) -> Stamp {
-    let stored = world
-        .cluster
-        .row_disk(node)
-        .durable(&stored::purge_watermark(partition, entered));
+    let stored = world.cluster.row_disk(node).durable(&stored::purge_watermark(partition, entered));
     stored.and_then(|stored| decode(&stored).ok()).unwrap_or(Stamp::ZERO)
 }
 
@@ -110,11 +100,7 @@ pub(super) fn version_of(cell: &Cell<Row>) -> Option<VersionId> {
 
 /// The name in the history of the object that a row of the main bucket stores.
 pub(super) fn name_of(world: &World, row: &RowKey) -> String {
-    let scope = world
-        .journal
-        .main_bucket()
-        .map(|bucket| scope(&bucket))
-        .unwrap_or_default();
+    let scope = world.journal.main_bucket().map(|bucket| scope(&bucket)).unwrap_or_default();
     // Skip the table tag and the bucket ID.
     let key = row.get(17..).unwrap_or_default();
     format!("{scope}{}", String::from_utf8_lossy(key))

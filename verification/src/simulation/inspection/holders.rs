@@ -22,10 +22,7 @@ pub(crate) fn holders(world: &World, layout: &Layout) -> Vec<(String, Vec<usize>
         found.push((name_of(world, row), nodes));
         for block in &current.blocks {
             let mut nodes = nodes_of(world, layout, layout.block_partition_of(&block.name.0));
-            let owners = nodes
-                .iter()
-                .copied()
-                .filter(|node| has_share(world, layout, *node, block.name));
+            let owners = nodes.iter().copied().filter(|node| has_share(world, layout, *node, block.name));
             let coded =
                 Vec::from_iter(owners.skip(layout.code().map_or(usize::MAX, |code| usize::from(code.data()) - 1)));
             nodes.retain(|node| has_data(world, *node, block));

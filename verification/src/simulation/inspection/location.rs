@@ -32,11 +32,7 @@ impl Location {
     pub(super) fn of(map: &ShardMap, layout: &Layout, mut row: RowKey) -> Self {
         let shard = map.route::<Sound>(&object_key_of(&row)).shard;
         relocate(&mut row, shard);
-        Location {
-            partition: Placement::Index(shard, 0).partition(layout),
-            row,
-            has_moved: shard != map.bucket(),
-        }
+        Location { partition: Placement::Index(shard, 0).partition(layout), row, has_moved: shard != map.bucket() }
     }
 }
 
@@ -44,19 +40,13 @@ impl Location {
 /// nevertheless have all acknowledged writes, because a range is handed over only after it has been transferred.
 pub(super) fn stored_map(world: &World, state: &LayoutSnapshot, bucket: &BucketInfo) -> ShardMap {
     let id = BucketId(bucket.id.0);
-    let Some(layout) = state
-        .peer
-        .knowledge
-        .newest()
-        .filter(|_| world.params.has(Feature::Shards))
-    else {
+    let Some(layout) = state.peer.knowledge.newest().filter(|_| world.params.has(Feature::Shards)) else {
         return ShardMap::single(id);
     };
     let address = Address::bucket(id);
     let cells = cells(world, state, address.placement.partition(layout), &address.key);
     let maps = cells.iter().filter_map(|cell| shard_map_in(live(cell)?));
-    maps.max_by_key(ShardMap::version)
-        .unwrap_or_else(|| ShardMap::single(id))
+    maps.max_by_key(ShardMap::version).unwrap_or_else(|| ShardMap::single(id))
 }
 
 /// The newest map on any disk, under the layouts that the running nodes know.
@@ -83,10 +73,7 @@ pub(crate) fn stored_blocks(world: &World, bucket: &BucketInfo, key: &str) -> Ve
 /// Whether a stored row belongs to a shard, but none of the maps routes its key there. Such a row is a leftover of a
 /// move.
 pub(crate) fn is_unrouted(maps: &[ShardMap], row: &[u8]) -> bool {
-    let is_routed = |shard| {
-        maps.iter()
-            .any(|map| map.route::<Sound>(&object_key_of(row)).includes(shard))
-    };
+    let is_routed = |shard| maps.iter().any(|map| map.route::<Sound>(&object_key_of(row)).includes(shard));
     shard_of_row(row).is_some_and(|shard| !is_routed(shard))
 }
 

@@ -113,28 +113,18 @@ pub(crate) fn check_redundancy(world: &World, node_index: usize, report: &Redund
         return;
     };
     // A node that knows a newer layout may have dropped data that the reported layout requires.
-    let Some(layout) = newest
-        .peer
-        .knowledge
-        .newest()
-        .filter(|layout| layout.version == report.layout)
-    else {
+    let Some(layout) = newest.peer.knowledge.newest().filter(|layout| layout.version == report.layout) else {
         return world.counters.allow(Allowance::OutdatedRedundancyReport);
     };
     let has_role = |node: &NodeId| layout.partitions().any(|partition| layout.holds(*node, partition));
     let mut roles = layout.members.iter().map(|member| member.id).filter(has_role);
     let unreported = roles.find(|node| !report.nodes.contains_key(node));
     if let Some(unreported) = unreported.and_then(|node| world.cluster.index_of(node)) {
-        world.journal.fail(format!(
-            "node {node_index} reports full redundancy without evidence from node {unreported}"
-        ));
+        world
+            .journal
+            .fail(format!("node {node_index} reports full redundancy without evidence from node {unreported}"));
     }
-    inspection.find_missing(
-        world,
-        layout,
-        until_us,
-        &format!("node {node_index} reports full redundancy"),
-    );
+    inspection.find_missing(world, layout, until_us, &format!("node {node_index} reports full redundancy"));
 }
 
 impl Inspection {
@@ -162,11 +152,7 @@ impl Inspection {
             let Some(state) = layout_state(world, node) else {
                 continue;
             };
-            if self
-                .newest
-                .as_ref()
-                .is_none_or(|newest| newest.newest() < state.newest())
-            {
+            if self.newest.as_ref().is_none_or(|newest| newest.newest() < state.newest()) {
                 self.newest = Some(state.clone());
             }
             let Some(layout) = state.peer.knowledge.newest() else {
@@ -187,15 +173,7 @@ impl Inspection {
         let Some(layout) = newest.peer.knowledge.newest() else {
             return;
         };
-        for (
-            Location {
-                partition,
-                row,
-                has_moved,
-            },
-            acked,
-        ) in self.ledger(world, layout)
-        {
+        for (Location { partition, row, has_moved }, acked) in self.ledger(world, layout) {
             self.check_majority(world, partition, &row, &acked);
             if !world.counters.allow_if(has_moved, Allowance::MovedRowOnQuorum) {
                 self.check_synced(world, partition, &row, &acked);
@@ -213,8 +191,7 @@ impl Inspection {
             return Vec::new();
         };
         let (map, rows) = (stored_map(world, state, &bucket), world.ledger.rows().into_iter());
-        rows.map(|(row, acked)| (Location::of(&map, layout, row), acked))
-            .collect()
+        rows.map(|(row, acked)| (Location::of(&map, layout, row), acked)).collect()
     }
 
     /// The oldest active layout, according to the node that has advanced furthest.
@@ -229,9 +206,7 @@ impl Inspection {
         };
         let version = oldest.version;
         let replicas = nodes_of(world, oldest, partition);
-        let holders = replicas
-            .iter()
-            .filter(|node| self.holds(world, **node, partition, version, row, last.ballot));
+        let holders = replicas.iter().filter(|node| self.holds(world, **node, partition, version, row, last.ballot));
         let count = holders.count();
         if count < majority(replicas.len()) {
             self.fail(
@@ -254,10 +229,7 @@ impl Inspection {
                 self.fail(
                     world,
                     row,
-                    &format!(
-                        "node {node} reports itself synced for layout {}, but is missing {acked}",
-                        version.0
-                    ),
+                    &format!("node {node} reports itself synced for layout {}, but is missing {acked}", version.0),
                 );
             }
         }
@@ -268,16 +240,12 @@ impl Inspection {
     fn synced_nodes(&self, world: &World, partition: Partition) -> Vec<(usize, LayoutVersion)> {
         let newest = self.newest.as_ref().and_then(|state| state.peer.knowledge.newest());
         let Some(newest) = newest else { return Vec::new() };
-        let synced = self
-            .synced
-            .range((partition, NodeId(0))..=(partition, NodeId(u64::MAX)));
+        let synced = self.synced.range((partition, NodeId(0))..=(partition, NodeId(u64::MAX)));
         let still_owners = synced.filter(|((_, node), version)| {
             newest.holds(*node, partition)
                 && self.entered(*node, partition, newest.version) == self.entered(*node, partition, **version)
         });
-        still_owners
-            .filter_map(|((_, node), version)| Some((world.cluster.index_of(*node)?, *version)))
-            .collect()
+        still_owners.filter_map(|((_, node), version)| Some((world.cluster.index_of(*node)?, *version))).collect()
     }
 
     fn check_dropped(&mut self, world: &World, partition: Partition, row: &RowKey, acked: &[Acknowledged]) {
@@ -349,12 +317,7 @@ impl Inspection {
         let version = version_of(&newest)?;
         let acked = acked.iter().find(|acked| acked.version == Some(version))?;
         let blocks = blocks_of(&newest);
-        Some(CurrentValue {
-            row,
-            acked,
-            version,
-            blocks,
-        })
+        Some(CurrentValue { row, acked, version, blocks })
     }
 
     fn check_blocks(&mut self, world: &World, newest: &Layout, current: &CurrentValue<'_>) {
@@ -404,15 +367,7 @@ impl Inspection {
 
     /// Checks that every replica in `layout` holds everything that was acknowledged before `until_us`.
     fn find_missing(&mut self, world: &World, layout: &Layout, until_us: u64, context: &str) {
-        for (
-            Location {
-                partition,
-                row,
-                has_moved,
-            },
-            acked,
-        ) in self.ledger(world, layout)
-        {
+        for (Location { partition, row, has_moved }, acked) in self.ledger(world, layout) {
             let Some(acked) = acked.iter().rev().find(|acked| acked.at_us < until_us) else {
                 continue;
             };

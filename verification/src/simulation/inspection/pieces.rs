@@ -50,10 +50,7 @@ pub(crate) fn holds_for_every_majority(owners: &[Pieces], predicate: fn(Pieces) 
 /// The readable block references of a node, unless it is down.
 pub(crate) fn references(world: &World, node: usize) -> Vec<BlockReference> {
     let rows = world.cluster.row_store(node);
-    let scanned = rows.and_then(|rows| {
-        rows.scan(&[stored::REFERENCES], &[stored::REFERENCES + 1], usize::MAX)
-            .ok()
-    });
+    let scanned = rows.and_then(|rows| rows.scan(&[stored::REFERENCES], &[stored::REFERENCES + 1], usize::MAX).ok());
     let values = scanned.into_iter().flat_map(|scanned| scanned.value);
     values.filter_map(|(_, value)| decode(&value).ok()).collect()
 }

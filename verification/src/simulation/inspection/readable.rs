@@ -19,9 +19,7 @@ pub(crate) fn check(world: &World, name: &str) {
         return;
     };
     let replicas = nodes_of(world, layout, partition);
-    let cells = replicas
-        .iter()
-        .filter_map(|node| cell(world, *node, partition, layout.version, &row));
+    let cells = replicas.iter().filter_map(|node| cell(world, *node, partition, layout.version, &row));
     let mut cells: Vec<Cell<Row>> = cells.collect();
     cells.sort_by_key(|cell| std::cmp::Reverse(ballot_of(cell)));
     // A read quorum can omit this many of the newest copies.
@@ -31,9 +29,7 @@ pub(crate) fn check(world: &World, name: &str) {
         for block in blocks_of(cell) {
             let partition = layout.block_partition_of(&block.name.0);
             let replicas = nodes_of(world, layout, partition);
-            let holders = replicas
-                .iter()
-                .filter(|node| has_block(world, **node, partition, &block, version));
+            let holders = replicas.iter().filter(|node| has_block(world, **node, partition, &block, version));
             let count = holders.count();
             if count < majority(replicas.len()) {
                 let problem = format!(

@@ -84,10 +84,7 @@ pub(crate) enum MessageAge {
 
 impl Interceptor {
     pub(crate) fn new(simulation: &Simulation) -> Self {
-        Interceptor {
-            host: simulation.node("stage"),
-            state: Arc::default(),
-        }
+        Interceptor { host: simulation.node("stage"), state: Arc::default() }
     }
 
     /// Starts to hold the messages that concern `subject`.
@@ -130,10 +127,7 @@ impl Interceptor {
     /// receives a failure immediately.
     pub(crate) fn fail_outdated_requests(&self, syncing_node: usize, view: View) {
         let mut state = self.state.lock();
-        let sync_messages = state
-            .messages
-            .values_mut()
-            .filter(|message| message.path.0 == syncing_node);
+        let sync_messages = state.messages.values_mut().filter(|message| message.path.0 == syncing_node);
         for message in sync_messages.filter(|message| !message.is_outdated && message.view.is_behind(view)) {
             message.is_outdated = true;
             respond(&message.responder, Ok(response(&CallReply::Failed)));
@@ -142,10 +136,7 @@ impl Interceptor {
 
     /// Rejects the undelivered copies of a node's request. The messages stay in flight.
     pub(crate) fn reject_undelivered(&self, from: usize, request: RequestSummary) {
-        let rejection = CallReply::Row {
-            reply: Reply::Nack { seen: Stamp::ZERO },
-            gate: Gate::Open,
-        };
+        let rejection = CallReply::Row { reply: Reply::Nack { seen: Stamp::ZERO }, gate: Gate::Open };
         let mut state = self.state.lock();
         for message in state.messages.values_mut() {
             if message.path.0 == from && message.request == request && message.reply.is_none() {
@@ -157,11 +148,7 @@ impl Interceptor {
 
     /// Wraps the network of the node with this index.
     pub(crate) fn wrap_network(&self, node: usize, network: Arc<dyn Network>) -> Arc<dyn Network> {
-        Arc::new(InterceptedNetwork {
-            interceptor: self.clone(),
-            node,
-            network,
-        })
+        Arc::new(InterceptedNetwork { interceptor: self.clone(), node, network })
     }
 
     /// The ID of a matching request that has not been delivered yet.
@@ -172,9 +159,7 @@ impl Interceptor {
             MessageAge::Newest => !message.is_outdated,
             MessageAge::Oldest => true,
         };
-        self.find(age, |message| {
-            is_match(message) && is_current(message) && message.release.is_some()
-        })
+        self.find(age, |message| is_match(message) && is_current(message) && message.release.is_some())
     }
 
     /// The ID of the newest reply that is held on a path.
@@ -186,11 +171,7 @@ impl Interceptor {
 
     fn find(&self, age: MessageAge, is_match: impl Fn(&HeldMessage) -> bool) -> Option<u64> {
         let state = self.state.lock();
-        let mut found = state
-            .messages
-            .iter()
-            .filter(|(_, message)| is_match(message))
-            .map(|(id, _)| *id);
+        let mut found = state.messages.iter().filter(|(_, message)| is_match(message)).map(|(id, _)| *id);
         match age {
             MessageAge::Newest => found.next_back(),
             MessageAge::Oldest => found.next(),
@@ -216,20 +197,13 @@ impl Interceptor {
     /// comes. If the replica does not know the request's layout, the caller sends it the layout and repeats the
     /// request.
     pub(crate) async fn deliver(&self, mut id: u64) -> Option<(u64, ReplySummary)> {
-        let (path, request) = self
-            .state
-            .lock()
-            .messages
-            .get(&id)
-            .map(|message| (message.path, message.request))?;
+        let (path, request) = self.state.lock().messages.get(&id).map(|message| (message.path, message.request))?;
         self.release(id);
         let mut waited = Duration::ZERO;
         while waited < REPLY_TIMEOUT {
             let reply = self.state.lock().messages.get(&id).map(|message| message.reply);
             // A request of an earlier round may still be held.
-            let resent = self
-                .request(path, request, MessageAge::Newest)
-                .filter(|resent| *resent > id);
+            let resent = self.request(path, request, MessageAge::Newest).filter(|resent| *resent > id);
             match (reply, resent) {
                 (Some(Some(reply)), _) => return Some((id, reply)),
                 (None, Some(resent)) => {
@@ -246,12 +220,7 @@ impl Interceptor {
 
     /// Releases a held message.
     pub(crate) fn release(&self, id: u64) {
-        let release = self
-            .state
-            .lock()
-            .messages
-            .get_mut(&id)
-            .and_then(|message| message.release.take());
+        let release = self.state.lock().messages.get_mut(&id).and_then(|message| message.release.take());
         // Sending fails only if the receiver has crashed.
         let _ = release.map(|release| release.send(()));
     }
@@ -295,10 +264,7 @@ impl Interceptor {
         let request = state.messages.get(&id)?.request;
         let subject = state.subject.as_ref()?;
         // The caller resends a request that was not delivered, or whose layout the replica does not know yet.
-        let reply = outcome
-            .as_ref()
-            .ok()
-            .and_then(|outcome| subject.reply(request, outcome));
+        let reply = outcome.as_ref().ok().and_then(|outcome| subject.reply(request, outcome));
         let Some(reply) = reply else {
             state.messages.remove(&id);
             return None;
@@ -316,10 +282,7 @@ pub(crate) fn node_name(node: usize) -> char {
 }
 
 fn response(outcome: &CallReply) -> Message {
-    Message {
-        head: encode(outcome),
-        body: Bytes::new(),
-    }
+    Message { head: encode(outcome), body: Bytes::new() }
 }
 
 /// Sends a reply to the caller, unless it has already received one.

@@ -64,19 +64,8 @@ impl Subject {
             return None;
         }
         // The writes of a scenario send their values to all replicas, as a write does once a majority has agreed.
-        if let Call::Row {
-            request:
-                Request::Prepare {
-                    purpose: Purpose::Reserve { .. },
-                    ..
-                },
-            ..
-        } = request.call
-        {
-            return Some(response(&CallReply::Row {
-                reply: Reply::Accept,
-                gate: Gate::Open,
-            }));
+        if let Call::Row { request: Request::Prepare { purpose: Purpose::Reserve { .. }, .. }, .. } = request.call {
+            return Some(response(&CallReply::Row { reply: Reply::Accept, gate: Gate::Open }));
         }
         // A node pulls the gates separately first. The model has no such pull: its first page of rows also carries the
         // gate and the limit up to which tombstones were purged.
@@ -117,9 +106,7 @@ impl Rows {
     }
 
     fn request(&self, message: &Message) -> Option<(RequestSummary, View)> {
-        let Envelope {
-            call, partition, view, ..
-        } = decode::<Envelope>(&message.head).ok()?;
+        let Envelope { call, partition, view, .. } = decode::<Envelope>(&message.head).ok()?;
         self.summarise(call, partition).map(|request| (request, view))
     }
 
@@ -127,38 +114,26 @@ impl Rows {
         match call {
             Call::Row { key, request, .. } => {
                 let row = *self.by_key.get(&key)?;
-                let request = RequestSummary {
-                    row: Some(row),
-                    kind: RequestKind::of(&request),
-                };
+                let request = RequestSummary { row: Some(row), kind: RequestKind::of(&request) };
                 // A node reads the bucket's row before it starts or decides a deletion. The model has no such read, so
                 // the request passes.
                 let is_lookup = row.0 >= self.object_count
-                    && matches!(
-                        request.kind,
-                        RequestKind::Read | RequestKind::WriteBack | RequestKind::Settle
-                    );
+                    && matches!(request.kind, RequestKind::Read | RequestKind::WriteBack | RequestKind::Settle);
                 (!is_lookup).then_some(request)
             }
             Call::Scan { from, .. } | Call::Summarize { from, .. } if from.starts_with(&self.object_prefix) => {
-                Some(RequestSummary {
-                    row: None,
-                    kind: RequestKind::Scan,
-                })
+                Some(RequestSummary { row: None, kind: RequestKind::Scan })
             }
-            Call::Pull { .. } if partition == self.partition => Some(RequestSummary {
-                row: None,
-                kind: RequestKind::Pull,
-            }),
+            Call::Pull { .. } if partition == self.partition => {
+                Some(RequestSummary { row: None, kind: RequestKind::Pull })
+            }
             Call::StoreBlock(reference) => self.summarise_block_request(reference.block, RequestKind::Keep),
             Call::ReferBlock(reference) => self.summarise_block_request(reference.block, RequestKind::Refer),
             Call::FetchBlock(block) | Call::FetchWithin { block, .. } => {
                 self.summarise_block_request(block, RequestKind::Fetch)
             }
             Call::PullReferences { .. } => {
-                let (block, _) = self
-                    .block
-                    .filter(|(_, block_partition)| *block_partition == partition)?;
+                let (block, _) = self.block.filter(|(_, block_partition)| *block_partition == partition)?;
                 self.summarise_block_request(block, RequestKind::Pull)
             }
             Call::Scan { .. } | Call::Summarize { .. } | Call::Skip { .. } | Call::Pull { .. } => None,

@@ -92,27 +92,22 @@ impl Backend for SimulatedBackend<'_> {
     }
 
     async fn read(&self, key: ItemKey) -> Result<Option<Item>, Failure> {
-        self.send(|store, bucket| async move { store.read_item(&bucket, &key).await })
-            .await
+        self.send(|store, bucket| async move { store.read_item(&bucket, &key).await }).await
     }
 
     async fn read_range(&self, partition: String, range: KeyRange, limit: usize) -> Result<RangePage<Item>, Failure> {
         self.send(move |store, bucket| async move {
-            store
-                .read_items(&bucket, &partition, &range, limit, Tombstones::Include)
-                .await
+            store.read_items(&bucket, &partition, &range, limit, Tombstones::Include).await
         })
         .await
     }
 
     async fn read_index(&self, range: KeyRange, limit: usize) -> Result<RangePage<PartitionCounts>, Failure> {
-        self.send(move |store, bucket| async move { store.read_index(&bucket, &range, limit).await })
-            .await
+        self.send(move |store, bucket| async move { store.read_index(&bucket, &range, limit).await }).await
     }
 
     async fn poll_item(&self, key: ItemKey, token: String, timeout: Duration) -> Result<PolledItem, Failure> {
-        self.send(move |store, bucket| async move { store.poll_item(&bucket, &key, &token, timeout).await })
-            .await
+        self.send(move |store, bucket| async move { store.poll_item(&bucket, &key, &token, timeout).await }).await
     }
 
     async fn poll_range(

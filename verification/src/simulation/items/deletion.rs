@@ -26,9 +26,8 @@ pub(super) async fn race_repeatedly(world: &World, until: Duration) {
         world.sim.sleep_up_to(PAUSE_MAX).await;
         let name = bucket_name(&format!("race-{number}"));
         let origin = session.origin(None);
-        let created = session.send(random_node(world), |store| async move {
-            store.create_bucket(&origin, &name, None).await
-        });
+        let created =
+            session.send(random_node(world), |store| async move { store.create_bucket(&origin, &name, None).await });
         if let Response::Received(Ok(bucket)) = created.await {
             race(&session, &bucket).await;
         }
@@ -57,9 +56,7 @@ async fn race(session: &Session, bucket: &BucketInfo) {
     match tokio::join!(insert, delete) {
         (true, Response::Received(Ok(()))) => {
             let name = &bucket.name;
-            world
-                .journal
-                .fail(format!("{name} was deleted, although an item in it was acknowledged"));
+            world.journal.fail(format!("{name} was deleted, although an item in it was acknowledged"));
         }
         (false, Response::Received(Ok(()))) => world.counters.count("k2v: a bucket's deletion prevented an insert"),
         (true, Response::Received(Err(StoreError::BucketNotEmpty))) => {
@@ -72,15 +69,8 @@ async fn race(session: &Session, bucket: &BucketInfo) {
 /// Writes a random item, and returns whether the write was acknowledged.
 async fn write(session: &Session, bucket: &BucketInfo, value: Option<Bytes>) -> bool {
     let (world, bucket) = (&session.world, bucket.clone());
-    let key = ItemKey {
-        partition: world.sim.below(100).to_string(),
-        sort: "item".to_owned(),
-    };
-    let writes = vec![ItemWrite {
-        key,
-        token: None,
-        value,
-    }];
+    let key = ItemKey { partition: world.sim.below(100).to_string(), sort: "item".to_owned() };
+    let writes = vec![ItemWrite { key, token: None, value }];
     let node = random_node(world);
     let _exposure = session.expose(Change::Items, node);
     let response = session.send(node, |store| async move { store.write_items(&bucket, writes).await });

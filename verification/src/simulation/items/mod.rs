@@ -62,10 +62,7 @@ impl Items {
             seed: world.sim.between(0, u64::MAX),
         };
         let clients = self.session(WaitMode::MayAbandon, None);
-        tokio::join!(
-            k2v::run_clients(&clients, plan),
-            deletion::race_repeatedly(world, until)
-        );
+        tokio::join!(k2v::run_clients(&clients, plan), deletion::race_repeatedly(world, until));
     }
 
     /// Polls idle items until `faults` has ended, and checks that a write then wakes the polls.
@@ -113,12 +110,8 @@ impl Items {
         let clock_error = 2 * inject::clock_error_max(&world.params);
         let purge_age = Duration::from_secs(world.params.limits.tombstone_age_s).saturating_sub(clock_error);
         let problems = log.problems(purge_age).into_iter();
-        world
-            .counters
-            .add(Allowance::PurgedDeletion.counter(), log.items_that_need_a_purge());
-        problems
-            .map(|problem| format!("{}\n{}", problem.description, reporter.faults_until(problem.time)))
-            .collect()
+        world.counters.add(Allowance::PurgedDeletion.counter(), log.items_that_need_a_purge());
+        problems.map(|problem| format!("{}\n{}", problem.description, reporter.faults_until(problem.time))).collect()
     }
 }
 

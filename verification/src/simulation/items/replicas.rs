@@ -48,10 +48,7 @@ pub(super) async fn await_convergence(world: &World, bucket: &BucketInfo) {
 fn differences(world: &World, bucket: &BucketInfo) -> Vec<Difference> {
     let (cluster, mut values) = (&world.cluster, BTreeMap::new());
     for node_index in 0..cluster.len() {
-        let (layouts, rows) = cluster
-            .layouts(node_index)
-            .zip(cluster.row_store(node_index))
-            .expect("all nodes are up");
+        let (layouts, rows) = cluster.layouts(node_index).zip(cluster.row_store(node_index)).expect("all nodes are up");
         let knowledge = layouts.knowledge();
         let layout = knowledge.newest().expect("every node has a layout");
         let stored = stored::item_values(&*rows, &knowledge, cluster.id(node_index)).expect("the disks work again");
@@ -67,21 +64,12 @@ fn differences(world: &World, bucket: &BucketInfo) -> Vec<Difference> {
             difference.holders.insert(node_index);
         }
     }
-    values
-        .into_values()
-        .filter(|difference| difference.holders != difference.replicas)
-        .collect()
+    values.into_values().filter(|difference| difference.holders != difference.replicas).collect()
 }
 
 impl Difference {
     fn report(&self, world: &World, context: &str) {
-        let Difference {
-            value,
-            holders,
-            replicas,
-        } = self;
-        world.journal.fail(format!(
-            "{context}: {value} is on the nodes {holders:?} of {replicas:?}"
-        ));
+        let Difference { value, holders, replicas } = self;
+        world.journal.fail(format!("{context}: {value} is on the nodes {holders:?} of {replicas:?}"));
     }
 }

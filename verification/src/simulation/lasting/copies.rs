@@ -109,9 +109,7 @@ pub(super) fn check(world: &World, layout: &Layout, keys: &[Key], exempt: &[usiz
         missing.map_or(Ok(()), |(node, _)| Err(format!("node {node} is missing {key}")))
     };
     let check_object = |key: &Key, write: &Write| {
-        let shard = current_map(world, &key.bucket)
-            .route::<Sound>(key.name.as_bytes())
-            .shard;
+        let shard = current_map(world, &key.bucket).route::<Sound>(key.name.as_bytes()).shard;
         let partition = Placement::Index(shard, 0).partition(layout);
         let is_write = |copy: &&StoredObject| match key.kind.has_versions() {
             true => copy.row.first() == Some(&VERSION_ROW) && copy.object.etag == write.etag,
@@ -120,13 +118,9 @@ pub(super) fn check(world: &World, layout: &Layout, keys: &[Key], exempt: &[usiz
         };
         for (node, store) in replicas(partition) {
             let mut copies = store.copies(key).iter().filter(|copy| copy.partition == partition);
-            let copy = copies
-                .find(is_write)
-                .ok_or_else(|| format!("node {node} is missing {key}"))?;
+            let copy = copies.find(is_write).ok_or_else(|| format!("node {node} is missing {key}"))?;
             let Body::Blocks(blocks) = &copy.object.body else {
-                let body = store
-                    .body(copy)
-                    .filter(|body| *body == write.body || key.failed.contains(body));
+                let body = store.body(copy).filter(|body| *body == write.body || key.failed.contains(body));
                 body.ok_or_else(|| format!("node {node} is missing the body of {key}"))?;
                 continue;
             };
@@ -144,12 +138,10 @@ pub(super) fn check(world: &World, layout: &Layout, keys: &[Key], exempt: &[usiz
         Ok(())
     };
     for key in keys {
-        key.intact_writes()
-            .iter()
-            .try_for_each(|write| match key.kind == Kind::Item {
-                true => check_item(key),
-                false => check_object(key, write),
-            })?;
+        key.intact_writes().iter().try_for_each(|write| match key.kind == Kind::Item {
+            true => check_item(key),
+            false => check_object(key, write),
+        })?;
     }
     Ok(())
 }

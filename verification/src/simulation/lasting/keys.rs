@@ -69,11 +69,7 @@ pub(crate) struct Write {
 
 impl Write {
     pub(crate) fn of(body: Bytes, info: &ObjectInfo) -> Self {
-        Write {
-            body,
-            etag: info.etag.as_str().to_owned(),
-            version: VersionId::from_metadata(&info.metadata),
-        }
+        Write { body, etag: info.etag.as_str().to_owned(), version: VersionId::from_metadata(&info.metadata) }
     }
 }
 
@@ -118,15 +114,7 @@ pub(super) async fn list(
 
 impl Key {
     pub(crate) fn new(kind: Kind, bucket: BucketInfo, name: String) -> Self {
-        Key {
-            kind,
-            bucket,
-            name,
-            writes: Vec::new(),
-            failed: Vec::new(),
-            loss: None,
-            is_recent: true,
-        }
+        Key { kind, bucket, name, writes: Vec::new(), failed: Vec::new(), loss: None, is_recent: true }
     }
 
     /// The writes that must be readable.
@@ -204,27 +192,20 @@ impl Key {
     }
 
     fn item_key(&self) -> ItemKey {
-        ItemKey {
-            partition: "items".to_owned(),
-            sort: self.name.clone(),
-        }
+        ItemKey { partition: "items".to_owned(), sort: self.name.clone() }
     }
 
     pub(crate) async fn put(self, store: ClusterStore, body: Bytes, until: Timestamp) -> Result<Write, StoreError> {
         let bucket = store.bucket(&self.bucket.name).await?;
         if self.kind == Kind::Item {
             let (key, token, value) = (self.item_key(), None, Some(body.clone()));
-            store
-                .write_items(&bucket, vec![ItemWrite { key, token, value }])
-                .await?;
+            store.write_items(&bucket, vec![ItemWrite { key, token, value }]).await?;
             let (etag, version) = (String::new(), None);
             return Ok(Write { body, etag, version });
         }
         let (mut put, mode) = (PutObject::default(), Mode::Governance);
-        let lock = Lock {
-            retention: (self.kind == Kind::Locked).then_some(Retention { mode, until }),
-            legal_hold: false,
-        };
+        let lock =
+            Lock { retention: (self.kind == Kind::Locked).then_some(Retention { mode, until }), legal_hold: false };
         lock.write_to(&mut put.metadata);
         let (key, content) = (self.object_key(), Body::from_bytes(body.clone()));
         let info = store.put_object(&origin(), &bucket, &key, put, content).await?.info;
@@ -242,12 +223,7 @@ impl Key {
             return Ok(item.and_then(|item| item.values.into_iter().flatten().next()));
         }
         let opened = match &version {
-            Some(version) => {
-                store
-                    .get_object(GetObject::new(ObjectAddress::by_id(&bucket, key, version)))
-                    .await
-                    .result
-            }
+            Some(version) => store.get_object(GetObject::new(ObjectAddress::by_id(&bucket, key, version))).await.result,
             None => store.get_object(GetObject::current(&bucket, key)).await.result,
         };
         match opened {
@@ -283,14 +259,8 @@ impl Key {
         store: &ClusterStore,
         version: Option<VersionId>,
     ) -> Result<(), StoreError> {
-        let delete = DeleteObject {
-            version,
-            bypass: Bypass::Governance,
-            ..DeleteObject::default()
-        };
-        store
-            .delete_object(&origin(), &self.bucket, &self.object_key(), delete)
-            .await?;
+        let delete = DeleteObject { version, bypass: Bypass::Governance, ..DeleteObject::default() };
+        store.delete_object(&origin(), &self.bucket, &self.object_key(), delete).await?;
         Ok(())
     }
 }
@@ -299,9 +269,6 @@ impl Display for Key {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let sizes: Vec<usize> = self.writes.iter().map(|write| write.body.len()).collect();
         let (bucket, name, failed, loss) = (&self.bucket.name, &self.name, self.failed.len(), self.loss);
-        write!(
-            f,
-            "{bucket}/{name} (writes of {sizes:?} bytes, {failed} failed, lost: {loss:?})"
-        )
+        write!(f, "{bucket}/{name} (writes of {sizes:?} bytes, {failed} failed, lost: {loss:?})")
     }
 }

@@ -39,12 +39,9 @@ impl Lasting<'_> {
     pub(super) async fn elect(&self, nodes: usize, small: &[usize]) -> Result<(), String> {
         let (world, cluster) = (self.world, &self.world.cluster);
         let with_role = |member: Member| match cluster.index_of(member.id)? {
-            node if small.contains(&node) => Some(Member::storage(
-                member.key,
-                member.disk,
-                member.zone,
-                SMALL_CAPACITY_BYTES,
-            )),
+            node if small.contains(&node) => {
+                Some(Member::storage(member.key, member.disk, member.zone, SMALL_CAPACITY_BYTES))
+            }
             node => (node < nodes).then_some(member),
         };
         let members: Vec<Member> = cluster.members().into_iter().filter_map(with_role).collect();

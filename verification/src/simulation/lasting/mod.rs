@@ -33,12 +33,8 @@ pub(crate) use keys::Kind;
 pub(crate) use plan::{Course, Loss, Plan, Remedy, adjust};
 
 /// The seeded bugs that only lasting faults expose.
-pub const SEEDED_LASTING_BUGS: [&str; 4] = [
-    "write-backs-use-reserve",
-    "full-replica-blocks-sync",
-    "sync-stops-at-first-row",
-    "loss-never-declared",
-];
+pub const SEEDED_LASTING_BUGS: [&str; 4] =
+    ["write-backs-use-reserve", "full-replica-blocks-sync", "sync-stops-at-first-row", "loss-never-declared"];
 
 /// The range of the space for new rows on a small disk, and also for new blocks.
 const HEADROOM_BYTES: (u64, u64) = (160 << 10, 320 << 10);
@@ -78,11 +74,7 @@ impl<'a> Lasting<'a> {
     /// Assigns the faults to the replicas of one bucket, so that they coincide in a cluster of any size.
     fn new(world: &'a World, plan: Plan, workload: Workload<'a>) -> Self {
         let (layout, bucket) = (&newest_layout(world).0, world.sim.pick(&workload.buckets));
-        let mut nodes = nodes_of(
-            world,
-            layout,
-            Placement::Index(BucketId(bucket.id.0), 0).partition(layout),
-        );
+        let mut nodes = nodes_of(world, layout, Placement::Index(BucketId(bucket.id.0), 0).partition(layout));
         let replicas = nodes.len();
         nodes.rotate_left(world.sim.below(replicas));
         Lasting {
@@ -151,9 +143,7 @@ impl<'a> Lasting<'a> {
         self.measure_idle_traffic().await;
         for &node in &self.small {
             let [rows, blocks] = [HEADROOM_BYTES; 2].map(|(min, max)| world.sim.between(min, max));
-            self.log(format!(
-                "node {node} has space for {rows} bytes of rows and {blocks} of blocks"
-            ));
+            self.log(format!("node {node} has space for {rows} bytes of rows and {blocks} of blocks"));
             world.counters.count("lasting: a disk was small");
             cluster.row_disk(node).set_headroom(rows);
             let disk = cluster.block_disk(node);
@@ -178,10 +168,7 @@ impl<'a> Lasting<'a> {
     async fn lose_copies(&mut self) -> Result<(), String> {
         let world = self.world;
         // A request that is still being delivered would be another copy.
-        world
-            .sim
-            .sleep(Duration::from_millis(world.params.limits.linger_ms))
-            .await;
+        world.sim.sleep(Duration::from_millis(world.params.limits.linger_ms)).await;
         if let Some(node) = self.dead {
             self.kill(node);
         }
@@ -201,10 +188,7 @@ impl<'a> Lasting<'a> {
             self.await_replicas("while a node is dead", &[dead]).await?;
         }
         if self.plan.has_restart {
-            world
-                .running_nodes()
-                .into_iter()
-                .try_for_each(|node| self.restart(node))?;
+            world.running_nodes().into_iter().try_for_each(|node| self.restart(node))?;
         }
         self.check_reserves()
     }
@@ -262,9 +246,7 @@ impl<'a> Lasting<'a> {
         if has_space && !(self.world.counters).allow_if(self.is_stalled(), Allowance::StalledReplacement) {
             self.workload.await_writes().await?;
             if self.dead.and(self.full_node()).is_some() {
-                self.world
-                    .counters
-                    .count("lasting: a node was replaced while another was full");
+                self.world.counters.count("lasting: a node was replaced while another was full");
             }
         }
         Ok(())
@@ -289,10 +271,7 @@ impl<'a> Lasting<'a> {
                 self.workload.delete(is_unwanted).await?;
                 // Writes that failed on a full majority since the last repair can take effect once there is space.
                 if self.small.len() > 1 {
-                    world
-                        .sim
-                        .sleep(Duration::from_millis(world.params.limits.repair_interval_ms))
-                        .await;
+                    world.sim.sleep(Duration::from_millis(world.params.limits.repair_interval_ms)).await;
                     self.workload.delete(is_unwanted).await?;
                 }
                 "lasting: the operator deleted data"
@@ -331,10 +310,7 @@ impl<'a> Lasting<'a> {
         self.await_reads(|_| true).await?;
 
         // No S3 request can delete a version whose lock is lost.
-        let is_deletable = |key: &Key| {
-            key.loss
-                .is_some_and(|loss| loss == Loss::Body || key.kind != Kind::Locked)
-        };
+        let is_deletable = |key: &Key| key.loss.is_some_and(|loss| loss == Loss::Body || key.kind != Kind::Locked);
         let lost = self.workload.keys.iter().filter(|key| is_deletable(key));
         let names: Vec<String> = lost.map(|key| key.name.clone()).collect();
         self.workload.delete(is_deletable).await?;

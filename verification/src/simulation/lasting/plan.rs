@@ -69,13 +69,7 @@ pub(crate) enum Loss {
 
 impl Plan {
     fn draw(sim: &SimHandle) -> Self {
-        let remedies = [
-            Remedy::Delete,
-            Remedy::Delete,
-            Remedy::Grow,
-            Remedy::AddNodes,
-            Remedy::Replace,
-        ];
+        let remedies = [Remedy::Delete, Remedy::Delete, Remedy::Grow, Remedy::AddNodes, Remedy::Replace];
         let remedy = sim.choose(Choice::Remedy, *sim.pick(&remedies));
         // Discarding two disks could lose acknowledged writes.
         let small_disks_max = if remedy == Remedy::Replace { 1 } else { 2 };
@@ -118,11 +112,7 @@ pub(crate) fn adjust(sim: &SimHandle, params: &mut Params) {
     }
     if params.has(Feature::Coding) && !params.has(Feature::Witness) {
         let courses = [Course::CodeFullCluster, Course::ReplaceBesideFull, Course::ForceCoded];
-        let drawn = if sim.percent(50) {
-            Course::Faults
-        } else {
-            *sim.pick(&courses)
-        };
+        let drawn = if sim.percent(50) { Course::Faults } else { *sim.pick(&courses) };
         plan.course = sim.choose(Choice::LastingCourse, drawn);
     }
     if plan.course != Course::Faults {

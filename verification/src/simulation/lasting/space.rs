@@ -36,8 +36,7 @@ impl Lasting<'_> {
         self.kill(dead);
         self.wait_for_operator().await?;
         self.replace(dead).await?;
-        self.await_recovery("lasting: coded data was rebuilt beside a full node")
-            .await
+        self.await_recovery("lasting: coded data was rebuilt beside a full node").await
     }
 
     /// Half of a 2+2 cluster dies when its disks are 60% full. The survivors cannot store the copies that the forced layout
@@ -58,11 +57,9 @@ impl Lasting<'_> {
         self.apply(requirements, &lost).await?;
         self.await_reads(|_| true).await?;
         self.wait_for_operator().await?;
-        lost.into_iter()
-            .for_each(|node| world.operator().start_new_machine(node));
+        lost.into_iter().for_each(|node| world.operator().start_new_machine(node));
         self.apply_code(code).await?;
-        self.await_recovery("lasting: a code returned after a forced layout")
-            .await
+        self.await_recovery("lasting: a code returned after a forced layout").await
     }
 
     /// Applies a layout of all nodes with this code, and makes the buckets coded.

@@ -38,11 +38,7 @@ impl<'a> Workload<'a> {
         for kind in Kind::ALL {
             workload.buckets.push(create_bucket(world, kind).await?);
             for number in 0..EARLY_KEYS {
-                let bytes = if number == 0 {
-                    BLOCK_BYTES + TINY_BYTES
-                } else {
-                    TINY_BYTES
-                };
+                let bytes = if number == 0 { BLOCK_BYTES + TINY_BYTES } else { TINY_BYTES };
                 let key = workload.add_key(kind);
                 key.is_recent = false;
                 key.write(world, 0, bytes).await?;
@@ -59,8 +55,7 @@ impl<'a> Workload<'a> {
     fn add_key(&mut self, kind: Kind) -> &mut Key {
         let index = self.keys.len();
         let name = format!("{}-{index:04}", self.world.sim.below(10));
-        self.keys
-            .push(Key::new(kind, self.buckets[kind as usize].clone(), name));
+        self.keys.push(Key::new(kind, self.buckets[kind as usize].clone(), name));
         &mut self.keys[index]
     }
 
@@ -116,16 +111,9 @@ impl<'a> Workload<'a> {
     pub(super) async fn list(&self) -> Result<(), String> {
         let (world, mut result) = (self.world, Ok(()));
         let of_objects = [Kind::Plain, Kind::Versioned, Kind::Locked, Kind::Sharded].map(|kind| (kind, false));
-        for (kind, of_versions) in of_objects
-            .into_iter()
-            .chain([(Kind::Versioned, true), (Kind::Locked, true)])
-        {
+        for (kind, of_versions) in of_objects.into_iter().chain([(Kind::Versioned, true), (Kind::Locked, true)]) {
             let (bucket, node) = (self.buckets[kind as usize].clone(), world.running_node());
-            let listing = format!(
-                "the {} of {}",
-                if of_versions { "versions" } else { "objects" },
-                bucket.name
-            );
+            let listing = format!("the {} of {}", if of_versions { "versions" } else { "objects" }, bucket.name);
             let names = match send(world, node, |store| list(store, bucket, of_versions)).await {
                 Ok(names) => names,
                 Err(error) => {

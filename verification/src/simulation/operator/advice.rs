@@ -100,8 +100,7 @@ impl Operator<'_> {
         }
         for version in &report.versions {
             world.counters.count("advice: a lost version was deleted");
-            self.delete(version.bucket.as_deref(), &version.key, Some(&version.version_id))
-                .await;
+            self.delete(version.bucket.as_deref(), &version.key, Some(&version.version_id)).await;
         }
     }
 
@@ -171,9 +170,7 @@ impl Operator<'_> {
         stalled.retain(|partition| !newest(&knowledge).is_block_partition(*partition));
         if let Some(node) = stalled.into_iter().find_map(corrupt_replica) {
             self.log(format!("the operator stops node {node}, which has corrupt rows"));
-            self.world
-                .counters
-                .count("advice: a node with corrupt rows was stopped");
+            self.world.counters.count("advice: a node with corrupt rows was stopped");
             cluster.node(node).crash();
         }
     }
@@ -181,18 +178,13 @@ impl Operator<'_> {
     async fn delete(self, bucket: Option<&str>, key: &str, version: Option<&str>) -> Option<()> {
         let bucket = BucketName::parse(bucket?).ok()?;
         let object = ObjectKey::parse(key).ok()?;
-        let delete = DeleteObject {
-            version: version.and_then(VersionId::parse),
-            ..DeleteObject::default()
-        };
+        let delete = DeleteObject { version: version.and_then(VersionId::parse), ..DeleteObject::default() };
         let request = |store: ClusterStore| async move {
             let bucket = store.bucket(&bucket).await?;
             store.delete_object(&origin(), &bucket, &object, delete).await.map(drop)
         };
         let outcome = send(self.world, self.console().0, request).await;
-        self.log(format!(
-            "the operator deletes {key:?}, version {version:?}: {outcome:?}"
-        ));
+        self.log(format!("the operator deletes {key:?}, version {version:?}: {outcome:?}"));
         outcome.ok()
     }
 

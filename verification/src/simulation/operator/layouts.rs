@@ -48,9 +48,7 @@ impl Operator<'_> {
         let verb = if next.forced.is_some() { "forces" } else { "proposes" };
         let nodes = BTreeSet::from_iter(next.members.iter().filter_map(|member| cluster.index_of(member.id)));
         let layout = describe(self.world, &next);
-        self.log(format!(
-            "the operator {verb} {layout} on the nodes {nodes:?}, through node {console}"
-        ));
+        self.log(format!("the operator {verb} {layout} on the nodes {nodes:?}, through node {console}"));
         match cluster.elect(console, next).await {
             Some(Ok(ElectionResult::Won)) => Ok(()),
             outcome => Err(format!("{outcome:?}")),
@@ -145,9 +143,7 @@ impl Operator<'_> {
     pub(super) fn stopped_nodes(self) -> BTreeSet<NodeId> {
         let cluster = &self.world.cluster;
         let (_, knowledge) = self.console();
-        let views = newest(&knowledge)
-            .partitions()
-            .map(|partition| knowledge.view(partition));
+        let views = newest(&knowledge).partitions().map(|partition| knowledge.view(partition));
         let oldest = views.map(|view| view.lo).min().unwrap_or_default();
         let members = knowledge.since(oldest).flat_map(|layout| &layout.members);
         let is_running = |id: &NodeId| cluster.index_of(*id).is_some_and(|node| cluster.is_up(node));

@@ -116,9 +116,7 @@ impl Operator<'_> {
         let problems = self.diagnoses().await.into_iter().map(|diagnosis| diagnosis.problem);
         let problems = problems.map(|problem| format!("\n  {}: {}", problem.summary, problem.action));
         let problems = String::from_iter(problems);
-        Err(format!(
-            "a migration stalls although the operator has followed the advice{problems}"
-        ))
+        Err(format!("a migration stalls although the operator has followed the advice{problems}"))
     }
 
     fn added_disks(self) -> u64 {

@@ -92,22 +92,14 @@ fn content(prefix: &str) -> Bytes {
 /// Creates the buckets. Offline reads have a weaker guarantee, so only some of the buckets allow them.
 pub(super) async fn create(world: &World) -> Vec<Bucket> {
     let (session, params) = (Session::new(OPERATOR, world, WaitMode::Forever), &world.params);
-    let (offline_s, allow_delete) = (
-        params.local_reads.map_or(0, |reads| reads.offline_s),
-        world.sim.percent(50),
-    );
+    let (offline_s, allow_delete) = (params.local_reads.map_or(0, |reads| reads.offline_s), world.sim.percent(50));
     let has_addresses = params.has(Feature::ReadModes);
     let addressed = Kind::ContentAddressed(ContentAddressing { allow_delete });
     let mut buckets = Vec::new();
     for (name, kind, offline_s, is_used) in [
         ("online", Kind::Unversioned, 0, true),
         ("offline", Kind::Unversioned, offline_s, params.has(Feature::ReadModes)),
-        (
-            "versioned",
-            Kind::Versioned,
-            *world.sim.pick(&[0, 0, offline_s]),
-            params.has(Feature::Versions),
-        ),
+        ("versioned", Kind::Versioned, *world.sim.pick(&[0, 0, offline_s]), params.has(Feature::Versions)),
         ("addressed", addressed, 0, has_addresses),
     ] {
         if !is_used {
@@ -137,12 +129,7 @@ pub(super) async fn create(world: &World) -> Vec<Bucket> {
 }
 
 pub(in crate::simulation) fn consistency(max_stale_s: u32, offline_s: u32) -> Consistency {
-    Consistency {
-        mode: ReadMode::Bounded,
-        max_stale_s,
-        offline_s,
-        ..Consistency::default()
-    }
+    Consistency { mode: ReadMode::Bounded, max_stale_s, offline_s, ..Consistency::default() }
 }
 
 async fn create_empty(session: &Session, name: &str, kind: Kind) -> BucketInfo {
@@ -165,8 +152,6 @@ async fn create_empty(session: &Session, name: &str, kind: Kind) -> BucketInfo {
 }
 
 async fn configure(session: &Session, bucket: &BucketInfo, change: SettingsChange) {
-    let is_done = session
-        .change_settings(bucket, change, session.world.sim.now() + SETUP_TIMEOUT)
-        .await;
+    let is_done = session.change_settings(bucket, change, session.world.sim.now() + SETUP_TIMEOUT).await;
     assert!(is_done, "no fault has been injected yet");
 }

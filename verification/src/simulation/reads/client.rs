@@ -35,12 +35,7 @@ impl Client {
     pub(super) fn new(number: u32, workload: &Workload, role: Role) -> Self {
         let mut buckets = workload.buckets.clone();
         buckets.retain(|bucket| bucket.consistency.offline_s > 0 || !matches!(role, Role::OfflineReader(_)));
-        Client {
-            requester: Requester::new(number, workload),
-            world: workload.world.clone(),
-            buckets,
-            role,
-        }
+        Client { requester: Requester::new(number, workload), world: workload.world.clone(), buckets, role }
     }
 
     pub(super) async fn run(self, until: Duration) {

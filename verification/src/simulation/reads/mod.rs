@@ -28,11 +28,8 @@ use client::{Client, Role};
 pub(super) use buckets::consistency;
 
 /// The [seeded bugs](crate::workload::seeded) that only this workload detects, and the claims that they violate.
-pub const SEEDED_READ_BUGS: &[(&str, Claim)] = &[
-    ("unconfirmed-row-served", Claim::L1),
-    ("stale-replica-serves", Claim::L2),
-    ("token-ballot-ignored", Claim::L4),
-];
+pub const SEEDED_READ_BUGS: &[(&str, Claim)] =
+    &[("unconfirmed-row-served", Claim::L1), ("stale-replica-serves", Claim::L2), ("token-ballot-ignored", Claim::L4)];
 /// The client that prepares the buckets and reads the result.
 const OPERATOR: u32 = 0;
 
@@ -47,11 +44,7 @@ pub(super) struct Workload {
 
 impl Workload {
     pub(super) async fn create(world: &World) -> Self {
-        Workload {
-            buckets: buckets::create(world).await,
-            world: world.clone(),
-            history: Arc::default(),
-        }
+        Workload { buckets: buckets::create(world).await, world: world.clone(), history: Arc::default() }
     }
 
     /// The unversioned bucket that other workloads also use.

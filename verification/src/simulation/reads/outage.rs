@@ -33,18 +33,13 @@ pub(in crate::simulation) async fn run(workload: &Workload, reads: LocalReads) {
     let (node, until) = (sim.below(world.cluster.len()), sim.now() + duration(reads));
     let reader = Client::new(READER, workload, Role::OfflineReader(node));
     let writer = Requester::new(WRITER, workload);
-    let buckets = workload
-        .buckets
-        .iter()
-        .filter(|bucket| matches!(bucket.kind, Kind::Unversioned | Kind::Versioned));
+    let buckets = workload.buckets.iter().filter(|bucket| matches!(bucket.kind, Kind::Unversioned | Kind::Versioned));
     let outage = async {
         sim.sleep(MARGIN).await;
         join_all(buckets.clone().map(|bucket| put(&writer, node, bucket))).await;
         let coordinator = (node + 1) % world.cluster.len();
         let writes = join_all(buckets.clone().map(|bucket| put(&writer, coordinator, bucket)));
-        let reads = buckets
-            .clone()
-            .map(|bucket| read_minority_write(&writer, [node, coordinator], bucket));
+        let reads = buckets.clone().map(|bucket| read_minority_write(&writer, [node, coordinator], bucket));
         let heal = async {
             sim.sleep(until.saturating_sub(sim.now())).await;
             world.cluster.heal_links();
@@ -94,8 +89,5 @@ async fn put(requester: &Requester, node: usize, bucket: &Bucket) {
 }
 
 fn path(bucket: &Bucket) -> ObjectPath {
-    ObjectPath {
-        bucket: bucket.info.clone(),
-        key: "outage".to_owned(),
-    }
+    ObjectPath { bucket: bucket.info.clone(), key: "outage".to_owned() }
 }

@@ -114,12 +114,7 @@ impl Requester {
         let response = self.write(node, path, |request| async move {
             request
                 .store
-                .delete_object(
-                    &request.origin,
-                    &request.bucket,
-                    &request.key,
-                    DeleteObject::current(precondition),
-                )
+                .delete_object(&request.origin, &request.bucket, &request.key, DeleteObject::current(precondition))
                 .await
                 .map(|deletion| ((), deletion.token))
         });
@@ -158,10 +153,7 @@ impl Requester {
 
     /// Sends a GET or a HEAD.
     pub(super) async fn read(&self, node: usize, bucket: &Bucket, path: &ObjectPath, read: Read) -> Outcome {
-        let (call, previous) = (
-            self.world().journal.now(),
-            self.last_responses.lock().get(&path.name()).cloned(),
-        );
+        let (call, previous) = (self.world().journal.now(), self.last_responses.lock().get(&path.name()).cloned());
         let guarantee = match read {
             Read::Linearizable => Guarantee::Linearizable,
             Read::Session => Guarantee::Session(previous.as_ref().map(|previous| previous.token)),
@@ -170,9 +162,7 @@ impl Requester {
         };
         let offline = matches!(read, Read::Bounded | Read::ContentAddressed).then(|| path.bucket.name.clone());
         let is_head = self.world().sim.percent(25);
-        let response = self
-            .send(node, path, offline, move |request| observe(request, guarantee, is_head))
-            .await;
+        let response = self.send(node, path, offline, move |request| observe(request, guarantee, is_head)).await;
         let (mut token, mut staleness) = (None, None);
         let response = response.and_then(|observed| {
             (token, staleness) = (Some(observed.token), observed.staleness);
@@ -191,9 +181,7 @@ impl Requester {
         let mode = match read {
             // A read that is not recorded as local is checked as a linearizable one.
             Read::Linearizable => return outcome,
-            Read::Session => Mode::Session {
-                after: previous.map(|previous| previous.index),
-            },
+            Read::Session => Mode::Session { after: previous.map(|previous| previous.index) },
             // Without an outage, the node can reach a quorum, so the read must satisfy the ordinary bound.
             Read::Bounded if bucket.consistency.offline_s > 0 && is_in_outage() => Mode::Offline,
             Read::Bounded => Mode::Bounded,
@@ -238,14 +226,8 @@ impl Requester {
         for (event, has_occurred) in [
             ("reads: a local read found an object", *outcome != Outcome::NotFound),
             ("reads: a local read found no object", *outcome == Outcome::NotFound),
-            (
-                "reads: a versioned key was read locally",
-                bucket.kind == Kind::Versioned,
-            ),
-            (
-                "reads: a read was local during a layout change",
-                relayout::is_in_transition(world),
-            ),
+            ("reads: a versioned key was read locally", bucket.kind == Kind::Versioned),
+            ("reads: a read was local during a layout change", relayout::is_in_transition(world)),
         ] {
             world.counters.add(event, has_occurred.into());
         }
@@ -270,12 +252,8 @@ impl Requester {
     {
         let (name, origin) = (path.bucket.name.clone(), self.session.origin(None));
         let response = self.session.send(node, |store| {
-            let work = Box::pin(work(Request {
-                store: store.clone(),
-                origin,
-                bucket: path.bucket.clone(),
-                key: key(path),
-            }));
+            let work =
+                Box::pin(work(Request { store: store.clone(), origin, bucket: path.bucket.clone(), key: key(path) }));
             offline::scope(offline.into_iter().collect(), async move {
                 store.settings(&store.bucket(&name).await?).await?;
                 Ok(work.await)
@@ -347,9 +325,7 @@ impl Requester {
         let journal = &self.world().journal;
         let index = journal.record(self.session.number, call, action, outcome.clone());
         if let (Some(token), Outcome::Done | Outcome::Found { .. } | Outcome::NotFound) = (token, outcome) {
-            self.last_responses
-                .lock()
-                .insert(path.name(), LastResponse { index, token, value });
+            self.last_responses.lock().insert(path.name(), LastResponse { index, token, value });
         }
         index
     }
@@ -377,16 +353,10 @@ async fn observe(request: Request, guarantee: Guarantee, is_head: bool) -> Obser
             .get_object(GetObject::current(&request.bucket, &request.key).with_guarantee(Some(guarantee)))
             .await;
         let result = match get.result {
-            Ok(reader) => download(&request.store, reader)
-                .await
-                .map(|(info, bytes)| (info, Some(bytes))),
+            Ok(reader) => download(&request.store, reader).await.map(|(info, bytes)| (info, Some(bytes))),
             Err(error) => Err(error),
         };
         (result, get.token, get.staleness)
     };
-    Observed {
-        result,
-        token,
-        staleness,
-    }
+    Observed { result, token, staleness }
 }

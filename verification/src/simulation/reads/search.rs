@@ -35,9 +35,8 @@ pub(super) async fn page(workload: &Workload, session: &Session, node: usize, pa
         limit: *world.sim.pick(&[1, 3, 1000, 1000]),
         filter: Some(Filter::parse(QUERY).expect("the query is valid")),
     };
-    let response = session.send(node, |store| async move {
-        store.search(&store.bucket(&bucket.name).await?, search).await
-    });
+    let response =
+        session.send(node, |store| async move { store.search(&store.bucket(&bucket.name).await?, search).await });
     let outcome = session.read_outcome(response.await.map(|page| {
         let entries = page.objects.iter().map(|object| Entry {
             key: format!("{scope}{}", object.listed.key),
@@ -61,10 +60,7 @@ pub(super) async fn page(workload: &Workload, session: &Session, node: usize, pa
 /// because the keys are ASCII.
 fn last_key_before(position: &str) -> String {
     let mut key = position.to_owned();
-    if let Some(lower) = key
-        .pop()
-        .and_then(|last| char::from_u32(u32::from(last).checked_sub(1)?))
-    {
+    if let Some(lower) = key.pop().and_then(|last| char::from_u32(u32::from(last).checked_sub(1)?)) {
         key.extend([lower, char::MAX]);
     }
     key

@@ -98,8 +98,6 @@ impl Counters {
 
 impl Display for Counters {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        self.counts()
-            .iter()
-            .try_for_each(|(event, count)| writeln!(f, "{count:>12}  {event}"))
+        self.counts().iter().try_for_each(|(event, count)| writeln!(f, "{count:>12}  {event}"))
     }
 }

@@ -35,19 +35,12 @@ struct ExpectedErrors {
 const EXPECTED: [ExpectedErrors; 11] = [
     ExpectedErrors {
         allowance: Allowance::ErrorOfFullDisk,
-        texts: &[
-            "the disk is full, including its reserve",
-            "free some space, or lower min_free_bytes",
-        ],
+        texts: &["the disk is full, including its reserve", "free some space, or lower min_free_bytes"],
         has_cause: |world| has_any(world, FULL_DISKS),
     },
     ExpectedErrors {
         allowance: Allowance::ErrorOfClosedStore,
-        texts: &[
-            "the row store failed",
-            "the row store is closed",
-            "the block store is closed for writing",
-        ],
+        texts: &["the row store failed", "the row store is closed", "the block store is closed for writing"],
         has_cause: |world| has_any(world, &["a disk failed to write"]) || has_any(world, DAMAGED_FILES),
     },
     ExpectedErrors {
@@ -67,11 +60,7 @@ const EXPECTED: [ExpectedErrors; 11] = [
     },
     ExpectedErrors {
         allowance: Allowance::ErrorOfDamagedBlock,
-        texts: &[
-            "is corrupt on disk",
-            "corrupt block will be copied from another replica",
-            "blocks are missing in",
-        ],
+        texts: &["is corrupt on disk", "corrupt block will be copied from another replica", "blocks are missing in"],
         has_cause: |world| has_any(world, DAMAGED_BLOCKS),
     },
     // A replica stores the reference of a block first, and a scrub waits only a second for the data.
@@ -83,15 +72,7 @@ const EXPECTED: [ExpectedErrors; 11] = [
                 || !world.params.uplinks.is_empty()
                 || has_any(world, FULL_DISKS)
                 || has_any(world, FORCES)
-                || has_any(
-                    world,
-                    &[
-                        UNMOUNTED,
-                        "a disk failed to write",
-                        "a node crashed",
-                        "all nodes crashed",
-                    ],
-                )
+                || has_any(world, &[UNMOUNTED, "a disk failed to write", "a node crashed", "all nodes crashed"])
         },
     },
     ExpectedErrors {
@@ -124,11 +105,7 @@ const EXPECTED: [ExpectedErrors; 11] = [
     },
     ExpectedErrors {
         allowance: Allowance::ErrorOfLostNode,
-        texts: &[
-            "this node was declared lost",
-            "was forced elsewhere",
-            "two different layouts have version",
-        ],
+        texts: &["this node was declared lost", "was forced elsewhere", "two different layouts have version"],
         has_cause: |world| has_any(world, FORCES),
     },
 ];
@@ -163,12 +140,7 @@ const RESTORES: &[&str] = &["snapshots: a node was restored", "disasters: nodes 
 const FORCES: &[&str] = &["operator: a layout was forced", "disasters: nodes were restored"];
 
 fn has_had_bad_links(world: &World) -> bool {
-    let is_local = |impairment| {
-        matches!(
-            impairment,
-            Impairment::Start(_) | Impairment::Disk(_) | Impairment::Clock(_)
-        )
-    };
+    let is_local = |impairment| matches!(impairment, Impairment::Start(_) | Impairment::Disk(_) | Impairment::Clock(_));
     world.cluster.outages().has_had(|impairment| !is_local(impairment))
 }
 
@@ -300,11 +272,7 @@ mod tests {
             set_wrong_date(world);
         });
         assert_eq!(run.violations, [""; 0]);
-        assert!(
-            !run.counters
-                .unreached_allowances()
-                .contains(&Allowance::ErrorOfWrongClock)
-        );
+        assert!(!run.counters.unreached_allowances().contains(&Allowance::ErrorOfWrongClock));
     }
 
     #[test]

@@ -79,10 +79,7 @@ struct State {
 
 impl Journal {
     pub(crate) fn new(simulation: &Simulation) -> Self {
-        Journal {
-            simulation: simulation.clone(),
-            state: Arc::default(),
-        }
+        Journal { simulation: simulation.clone(), state: Arc::default() }
     }
 
     /// Nanoseconds since the start of the run. Every call returns a greater value, so the order of events is preserved.
@@ -136,13 +133,7 @@ impl Journal {
     pub(crate) fn record(&self, client: u32, call: u64, action: Action, outcome: Outcome) -> usize {
         let response_time = Some(self.now());
         let history = &mut self.state.lock().history;
-        history.push(Operation {
-            client,
-            call,
-            response_time,
-            action,
-            outcome,
-        });
+        history.push(Operation { client, call, response_time, action, outcome });
         history.len() - 1
     }
 
@@ -193,19 +184,13 @@ impl Journal {
 
     /// Records a bucket's shard map, and returns the previous one.
     pub(crate) fn replace_shard_map(&self, map: &ShardMap) -> ShardMap {
-        let previous = self
-            .state
-            .lock()
-            .shard_maps
-            .insert(BucketId(map.bucket().0), map.clone());
+        let previous = self.state.lock().shard_maps.insert(BucketId(map.bucket().0), map.clone());
         previous.unwrap_or_else(|| ShardMap::single(map.bucket()))
     }
 
     /// The bucket that no client deletes.
     pub(crate) fn main_bucket(&self) -> Option<BucketInfo> {
-        self.buckets()
-            .into_iter()
-            .find(|bucket| bucket.name.as_str() == MAIN_BUCKET)
+        self.buckets().into_iter().find(|bucket| bucket.name.as_str() == MAIN_BUCKET)
     }
 
     /// Every bucket that a client created or found.
@@ -247,10 +232,7 @@ impl Journal {
     pub(crate) fn take(&self) -> (Vec<Operation>, Vec<String>) {
         let mut state = self.state.lock();
         let failures = std::mem::take(&mut state.failures);
-        (
-            std::mem::take(&mut state.history),
-            failures.iter().map(FailedCheck::to_string).collect(),
-        )
+        (std::mem::take(&mut state.history), failures.iter().map(FailedCheck::to_string).collect())
     }
 }
 

@@ -32,12 +32,7 @@ pub(crate) struct Acknowledged {
 
 impl Display for Acknowledged {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} (acknowledged under layout {})",
-            abbreviate_etag(&self.etag),
-            self.newest_layout.0
-        )
+        write!(f, "{} (acknowledged under layout {})", abbreviate_etag(&self.etag), self.newest_layout.0)
     }
 }
 
@@ -82,11 +77,7 @@ impl Ledger {
     /// Every row with its acknowledged values, oldest first.
     pub(crate) fn rows(&self) -> Vec<(RowKey, Vec<Acknowledged>)> {
         let entries = self.entries();
-        entries
-            .rows
-            .iter()
-            .map(|(row, acked)| (row.clone(), acked.clone()))
-            .collect()
+        entries.rows.iter().map(|(row, acked)| (row.clone(), acked.clone())).collect()
     }
 
     /// The number of values that have been recorded.

@@ -38,11 +38,7 @@ impl Outages {
 
     /// Ends the selected impairments, unless they have ended before.
     pub(crate) fn end(&self, now: Duration, is_selected: impl Fn(Impairment) -> bool) {
-        for (_, end) in self
-            .ends()
-            .iter_mut()
-            .filter(|(impairment, _)| is_selected(**impairment))
-        {
+        for (_, end) in self.ends().iter_mut().filter(|(impairment, _)| is_selected(**impairment)) {
             *end = now.min(*end);
         }
     }
@@ -55,8 +51,7 @@ impl Outages {
             Impairment::Clock(other) | Impairment::Secret(other) | Impairment::Cut(other) => other == node,
         };
         let ends = self.ends();
-        ends.iter()
-            .any(|(impairment, end)| concerns_node(impairment) && *end >= since)
+        ends.iter().any(|(impairment, end)| concerns_node(impairment) && *end >= since)
     }
 
     /// Whether one of the selected impairments has ever begun.

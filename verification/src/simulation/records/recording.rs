@@ -36,16 +36,9 @@ impl Recording {
     /// Creates the recorder for the next incarnation of a node.
     pub(crate) fn begin(&self, node: NodeId) -> Option<Arc<Recorder>> {
         let mut incarnations = self.0.as_ref()?.lock();
-        let number = 1 + incarnations
-            .iter()
-            .filter(|incarnation| incarnation.node == node)
-            .count() as u64;
+        let number = 1 + incarnations.iter().filter(|incarnation| incarnation.node == node).count() as u64;
         let recorder = Recorder::new(node, number, TRACE_MAX_BYTES, 100);
-        let incarnation = Incarnation {
-            node,
-            number,
-            recorder: recorder.clone(),
-        };
+        let incarnation = Incarnation { node, number, recorder: recorder.clone() };
         incarnations.push(incarnation);
         Some(recorder)
     }
@@ -56,10 +49,7 @@ impl Recording {
         let incarnations = incarnations.lock();
         let trace_file = |incarnation: &Incarnation| {
             let name = format!("{:016x}-{:010}.trace", incarnation.node.0, incarnation.number);
-            TraceFile::new(
-                name,
-                [incarnation.recorder.file_header(0), incarnation.recorder.take()].concat(),
-            )
+            TraceFile::new(name, [incarnation.recorder.file_header(0), incarnation.recorder.take()].concat())
         };
         incarnations.iter().map(trace_file).collect()
     }

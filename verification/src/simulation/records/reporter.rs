@@ -54,19 +54,10 @@ impl Reporter<'_> {
     /// Describes the keys whose history is too hard for the checker. Such a history can hide any anomaly.
     pub(crate) fn undecided(&self, verdict: &Verdict) -> Vec<String> {
         let describe = |key: &String| {
-            let operations = KeyReport {
-                key,
-                until: u64::MAX,
-                history: self.history,
-            };
+            let operations = KeyReport { key, until: u64::MAX, history: self.history };
             format!("key {key:?}: its history is undecided, because the search has reached its limit\n{operations}")
         };
-        verdict
-            .undecided
-            .iter()
-            .take(ANOMALIES_SHOWN_MAX)
-            .map(describe)
-            .collect()
+        verdict.undecided.iter().take(ANOMALIES_SHOWN_MAX).map(describe).collect()
     }
 
     /// Lists the last faults up to `until`.

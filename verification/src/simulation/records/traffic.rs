@@ -152,29 +152,13 @@ fn row_event(call: &Request<Row>, reply: &Reply<Row>) -> Option<&'static str> {
         (_, Reply::Gated) => Some("a closed gate rejected an object"),
         (_, Reply::TooFarAhead) => Some("a stamp was too far ahead"),
         (Request::Write(_), Reply::Nack { .. }) => Some("an unconditional write found a newer stamp"),
-        (
-            Request::Prepare {
-                purpose: Purpose::Reserve { .. },
-                ..
-            },
-            Reply::Nack { .. },
-        ) => Some("a reservation was rejected"),
+        (Request::Prepare { purpose: Purpose::Reserve { .. }, .. }, Reply::Nack { .. }) => {
+            Some("a reservation was rejected")
+        }
         (Request::WriteBack(_), Reply::Accept) => Some("a read wrote back"),
         (Request::WriteBack(_), Reply::Nack { .. }) => Some("a write-back was rejected"),
-        (
-            Request::Prepare {
-                purpose: Purpose::Settle,
-                ..
-            },
-            Reply::Promise { .. },
-        ) => Some("a row was settled"),
-        (
-            Request::Prepare {
-                purpose: Purpose::Propose,
-                ..
-            },
-            Reply::Nack { .. },
-        ) => Some("a ballot was too low"),
+        (Request::Prepare { purpose: Purpose::Settle, .. }, Reply::Promise { .. }) => Some("a row was settled"),
+        (Request::Prepare { purpose: Purpose::Propose, .. }, Reply::Nack { .. }) => Some("a ballot was too low"),
         (Request::Accept(_), Reply::Nack { .. }) => Some("a proposal was rejected"),
         (Request::Read(_) | Request::Write(_) | Request::WriteBack(_) | Request::Prepare { .. }, _)
         | (Request::Accept(_), _) => None,

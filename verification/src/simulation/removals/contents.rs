@@ -23,11 +23,7 @@ impl Removals {
     pub(crate) fn endangered_by(&self, losses: usize, running: &BTreeSet<NodeId>) -> Vec<String> {
         let state = self.state.lock();
         (self.counters).allow_if(state.blocks.has_unnoticed_loss(), Allowance::UnnoticedLoss);
-        [
-            state.endangered_blocks(losses, running),
-            state.endangered_rows(losses, running),
-        ]
-        .concat()
+        [state.endangered_blocks(losses, running), state.endangered_rows(losses, running)].concat()
     }
 
     /// Describes each share that an owner in `layout` has found to be missing, and that a named version needs.
@@ -59,11 +55,7 @@ impl Removals {
     /// counts if its row has no other.
     pub(crate) fn is_recoverable(&self, key: &str, id: Option<VersionId>) -> bool {
         let state = self.state.lock();
-        let versions = |includes_superseded| Versions {
-            needs_owners: true,
-            includes_superseded,
-            ..state.versions()
-        };
+        let versions = |includes_superseded| Versions { needs_owners: true, includes_superseded, ..state.versions() };
         let mut named = versions(false).of_object(key.as_bytes());
         let mut superseded = versions(true).of_object(key.as_bytes());
         superseded.retain(|version| named.iter().all(|other| other.key != version.key));
@@ -76,10 +68,7 @@ impl Removals {
     /// has its row intact, and the owners and all block disks have the rest.
     pub(crate) fn recoverable_version(&self, key: &str, id: VersionId, running: &BTreeSet<NodeId>) -> Option<String> {
         let state = self.state.lock();
-        let versions = Versions {
-            needs_owners: true,
-            ..state.versions()
-        };
+        let versions = Versions { needs_owners: true, ..state.versions() };
         let has_row = |version: &Version| {
             let copies = state.rows.of(&version.key);
             let mut reachable = copies.filter(|(place, _)| running.contains(&place.node));
@@ -144,10 +133,7 @@ impl State {
             let reached = self.owners.quorum_ballot(partition, ballot_at);
             let holders = places().filter(|place| running.contains(&place.node) && ballot_at(place) >= reached);
             let holders = BTreeSet::from_iter(holders.map(|place| self.machines[&place.node].index));
-            let is_live = self
-                .rows
-                .of(key)
-                .any(|(place, copy)| ballot_at(place) == reached && copy.intact().is_some());
+            let is_live = self.rows.of(key).any(|(place, copy)| ballot_at(place) == reached && copy.intact().is_some());
             if is_live && holders.len() <= losses {
                 descriptions.push(format!("the row {} is only on {holders:?}", key.escape_ascii()));
             }

@@ -251,11 +251,7 @@ impl State {
 
     fn describe_copies(&self, key: &[u8]) -> String {
         let copies = self.rows.of(key).map(|(place, copy)| {
-            let role = if self.owners.includes(place) {
-                "owner"
-            } else {
-                "former owner"
-            };
+            let role = if self.owners.includes(place) { "owner" } else { "former owner" };
             format!("\n  node {} ({role}): {copy}", self.machines[&place.node].index)
         });
         copies.collect()
@@ -297,11 +293,7 @@ impl State {
                 }
                 continue;
             }
-            let place = Place {
-                node,
-                partition,
-                entered,
-            };
+            let place = Place { node, partition, entered };
             match physical[0] {
                 stored::ITEM_VALUES => self.items.stage(&mut values, (key, place), value.as_deref()),
                 table => self.rows.stage(&mut rows, (key, place), table, value.as_ref()),
@@ -316,10 +308,6 @@ impl State {
         self.rows.commit(rows, &self.owners);
         self.items.commit(values);
         lost_versions.retain(|version| !self.versions().is_readable(version, None));
-        Effects {
-            removals: removed_rows + removed_values,
-            lost_versions,
-            lost_values,
-        }
+        Effects { removals: removed_rows + removed_values, lost_versions, lost_values }
     }
 }

@@ -47,10 +47,7 @@ impl Removals {
         let is_last_copy = state.blocks.has_lost(block, file);
         if is_last_copy {
             self.counters.count("removals: the last copy of a block was checked");
-            let with_replaced = Versions {
-                includes_superseded: true,
-                ..state.versions()
-            };
+            let with_replaced = Versions { includes_superseded: true, ..state.versions() };
             let has_replaced_user = with_replaced.named_users(&Piece::Block(block)).len() > users.len();
             (self.counters).allow_if(has_replaced_user, Allowance::RemovalForReplacedValue);
         }

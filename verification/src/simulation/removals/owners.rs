@@ -80,15 +80,9 @@ impl Owners {
         let knowledge = &self.knowledge;
         let replicas_in = |layout: &Layout| {
             let place = |node| {
-                let earlier = knowledge
-                    .newest_first()
-                    .skip_while(|later| later.version > layout.version);
+                let earlier = knowledge.newest_first().skip_while(|later| later.version > layout.version);
                 let first = earlier.take_while(|earlier| earlier.holds(node, partition)).last();
-                Place {
-                    node,
-                    partition,
-                    entered: first.map_or(layout.version, |first| first.version),
-                }
+                Place { node, partition, entered: first.map_or(layout.version, |first| first.version) }
             };
             let nodes = layout.replicas(partition);
             let survivors = nodes.iter().copied().filter(|node| !knowledge.lost().contains(node));
@@ -122,10 +116,7 @@ impl Owners {
 
     /// The active layouts of a block's partition.
     pub(super) fn layouts_of_block(&self, block: BlockName) -> impl Iterator<Item = &Layout> {
-        let partition = self
-            .knowledge
-            .newest()
-            .map(|newest| newest.block_partition_of(&block.0));
+        let partition = self.knowledge.newest().map(|newest| newest.block_partition_of(&block.0));
         let oldest = partition.map(|partition| self.knowledge.view(partition).lo);
         self.knowledge.since(oldest.unwrap_or_default())
     }

@@ -23,10 +23,7 @@ impl State {
     /// Records the live versions that need a block of a former owner, in the partitions whose data `layout` may lose.
     pub(super) fn record_retained(&mut self, layout: &Layout) {
         let Some(forced) = &layout.forced else { return };
-        let versions = Versions {
-            includes_former_owners: true,
-            ..self.versions()
-        };
+        let versions = Versions { includes_former_owners: true, ..self.versions() };
         let mut retained = Vec::new();
         for (node, disk) in self.blocks.disks() {
             let files = disk.names().into_iter();

@@ -233,8 +233,7 @@ impl RowCopies {
             };
             let Some(value) = value else { continue };
             if let Some(row) = value.content.live() {
-                self.buckets
-                    .extend(row.fence().map(|fence| (fence.shard, fence.bucket)));
+                self.buckets.extend(row.fence().map(|fence| (fence.shard, fence.bucket)));
                 let pieces = needs(row);
                 for piece in &pieces {
                     self.users.entry(piece.clone()).or_default().insert(key.clone());

@@ -151,9 +151,7 @@ impl Blocks for WatchedBlocks {
     }
 
     fn size(&self, name: BlockName) -> Boxed<'_, Result<Option<u64>, BlocksError>> {
-        self.record(name, self.blocks.size(name), |result| {
-            matches!(result, Ok(None)).then_some(Access::NotFound)
-        })
+        self.record(name, self.blocks.size(name), |result| matches!(result, Ok(None)).then_some(Access::NotFound))
     }
 
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>> {

@@ -29,10 +29,7 @@ impl Removals {
     /// block for the references of its owners too.
     pub(crate) fn unused_files(&self, node: NodeId, references: &[BlockReference]) -> Vec<BlockName> {
         let state = self.lock();
-        let usage = Usage::of(Versions {
-            includes_superseded: true,
-            ..state.versions()
-        });
+        let usage = Usage::of(Versions { includes_superseded: true, ..state.versions() });
         let undecidable: BTreeMap<_, _> = (references.iter())
             .filter_map(|reference| Some((common_prefix(&reference.block), usage.lost_evidence(reference)?)))
             .collect();
@@ -56,18 +53,13 @@ impl Removals {
             let rows = state.rows.keys().filter(|key| shard_of_row(key).is_some());
             keys.extend(rows.filter(|key| object_key_of(key) == object).cloned());
         }
-        let copies = String::from_iter(
-            keys.iter()
-                .map(|key| format!("\n{}{}", key.escape_ascii(), state.describe_copies(key))),
-        );
+        let copies =
+            String::from_iter(keys.iter().map(|key| format!("\n{}{}", key.escape_ascii(), state.describe_copies(key))));
         let owner = reference.owner.key.escape_ascii();
         let bucket = shard_of_row(&reference.owner.key).map(|bucket| Address::bucket(bucket).key);
         let bucket = bucket.map(|key| format!("\nthe row of its bucket{}", state.describe_copies(&key)));
         let bucket = bucket.unwrap_or_default();
-        format!(
-            "a reference of the row {owner}, until {} µs{copies}{bucket}",
-            reference.until
-        )
+        format!("a reference of the row {owner}, until {} µs{copies}{bucket}", reference.until)
     }
 }
 
@@ -79,11 +71,7 @@ impl<'a> Usage<'a> {
         let is_incomplete = |key: &RowKey| versions.has_incomplete_object(key);
         let is_forced = versions.owners.epoch().0 > 0;
         let has_incomplete_object = is_forced && (!damaged_keys.is_empty() || keys().any(is_incomplete));
-        Usage {
-            versions,
-            damaged_keys,
-            has_incomplete_object,
-        }
+        Usage { versions, damaged_keys, has_incomplete_object }
     }
 
     /// Parts and pages are immutable, so they list their pieces even if no disk has their rows any more.

@@ -147,27 +147,17 @@ impl Versions<'_> {
 
     /// The versions that one row of an object key names. There are several while a write has reached only a minority.
     fn named_in(&self, key: &[u8], object: &VersionedKey) -> Vec<Version> {
-        let version = |pieces, ground| Version {
-            key: key.to_vec(),
-            pieces,
-            ground,
-        };
+        let version = |pieces, ground| Version { key: key.to_vec(), pieces, ground };
         let is_chosen = |row: &&Row| {
             let is_current = |current: &Row| current.version().map(|it| it.stamp) == row.version().map(|it| it.stamp);
             row.version().is_none_or(|version| version.state == State::Live)
-                || self
-                    .candidates(&object.row(RowId::Current).key)
-                    .into_iter()
-                    .any(is_current)
+                || self.candidates(&object.row(RowId::Current).key).into_iter().any(is_current)
         };
         let candidates = self.candidates(key).into_iter().filter(is_chosen);
         let mut versions = Vec::from_iter(candidates.map(|row| version(needs(row), Ground::Named)));
         if self.has_lost_metadata(key) {
             let old = newest(self.rows.of(key).filter_map(|(_, copy)| copy.value()));
-            versions.extend(
-                old.and_then(|old| id_of_object(old))
-                    .map(|old| version(vec![old], Ground::BehindLoss)),
-            );
+            versions.extend(old.and_then(|old| id_of_object(old)).map(|old| version(vec![old], Ground::BehindLoss)));
         }
         versions.retain(|_| self.is_served(object));
         versions
@@ -185,9 +175,7 @@ impl Versions<'_> {
 
     /// Whether the owners' newest value of a row is a placeholder, or they have only corrupt copies.
     pub(super) fn has_lost_metadata(&self, key: &[u8]) -> bool {
-        let heads = self
-            .at_owners(key)
-            .filter_map(|copy| Some((copy.head.as_ref()?.ballot, copy)));
+        let heads = self.at_owners(key).filter_map(|copy| Some((copy.head.as_ref()?.ballot, copy)));
         match heads.max_by_key(|(ballot, _)| *ballot) {
             Some((_, copy)) => copy.value().is_none(),
             None => self.at_owners(key).any(|copy| copy.is_corrupt),
@@ -219,11 +207,8 @@ impl Versions<'_> {
     fn has(&self, piece: &Piece, assumed: Option<BlockName>) -> bool {
         match piece {
             Piece::Block(block) => assumed == Some(*block) || self.blocks.has(*block),
-            Piece::Object(_) => (self.rows.users(piece)).any(|key| {
-                self.rows
-                    .of(key)
-                    .any(|(_, copy)| copy.piece(key).as_ref() == Some(piece))
-            }),
+            Piece::Object(_) => (self.rows.users(piece))
+                .any(|key| self.rows.of(key).any(|(_, copy)| copy.piece(key).as_ref() == Some(piece))),
             Piece::Row(key) => {
                 (self.listed_in(key)).is_some_and(|listed| listed.iter().all(|piece| self.has(piece, assumed)))
             }

@@ -78,12 +78,8 @@ impl Blocks {
         (world, interceptor): (&World, &Interceptor),
         bucket: &BucketInfo,
     ) -> Result<Self, &'static str> {
-        let is_multipart = |program| {
-            matches!(
-                program,
-                Program::Upload | Program::Abort | Program::Resume | Program::Finish
-            )
-        };
+        let is_multipart =
+            |program| matches!(program, Program::Upload | Program::Abort | Program::Resume | Program::Finish);
         if scenario.programs.contains(&Program::Change) {
             return Err("changes of an object's metadata cannot be replayed");
         }
@@ -122,17 +118,9 @@ impl Blocks {
     /// Opens an object with this body at each of the `copiers`, then deletes and collects it. Their copies will refer
     /// to its block.
     async fn prepare_sources(&mut self, copiers: &[usize], bucket: &BucketInfo) -> Result<(), String> {
-        let (inspector, last) = (
-            Session::new(0, &self.world, WaitMode::Forever),
-            self.world.cluster.len() - 1,
-        );
-        let source = ObjectPath {
-            bucket: bucket.clone(),
-            key: SOURCE.to_owned(),
-        };
-        inspector
-            .put_body(last, &source, self.body.clone(), Condition::Always)
-            .await;
+        let (inspector, last) = (Session::new(0, &self.world, WaitMode::Forever), self.world.cluster.len() - 1);
+        let source = ObjectPath { bucket: bucket.clone(), key: SOURCE.to_owned() };
+        inspector.put_body(last, &source, self.body.clone(), Condition::Always).await;
         for copier in copiers {
             let opened = inspector.open(*copier, &source).await;
             let opened = opened.ok_or("the source was not found")?;
@@ -166,8 +154,7 @@ impl Blocks {
     /// Prepares the collector's inquiry into whether the version that node `node` stored last is dead.
     pub(super) fn prepare_inquiry(&mut self, node: usize) -> Result<(), String> {
         let inquiry = self.inquiry(node)?;
-        self.client_requests
-            .insert(self.collector, ClientRequest::Inquiry(inquiry));
+        self.client_requests.insert(self.collector, ClientRequest::Inquiry(inquiry));
         Ok(())
     }
 
@@ -262,10 +249,7 @@ impl Blocks {
 impl Replay<'_> {
     /// Takes a step that exists only in scenarios of blocks.
     pub(super) async fn take_block_step(&mut self, action: BlockAction) -> Result<(), String> {
-        let store_request = RequestSummary {
-            row: None,
-            kind: RequestKind::Keep,
-        };
+        let store_request = RequestSummary { row: None, kind: RequestKind::Keep };
         match action {
             BlockAction::Inquire(op) => self.harness.inquire(op),
             BlockAction::Cut { op, node } => {
@@ -286,18 +270,12 @@ impl Replay<'_> {
 
     /// Delivers a syncing node's request for the block's data, to whichever replica it was sent, and then the reply.
     async fn fetch(&self, node: u8) -> Result<(), String> {
-        let request = RequestSummary {
-            row: None,
-            kind: RequestKind::Fetch,
-        };
+        let request = RequestSummary { row: None, kind: RequestKind::Fetch };
         let (interceptor, mut waited) = (&self.harness.interceptor, Duration::ZERO);
         loop {
             let mut paths = (0..self.plan.replicas).map(|holder| (node.into(), holder.into()));
             if let Some(request) = paths.find_map(|path| interceptor.request(path, request, MessageAge::Newest)) {
-                let (reply, _) = interceptor
-                    .deliver(request)
-                    .await
-                    .ok_or("no replica replies to the fetch")?;
+                let (reply, _) = interceptor.deliver(request).await.ok_or("no replica replies to the fetch")?;
                 interceptor.release(reply);
                 return Ok(());
             }
@@ -310,10 +288,7 @@ impl Replay<'_> {
     }
 
     fn blocks(&self) -> Result<&Blocks, String> {
-        self.harness
-            .blocks
-            .as_ref()
-            .ok_or_else(|| "the scenario has no block".to_owned())
+        self.harness.blocks.as_ref().ok_or_else(|| "the scenario has no block".to_owned())
     }
 }
 

@@ -39,30 +39,20 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) async fn send(self, client_request: ClientRequest) -> Outcome {
         const PAGE_KEYS_MAX: usize = 1_000;
-        let Client {
-            session,
-            node,
-            path,
-            body,
-        } = self;
+        let Client { session, node, path, body } = self;
         match client_request {
             ClientRequest::Put(condition) => session.put_body(node, &path, body, condition).await,
             ClientRequest::Delete(condition) => session.delete(node, &path, condition).await,
             ClientRequest::Get => session.get(node, &path).await,
             ClientRequest::List => {
-                let start = ObjectPath {
-                    key: String::new(),
-                    ..path
-                };
+                let start = ObjectPath { key: String::new(), ..path };
                 session.list(node, &start, "", PAGE_KEYS_MAX).await
             }
             ClientRequest::RemoveBucket => session.remove_bucket(node, &path.bucket).await,
             ClientRequest::Copy(source) => session.copy_opened(node, source, &path, Condition::Always).await,
             ClientRequest::Inquiry(inquiry) => inquiry.send(&session.world.cluster, node).await,
             ClientRequest::Election(candidate) => election::propose(&session.world.cluster, node, *candidate).await,
-            ClientRequest::Nothing => Outcome::Failed {
-                reason: "the operation has no client request".to_owned(),
-            },
+            ClientRequest::Nothing => Outcome::Failed { reason: "the operation has no client request".to_owned() },
         }
     }
 }

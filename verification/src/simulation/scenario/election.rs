@@ -11,14 +11,8 @@ use crate::simulation::cluster::SimulatedCluster;
 
 /// The layout that an operation proposes. It moves no partition, and has a tag that makes it unique.
 pub(crate) fn candidate(newest: &Layout, op: usize) -> Layout {
-    let mut next = Layout {
-        version: newest.version.next(),
-        previous: newest.hash(),
-        ..newest.clone()
-    };
-    next.members
-        .iter_mut()
-        .for_each(|member| member.tags = vec![format!("proposed-by-{op}")]);
+    let mut next = Layout { version: newest.version.next(), previous: newest.hash(), ..newest.clone() };
+    next.members.iter_mut().for_each(|member| member.tags = vec![format!("proposed-by-{op}")]);
     next
 }
 
@@ -27,15 +21,9 @@ pub(super) async fn propose(cluster: &SimulatedCluster, node: usize, candidate: 
     match cluster.elect(node, candidate).await {
         Some(Ok(ElectionResult::Won)) => Outcome::Done,
         Some(Ok(ElectionResult::Lost(_))) => Outcome::Refused,
-        Some(Err(error @ ElectError::Unknown)) => Outcome::Unknown {
-            reason: error.to_string(),
-        },
-        Some(Err(error)) => Outcome::Failed {
-            reason: error.to_string(),
-        },
-        None => Outcome::Unknown {
-            reason: "the candidate's node crashed".to_owned(),
-        },
+        Some(Err(error @ ElectError::Unknown)) => Outcome::Unknown { reason: error.to_string() },
+        Some(Err(error)) => Outcome::Failed { reason: error.to_string() },
+        None => Outcome::Unknown { reason: "the candidate's node crashed".to_owned() },
     }
 }
 

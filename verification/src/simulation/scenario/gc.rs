@@ -39,19 +39,12 @@ pub(super) struct Inquiry {
 
 impl BlockGc {
     pub(crate) fn new(world: &World) -> Self {
-        BlockGc {
-            world: world.clone(),
-            proofs: Proofs::default(),
-        }
+        BlockGc { world: world.clone(), proofs: Proofs::default() }
     }
 
     /// Prepares an inquiry into the version that has this reference and ETag.
     pub(crate) fn inquiry(&self, reference: BlockReference, etag: &str) -> Inquiry {
-        Inquiry {
-            reference,
-            etag: etag.to_owned(),
-            proofs: self.proofs.clone(),
-        }
+        Inquiry { reference, etag: etag.to_owned(), proofs: self.proofs.clone() }
     }
 
     /// Gives a node the proof that a version is dead, and checks that it drops its reference.
@@ -87,9 +80,7 @@ impl Inquiry {
         let Some((node, coordinator)) = cluster.coordinator(node_index) else {
             return unknown("the collector's node is down");
         };
-        let BlockReference {
-            owner, version, until, ..
-        } = self.reference;
+        let BlockReference { owner, version, until, .. } = self.reference;
         let finding = node.run(async move { coordinator.inquire(&owner, version, until).await });
         match finding.await {
             Ok(Finding::Dead(proof)) => {

@@ -87,24 +87,15 @@ impl Harness {
         if nodes > NODES_MAX {
             return Err("it has more operations than there are nodes to coordinate them");
         }
-        let (sim, interceptor) = (
-            SimHandle::new(simulation, Forced::default()),
-            Interceptor::new(simulation),
-        );
+        let (sim, interceptor) = (SimHandle::new(simulation, Forced::default()), Interceptor::new(simulation));
         // The disks are compared with the acknowledged values only if layouts change or blocks can be deleted.
         let inspects_disks = plan.layouts.len() > 1 || plan.block.is_some();
         let params = Params::for_scenario(nodes, plan.replicas, inspects_disks, limits::shared_limits(plan));
         let limits = (0..nodes).map(|node_index| limits::node_limits(plan, node_index));
         let first_layout = |members: &[Member]| layouts::first_layout(plan, &params, members);
         let (journal, counters) = (Journal::new(simulation), Counters::default());
-        let cluster = SimulatedCluster::for_scenario(
-            simulation,
-            &params,
-            first_layout,
-            limits.collect(),
-            &interceptor,
-            &journal,
-        );
+        let cluster =
+            SimulatedCluster::for_scenario(simulation, &params, first_layout, limits.collect(), &interceptor, &journal);
         let world = World {
             sim,
             params,
@@ -140,16 +131,8 @@ impl Harness {
             0 | 1 => None,
             _ => Some(LayoutSequence::begin(plan, &world, &interceptor, &keys)?),
         };
-        plan.dead
-            .iter()
-            .for_each(|node| world.cluster.node(usize::from(*node)).crash());
-        let session = |op: usize| {
-            Arc::new(Session::new(
-                u32::try_from(op + 1).unwrap_or(0),
-                &world,
-                WaitMode::Forever,
-            ))
-        };
+        plan.dead.iter().for_each(|node| world.cluster.node(usize::from(*node)).crash());
+        let session = |op: usize| Arc::new(Session::new(u32::try_from(op + 1).unwrap_or(0), &world, WaitMode::Forever));
         let sessions: Vec<Arc<Session>> = (0..op_count).map(session).collect();
         let bodies = match &blocks {
             Some(blocks) => vec![blocks.body.clone(); op_count],
@@ -242,10 +225,7 @@ impl Harness {
     }
 
     fn path(&self, object: u8) -> ObjectPath {
-        ObjectPath {
-            bucket: self.bucket.clone(),
-            key: key(object),
-        }
+        ObjectPath { bucket: self.bucket.clone(), key: key(object) }
     }
 
     /// Crashes the nodes that the forced layout declares lost.
@@ -287,14 +267,9 @@ impl Harness {
     /// Records the newest layout under which a write can have been acknowledged. Nodes that sync for a newer layout
     /// must hold that write.
     fn record_view(&self, op: OpIndex) {
-        let view = self
-            .sequence
-            .as_ref()
-            .and_then(|sequence| sequence.view(self.coordinator_of(op)));
+        let view = self.sequence.as_ref().and_then(|sequence| sequence.view(self.coordinator_of(op)));
         if let Some(view) = view {
-            self.world
-                .ledger
-                .limit_layout(&self.bodies[usize::from(op.0)].1, view.hi);
+            self.world.ledger.limit_layout(&self.bodies[usize::from(op.0)].1, view.hi);
         }
     }
 
@@ -305,10 +280,9 @@ impl Harness {
             (ModelOutcome::Refused(_), Outcome::Refused) => true,
             (ModelOutcome::Found(None), Outcome::NotFound) => true,
             (ModelOutcome::Found(Some(writer)), Outcome::Found { value }) => value == etag_of(writer),
-            (ModelOutcome::Listed(rows), Outcome::Page { entries, .. }) => rows
-                .iter()
-                .map(|(_, writer)| etag_of(writer))
-                .eq(entries.iter().map(|entry| entry.value.as_str())),
+            (ModelOutcome::Listed(rows), Outcome::Page { entries, .. }) => {
+                rows.iter().map(|(_, writer)| etag_of(writer)).eq(entries.iter().map(|entry| entry.value.as_str()))
+            }
             (ModelOutcome::Unknown | ModelOutcome::Nothing, Outcome::Unknown { .. } | Outcome::Failed { .. }) => true,
             (ModelOutcome::Wrote | ModelOutcome::Refused(_) | ModelOutcome::Found(_) | ModelOutcome::Listed(_), _) => {
                 false
@@ -346,32 +320,19 @@ impl Harness {
         if let Some(sequence) = &self.sequence {
             sequence.finish_transitions(&mut self.inspection).await;
         }
-        let started = self
-            .progress
-            .iter()
-            .filter(|progress| **progress != Progress::Waiting)
-            .count();
+        let started = self.progress.iter().filter(|progress| **progress != Progress::Waiting).count();
         let mut waited = Duration::ZERO;
         while self.received.lock().len() < started && waited < FINISH_TIMEOUT {
             self.world.sim.sleep(POLL_INTERVAL).await;
             waited += POLL_INTERVAL;
         }
         if self.received.lock().len() < started {
-            self.world
-                .journal
-                .fail("a client has no response after all messages were released".to_owned());
+            self.world.journal.fail("a client has no response after all messages were released".to_owned());
         }
         self.inspection.inspect(&self.world);
-        let (inspector, last) = (
-            Session::new(0, &self.world, WaitMode::Forever),
-            self.replicas + self.operations.len(),
-        );
-        let objects = self
-            .operations
-            .iter()
-            .map(|operation| operation.key.0 + 1)
-            .max()
-            .unwrap_or(0);
+        let (inspector, last) =
+            (Session::new(0, &self.world, WaitMode::Forever), self.replicas + self.operations.len());
+        let objects = self.operations.iter().map(|operation| operation.key.0 + 1).max().unwrap_or(0);
         for object in 0..objects {
             inspector.get(last, &self.path(object)).await;
         }
@@ -405,7 +366,5 @@ async fn create_bucket(world: &World, plan: &ReplayPlan) -> Option<BucketInfo> {
 fn body(session: &Session, sequence: &Option<LayoutSequence>) -> (Bytes, String) {
     let is_stationary = |body: &Bytes| sequence.as_ref().is_none_or(|sequence| sequence.is_auxiliary(body));
     let mut bodies = std::iter::repeat_with(|| session.body(Size::Small));
-    bodies
-        .find(|(body, _)| is_stationary(body))
-        .expect("the iterator is infinite")
+    bodies.find(|(body, _)| is_stationary(body)).expect("the iterator is infinite")
 }

@@ -79,11 +79,7 @@ pub(crate) fn first_layout(plan: &ReplayPlan, params: &Params, members: &[Member
         Some(_) => row_partition != block_partition_pair(&layout).0,
     };
     let replicas = |row_partition| match is_auxiliary(row_partition) {
-        true => positions(
-            &layout,
-            members,
-            &[u8::try_from(auxiliary).expect("a scenario has few nodes")],
-        ),
+        true => positions(&layout, members, &[u8::try_from(auxiliary).expect("a scenario has few nodes")]),
         false => model_positions.clone(),
     };
     Layout {
@@ -109,21 +105,15 @@ pub(super) fn is_in_suitable_partition(plan: &ReplayPlan, world: &World) -> bool
 pub(super) fn block_partition_pair(layout: &Layout) -> (Partition, Partition) {
     let system = Placement::System.partition(layout);
     let mut pairs = layout.row_partitions().zip(layout.block_partitions());
-    pairs
-        .find(|(rows, _)| *rows != system)
-        .expect("a scenario has several partitions")
+    pairs.find(|(rows, _)| *rows != system).expect("a scenario has several partitions")
 }
 
 /// The positions of the nodes `indices` among the members of a layout, which are sorted by ID.
 fn positions(layout: &Layout, nodes: &[Member], indices: &[u8]) -> Vec<u16> {
-    let ids = indices
-        .iter()
-        .filter_map(|node_index| nodes.get(usize::from(*node_index)));
+    let ids = indices.iter().filter_map(|node_index| nodes.get(usize::from(*node_index)));
     let position_of = |node: &Member| layout.members.iter().position(|member| member.id == node.id);
-    let mut positions: Vec<u16> = ids
-        .filter_map(position_of)
-        .filter_map(|position| u16::try_from(position).ok())
-        .collect();
+    let mut positions: Vec<u16> =
+        ids.filter_map(position_of).filter_map(|position| u16::try_from(position).ok()).collect();
     positions.sort_unstable();
     positions
 }
@@ -150,10 +140,7 @@ impl LayoutSequence {
             world: world.clone(),
             interceptor: interceptor.clone(),
             partition,
-            keys: keys
-                .iter()
-                .map(|key| Address::object(id, 1, key.as_bytes()).key)
-                .collect(),
+            keys: keys.iter().map(|key| Address::object(id, 1, key.as_bytes()).key).collect(),
             replicas: plan.replicas.into(),
         };
         if plan.collection == Collection::Off {
@@ -205,10 +192,7 @@ impl LayoutSequence {
     }
 
     fn layouts_of(&self, node: usize) -> Result<Arc<Layouts>, String> {
-        self.world
-            .cluster
-            .layouts(node)
-            .ok_or_else(|| "its node is down".to_owned())
+        self.world.cluster.layouts(node).ok_or_else(|| "its node is down".to_owned())
     }
 
     /// A node's view of the scenario's partition.
@@ -225,12 +209,7 @@ impl LayoutSequence {
     }
 
     fn give_layouts(&self, node: usize, until: LayoutVersion) -> Result<(), String> {
-        let new_layouts: Vec<Layout> = self
-            .layouts
-            .iter()
-            .filter(|layout| layout.version <= until)
-            .cloned()
-            .collect();
+        let new_layouts: Vec<Layout> = self.layouts.iter().filter(|layout| layout.version <= until).cloned().collect();
         let layouts = self.layouts_of(node)?;
         layouts.learn(&new_layouts, |_| None).map_err(|error| error.to_string())
     }
@@ -240,21 +219,16 @@ impl LayoutSequence {
         let view = self.view(source).ok_or("its node is down")?;
         self.give_layouts(node, view.hi)?;
         let layouts = self.layouts_of(node)?;
-        layouts
-            .adopt_view(self.partition, view)
-            .map_err(|error| error.to_string())
+        layouts.adopt_view(self.partition, view).map_err(|error| error.to_string())
     }
 
     /// Gives a node all sync announcements, and checks that it retires the layouts before `to`.
     pub(super) fn retire(&self, node: usize, to: u8) -> Result<(), String> {
         let all_layouts = (0..self.replicas).filter_map(|node| self.world.cluster.layouts(node));
-        let announcements: Vec<Announcement> = all_layouts
-            .flat_map(|layouts| layouts.now().announcements().announcements().collect::<Vec<_>>())
-            .collect();
+        let announcements: Vec<Announcement> =
+            all_layouts.flat_map(|layouts| layouts.now().announcements().announcements().collect::<Vec<_>>()).collect();
         let layouts = self.layouts_of(node)?;
-        layouts
-            .record_announcements(&announcements)
-            .map_err(|error| error.to_string())?;
+        layouts.record_announcements(&announcements).map_err(|error| error.to_string())?;
         let lo = layouts.now().peer.knowledge.view(self.partition).lo;
         match lo >= LayoutVersion(to.into()) {
             true => Ok(()),
@@ -279,11 +253,10 @@ impl LayoutSequence {
 
     fn has_rows(&self, node: usize) -> bool {
         let disk = self.world.cluster.row_disk(node);
-        let mut storage_keys = self.layouts.iter().flat_map(|layout| {
-            self.keys
-                .iter()
-                .map(|key| stored::row(self.partition, layout.version, key))
-        });
+        let mut storage_keys = self
+            .layouts
+            .iter()
+            .flat_map(|layout| self.keys.iter().map(|key| stored::row(self.partition, layout.version, key)));
         storage_keys.any(|storage_key| disk.durable(&storage_key).is_some())
     }
 
@@ -318,9 +291,7 @@ impl LayoutSequence {
     }
 
     fn are_transitions_finished(&self) -> bool {
-        let views: Vec<View> = (0..self.world.cluster.len())
-            .filter_map(|node| self.view(node))
-            .collect();
+        let views: Vec<View> = (0..self.world.cluster.len()).filter_map(|node| self.view(node)).collect();
         let newest = views.iter().map(|view| view.hi).max();
         views.iter().all(|view| view.lo == view.hi && Some(view.hi) == newest)
     }

@@ -19,25 +19,15 @@ pub(super) const CLOCK_UNIT: Duration = Duration::from_secs(10);
 
 /// The limits of the node with this index.
 pub(crate) fn node_limits(plan: &ReplayPlan, node_index: usize) -> Limits {
-    let limits = Limits {
-        straggler_timeout_ms: ms(straggler_timeout(plan, node_index)),
-        ..shared_limits(plan)
-    };
-    let operation = node_index
-        .checked_sub(plan.replicas.into())
-        .and_then(|op| plan.ops.get(op));
+    let limits = Limits { straggler_timeout_ms: ms(straggler_timeout(plan, node_index)), ..shared_limits(plan) };
+    let operation = node_index.checked_sub(plan.replicas.into()).and_then(|op| plan.ops.get(op));
     let (Some(scenario), Some(_)) = (&plan.block, operation) else {
         return limits;
     };
     // An upload's deadline for writing its object must match the model's. A node adds the maximum clock skew to that
     // deadline, so the skew is set to zero.
     let valid_s = scenario.valid * CLOCK_UNIT.as_secs();
-    Limits {
-        clock_skew_max_ms: 0,
-        upload_timeout_max_s: valid_s,
-        upload_timeout_min_s: valid_s,
-        ..limits
-    }
+    Limits { clock_skew_max_ms: 0, upload_timeout_max_s: valid_s, upload_timeout_min_s: valid_s, ..limits }
 }
 
 /// The limits that all nodes share.

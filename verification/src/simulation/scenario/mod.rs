@@ -106,40 +106,19 @@ async fn replay_and_check(title: String, plan: ReplayPlan, simulation: Simulatio
             let (history, mut violations) = replay.harness.finish().await;
             let history_verdict = history::check(&history);
             if !history_verdict.is_good() {
-                let report = Report {
-                    verdict: &history_verdict,
-                    history: &history,
-                };
+                let report = Report { verdict: &history_verdict, history: &history };
                 violations.push(report.to_string());
             }
-            return ScenarioReport {
-                title,
-                steps,
-                verdict,
-                divergence,
-                history,
-                violations,
-            };
+            return ScenarioReport { title, steps, verdict, divergence, history, violations };
         }
         Err(divergence) => Some(divergence),
     };
-    ScenarioReport {
-        title,
-        steps,
-        verdict,
-        divergence,
-        history: Vec::new(),
-        violations: Vec::new(),
-    }
+    ScenarioReport { title, steps, verdict, divergence, history: Vec::new(), violations: Vec::new() }
 }
 
 /// The divergence of a scenario that cannot be set up.
 fn setup_failure(reason: &str) -> Divergence {
-    Divergence {
-        step: 0,
-        line: "before the first step".to_owned(),
-        reason: reason.to_owned(),
-    }
+    Divergence { step: 0, line: "before the first step".to_owned(), reason: reason.to_owned() }
 }
 
 /// A replay in progress.
@@ -155,12 +134,7 @@ impl<'a> Replay<'a> {
     /// Sets up the replay, or returns why that is impossible.
     async fn begin(plan: &'a ReplayPlan, simulation: &Simulation) -> Result<Self, Divergence> {
         let harness = Harness::begin(plan, simulation).await.map_err(setup_failure)?;
-        Ok(Replay {
-            plan,
-            simulation: simulation.clone(),
-            harness,
-            rejections: BTreeMap::new(),
-        })
+        Ok(Replay { plan, simulation: simulation.clone(), harness, rejections: BTreeMap::new() })
     }
 
     /// Takes one step after another, until the nodes diverge.
@@ -171,11 +145,7 @@ impl<'a> Replay<'a> {
                 Err(reason) => Err(reason),
             };
             if let Err(reason) = result {
-                return Some(Divergence {
-                    step: index + 1,
-                    line: step.line.clone(),
-                    reason,
-                });
+                return Some(Divergence { step: index + 1, line: step.line.clone(), reason });
             }
         }
         None
@@ -183,13 +153,9 @@ impl<'a> Replay<'a> {
 
     async fn take_step(&mut self, step: &ReplayStep) -> Result<(), String> {
         match &step.cue {
-            ReplayAction::Message {
-                op,
-                node,
-                asked: request,
-                said: reply,
-                heard: delivery,
-            } => self.message(*op, *node, (*request, *reply), *delivery).await,
+            ReplayAction::Message { op, node, asked: request, said: reply, heard: delivery } => {
+                self.message(*op, *node, (*request, *reply), *delivery).await
+            }
             ReplayAction::Receive { op, node } => {
                 let path = (self.sender(*op), usize::from(*node));
                 let held_reply = self.harness.interceptor.held_reply(path);
@@ -197,11 +163,7 @@ impl<'a> Replay<'a> {
                 self.harness.interceptor.release(held_reply);
                 Ok(())
             }
-            ReplayAction::Late {
-                op,
-                node,
-                asked: request,
-            } => {
+            ReplayAction::Late { op, node, asked: request } => {
                 let op = op.ok_or("the message belongs to no known operation")?;
                 self.deliver(op, *node, *request, MessageAge::Oldest).await.map(|_| ())
             }
@@ -253,17 +215,12 @@ impl<'a> Replay<'a> {
     }
 
     fn sequence(&self) -> Result<&LayoutSequence, String> {
-        self.harness
-            .sequence
-            .as_ref()
-            .ok_or_else(|| "there is one layout".to_owned())
+        self.harness.sequence.as_ref().ok_or_else(|| "there is one layout".to_owned())
     }
 
     /// The node where an operation or a sync runs.
     fn sender(&self, op: OpIndex) -> usize {
-        self.plan
-            .syncer(op)
-            .map_or_else(|| self.harness.coordinator_of(op), usize::from)
+        self.plan.syncer(op).map_or_else(|| self.harness.coordinator_of(op), usize::from)
     }
 
     async fn message(
@@ -278,11 +235,8 @@ impl<'a> Replay<'a> {
         }
         self.harness.start(op);
         let (id, reply) = self.deliver(op, node, request, MessageAge::Newest).await?;
-        let expected = if request.row.is_some_and(|row| row.0 >= self.plan.keys) {
-            without_content(expected)
-        } else {
-            expected
-        };
+        let expected =
+            if request.row.is_some_and(|row| row.0 >= self.plan.keys) { without_content(expected) } else { expected };
         if reply != expected {
             return Err(format!("the model's replica replies {expected:?}, the node {reply:?}"));
         }
@@ -417,9 +371,7 @@ impl ScenarioReport {
 
     /// The number of steps in which the nodes behaved like the model.
     pub fn followed(&self) -> usize {
-        self.divergence
-            .as_ref()
-            .map_or(self.steps, |divergence| divergence.step.saturating_sub(1))
+        self.divergence.as_ref().map_or(self.steps, |divergence| divergence.step.saturating_sub(1))
     }
 }
 

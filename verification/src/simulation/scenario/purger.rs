@@ -47,10 +47,7 @@ impl Purger {
         let (knowledge, node) = (self.knowledge(node_index)?, self.world.cluster.id(node_index));
         let view = knowledge.view(self.partition);
         let empty_reports = || Reports::new(knowledge.replica_sets::<Sound>(self.partition, view));
-        self.reports
-            .entry((view, row))
-            .or_insert_with(empty_reports)
-            .insert(node, ballot);
+        self.reports.entry((view, row)).or_insert_with(empty_reports).insert(node, ballot);
         Ok(())
     }
 
@@ -60,10 +57,7 @@ impl Purger {
         let view = self.knowledge(node)?.view(self.partition);
         let reports = self.reports.get(&(view, row));
         if !reports.is_some_and(|reports| reports.allow::<Sound>(tombstone)) {
-            return Err(format!(
-                "not all replicas hold the tombstone that {} must purge",
-                node_name(node)
-            ));
+            return Err(format!("not all replicas hold the tombstone that {} must purge", node_name(node)));
         }
         let request = Call::Forget(vec![(self.key(row)?, tombstone)]);
         let advance_us = i64::try_from(CLOCK_ADVANCE.as_micros()).unwrap_or(i64::MAX);
@@ -100,9 +94,7 @@ impl Purger {
 
     fn knowledge(&self, node: usize) -> Result<Knowledge, String> {
         let layouts = self.world.cluster.layouts(node);
-        layouts
-            .map(|layouts| layouts.knowledge())
-            .ok_or_else(|| format!("{} is down", node_name(node)))
+        layouts.map(|layouts| layouts.knowledge()).ok_or_else(|| format!("{} is down", node_name(node)))
     }
 
     fn key(&self, row: Key) -> Result<RowKey, String> {

@@ -59,7 +59,5 @@ fn count_finished(world: &World, bucket: &BucketInfo, map: &ShardMap) {
     }
     let starts: Vec<_> = after.iter().map(|start| String::from_utf8_lossy(start)).collect();
     let (name, version) = (&bucket.name, map.version());
-    world.journal.log_fault(format!(
-        "shard map {version} of {name} has no move, and shards at {starts:?}"
-    ));
+    world.journal.log_fault(format!("shard map {version} of {name} has no move, and shards at {starts:?}"));
 }

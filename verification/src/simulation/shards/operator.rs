@@ -48,11 +48,7 @@ pub(crate) async fn request_move(world: &World, workloads: &Workloads, node: usi
 impl<'a> Operator<'a> {
     fn new(world: &World, workloads: &'a Workloads, node: Option<usize>) -> Self {
         let session = Session::new(0, world, WaitMode::MayAbandon);
-        Operator {
-            session,
-            workloads,
-            node,
-        }
+        Operator { session, workloads, node }
     }
 
     /// Returns whether a move is known to be in progress.
@@ -64,9 +60,7 @@ impl<'a> Operator<'a> {
         let queried_bucket = bucket.clone();
         let map = world
             .cluster
-            .send(self.random_node(), Some(TIMEOUT), |store| async move {
-                store.sharding.map(&queried_bucket).await
-            });
+            .send(self.random_node(), Some(TIMEOUT), |store| async move { store.sharding.map(&queried_bucket).await });
         let Response::Received(Ok(map)) = map.await else {
             return false;
         };
@@ -88,11 +82,7 @@ impl<'a> Operator<'a> {
             (None, None) => "split in the middle".to_owned(),
         };
         let key = key.map(|key| ObjectKey::parse(key).expect("keys of the workload are short"));
-        let timeout = if sim.percent(5) {
-            sim.up_to(SHORT_TIMEOUT_MAX)
-        } else {
-            TIMEOUT
-        };
+        let timeout = if sim.percent(5) { sim.up_to(SHORT_TIMEOUT_MAX) } else { TIMEOUT };
         let (node, name) = (self.random_node(), bucket.name.clone());
         let response = world.cluster.send(node, Some(timeout), |store| async move {
             Ok(match boundary {
@@ -118,9 +108,7 @@ impl<'a> Operator<'a> {
             }
             Response::NotSent => return false,
         };
-        world
-            .journal
-            .log_fault(format!("{request} in {name}, from node {node}: {outcome}"));
+        world.journal.log_fault(format!("{request} in {name}, from node {node}: {outcome}"));
         has_started
     }
 
@@ -155,11 +143,7 @@ impl<'a> Operator<'a> {
         if shards.len() < SHARDS_MAX && sim.percent(55) {
             return None;
         }
-        let shard = if others.is_empty() || sim.percent(60) {
-            last
-        } else {
-            sim.pick(others)
-        };
+        let shard = if others.is_empty() || sim.percent(60) { last } else { sim.pick(others) };
         ObjectKey::parse(String::from_utf8_lossy(&shard.start)).ok()
     }
 }

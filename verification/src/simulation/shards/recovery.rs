@@ -44,9 +44,7 @@ pub(crate) async fn verify(world: &World) {
     loop {
         match Box::pin(check(world)).await {
             Ok(()) => {
-                break world
-                    .counters
-                    .count("shards: all moves finished, and the usage was exact");
+                break world.counters.count("shards: all moves finished, and the usage was exact");
             }
             Err(problem) if world.sim.now() > deadline => {
                 break world.journal.fail(format!("without faults, {problem}"));
@@ -77,24 +75,14 @@ async fn check(world: &World) -> Result<(), String> {
         }
     }
     (0..world.cluster.len()).try_for_each(|node| match departed_row(world, node) {
-        Some(row) => Err(format!(
-            "node {node} stores the row {} beyond the end of its shard",
-            row.escape_ascii()
-        )),
+        Some(row) => Err(format!("node {node} stores the row {} beyond the end of its shard", row.escape_ascii())),
         None => Ok(()),
     })
 }
 
 async fn check_bucket(world: &World, node: usize, name: &str) -> Result<(), String> {
-    let response = world
-        .cluster
-        .send(node, None, |store| snapshot(store, bucket_name(name)));
-    let Snapshot {
-        bucket,
-        map,
-        listed,
-        usage,
-    } = match response.await {
+    let response = world.cluster.send(node, None, |store| snapshot(store, bucket_name(name)));
+    let Snapshot { bucket, map, listed, usage } = match response.await {
         Response::Received(Ok(snapshot)) => snapshot,
         Response::Received(Err(StoreError::NoSuchBucket)) => return Ok(()),
         Response::Received(Err(error)) => return Err(format!("node {node} cannot list {name}: {error}")),
@@ -119,15 +107,10 @@ async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, Sto
     // This refreshes the node's cached map. The listing then stores the fences, without which the background task that
     // plans moves would not find a small bucket.
     let map = store.sharding.map(&bucket).await?;
-    let (mut listed, mut next) = (
-        items::usage(&store, &bucket).await?,
-        Some(VersionBound::Key(Bound::Unbounded)),
-    );
+    let (mut listed, mut next) = (items::usage(&store, &bucket).await?, Some(VersionBound::Key(Bound::Unbounded)));
     while let Some(from) = next {
         let (prefix, limit) = (String::new(), 1000);
-        let page = store
-            .scan_versions(&bucket, VersionScan::new(prefix, from, limit))
-            .await?;
+        let page = store.scan_versions(&bucket, VersionScan::new(prefix, from, limit)).await?;
         for version in page.entries {
             listed.0 += 1;
             listed.1 += attributes::annotation_bytes(&store, &bucket, &version.key).await?;
@@ -135,15 +118,6 @@ async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, Sto
         }
         next = page.resume;
     }
-    let usage = store
-        .buckets
-        .usage(std::slice::from_ref(&bucket))
-        .await
-        .remove(&bucket.id);
-    Ok(Snapshot {
-        bucket,
-        map,
-        listed,
-        usage,
-    })
+    let usage = store.buckets.usage(std::slice::from_ref(&bucket)).await.remove(&bucket.id);
+    Ok(Snapshot { bucket, map, listed, usage })
 }

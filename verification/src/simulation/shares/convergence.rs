@@ -40,10 +40,7 @@ pub(crate) fn check(world: &World, buckets: &[BucketInfo]) -> Result<(), String>
     let mut referenced = BTreeMap::<_, BTreeSet<_>>::new();
     for node in 0..world.cluster.len() {
         for reference in references(world, node) {
-            referenced
-                .entry((node, reference.block))
-                .or_default()
-                .insert(reference.version);
+            referenced.entry((node, reference.block)).or_default().insert(reference.version);
         }
     }
     let mut converted = 0;

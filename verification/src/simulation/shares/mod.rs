@@ -56,9 +56,8 @@ pub(super) struct Shares {
 /// Changes the setting of a bucket through a node. The store rejects `is_coded` for a bucket with offline reads.
 pub(super) async fn set_coded(world: &World, node: usize, bucket: &BucketInfo, is_coded: bool) -> bool {
     let name = bucket.name.to_string();
-    let response = (world.cluster).send(node, None, |store| async move {
-        store.buckets.set_coded(&name, is_coded).await
-    });
+    let response =
+        (world.cluster).send(node, None, |store| async move { store.buckets.set_coded(&name, is_coded).await });
     let is_done = matches!(response.await, Response::Received(Ok(())));
     let (setting, event) = match is_coded {
         true => ("coded", "coding: a bucket was set to coded"),
@@ -66,9 +65,7 @@ pub(super) async fn set_coded(world: &World, node: usize, bucket: &BucketInfo, i
     };
     world.counters.add(event, is_done.into());
     let outcome = if is_done { "done" } else { "not confirmed" };
-    world
-        .journal
-        .log_fault(format!("bucket {} is set to {setting}: {outcome}", bucket.name));
+    world.journal.log_fault(format!("bucket {} is set to {setting}: {outcome}", bucket.name));
     is_done
 }
 
@@ -172,28 +169,17 @@ impl Shares {
     /// Adds an object to the archive. It is a copy of `source`, if there is one.
     async fn write(&self, bucket: &BucketInfo, source: Option<&ObjectPath>) -> Option<()> {
         let (session, node) = (&self.session, self.random_node());
-        let path = ObjectPath {
-            bucket: bucket.clone(),
-            key: format!("{:03}", self.objects.borrow().len()),
-        };
+        let path = ObjectPath { bucket: bucket.clone(), key: format!("{:03}", self.objects.borrow().len()) };
         let outcome = match source {
             Some(source) => {
                 let source = session.open(node, source).await?;
                 session.copy_opened(node, source, &path, Condition::Always).await
             }
-            None => {
-                session
-                    .put_body(node, &path, unique_body(&self.world), Condition::Always)
-                    .await
-            }
+            None => session.put_body(node, &path, unique_body(&self.world), Condition::Always).await,
         };
         if outcome == Outcome::Done {
-            self.watch
-                .borrow_mut()
-                .add(&self.world, &path, bucket.id == self.uncoded.id);
-            self.world
-                .counters
-                .add("shares: an archived object was copied", source.is_some().into());
+            self.watch.borrow_mut().add(&self.world, &path, bucket.id == self.uncoded.id);
+            self.world.counters.add("shares: an archived object was copied", source.is_some().into());
         }
         self.objects.borrow_mut().push((path, outcome == Outcome::Done));
         Some(())
@@ -275,13 +261,9 @@ impl Shares {
         let (world, objects) = (&self.world, self.objects.take());
         let delete = async |path| {
             let outcome = self.session.delete(self.random_node(), path, Condition::Always).await;
-            (outcome == Outcome::Done)
-                .then_some(())
-                .ok_or_else(|| format!("{outcome:?}"))
+            (outcome == Outcome::Done).then_some(()).ok_or_else(|| format!("{outcome:?}"))
         };
-        let deletions = objects
-            .iter()
-            .map(|(path, _)| require(world, "a deletion fails", async || delete(path).await));
+        let deletions = objects.iter().map(|(path, _)| require(world, "a deletion fails", async || delete(path).await));
         join_all(deletions).await;
         let check = async || {
             world.advance_clocks();

@@ -48,11 +48,7 @@ impl Scheme {
             15..40 if newest.has_shares() => Scheme::of(newest),
             _ => Scheme::draw_each(world)[0],
         };
-        let fits = |scheme: &Scheme| {
-            scheme
-                .width()
-                .is_none_or(|width| usize::from(width) <= world.params.nodes)
-        };
+        let fits = |scheme: &Scheme| scheme.width().is_none_or(|width| usize::from(width) <= world.params.nodes);
         world.sim.forced(Choice::LayoutScheme).filter(fits).unwrap_or(drawn)
     }
 
@@ -129,9 +125,6 @@ pub(crate) fn inherit(newest: &Layout, members: Vec<Member>) -> Vec<Member> {
         .or_else(|| members.iter().find(|member| newest.member(member.id).is_none()))
         .unwrap_or(&members[0])
         .id;
-    let next = Layout {
-        members,
-        ..newest.clone()
-    };
+    let next = Layout { members, ..newest.clone() };
     Scheme::of(newest).requirements(&next, witness).members
 }

@@ -82,11 +82,7 @@ impl Watch {
                 continue;
             };
             if !std::mem::replace(&mut self.has_failed, true) {
-                let found = Vec::from_iter(
-                    owners
-                        .iter()
-                        .map(|id| (world.cluster.index_of(*id), watched.seen.get(id))),
-                );
+                let found = Vec::from_iter(owners.iter().map(|id| (world.cluster.index_of(*id), watched.seen.get(id))));
                 let version = oldest.version.0;
                 let problem = format!("a majority of layout {version} {problem} block {block}: {found:?}");
                 world.journal.fail_key(watched.object.clone(), problem);
@@ -100,10 +96,7 @@ impl Watch {
             for node in 0..world.cluster.len() {
                 let found = pieces(world, node, *block);
                 if !found.is_empty() && !may_retain(world, node, block) {
-                    return Err(format!(
-                        "node {node} has {found:?} of block {block} of {}",
-                        watched.object
-                    ));
+                    return Err(format!("node {node} has {found:?} of block {block} of {}", watched.object));
                 }
             }
         }

@@ -49,10 +49,7 @@ pub(super) fn current_key_set(world: &World, started: Duration) -> u128 {
 /// The set of keys with this number. The last key is subject to the lifecycle rule.
 pub(super) fn keys(world: &World, bucket: &BucketInfo, key_set: u128) -> Vec<ObjectPath> {
     let permanent = (0..world.params.hot_keys).map(|number| format!("{key_set:02}/{number}"));
-    let path = |key| ObjectPath {
-        bucket: bucket.clone(),
-        key,
-    };
+    let path = |key| ObjectPath { bucket: bucket.clone(), key };
     permanent.chain([format!("{EXPIRING}{key_set:02}")]).map(path).collect()
 }
 
@@ -88,9 +85,7 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
     }
     if let Some(reads) = world.params.local_reads {
         let change = consistency(reads.max_stale_s, 0).change(&Settings::default());
-        session
-            .change_settings(&bucket, change, world.sim.now() + SETUP_TIMEOUT)
-            .await;
+        session.change_settings(&bucket, change, world.sim.now() + SETUP_TIMEOUT).await;
     }
 
     let key_sets = 0..=world.params.fault_time.as_millis() / world.params.key_period.as_millis();
@@ -100,11 +95,7 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
         let size = *world.sim.pick(&[Size::Small, Size::Large, Size::Large]);
         match world.sim.percent(20) {
             true => operator.upload(0, path, Condition::Always).await,
-            false => {
-                operator
-                    .put(0, path, size, Attributes::default(), Condition::Always)
-                    .await
-            }
+            false => operator.put(0, path, size, Attributes::default(), Condition::Always).await,
         }
     };
     join_all(paths.iter().map(put)).await;

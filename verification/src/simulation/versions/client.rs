@@ -56,28 +56,17 @@ impl Client {
             false => sim.between(0, u64::try_from(latest).unwrap_or(0)).into(),
         };
         let paths = buckets::keys(world, bucket, key_set);
-        let (path, has_lock) = (
-            sim.pick(&paths),
-            self.buckets
-                .locked
-                .as_ref()
-                .is_some_and(|locked| locked.id == bucket.id),
-        );
+        let (path, has_lock) =
+            (sim.pick(&paths), self.buckets.locked.as_ref().is_some_and(|locked| locked.id == bucket.id));
         let id = self.version(path);
         match sim.below(100) {
             0..26 => {
                 let size = *sim.pick(&[Size::Small, Size::Small, Size::Large]);
-                requester
-                    .put(node, path, size, self.attributes(path), self.condition(path))
-                    .await
+                requester.put(node, path, size, self.attributes(path), self.condition(path)).await
             }
             26..30 => requester.upload(node, path, self.condition(path)).await,
             30..35 => {
-                let condition = if sim.percent(30) {
-                    Condition::Present
-                } else {
-                    Condition::Always
-                };
+                let condition = if sim.percent(30) { Condition::Present } else { Condition::Always };
                 requester.create_marker(node, path, condition).await
             }
             35..41 => {
@@ -116,10 +105,7 @@ impl Client {
                         requester.search(node, &paths, &prefix, limit).await
                     }
                     90..94 => requester.list_objects(node, &paths, &prefix, limit).await,
-                    _ => requester
-                        .list_versions(node, &paths, &prefix, limit.max(3))
-                        .await
-                        .is_some(),
+                    _ => requester.list_versions(node, &paths, &prefix, limit.max(3)).await.is_some(),
                 };
                 if is_complete { Outcome::Done } else { Outcome::Failed }
             }
@@ -128,10 +114,7 @@ impl Client {
 
     /// A version that any client has seen recently, which may have been deleted since.
     fn version(&self, path: &ObjectPath) -> Id {
-        let (sim, recent_versions) = (
-            &self.world.sim,
-            self.requester.log.recent_versions(path, RECENT_RESPONSES),
-        );
+        let (sim, recent_versions) = (&self.world.sim, self.requester.log.recent_versions(path, RECENT_RESPONSES));
         match recent_versions.first() {
             _ if sim.choose(Choice::NullVersion, false) => Id::Null,
             Some((latest, _)) if sim.percent(40) => *latest,
@@ -155,10 +138,7 @@ impl Client {
         let is_locked = log.has_object_lock(&path.bucket) && sim.decide(Choice::LockedWrite, 25);
         Attributes {
             tags: sim.percent(30).then(|| self.tags()),
-            lock: Lock {
-                retention: is_locked.then(|| self.retention()),
-                legal_hold: is_locked && sim.percent(20),
-            },
+            lock: Lock { retention: is_locked.then(|| self.retention()), legal_hold: is_locked && sim.percent(20) },
         }
     }
 

@@ -21,12 +21,7 @@ impl Requester {
         let mut after = Some(String::new());
         while let (Some(from), Some(first)) = (after, paths.first()) {
             let start = self.log.now();
-            let scan = Scan {
-                prefix: prefix.to_owned(),
-                from: Bound::Excluded(from.clone()),
-                limit,
-                until: None,
-            };
+            let scan = Scan { prefix: prefix.to_owned(), from: Bound::Excluded(from.clone()), limit, until: None };
             let Ok(page) = self
                 .send(node, first, |request| async move {
                     let page = request.store.scan(&request.bucket, scan).await?;
@@ -37,10 +32,7 @@ impl Requester {
                 return false;
             };
             let is_covered = |key: &String| *key > from && page.resume.as_ref().is_none_or(|last| key <= last);
-            for path in paths
-                .iter()
-                .filter(|path| path.key.starts_with(prefix) && is_covered(&path.key))
-            {
+            for path in paths.iter().filter(|path| path.key.starts_with(prefix) && is_covered(&path.key)) {
                 let entry = page.entries.iter().find(|entry| entry.key.as_str() == path.key);
                 let etag = entry.map(|entry| entry.etag.as_str().to_owned());
                 self.record(path, start, Action::ListObjects, Ok(Outcome::Current(etag)));
@@ -61,9 +53,7 @@ impl Requester {
             limit,
             filter: Some(Filter::parse("size > 0").expect("the query is valid")),
         };
-        let page = self.send(node, first, |request| async move {
-            request.store.search(&request.bucket, search).await
-        });
+        let page = self.send(node, first, |request| async move { request.store.search(&request.bucket, search).await });
         let Ok(page) = page.await else { return false };
         let is_covered = |key: &String| key.starts_with(prefix) && page.next.as_ref().is_none_or(|next| key < next);
         for path in paths.iter().filter(|path| is_covered(&path.key)) {
@@ -129,9 +119,5 @@ fn window(key: &str, from: &VersionBound, resume: Option<&VersionBound>) -> Opti
 
 fn listed_version(entry: &ListedVersion) -> (Id, Content, bool) {
     let etag = entry.object.as_ref().map(|object| object.etag.as_str().to_owned());
-    (
-        id_of(&entry.version),
-        etag.map_or(Content::Marker, Content::Object),
-        entry.is_latest,
-    )
+    (id_of(&entry.version), etag.map_or(Content::Marker, Content::Object), entry.is_latest)
 }

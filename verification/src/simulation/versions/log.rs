@@ -57,9 +57,7 @@ impl Log {
     /// Records that a change of a bucket's versioning state has been acknowledged or, with `None`, has started.
     pub(super) fn set_versioning(&self, bucket: &BucketInfo, versioning: Option<Versioning>) {
         let (name, now) = (bucket.name.to_string(), self.now());
-        self.world
-            .journal
-            .log_fault(format!("versioning of {name}: {versioning:?}"));
+        self.world.journal.log_fault(format!("versioning of {name}: {versioning:?}"));
         match versioning {
             Some(versioning) => self.state.lock().versioning.insert(name, (versioning, now)),
             None => self.state.lock().versioning.remove(&name),
@@ -103,9 +101,7 @@ impl Log {
         let state = self.state.lock();
         let key = state.keys.get(&format!("{}/{}", path.bucket.name, path.key));
         let responses = key.into_iter().flat_map(|(_, operations)| operations).rev();
-        let sightings = responses
-            .map(Operation::sightings)
-            .filter(|versions| !versions.is_empty());
+        let sightings = responses.map(Operation::sightings).filter(|versions| !versions.is_empty());
         let sightings = sightings.take(limit).flatten();
         sightings.map(|(id, content)| (id, content.cloned())).collect()
     }
@@ -152,14 +148,8 @@ impl Log {
             versions::allowances(&history).for_each(|allowance| self.world.counters.allow(allowance));
             let violation = versions::check(&history).into_iter().next()?;
             let end = Duration::from_nanos(history.operations[violation.operation].span.end);
-            let (operations, faults) = (
-                format_history(&history.operations, &violation),
-                reporter.faults_until(end),
-            );
-            Some(format!(
-                "{:?} on {name}, version {:?}\n{operations}{faults}",
-                violation.rule, violation.version
-            ))
+            let (operations, faults) = (format_history(&history.operations, &violation), reporter.faults_until(end));
+            Some(format!("{:?} on {name}, version {:?}\n{operations}{faults}", violation.rule, violation.version))
         };
         keys.into_iter().filter_map(describe).collect()
     }
@@ -180,10 +170,7 @@ fn removes_within(operation: &Operation, version: Id, span: Span) -> bool {
 /// violation's version.
 fn format_history(operations: &[Operation], violation: &Violation) -> String {
     let culprit = &operations[violation.operation];
-    let mut shown: Vec<&Operation> = operations
-        .iter()
-        .filter(|other| other.span.start < culprit.span.end)
-        .collect();
+    let mut shown: Vec<&Operation> = operations.iter().filter(|other| other.span.start < culprit.span.end).collect();
     shown.sort_by_key(|operation| operation.span.start);
     let first_recent = shown.len().saturating_sub(SHOWN_MAX);
     let is_related = |operation: &Operation| {
@@ -198,10 +185,7 @@ fn format_history(operations: &[Operation], violation: &Violation) -> String {
         format!("{mark}{start:>10.6} {end:>10.6}  {action:?}: {outcome:?}\n")
     };
     let shown = shown.into_iter().enumerate();
-    shown
-        .filter(|(index, operation)| *index >= first_recent || is_related(operation))
-        .map(line)
-        .collect()
+    shown.filter(|(index, operation)| *index >= first_recent || is_related(operation)).map(line).collect()
 }
 
 /// The name under which an operation is counted.

@@ -38,12 +38,7 @@ impl Workload {
     pub(super) async fn create(world: &World) -> Self {
         let log = Log::new(world);
         let buckets = buckets::create(&Requester::new(OPERATOR, world, &log, WaitMode::Forever)).await;
-        Workload {
-            log,
-            world: world.clone(),
-            buckets,
-            started: world.sim.now(),
-        }
+        Workload { log, world: world.clone(), buckets, started: world.sim.now() }
     }
 
     fn requester(&self, number: u32, wait_mode: WaitMode) -> Requester {
@@ -68,10 +63,7 @@ impl Workload {
 
     /// A key that clients currently use, if the bucket belongs to this workload.
     pub(super) fn active_key(&self, bucket: &BucketInfo) -> Option<String> {
-        let (world, bucket) = (
-            &self.world,
-            self.buckets.all().into_iter().find(|own| own.id == bucket.id)?,
-        );
+        let (world, bucket) = (&self.world, self.buckets.all().into_iter().find(|own| own.id == bucket.id)?);
         let key_set = buckets::current_key_set(world, self.started);
         Some(world.sim.pick(&buckets::keys(world, bucket, key_set)).key.clone())
     }

@@ -46,11 +46,7 @@ struct Verifier<'a> {
 
 impl Workload {
     fn verifier(&self) -> Verifier<'_> {
-        Verifier {
-            operator: self.requester(OPERATOR, WaitMode::Forever),
-            world: &self.world,
-            buckets: &self.buckets,
-        }
+        Verifier { operator: self.requester(OPERATOR, WaitMode::Forever), world: &self.world, buckets: &self.buckets }
     }
 
     /// Advances the clocks past all deadlines of garbage collection, and checks that every version is still readable.
@@ -143,28 +139,21 @@ impl Verifier<'_> {
                 return outcome;
             }
         }
-        self.fail(&format!(
-            "{operation} of {}/{} ended with {outcome:?}",
-            path.bucket.name, path.key
-        ));
+        self.fail(&format!("{operation} of {}/{} ended with {outcome:?}", path.bucket.name, path.key));
         outcome
     }
 
     async fn read_all(&self) {
         let operator = &self.operator;
         for path in operator.log.paths() {
-            self.require("GET", &path, 1, async |node| operator.get(node, &path, None).await)
-                .await;
+            self.require("GET", &path, 1, async |node| operator.get(node, &path, None).await).await;
         }
         for (path, id) in self.versions(1000).await {
             let get = async |node| operator.get(node, &path, Some(id)).await;
             self.require(&format!("GET of version {id:?}"), &path, 1, get).await;
         }
         for bucket in self.buckets.all() {
-            if !operator
-                .list_objects(self.random_node(), &self.paths(bucket), "", 5)
-                .await
-            {
+            if !operator.list_objects(self.random_node(), &self.paths(bucket), "", 5).await {
                 self.fail(&format!("the objects in {} cannot be listed", bucket.name));
             }
         }
@@ -177,9 +166,7 @@ impl Verifier<'_> {
         let unpaginated: Vec<_> = names(self.versions(1000).await).collect();
         let paginated: Vec<_> = names(self.versions(2).await).collect();
         if unpaginated != paginated {
-            self.fail(&format!(
-                "pagination changes the listing {unpaginated:?} to {paginated:?}"
-            ));
+            self.fail(&format!("pagination changes the listing {unpaginated:?} to {paginated:?}"));
         }
     }
 
@@ -197,10 +184,7 @@ impl Verifier<'_> {
                 let (path, id) = &pair[1];
                 let outcome = self.operator.get(self.random_node(), path, Some(*id)).await;
                 if !matches!(&outcome, Outcome::Found(.., Some(attributes)) if attributes.lock.legal_hold) {
-                    return Some(format!(
-                        "a noncurrent version of {} did not expire: {outcome:?}",
-                        path.key
-                    ));
+                    return Some(format!("a noncurrent version of {} did not expire: {outcome:?}", path.key));
                 }
             }
             None
@@ -213,11 +197,7 @@ impl Verifier<'_> {
         let remaining = versions().await;
         for path in self.paths(bucket).iter().filter(|path| is_expiring(path)) {
             let mut written = self.operator.log.undeleted_versions(path).into_iter();
-            if written.any(|id| {
-                !remaining
-                    .iter()
-                    .any(|(other, other_id)| other.key == path.key && *other_id == id)
-            }) {
+            if written.any(|id| !remaining.iter().any(|(other, other_id)| other.key == path.key && *other_id == id)) {
                 self.world.counters.count("versions: a version expired");
                 self.world.journal.record_use(Feature::Lifecycle, bucket);
             }
@@ -233,13 +213,8 @@ impl Verifier<'_> {
             }
             let delete = async |node| operator.delete(node, &path, id, Bypass::None).await;
             if self.require("DELETE", &path, DELETE_ATTEMPTS, &delete).await == Outcome::Locked {
-                let release = async |node| {
-                    operator
-                        .change_lock(node, &path, id, LockChange::LegalHold(false))
-                        .await
-                };
-                self.require("the removal of a legal hold", &path, DELETE_ATTEMPTS, release)
-                    .await;
+                let release = async |node| operator.change_lock(node, &path, id, LockChange::LegalHold(false)).await;
+                self.require("the removal of a legal hold", &path, DELETE_ATTEMPTS, release).await;
                 self.require("DELETE", &path, DELETE_ATTEMPTS, &delete).await;
             }
         }
@@ -261,10 +236,7 @@ impl Verifier<'_> {
         let is_routed = |row: &[u8]| shard_of_row(row).is_some() && !is_unrouted(&maps, row);
         let is_own = |row: &[u8]| is_alone && !may_be_kept(row) || is_routed(row);
         for node in 0..cluster.len() {
-            let rows = cluster
-                .row_store(node)?
-                .scan(&[stored::ROWS], &[stored::ROWS + 1], usize::MAX)
-                .ok()?;
+            let rows = cluster.row_store(node)?.scan(&[stored::ROWS], &[stored::ROWS + 1], usize::MAX).ok()?;
             for (storage_key, value) in rows.value {
                 let row = stored::parse(&storage_key)
                     .filter(|(partition, entered, _)| !are_rows_retained(self.world, node, *partition, *entered));
@@ -278,10 +250,7 @@ impl Verifier<'_> {
                 if let Some(accepted) =
                     accepted.filter(|accepted| is_object && accepted.content.live().is_some() && !is_abandoned())
                 {
-                    return Some(format!(
-                        "node {node} stores the row {} ({accepted:?})",
-                        key.escape_ascii()
-                    ));
+                    return Some(format!("node {node} stores the row {} ({accepted:?})", key.escape_ascii()));
                 }
             }
             let references =
@@ -301,11 +270,7 @@ impl Verifier<'_> {
         }
         for bucket in self.buckets.all().into_iter().cloned() {
             let response = cluster.send(0, None, |store| async move {
-                let usage = store
-                    .buckets
-                    .usage(std::slice::from_ref(&bucket))
-                    .await
-                    .remove(&bucket.id);
+                let usage = store.buckets.usage(std::slice::from_ref(&bucket)).await.remove(&bucket.id);
                 Ok((usage, items::usage(&store, &bucket).await?))
             });
             let Response::Received(Ok((Some(usage), item_usage))) = response.await else {
@@ -320,28 +285,18 @@ impl Verifier<'_> {
 
     /// Deletes the buckets. The one that has K2V items must not count as empty.
     async fn delete_buckets(&self, item_bucket: Option<BucketInfo>) {
-        self.world
-            .counters
-            .count("versions: all rows and blocks were reclaimed");
+        self.world.counters.count("versions: all rows and blocks were reclaimed");
         for bucket in self.buckets.all() {
             let (session, target) = (&self.operator.session, bucket.clone());
             let origin = session.origin(None);
-            let response = session.send(self.random_node(), |store| async move {
-                store.delete_bucket(&origin, &target).await
-            });
+            let response =
+                session.send(self.random_node(), |store| async move { store.delete_bucket(&origin, &target).await });
             let has_items = item_bucket.as_ref().is_some_and(|other| other.id == bucket.id);
-            let expected = if has_items {
-                Err(StoreError::BucketNotEmpty)
-            } else {
-                Ok(())
-            };
+            let expected = if has_items { Err(StoreError::BucketNotEmpty) } else { Ok(()) };
             if let Response::Received(result) = response.await
                 && result != expected
             {
-                self.fail(&format!(
-                    "deleting {} returned {result:?}, not {expected:?}",
-                    bucket.name
-                ));
+                self.fail(&format!("deleting {} returned {result:?}, not {expected:?}", bucket.name));
             }
         }
     }

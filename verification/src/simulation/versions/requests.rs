@@ -46,10 +46,7 @@ pub(super) struct Request {
 
 impl Requester {
     pub(super) fn new(number: u32, world: &World, log: &Log, wait_mode: WaitMode) -> Self {
-        Requester {
-            session: Session::new(number, world, wait_mode),
-            log: log.clone(),
-        }
+        Requester { session: Session::new(number, world, wait_mode), log: log.clone() }
     }
 
     /// Sends a request. It looks up the bucket first, as the S3 server does. An error is translated to its outcome.
@@ -65,12 +62,7 @@ impl Requester {
     {
         let (name, origin) = (path.bucket.name.clone(), self.session.origin(None));
         let response = self.session.send(node, |store| {
-            let work = work(Request {
-                store: store.clone(),
-                origin,
-                bucket: path.bucket.clone(),
-                key: key(path),
-            });
+            let work = work(Request { store: store.clone(), origin, bucket: path.bucket.clone(), key: key(path) });
             async move {
                 match store.bucket(&name).await {
                     Ok(_) => work.await.map(Some),
@@ -86,10 +78,7 @@ impl Requester {
         }
     }
 
-    #[allow(
-        clippy::wildcard_enum_match_arm,
-        reason = "any other error leaves the outcome unknown"
-    )]
+    #[allow(clippy::wildcard_enum_match_arm, reason = "any other error leaves the outcome unknown")]
     fn outcome_of(&self, error: &StoreError) -> Outcome {
         let world = &self.session.world;
         match error {
@@ -150,11 +139,8 @@ impl Requester {
     ) -> Outcome {
         let _exposure = self.session.expose(Change::Put, node);
         let ((body, etag), start) = (self.session.body(size), self.log.now());
-        let mut put = PutObject {
-            metadata: Metadata::default(),
-            condition: write_condition(&condition),
-            ..PutObject::default()
-        };
+        let mut put =
+            PutObject { metadata: Metadata::default(), condition: write_condition(&condition), ..PutObject::default() };
         attributes.lock.write_to(&mut put.metadata);
         put.metadata.change(&tagging(attributes.tags.clone()));
         let encryption = self.session.encryption();
@@ -183,10 +169,7 @@ impl Requester {
         for number in 0..if condition.is_always() { COMPLETE_ATTEMPTS } else { 1 } {
             let _exposure = self.session.expose(Change::CompleteUpload, node);
             let (upload, precondition) = (upload.clone(), write_condition(&condition));
-            let completion = Completion {
-                parts: parts.clone(),
-                ..Completion::default()
-            };
+            let completion = Completion { parts: parts.clone(), ..Completion::default() };
             let attempt_result = self.send(node, path, |request| async move {
                 let completed = request.store.complete_upload(
                     &request.origin,
@@ -217,15 +200,9 @@ impl Requester {
     pub(super) async fn create_marker(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let start = self.log.now();
         let _exposure = self.session.expose(Change::Delete, node);
-        let delete = DeleteObject {
-            condition: write_condition(&condition),
-            ..DeleteObject::default()
-        };
+        let delete = DeleteObject { condition: write_condition(&condition), ..DeleteObject::default() };
         let result = self.send(node, path, |request| async move {
-            request
-                .store
-                .delete_object(&request.origin, &request.bucket, &request.key, delete)
-                .await
+            request.store.delete_object(&request.origin, &request.bucket, &request.key, delete).await
         });
         let result = result.await.map(|deletion| match deletion.version {
             Some(id) => Outcome::Written(id_of(&id), Content::Marker),
@@ -241,11 +218,7 @@ impl Requester {
             let (key, version) = (&request.key, &version_id(source));
             request
                 .store
-                .restore_version(
-                    &request.origin,
-                    ObjectAddress::by_id(&request.bucket, key, version),
-                    precondition,
-                )
+                .restore_version(&request.origin, ObjectAddress::by_id(&request.bucket, key, version), precondition)
                 .await
         });
         // Without versioning, a restore writes nothing.
@@ -263,10 +236,7 @@ impl Requester {
             let Request { store, bucket, key, .. } = &request;
             let reader = match &id.map(version_id) {
                 Some(version) => {
-                    store
-                        .get_object(GetObject::new(ObjectAddress::by_id(bucket, key, version)))
-                        .await
-                        .result?
+                    store.get_object(GetObject::new(ObjectAddress::by_id(bucket, key, version))).await.result?
                 }
                 None => store.get_object(GetObject::current(bucket, key)).await.result?,
             };
@@ -295,10 +265,7 @@ impl Requester {
                 .store
                 .get_object(GetObject::current(&request.bucket, &request.key).with_guarantee(Some(Guarantee::Bounded)))
                 .await;
-            Ok((
-                async { download(&request.store, read.result?).await }.await,
-                read.staleness,
-            ))
+            Ok((async { download(&request.store, read.result?).await }.await, read.staleness))
         });
         let result = response.await.and_then(|(result, staleness)| {
             if let Some(staleness) = staleness {
@@ -329,16 +296,9 @@ impl Requester {
     pub(super) async fn delete(&self, node: usize, path: &ObjectPath, id: Id, bypass: Bypass) -> Outcome {
         let _exposure = self.session.expose(Change::DeleteVersion, node);
         let start = self.log.now();
-        let delete = DeleteObject {
-            version: Some(version_id(id)),
-            bypass,
-            ..DeleteObject::default()
-        };
+        let delete = DeleteObject { version: Some(version_id(id)), bypass, ..DeleteObject::default() };
         let result = self.send(node, path, |request| async move {
-            request
-                .store
-                .delete_object(&request.origin, &request.bucket, &request.key, delete)
-                .await
+            request.store.delete_object(&request.origin, &request.bucket, &request.key, delete).await
         });
         let result = result.await.map(|_| Outcome::Done);
         self.record(path, start, Action::Delete(id, bypass), result)
@@ -351,11 +311,7 @@ impl Requester {
             let (key, version) = (&request.key, &version_id(id));
             request
                 .store
-                .change_internal_metadata(
-                    &request.origin,
-                    ObjectAddress::by_id(&request.bucket, key, version),
-                    change,
-                )
+                .change_internal_metadata(&request.origin, ObjectAddress::by_id(&request.bucket, key, version), change)
                 .await
                 .map(|written| written.info)
         });

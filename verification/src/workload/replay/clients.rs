@@ -35,10 +35,7 @@ impl Candidates {
         let mut elected = self.0.lock().clone();
         elected.sort_unstable();
         let pair = elected.windows(2).find(|pair| pair[0].0 == pair[1].0)?;
-        Some(format!(
-            "#{} and #{} were both elected as layout {}",
-            pair[0].1.0, pair[1].1.0, pair[0].0
-        ))
+        Some(format!("#{} and #{} were both elected as layout {}", pair[0].1.0, pair[1].1.0, pair[0].0))
     }
 }
 
@@ -63,10 +60,7 @@ impl Replay<'_> {
                 let (operator, candidates) = (self.operator.clone(), self.candidates.clone());
                 let coordinator = u16::try_from(self.coordinator_of(op.0.into()) + 1).unwrap_or(u16::MAX);
                 self.clients.spawn(async move {
-                    if let Some(version) = operator
-                        .propose_tag(coordinator, &format!("proposed-by-{}", op.0))
-                        .await
-                    {
+                    if let Some(version) = operator.propose_tag(coordinator, &format!("proposed-by-{}", op.0)).await {
                         candidates.record_election(version, op);
                     }
                 });
@@ -94,11 +88,7 @@ async fn send_row_request(mut session: Session, kind: Kind, op: OpIndex, key: St
 /// Sends the request of an operation in a block scenario.
 async fn send_block_request(mut session: Session, program: Program, op: OpIndex, key: String) {
     match program {
-        Program::Put => drop(
-            session
-                .put(&key, body_with_block(BLOCK_BYTES, op), Condition::Always)
-                .await,
-        ),
+        Program::Put => drop(session.put(&key, body_with_block(BLOCK_BYTES, op), Condition::Always).await),
         Program::Copy => drop(session.copy(SOURCE, &key, etag_of(&source_body())).await),
         Program::Delete => drop(session.delete(&key, Condition::Always).await),
         Program::Upload => {

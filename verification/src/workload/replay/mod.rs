@@ -142,11 +142,7 @@ impl<'a> Replay<'a> {
             last_response: reason.to_owned(),
         };
         let mut cluster = Cluster::start(&runner.launch(plan)).await?;
-        let operator = Operator::manual(
-            &runner.binary,
-            &runner.directory,
-            u16::try_from(cluster.len()).unwrap_or(0),
-        );
+        let operator = Operator::manual(&runner.binary, &runner.directory, u16::try_from(cluster.len()).unwrap_or(0));
         let all_replicas = || (0..plan.replicas).collect();
         let first = plan.layouts.first().cloned().unwrap_or_else(all_replicas);
         let applied = operator.apply_layout(1, &node_numbers(&first)).await;
@@ -174,10 +170,8 @@ impl<'a> Replay<'a> {
         }
         let mut sessions = Vec::new();
         for op in 0..plan.ops.len() {
-            let coordinator_target = Target {
-                endpoints: vec![target.endpoints[usize::from(plan.replicas) + op].clone()],
-                ..target.clone()
-            };
+            let coordinator_target =
+                Target { endpoints: vec![target.endpoints[usize::from(plan.replicas) + op].clone()], ..target.clone() };
             let number = u32::try_from(op + 1).unwrap_or(INSPECTOR);
             let mut session = Session::new(number, &coordinator_target, &recorder);
             // This read puts the bucket into the node's cache.
@@ -204,9 +198,7 @@ impl<'a> Replay<'a> {
         let replicas = 0..usize::from(plan.replicas);
         for op in 0..plan.ops.len() {
             let coordinator = replay.coordinator_of(op);
-            replicas
-                .clone()
-                .for_each(|node| replay.set_link(coordinator, node, Flow::Stalled, Flow::Stalled));
+            replicas.clone().for_each(|node| replay.set_link(coordinator, node, Flow::Stalled, Flow::Stalled));
         }
         // In other scenarios, the replicas exchange no relevant messages.
         if plan.layouts.len() > 1 || plan.block.is_some() || plan.collection != Collection::Off {
@@ -221,9 +213,7 @@ impl<'a> Replay<'a> {
 
     /// Where an operation or a sync runs.
     fn sender(&self, op: OpIndex) -> usize {
-        self.plan
-            .syncer(op)
-            .map_or_else(|| self.coordinator_of(op.0.into()), usize::from)
+        self.plan.syncer(op).map_or_else(|| self.coordinator_of(op.0.into()), usize::from)
     }
 
     fn set_link(&self, from: usize, to: usize, outbound: Flow, inbound: Flow) {
@@ -245,10 +235,8 @@ impl<'a> Replay<'a> {
         let lost = self.plan.force.iter().flat_map(|force| &force.lost);
         let down: BTreeSet<u8> = self.plan.dead.iter().chain(lost).copied().collect();
         let up = (0..self.plan.replicas).find(|node| !down.contains(node)).unwrap_or(0);
-        let inspected = Target {
-            endpoints: vec![self.target.endpoints[usize::from(up)].clone()],
-            ..self.target.clone()
-        };
+        let inspected =
+            Target { endpoints: vec![self.target.endpoints[usize::from(up)].clone()], ..self.target.clone() };
         let mut inspector = Session::new(INSPECTOR, &inspected, &self.recorder);
         let steps = self.plan.beats.len();
         let mut summary = format!("scenario: {steps_taken} of {steps} steps taken");
@@ -265,9 +253,7 @@ impl<'a> Replay<'a> {
             let (mut history, contradictions) = self.recorder.take();
             mark_unknown_before(&mut history, forced_at);
             self.recorder.resume(history);
-            contradictions
-                .into_iter()
-                .for_each(|description| self.recorder.record_contradiction(description));
+            contradictions.into_iter().for_each(|description| self.recorder.record_contradiction(description));
         }
         let violations = no_steps.into_iter().chain(self.candidates.contradiction());
         Ok(Outcome::check(&self.recorder, violations.collect(), summary))
@@ -287,8 +273,6 @@ fn mark_unknown_before(history: &mut Vec<Operation>, forced_at: u64) {
     });
     for operation in history.iter_mut().filter(|operation| operation.call < forced_at) {
         operation.response_time = None;
-        operation.outcome = history::Outcome::Unknown {
-            reason: "a layout was forced later".to_owned(),
-        };
+        operation.outcome = history::Outcome::Unknown { reason: "a layout was forced later".to_owned() };
     }
 }

@@ -40,12 +40,7 @@ impl Replay<'_> {
 
     async fn take_step(&mut self, action: &ReplayAction) -> Result<StepResult, ExperimentError> {
         match action {
-            ReplayAction::Message {
-                op,
-                node,
-                heard: delivery,
-                ..
-            } => {
+            ReplayAction::Message { op, node, heard: delivery, .. } => {
                 self.start_and_reserve(*op).await;
                 let inbound = match delivery {
                     ReplyDelivery::AtOnce => Flow::Open,
@@ -176,21 +171,15 @@ impl Replay<'_> {
         if let Some(next) = self.plan.layouts.get(self.elected) {
             let force = self.plan.force.as_ref();
             let force = force.filter(|force| usize::from(force.layout) == self.elected + 1);
-            let previous: Vec<usize> = self.plan.layouts[self.elected - 1]
-                .iter()
-                .map(|replica| usize::from(*replica))
-                .collect();
+            let previous: Vec<usize> =
+                self.plan.layouts[self.elected - 1].iter().map(|replica| usize::from(*replica)).collect();
             let electors = previous
                 .iter()
                 .copied()
                 .filter(|replica| force.is_none_or(|force| !force.lost.contains(&(*replica as u8))));
             let electors: Vec<usize> = electors.collect();
-            let replica = electors
-                .iter()
-                .find(|replica| **replica == node)
-                .or(electors.first())
-                .copied()
-                .unwrap_or(node);
+            let replica =
+                electors.iter().find(|replica| **replica == node).or(electors.first()).copied().unwrap_or(node);
             let via = u16::try_from(replica + 1).unwrap_or(1);
             self.set_links_among(electors.iter().copied(), Flow::Open);
             let (next, mut applied) = (node_numbers(next), None);

@@ -21,10 +21,7 @@ pub(crate) struct Redundancy {
 
 impl Coordinator {
     pub(crate) fn new() -> Self {
-        Coordinator {
-            env: env(),
-            assessments: AtomicU64::new(0),
-        }
+        Coordinator { env: env(), assessments: AtomicU64::new(0) }
     }
 
     /// The number of assessments so far.
@@ -52,7 +49,5 @@ pub(crate) fn possible_holders(_: &Coordinator, _: &Redundancy) -> std::future::
 
 pub(crate) fn survey_redundancy(coordinator: &Coordinator) -> std::future::Ready<Redundancy> {
     coordinator.assessments.fetch_add(1, Ordering::SeqCst);
-    std::future::ready(Redundancy {
-        layout: coordinator.newest(),
-    })
+    std::future::ready(Redundancy { layout: coordinator.newest() })
 }

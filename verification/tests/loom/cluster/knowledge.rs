@@ -33,11 +33,8 @@ fn node() -> Peer {
 /// The announcements that both nodes have synced the partition.
 fn sync_announcements(peer: &Peer) -> Vec<Announcement> {
     let layout = peer.knowledge.newest().unwrap();
-    let announcement = |member: &Member| Announcement {
-        node: member.id,
-        partition: PARTITION,
-        version: layout.version,
-    };
+    let announcement =
+        |member: &Member| Announcement { node: member.id, partition: PARTITION, version: layout.version };
     layout.members.iter().map(announcement).collect()
 }
 
@@ -111,14 +108,8 @@ fn trace_preamble_includes_all_lost_announcements() {
             spawn(move || layouts.record_announcements(&announcements).unwrap())
         };
         if let Some(record) = resumption_record(&recorder) {
-            let Record::Known(snapshot) = record else {
-                panic!("{record:?}")
-            };
-            assert!(
-                announcements
-                    .iter()
-                    .all(|sent| snapshot.heard.synced(PARTITION, sent.node) == sent.version)
-            );
+            let Record::Known(snapshot) = record else { panic!("{record:?}") };
+            assert!(announcements.iter().all(|sent| snapshot.heard.synced(PARTITION, sent.node) == sent.version));
         }
         receiver.join().unwrap();
     });

@@ -26,11 +26,7 @@ impl Probe {
     /// The loop of each `Comparison` task.
     fn check_due(&self, due: &Due) {
         while let Some(claim) = due.take() {
-            assert_eq!(
-                self.in_progress.fetch_add(1, Ordering::SeqCst),
-                0,
-                "two workers check concurrently"
-            );
+            assert_eq!(self.in_progress.fetch_add(1, Ordering::SeqCst), 0, "two workers check concurrently");
             self.observed.store(self.state.load(Ordering::SeqCst), Ordering::SeqCst);
             self.in_progress.fetch_sub(1, Ordering::SeqCst);
             drop(claim);

@@ -59,11 +59,7 @@ fn frames_queued_before_finish_are_written_once() {
 #[test]
 fn every_call_gets_a_reply_or_a_connection_error() {
     explore(2, || {
-        let connection = Connection {
-            lane: Lane::Control,
-            window: Window,
-            queue: Queue::default(),
-        };
+        let connection = Connection { lane: Lane::Control, window: Window, queue: Queue::default() };
         let calling = Arc::new(Calling::new(connection, trellis_link::VERSION));
         let callers = [(); 2].map(|()| {
             let calling = calling.clone();
@@ -71,9 +67,7 @@ fn every_call_gets_a_reply_or_a_connection_error() {
         });
         // The peer replies to the first batch, and disconnects.
         for frame in frames(block_on(calling.connection.queue.next(SHARE_BYTES)).unwrap()) {
-            let Frame::Request { number, message } = frame else {
-                panic!("{frame:?}")
-            };
+            let Frame::Request { number, message } = frame else { panic!("{frame:?}") };
             calling.receive(Frame::Reply { number, message }).unwrap();
         }
         calling.connection.queue.close();

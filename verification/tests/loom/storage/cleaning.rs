@@ -25,10 +25,7 @@ fn store_with_garbage(disk: &Disk) -> Arc<Engine> {
 }
 
 fn write_garbage(engine: &Engine) {
-    for batch in [
-        vec![put("kept", VALUE), put("garbage", &[0; 2000])],
-        single(remove("garbage")),
-    ] {
+    for batch in [vec![put("kept", VALUE), put("garbage", &[0; 2000])], single(remove("garbage"))] {
         engine.apply(batch).unwrap();
         engine.write_step();
         engine.index_step();

@@ -49,16 +49,9 @@ fn disk_failure_fails_exactly_the_unwritten_batches() {
             let (engine, disk) = (engine.clone(), disk.clone());
             spawn(move || write_durably(&engine, &disk, "row b"))
         };
-        let results = [
-            ("row a", write_durably(&engine, &disk, "row a")),
-            ("row b", other.join().unwrap()),
-        ];
+        let results = [("row a", write_durably(&engine, &disk, "row a")), ("row b", other.join().unwrap())];
         for (key, result) in results {
-            assert_eq!(
-                result.is_ok(),
-                disk.has_durable(key.as_bytes()),
-                "exactly the durable writes succeed"
-            );
+            assert_eq!(result.is_ok(), disk.has_durable(key.as_bytes()), "exactly the durable writes succeed");
         }
         engine.abandon();
         writer.join().unwrap();

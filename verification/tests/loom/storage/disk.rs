@@ -54,10 +54,7 @@ impl Disk {
     /// A copy of the disk with only the contents that would survive a power cut.
     pub(crate) fn after_power_cut(&self) -> Disk {
         let contents = self.0.contents.lock();
-        let synced_file = |file: &File| File {
-            data: file.synced.clone(),
-            synced: file.synced.clone(),
-        };
+        let synced_file = |file: &File| File { data: file.synced.clone(), synced: file.synced.clone() };
         let surviving = Contents {
             names: contents.synced_names.clone(),
             synced_names: contents.synced_names.clone(),

@@ -18,10 +18,7 @@ fn durability_waiter_returns_only_when_its_position_is_durable() {
             let (progress, disk) = (progress.clone(), disk.clone());
             spawn(move || {
                 block_on(progress.wait(Position(position))).unwrap();
-                assert!(
-                    disk.load(Ordering::SeqCst) >= position,
-                    "reported before it was durable"
-                );
+                assert!(disk.load(Ordering::SeqCst) >= position, "reported before it was durable");
             })
         });
         for position in [1, 2] {
@@ -44,9 +41,6 @@ fn durability_waiter_gets_error_when_disk_fails() {
         progress.record_durable(Position(1));
         progress.record_closed("it failed".into());
         assert!(matches!(waiter.join().unwrap(), Err(RowsError::Closed(_))));
-        assert!(
-            block_on(progress.wait(Position(1))).is_ok(),
-            "a durable position stays durable"
-        );
+        assert!(block_on(progress.wait(Position(1))).is_ok(), "a durable position stays durable");
     });
 }

@@ -39,10 +39,7 @@ pub(crate) fn finish(engine: &Engine) {
 }
 
 pub(crate) fn put(key: &'static str, value: &'static [u8]) -> (Bytes, Change) {
-    (
-        Bytes::from_static(key.as_bytes()),
-        Change::Put(Bytes::from_static(value)),
-    )
+    (Bytes::from_static(key.as_bytes()), Change::Put(Bytes::from_static(value)))
 }
 
 pub(crate) fn remove(key: &'static str) -> (Bytes, Change) {

@@ -68,11 +68,8 @@ fn every_record_is_written_once_and_in_order_or_counted() {
         let position_of = |record| written.iter().position(|byte| *byte == record);
         for (earlier, next) in [(1, 2), (3, 4), (2, 5), (4, 5)] {
             // If a record is lost, a gap must precede the next one.
-            let is_in_order = position_of(next).is_none_or(|next| {
-                position_of(earlier)
-                    .or(position_of(LOST))
-                    .is_some_and(|before| before < next)
-            });
+            let is_in_order = position_of(next)
+                .is_none_or(|next| position_of(earlier).or(position_of(LOST)).is_some_and(|before| before < next));
             assert!(is_in_order, "{written:?}");
         }
     });

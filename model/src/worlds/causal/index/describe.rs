@@ -17,17 +17,13 @@ impl IndexWorld {
             false => last.calls[op].clone(),
         };
         let (request, response) = match call {
-            Call::Running(Task::Item(_, request), ..) => (
-                describe_request(line.key, &request),
-                describe_response(&node.evaluate(line.key, &request).0),
-            ),
+            Call::Running(Task::Item(_, request), ..) => {
+                (describe_request(line.key, &request), describe_response(&node.evaluate(line.key, &request).0))
+            }
             Call::Running(Task::Index(_, start, _), ..) => {
                 let totals = node.index(start).totals.into_iter().next();
                 let page = totals.map(|(key, totals)| format!("key {key}: {}", words(&totals.counts)));
-                (
-                    format!("read the index from key {start}"),
-                    page.unwrap_or("no keys".to_owned()),
-                )
+                (format!("read the index from key {start}"), page.unwrap_or("no keys".to_owned()))
             }
             Call::Running(Task::Emptiness(_), ..) => {
                 let occupancy = node.occupancy();
@@ -37,10 +33,7 @@ impl IndexWorld {
             }
             Call::Waiting | Call::Finished => return vec![client.note(format!("#{op} sends no request"))],
         };
-        vec![
-            client.sends(replica, format!("#{op} {request}")),
-            replica.replies(client, response, is_received),
-        ]
+        vec![client.sends(replica, format!("#{op} {request}")), replica.replies(client, response, is_received)]
     }
 }
 
@@ -59,10 +52,7 @@ impl Narrated for IndexWorld {
                 .with_facts(node.gate.gate.is_closed().then_some("gate closed"))
         };
         let clients = (0..self.script.len()).map(client);
-        let (late, replicas) = (
-            Lifeline::late_requests(state.late.len()),
-            state.nodes.iter().enumerate(),
-        );
+        let (late, replicas) = (Lifeline::late_requests(state.late.len()), state.nodes.iter().enumerate());
         clients.chain([late]).chain(replicas.map(replica)).collect()
     }
 

@@ -177,17 +177,11 @@ impl Node {
 
     fn index(&self, start: Key) -> IndexReport<Key> {
         let mut live = (start..KEYS).filter_map(|key| Some((key, totals(&self.rows[key].item)?)));
-        IndexReport {
-            totals: BTreeMap::from_iter(live.next()),
-            bound: live.next().map(|(key, _)| key),
-        }
+        IndexReport { totals: BTreeMap::from_iter(live.next()), bound: live.next().map(|(key, _)| key) }
     }
 
     fn occupancy(&self) -> Occupancy {
-        Occupancy {
-            gate: self.gate,
-            has_live_value: self.rows.iter().any(|rows| totals(&rows.item).is_some()),
-        }
+        Occupancy { gate: self.gate, has_live_value: self.rows.iter().any(|rows| totals(&rows.item).is_some()) }
     }
 }
 
@@ -234,10 +228,7 @@ impl IndexWorld {
                 parsed.push(Line { client, kind, key });
             }
         }
-        IndexWorld {
-            script: parsed,
-            missing_guard,
-        }
+        IndexWorld { script: parsed, missing_guard }
     }
 
     /// The writes whose line satisfies the predicate.
@@ -321,9 +312,7 @@ impl IndexWorld {
             Step::Done(Outcome::Found(siblings)) => {
                 let Line { client, key, .. } = self.script[op];
                 let seen = siblings.values().iter().map(|value| 1 << value.dot.number).sum();
-                state
-                    .reads
-                    .insert((client, key), (siblings.token::<MutantRules>(), seen));
+                state.reads.insert((client, key), (siblings.token::<MutantRules>(), seen));
             }
             Step::Wait | Step::Send { .. } | Step::Done(_) => {}
         }
@@ -356,9 +345,7 @@ impl IndexWorld {
 }
 
 fn input<T>(round: u32, from: Option<usize>, respond: impl FnOnce(usize) -> T) -> Input<T> {
-    from.map_or(Input::Timeout, |node| {
-        Input::Response(round, node_id(node), respond(node))
-    })
+    from.map_or(Input::Timeout, |node| Input::Response(round, node_id(node), respond(node)))
 }
 
 impl Model for IndexWorld {
@@ -366,10 +353,7 @@ impl Model for IndexWorld {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![State {
-            calls: vec![Call::Waiting; self.script.len()],
-            ..State::default()
-        }]
+        vec![State { calls: vec![Call::Waiting; self.script.len()], ..State::default() }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -432,13 +416,10 @@ impl Model for IndexWorld {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("an empty bucket has no acknowledged value", Self::loses_no_value),
-            Property::always("the index reflects every acknowledged write", |_, state: &State| {
-                !state.was_miscounted
+            Property::always("the index reflects every acknowledged write", |_, state: &State| !state.was_miscounted),
+            Property::sometimes("the index counts an item, or the bucket is found empty", |_, state: &State| {
+                state.was_counted || state.was_found_empty
             }),
-            Property::sometimes(
-                "the index counts an item, or the bucket is found empty",
-                |_, state: &State| state.was_counted || state.was_found_empty,
-            ),
         ]
     }
 }

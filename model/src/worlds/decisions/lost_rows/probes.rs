@@ -30,9 +30,7 @@ impl Row {
                 Some(_) => stand_in::<RowValue, MutantRules>().accepted,
                 None => self.replicas[node].cell.accepted.clone().map(Accepted::into_head),
             };
-            let version = head
-                .clone()
-                .and_then(|head| head.try_map(|value| Some(Version::legacy(value))));
+            let version = head.clone().and_then(|head| head.try_map(|value| Some(Version::legacy(value))));
             snapshots.push(Snapshot {
                 current: None,
                 versions: version.into_iter().map(|row| (VersionId::Null, row)).collect(),
@@ -52,10 +50,7 @@ impl Row {
             }
             self.check_result(page.rows.get(&0), findings);
             let listed = list_unreadable::<_, MutantRules>(&snapshots, Window::newest(1), &placeholder);
-            let shown = listed
-                .versions
-                .first()
-                .and_then(|version| version.body.object().copied());
+            let shown = listed.versions.first().and_then(|version| version.body.object().copied());
             let shown = object(PLACEHOLDER, Stamp::ZERO, Body::Detached).try_map(|_| shown);
             self.check_result(shown.as_ref(), findings);
             return;
@@ -64,10 +59,7 @@ impl Row {
 
     /// Lets each replica with a corrupt head request promises while any set of disks is full.
     pub(super) fn probe_full_disks(&self, silent: Option<usize>, findings: &mut Findings) {
-        for node in self
-            .without(silent)
-            .filter(|node| self.replicas[*node].ceiling().is_some())
-        {
+        for node in self.without(silent).filter(|node| self.replicas[*node].ceiling().is_some()) {
             for full in (0..1_usize << self.replicas.len()).filter(|full| full & (1 << node) == 0) {
                 findings.require(FENCES, !self.clone().loses_delayed_write(node, full, silent));
             }

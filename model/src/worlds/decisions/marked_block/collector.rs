@@ -124,31 +124,20 @@ impl Cluster {
         };
         require(!self.retains())?;
         let stage = self.nodes[0].stage;
-        let marked = MarkedBlock {
-            partition: PARTITION,
-            block: BLOCK,
-            mark,
-        };
+        let marked = MarkedBlock { partition: PARTITION, block: BLOCK, mark };
         let mut evidence = ReferenceQuery::new(node_id(0), marked, self.view(stage), self.replica_sets(stage));
         if MutantRules::has_flaw(Flaw::InSyncTrustsMark) {
             // The node was in sync in the initial state.
             evidence.on_compared(&LeafSet::default());
         }
-        self.query = Some(Query {
-            evidence,
-            stage,
-            delayed: None,
-        });
+        self.query = Some(Query { evidence, stage, delayed: None });
         self.renew_needed();
         Some("read the mark, and start a query")
     }
 
     /// Serves a request of the current round. Returns that round, and the references of the node.
     fn serve(&mut self, node: usize) -> Option<(u32, Set)> {
-        let query = self
-            .query
-            .as_ref()
-            .filter(|query| query.evidence.awaits(node_id(node)))?;
+        let query = self.query.as_ref().filter(|query| query.evidence.awaits(node_id(node)))?;
         let (round, stage) = (query.evidence.round(), query.stage);
         self.admit(node, stage)?;
         Some((round, self.nodes[node].references))

@@ -101,10 +101,7 @@ impl Plan {
         };
         let [first, second, forced] = self.layouts();
         let base = initial((0..NODES as u8).map(member).collect(), 3, 1).expect("there are enough members");
-        let first = Knowledge::of(Layout {
-            assignment: assignment(first),
-            ..base
-        });
+        let first = Knowledge::of(Layout { assignment: assignment(first), ..base });
         let moving = followed(first.clone(), second, None);
         let moved = retired(moving.clone());
         let force = Forced {
@@ -137,8 +134,7 @@ impl Cluster {
     }
 
     pub(super) fn replica_sets(&self, stage: Stage) -> ReplicaSets {
-        self.knowledge(stage)
-            .replica_sets::<MutantRules>(PARTITION, self.view(stage))
+        self.knowledge(stage).replica_sets::<MutantRules>(PARTITION, self.view(stage))
     }
 
     /// The owners in the newest layout.
@@ -153,10 +149,7 @@ impl Cluster {
     }
 
     pub(super) fn is_quorum(&self, nodes: Set) -> bool {
-        self.plan
-            .active(self.stage)
-            .iter()
-            .all(|owners| is_majority(*owners, nodes))
+        self.plan.active(self.stage).iter().all(|owners| is_majority(*owners, nodes))
     }
 
     /// Lets a node learn the layouts of a request, and checks the request's view.
@@ -164,9 +157,7 @@ impl Cluster {
         require(self.stage != Stage::Forced || !has(LOST, node))?;
         let stage = self.nodes[node].stage.max(requested);
         let knowledge = self.knowledge(stage);
-        knowledge
-            .admit::<MutantRules>(node_id(node), PARTITION, self.view(requested))
-            .ok()?;
+        knowledge.admit::<MutantRules>(node_id(node), PARTITION, self.view(requested)).ok()?;
         self.nodes[node].stage = stage;
         Some(())
     }
@@ -247,9 +238,7 @@ impl Cluster {
         match choice {
             0 => self.force(self.live).map(|()| "force a layout that keeps the rows"),
             1 => self.force(0).map(|()| "force a layout that loses the rows"),
-            2 => self
-                .force(self.live | 1)
-                .map(|()| "force a layout that reverts the deletion of the first version"),
+            2 => self.force(self.live | 1).map(|()| "force a layout that reverts the deletion of the first version"),
             3 => self.free_retained(),
             _ => self.scan(choice - 4),
         }

@@ -285,9 +285,6 @@ impl System for Cluster {
         };
         let cluster = format!("live versions {:?}, {:?}", versions(self.live), self.stage);
         let record = format!("record of node 0: {:?}, cleared {}", self.record, self.cleared.0);
-        indexes(self.members() | 1)
-            .map(describe)
-            .chain([cluster, record])
-            .collect()
+        indexes(self.members() | 1).map(describe).chain([cluster, record]).collect()
     }
 }

@@ -18,9 +18,7 @@ impl Cluster {
             let are_owners_complete = self.owners() & !complete == 0;
             findings.require(EMPTIES, !are_owners_complete || self.clone().frees_space(Set::MAX));
         }
-        findings
-            .violated
-            .map(|_| "run the collector and the handover, which keep the file")
+        findings.violated.map(|_| "run the collector and the handover, which keep the file")
     }
 
     /// Runs node 0 while only these nodes reply, and returns whether it removes its file.

@@ -68,10 +68,7 @@ fn run_pass(world: &World, state: &mut State) {
     run_while_enabled(world, state, is_selected);
     for op in (0..state.ops.len()).rev() {
         // The sync of a full node can set a row aside again and again.
-        if !world
-            .sync_column(op)
-            .is_some_and(|column| is_full(&state.columns[column]))
-        {
+        if !world.sync_column(op).is_some_and(|column| is_full(&state.columns[column])) {
             run_to_completion(world, state, op as u8);
         }
     }

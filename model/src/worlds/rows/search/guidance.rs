@@ -80,12 +80,7 @@ impl Guided for World {
                 (request, Some(running.view.hi) < newest_layout)
             });
             let has_response = state.outcomes().next().is_some();
-            situations.push(situation((
-                discriminant(&script_op.kind),
-                phase,
-                replicas,
-                has_response,
-            )));
+            situations.push(situation((discriminant(&script_op.kind), phase, replicas, has_response)));
             if script_op.kind == Kind::DropBucket && self.is_gate_only_on_lost_nodes(state) {
                 let call = running.and_then(|running| running.call.as_ref()).map(discriminant);
                 situations.push(situation((call, phase, replicas)));
@@ -99,9 +94,7 @@ impl World {
     fn is_gate_only_on_lost_nodes(&self, state: &State) -> bool {
         let Some(force) = &self.force else { return false };
         let columns = (0..).zip(&state.columns);
-        let mut closed = columns
-            .filter(|(_, column)| self.gate(column).gate.is_closed())
-            .peekable();
+        let mut closed = columns.filter(|(_, column)| self.gate(column).gate.is_closed()).peekable();
         closed.peek().is_some() && closed.all(|(node, _)| force.lost.contains(&node))
     }
 }

@@ -74,11 +74,7 @@ pub fn every_new_owner_holds_what_an_old_one_dropped(world: &World, state: &Stat
 pub fn one_ballot_one_value(_: &World, state: &State) -> bool {
     let rows = 0..state.columns.first().map_or(0, |column| column.rows.len());
     rows.into_iter().all(|row| {
-        let mut values: Vec<_> = state
-            .columns
-            .iter()
-            .filter_map(|column| column.rows[row].accepted.as_ref())
-            .collect();
+        let mut values: Vec<_> = state.columns.iter().filter_map(|column| column.rows[row].accepted.as_ref()).collect();
         values.sort_by_key(|value| value.ballot);
         values.windows(2).all(|pair| {
             pair[0].ballot != pair[1].ballot || (pair[0].op, &pair[0].content) == (pair[1].op, &pair[1].content)
@@ -118,10 +114,8 @@ fn synced_nodes_have_settled_older_proposals(world: &World, state: &State) -> bo
 pub fn an_open_bucket_has_an_open_gate(world: &World, state: &State) -> bool {
     let keys = world.script.keys();
     let newest = |row: Key| {
-        let values = state
-            .columns
-            .iter()
-            .filter_map(move |column| column.rows.get(usize::from(row.0))?.accepted.as_ref());
+        let values =
+            state.columns.iter().filter_map(move |column| column.rows.get(usize::from(row.0))?.accepted.as_ref());
         values.max_by_key(|value| value.ballot)
     };
     let is_reactivated = |value: &Accepted<RowValue>| value.content == Content::Value(RowValue::Bucket(Bucket::Active));
@@ -139,9 +133,7 @@ pub fn an_open_bucket_has_an_open_gate(world: &World, state: &State) -> bool {
 /// The stamps that were acknowledged under views whose newest layout is older than `hi`.
 fn acknowledged_before(state: &State, hi: LayoutVersion) -> impl Iterator<Item = (Key, Stamp)> + '_ {
     let acknowledged = state.ghost.answered.iter();
-    acknowledged
-        .filter(move |((_, layout), _)| *layout < hi)
-        .map(|((key, _), stamp)| (*key, *stamp))
+    acknowledged.filter(move |((_, layout), _)| *layout < hi).map(|((key, _), stamp)| (*key, *stamp))
 }
 
 fn has_dropped(column: &Column) -> bool {
@@ -155,9 +147,6 @@ fn effective_ballot(state: &State, column: &Column, key: Key) -> Stamp {
     if cell.accepted.is_some() {
         return cell.ballot();
     }
-    let purged = state
-        .ghost
-        .forgotten
-        .range((key, Stamp::ZERO)..=(key, column.watermark));
+    let purged = state.ghost.forgotten.range((key, Stamp::ZERO)..=(key, column.watermark));
     purged.map(|(_, tombstone)| *tombstone).max().unwrap_or(Stamp::ZERO)
 }

@@ -40,9 +40,7 @@ pub fn search(world: &World, search: Search) -> Report<FailureTrace> {
 pub(crate) fn search_trail(world: &World, strategy: Search) -> Report<Trail<Action>> {
     let in_single_steps = |_| {
         let failure = explore(world.clone(), Search::Nearest(usize::MAX), |path| path).failure;
-        failure
-            .expect("strides reach only violations that single steps reach")
-            .counterexample
+        failure.expect("strides reach only violations that single steps reach").counterexample
     };
     search(world, strategy).map(|trace| Trail::of(world, trace.unwrap_or_else(in_single_steps)))
 }
@@ -65,10 +63,7 @@ fn walk(world: &World, seed: u64, walks: usize) -> Report<FailureTrace> {
                 has_held[index] |= holds;
                 if property.expectation.discovery_is_failure() && !holds {
                     let trace = Path::from_actions(world, start, &steps).expect("the walk took these steps");
-                    let failure = Failure {
-                        property: property.name,
-                        counterexample: Ok(trace),
-                    };
+                    let failure = Failure { property: property.name, counterexample: Ok(trace) };
                     return walk_report(visits, steps.len(), Some(failure), Vec::new());
                 }
             }
@@ -80,20 +75,13 @@ fn walk(world: &World, seed: u64, walks: usize) -> Report<FailureTrace> {
             if steps.len() == LONGEST_WALK {
                 break;
             }
-            state = world
-                .next_state(&state, action)
-                .expect("an enabled action has a next state");
+            state = world.next_state(&state, action).expect("an enabled action has a next state");
             steps.push(action);
         }
         depth = depth.max(steps.len());
     }
     let unreached = properties.iter().zip(has_held).filter(|(_, has_held)| !has_held);
-    walk_report(
-        visits,
-        depth,
-        None,
-        unreached.map(|(property, _)| property.name).collect(),
-    )
+    walk_report(visits, depth, None, unreached.map(|(property, _)| property.name).collect())
 }
 
 fn walk_report(
@@ -102,14 +90,7 @@ fn walk_report(
     failure: Option<Failure<FailureTrace>>,
     unreached: Vec<&'static str>,
 ) -> Report<FailureTrace> {
-    Report {
-        unique: visits,
-        met: visits,
-        depth,
-        failure,
-        never: unreached,
-        complete: false,
-    }
+    Report { unique: visits, met: visits, depth, failure, never: unreached, complete: false }
 }
 
 pub(crate) fn choose(rng: &mut Rng, actions: &[Action]) -> Option<Action> {

@@ -103,7 +103,5 @@ fn failure_trace(world: &World, visited: &Visited, mut current: u64, property: &
 }
 
 fn step(world: &World, state: &State, action: Action) -> Option<State> {
-    world
-        .is_possible(state, action)
-        .then(|| world.next_state(state, action))?
+    world.is_possible(state, action).then(|| world.next_state(state, action))?
 }

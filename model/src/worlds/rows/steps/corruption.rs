@@ -49,10 +49,7 @@ impl World {
 
 /// The cell that a pull returns for a corrupt row. Its promise makes the sync settle the row.
 pub(super) fn pulled_cell() -> Cell<RowValue> {
-    Cell {
-        promised: Stamp::new(0, 1),
-        accepted: None,
-    }
+    Cell { promised: Stamp::new(0, 1), accepted: None }
 }
 
 pub(super) fn is_corrupt(replica: &Column, key: Key) -> bool {

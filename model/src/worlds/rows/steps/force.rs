@@ -42,10 +42,7 @@ impl World {
     /// Sets a sequence of layouts, of which version `layout` is forced after the replicas `lost` have failed. The
     /// layouts before it are already decided in the initial state.
     pub fn force(&mut self, layouts: &[&[u8]], layout: u8, lost: &[u8]) {
-        self.force = Some(Force {
-            layout,
-            lost: lost.to_vec(),
-        });
+        self.force = Some(Force { layout, lost: lost.to_vec() });
         self.set_layouts(layouts);
         self.decided = layout - 1;
     }
@@ -82,10 +79,7 @@ impl World {
 
     /// Whether an operation is a bucket deletion that ends when its node's view advances from `old` to `new`.
     pub(super) fn is_deletion_interrupted(&self, op: usize, old: View, new: View) -> bool {
-        let recovery = |view| Recovery {
-            forced: last_force(self.knowledge(view)),
-            ..Recovery::default()
-        };
+        let recovery = |view| Recovery { forced: last_force(self.knowledge(view)), ..Recovery::default() };
         self.script.ops()[op].kind == Kind::DropBucket && !recovery(old).gates_persist::<MutantRules>(recovery(new))
     }
 
@@ -140,9 +134,7 @@ impl World {
         let survivors = survivors.filter(|(index, replica)| !replica.dead && self.is_replica_in(lo, *index));
         let survivors: Vec<_> = survivors.map(|(_, replica)| replica.clone()).collect();
         let newest_surviving = |key: Key| {
-            let ballots = survivors
-                .iter()
-                .map(|replica: &Arc<Column>| replica.rows[usize::from(key.0)].ballot());
+            let ballots = survivors.iter().map(|replica: &Arc<Column>| replica.rows[usize::from(key.0)].ballot());
             ballots.max().unwrap_or(Stamp::ZERO)
         };
         state.ghost.prepared.clear();

@@ -45,11 +45,7 @@ impl World {
         if self.collection == Collection::OthersToo {
             let raise = |column| Action::ForgetOther { column };
             let columns = (0_u8..).zip(&state.columns).map(|(column, _)| column);
-            actions.extend(
-                columns
-                    .filter(|column| self.watermark_may_rise(state, *column))
-                    .map(raise),
-            );
+            actions.extend(columns.filter(|column| self.watermark_may_rise(state, *column)).map(raise));
         }
     }
 
@@ -84,19 +80,15 @@ impl World {
         let replica = &state.columns[usize::from(column)];
         let view = replica.layout_state.view;
         let is_replica_in_any = |versions: std::ops::RangeInclusive<u64>| {
-            versions
-                .into_iter()
-                .any(|version| self.is_replica_in(LayoutVersion(version), column.into()))
+            versions.into_iter().any(|version| self.is_replica_in(LayoutVersion(version), column.into()))
         };
         let last_report = state.reports.get(&(view, key, column)).copied();
         let is_unreported = |tombstone: Stamp| {
             tombstone <= self.reported_ballot(replica, key)
                 && last_report.is_none_or(|last_report| last_report < tombstone)
         };
-        let mut tombstones = state
-            .columns
-            .iter()
-            .filter_map(|column| tombstone_ballot(&column.rows[usize::from(key.0)]));
+        let mut tombstones =
+            state.columns.iter().filter_map(|column| tombstone_ballot(&column.rows[usize::from(key.0)]));
         is_replica_in_any(view.lo.0..=view.hi.0) && self.is_open(replica) && tombstones.any(is_unreported)
     }
 
@@ -117,17 +109,12 @@ impl World {
         let mut reports = Reports::new(knowledge.replica_sets::<Sound>(PARTITION, view));
         let sync_activity = self.sync_activity(state, column);
         for (report_view, from, ballot) in self.reports_about(state, key, tombstone) {
-            if self
-                .protocol
-                .may_forget(knowledge, World::node(column), report_view, sync_activity)
-            {
+            if self.protocol.may_forget(knowledge, World::node(column), report_view, sync_activity) {
                 reports.insert(World::node(from), ballot);
             }
         }
         let is_allowed = self.protocol.allow(&reports, tombstone);
-        self.protocol
-            .watermark_after_purge(cell, replica.watermark, tombstone)
-            .filter(|_| is_allowed)
+        self.protocol.watermark_after_purge(cell, replica.watermark, tombstone).filter(|_| is_allowed)
     }
 
     /// Whether a sync is running on this node.
@@ -144,22 +131,14 @@ impl World {
     fn reports_about(&self, state: &State, key: Key, tombstone: Stamp) -> Vec<(View, usize, Stamp)> {
         if self.has_transitions() {
             let row_reports = state.reports.iter().filter(|((_, row, _), _)| *row == key);
-            return row_reports
-                .map(|((view, _, from), ballot)| (*view, usize::from(*from), *ballot))
-                .collect();
+            return row_reports.map(|((view, _, from), ballot)| (*view, usize::from(*from), *ballot)).collect();
         }
-        let columns = state
-            .columns
-            .iter()
-            .enumerate()
-            .filter(|(_, replica)| can_reply(replica));
+        let columns = state.columns.iter().enumerate().filter(|(_, replica)| can_reply(replica));
         let ballot_of = |replica: &Column| match replica.past_tombstones.contains(&(key, tombstone)) {
             true => tombstone,
             false => self.reported_ballot(replica, key),
         };
-        columns
-            .map(|(index, replica)| (replica.layout_state.view, index, ballot_of(replica)))
-            .collect()
+        columns.map(|(index, replica)| (replica.layout_state.view, index, ballot_of(replica))).collect()
     }
 
     /// Adds the tombstones that each replica holds now to [`Column::past_tombstones`].
@@ -207,9 +186,7 @@ impl World {
     pub(super) fn after_purge(&self, replica: &Column, key: Key) -> Option<(Cell<RowValue>, Stamp)> {
         let cell = &replica.rows[usize::from(key.0)];
         let tombstone = tombstone_ballot(cell).filter(|_| self.collection != Collection::Off)?;
-        let watermark = self
-            .protocol
-            .watermark_after_purge(cell, replica.watermark, tombstone)?;
+        let watermark = self.protocol.watermark_after_purge(cell, replica.watermark, tombstone)?;
         Some((Cell::default(), watermark))
     }
 
@@ -230,12 +207,8 @@ impl World {
         if state.reports.is_empty() || self.protocol.has_flaw(Flaw::ReportsKeptAcrossViews) {
             return;
         }
-        let views: Vec<View> = state
-            .columns
-            .iter()
-            .filter(|replica| !replica.dead)
-            .map(|replica| replica.layout_state.view)
-            .collect();
+        let views: Vec<View> =
+            state.columns.iter().filter(|replica| !replica.dead).map(|replica| replica.layout_state.view).collect();
         let is_usable = |report_view: View| views.iter().any(|view| !report_view.is_behind(*view));
         let usable: BTreeMap<_, _> = state
             .reports
@@ -251,7 +224,5 @@ impl World {
 fn is_durable(replica: &Column, key: Key) -> bool {
     let row = usize::from(key.0);
     replica.durable.get(row).is_none_or(|cell| *cell == replica.rows[row])
-        && replica
-            .durable_layout_state
-            .is_none_or(|layout_state| layout_state == replica.layout_state)
+        && replica.durable_layout_state.is_none_or(|layout_state| layout_state == replica.layout_state)
 }

@@ -68,9 +68,7 @@ impl World {
 
     /// Discards a reply. If serving the request again would change nothing, the request counts as unserved.
     fn discard_reply(&self, state: &mut State, op: usize, column: usize) {
-        let changes = self
-            .current_reply(state, op, column)
-            .is_some_and(|(_, changes)| changes);
+        let changes = self.current_reply(state, op, column).is_some_and(|(_, changes)| changes);
         state.column(column).slots[op] = if changes { Slot::Served } else { Slot::Open };
     }
 
@@ -127,8 +125,5 @@ impl World {
 }
 
 fn is_positive(slot: &Slot) -> bool {
-    matches!(
-        slot,
-        Slot::Replying(CallReply::Row(Reply::Accept | Reply::Promise { .. }))
-    )
+    matches!(slot, Slot::Replying(CallReply::Row(Reply::Accept | Reply::Promise { .. })))
 }

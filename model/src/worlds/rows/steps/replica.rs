@@ -31,9 +31,7 @@ impl World {
     pub(crate) fn serve_current_request(&self, state: &mut State, op: u8, column: u8) -> CallReply {
         let definite = self.definite_operations(state);
         let newest_returned = state.answered;
-        let running = state
-            .running_mut(op.into())
-            .expect("only running operations are served");
+        let running = state.running_mut(op.into()).expect("only running operations are served");
         if running.after.is_none() {
             running.after = Some(definite);
             running.watermark = newest_returned;
@@ -60,11 +58,7 @@ impl World {
             Call::Row(key, request) => {
                 // A coordinator requests the body from one replica, and only the metadata from the others.
                 let is_head = matches!(request, Request::Read(_)) && !with_body && self.body != Body::Absent;
-                let request = if is_head {
-                    &Request::Read(Fetch::Metadata)
-                } else {
-                    request
-                };
+                let request = if is_head { &Request::Read(Fetch::Metadata) } else { request };
                 self.serve_row(index, replica, view, *key, request).map(CallReply::Row)
             }
             Call::Scan(from) => (self.fence_request(index, replica, view, &call))
@@ -120,19 +114,14 @@ impl World {
     }
 
     fn pull_page(&self, replica: &Column, from: Key) -> Pulled<Key, RowValue> {
-        let snapshot = replica
-            .snapshot
-            .as_ref()
-            .filter(|_| self.snapshots == Snapshots::BeforeFence);
+        let snapshot = replica.snapshot.as_ref().filter(|_| self.snapshots == Snapshots::BeforeFence);
         let rows = snapshot.unwrap_or(&replica.rows);
         let is_excluded = |key: &Key| !self.gates_are_pulled && *key == gate_row(self.script.keys());
         let rows = (0..).map(Key).zip(rows.iter().cloned());
-        let rows = rows.map(
-            |(key, cell)| match self.pulls_corrupt_rows && is_corrupt(replica, key) {
-                true => (key, pulled_cell()),
-                false => (key, cell),
-            },
-        );
+        let rows = rows.map(|(key, cell)| match self.pulls_corrupt_rows && is_corrupt(replica, key) {
+            true => (key, pulled_cell()),
+            false => (key, cell),
+        });
         let requested = rows.filter(|(key, _)| *key >= from && !is_excluded(key));
         pulled_rows(requested, replica.watermark, self.page_limit)
     }
@@ -262,11 +251,7 @@ impl World {
             .collect();
         let bound = rows.get(self.page_limit).map(|(key, _)| *key);
         rows.truncate(self.page_limit);
-        Scanned {
-            rows,
-            bound,
-            gate: self.gate(replica),
-        }
+        Scanned { rows, bound, gate: self.gate(replica) }
     }
 
     pub(crate) fn repair(&self, state: &mut State, from: usize, to: usize, row: Key) {
@@ -339,9 +324,7 @@ impl World {
         }
         let changes_row = |cell: Cell<RowValue>, watermark| {
             let gate = GateState::default();
-            self.evaluate(&StoredRow { cell, watermark, gate }, request)
-                .changed
-                .is_some()
+            self.evaluate(&StoredRow { cell, watermark, gate }, request).changed.is_some()
         };
         let after_purge = self.after_purge(column, *key);
         changes_row(cell, watermark) || after_purge.is_some_and(|(cell, watermark)| changes_row(cell, watermark))

@@ -70,10 +70,7 @@ struct Reachable {
 impl World {
     /// The strides that are possible in a state.
     pub fn strides(&self, state: &State) -> Vec<Stride> {
-        let start = Stride {
-            steps: Vec::new(),
-            end: Arc::new(state.clone()),
-        };
+        let start = Stride { steps: Vec::new(), end: Arc::new(state.clone()) };
         let mut reachable = Reachable::default();
         self.collect_significant_steps(&start, None, &mut reachable);
         for column in 0..state.columns.len() as u8 {
@@ -204,10 +201,7 @@ impl World {
             };
             let received = served.and_then(|served| served.then(self, Action::Receive { op, column }));
             let Some(received) = received else { continue };
-            if matches!(
-                received.end.columns[usize::from(column)].slots[usize::from(op)],
-                Slot::Replied(_)
-            ) {
+            if matches!(received.end.columns[usize::from(column)].slots[usize::from(op)], Slot::Replied(_)) {
                 if visited.insert(digest(&received.end)) {
                     self.receive_until_progress(&received, learner, op, visited, reachable);
                 }
@@ -230,19 +224,13 @@ impl World {
         let is_last_chance = |(op, column, read): &&(u8, u8, Stride)| {
             let (op, column) = (usize::from(*op), usize::from(*column));
             let slot = &read.end.columns[column].slots[op];
-            let later_reply = || {
-                self.current_reply(&stride.end, op, column)
-                    .map(|(reply, _)| Slot::Replying(reply))
-            };
+            let later_reply = || self.current_reply(&stride.end, op, column).map(|(reply, _)| Slot::Replying(reply));
             !stride.involves(op as u8) && changes(column) && later_reply().as_ref() != Some(slot)
         };
         let candidates: Vec<_> = reads.iter().filter(is_last_chance).collect();
         let mut strides = vec![stride.clone()];
         for subset in 1..1_u32 << candidates.len() {
-            let chosen = candidates
-                .iter()
-                .enumerate()
-                .filter(|(index, _)| subset & 1 << index != 0);
+            let chosen = candidates.iter().enumerate().filter(|(index, _)| subset & 1 << index != 0);
             let steps = chosen.flat_map(|(_, (.., read))| &read.steps).chain(&stride.steps);
             strides.extend(self.follow(start, steps));
         }

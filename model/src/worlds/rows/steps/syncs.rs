@@ -93,9 +93,7 @@ impl World {
     fn start_sync(&self, state: &mut State, op: usize, column: usize) {
         let replica = &state.columns[column];
         let layout_state = replica.layout_state;
-        let mut coordinator = self
-            .protocol
-            .syncer(self.view_change(layout_state.view, column, replica));
+        let mut coordinator = self.protocol.syncer(self.view_change(layout_state.view, column, replica));
         let stamp = Stamp::new(state.ops[op].clock, op as u64 + 1);
         let step = coordinator.start(stamp);
         state.ops[op].progress = Progress::Running(Running {

@@ -55,13 +55,8 @@ struct Reads<'a> {
 }
 
 impl Guarantee {
-    const ALL: [Guarantee; 5] = [
-        Guarantee::Chosen,
-        Guarantee::Fresh,
-        Guarantee::Offline,
-        Guarantee::Session,
-        Guarantee::Immutable,
-    ];
+    const ALL: [Guarantee; 5] =
+        [Guarantee::Chosen, Guarantee::Fresh, Guarantee::Offline, Guarantee::Session, Guarantee::Immutable];
 
     const fn name(self) -> &'static str {
         match self {
@@ -83,10 +78,7 @@ impl ShardWorld {
             let mut checked =
                 (Guarantee::ALL.into_iter()).filter(|guarantee| only.is_none_or(|only| only == *guarantee));
             checked.find_map(|guarantee| {
-                let candidate = reads
-                    .candidates
-                    .iter()
-                    .find(|candidate| !reads.meets(guarantee, candidate))?;
+                let candidate = reads.candidates.iter().find(|candidate| !reads.meets(guarantee, candidate))?;
                 let found = candidate.report.accepted.as_ref().map_or("no row".to_owned(), value);
                 let replica = self.node(state, candidate.replica);
                 Some((guarantee.name(), format!("{replica} serves key {key} locally: {found}")))
@@ -141,12 +133,7 @@ impl ShardWorld {
     }
 
     fn reads<'a>(&'a self, state: &'a State, key: u8) -> Reads<'a> {
-        Reads {
-            world: self,
-            state,
-            key,
-            candidates: self.replica_reports(state, key),
-        }
+        Reads { world: self, state, key, candidates: self.replica_reports(state, key) }
     }
 
     fn keys(&self) -> u8 {
@@ -246,21 +233,15 @@ impl Reads<'_> {
     /// Checks L2 for a value that may not be chosen. Such a value has no place in the history, so its ballot is
     /// compared instead.
     fn is_newest(&self, row: Row, read: Read<'_>) -> bool {
-        let earlier = self
-            .state
-            .completions
-            .iter()
-            .filter(|completion| read.after & 1 << completion.op != 0);
-        earlier
-            .filter_map(|completion| completion.token)
-            .all(|(token_row, token)| {
-                let is_newer = match (token, read.found) {
-                    (Token::Ballot(ballot), Some(found)) if token_row == row => ballot > found.ballot,
-                    (Token::Ballot(_), _) => token_row.id == RowId::Current && row.id != RowId::Current,
-                    (Token::None | Token::Quorum, _) => false,
-                };
-                !is_newer
-            })
+        let earlier = self.state.completions.iter().filter(|completion| read.after & 1 << completion.op != 0);
+        earlier.filter_map(|completion| completion.token).all(|(token_row, token)| {
+            let is_newer = match (token, read.found) {
+                (Token::Ballot(ballot), Some(found)) if token_row == row => ballot > found.ballot,
+                (Token::Ballot(_), _) => token_row.id == RowId::Current && row.id != RowId::Current,
+                (Token::None | Token::Quorum, _) => false,
+            };
+            !is_newer
+        })
     }
 
     fn is_unconditional(&self, read: Read<'_>) -> bool {
@@ -280,9 +261,7 @@ impl Reads<'_> {
                 };
                 let reads = reads.iter().map(|read| (read.after, version(read)));
                 let (versions, history) = versions.with_reads(history, reads);
-                self.world
-                    .version_violation(self.state, &versions, &history, true)
-                    .is_none()
+                self.world.version_violation(self.state, &versions, &history, true).is_none()
             }
             _ => unreachable!("the history is that of the script"),
         }
@@ -296,10 +275,7 @@ impl Reads<'_> {
             for (op, (after, found)) in
                 (records.len()..).zip(local.chain(next.map(|result| (definite_operations(records), result))))
             {
-                let record = Record {
-                    after: after | added,
-                    outcome: Some(Outcome::Found(found)),
-                };
+                let record = Record { after: after | added, outcome: Some(Outcome::Found(found)) };
                 entries.push(entry(op, Kind::Read, Key(self.key), record));
                 added |= 1 << op;
             }

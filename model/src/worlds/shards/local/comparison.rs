@@ -23,9 +23,7 @@ use crate::worlds::shards::slot::Slot;
 
 const GATE_KEY: &[u8] = b"g";
 /// The digests of a comparison during a purge, if every tombstone is old.
-const WITHOUT_TOMBSTONES: DigestScope = DigestScope::Values {
-    tombstones_since_us: u64::MAX,
-};
+const WITHOUT_TOMBSTONES: DigestScope = DigestScope::Values { tombstones_since_us: u64::MAX };
 
 /// The smallest scope of digests with which a comparison renews a ledger. Other comparisons need no model, because they
 /// are ordinary repairs.
@@ -63,10 +61,7 @@ impl Replica {
             let is_covered = accepted.content.live().is_some() || scope != WITHOUT_TOMBSTONES;
             is_covered.then(|| (row.stored_key(self.shard), accepted.ballot))
         });
-        let fence = self
-            .fence
-            .as_ref()
-            .map(|fence| (Fence::key(fence.shard), fence.ballot()));
+        let fence = self.fence.as_ref().map(|fence| (Fence::key(fence.shard), fence.ballot()));
         let gate = (self.gate.ballot != Stamp::ZERO).then(|| (GATE_KEY.to_vec(), self.gate.ballot));
         let mut tree = Tree::default();
         for (key, ballot) in rows.chain(fence).chain(gate) {
@@ -158,10 +153,8 @@ impl Comparer {
         summaries: &BTreeMap<NodeId, Summary>,
         has_timed_out: bool,
     ) -> bool {
-        let comparison = Comparison {
-            me: context.world.partitions[self.shard].node(self.replica),
-            sets: context.sets(self.shard),
-        };
+        let comparison =
+            Comparison { me: context.world.partitions[self.shard].node(self.replica), sets: context.sets(self.shard) };
         let roots = summaries.iter().map(|(node, summary)| (*node, summary.tree.root()));
         let differing = match comparison.evaluate_roots(&roots.collect(), |_| has_timed_out) {
             Roots::Open => return false,

@@ -49,10 +49,7 @@ pub(super) struct Completion {
 }
 
 impl Row {
-    const CURRENT: Row = Row {
-        key: 0,
-        id: RowId::Current,
-    };
+    const CURRENT: Row = Row { key: 0, id: RowId::Current };
 
     /// The key under which a replica of this shard stores the row.
     pub(super) fn stored_key(self, shard: usize) -> RowKey {
@@ -88,9 +85,7 @@ impl StepContext<'_> {
         if matches!(outcome, Outcome::Gated | Outcome::Unknown | Outcome::Unavailable) {
             return;
         }
-        let token = task
-            .chosen()
-            .map(|(id, ballot)| (Row { key: 0, id }, Token::Ballot(ballot)));
+        let token = task.chosen().map(|(id, ballot)| (Row { key: 0, id }, Token::Ballot(ballot)));
         self.complete(token.or(Some((Row::CURRENT, Token::Quorum))));
     }
 }

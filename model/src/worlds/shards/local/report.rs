@@ -41,10 +41,7 @@ impl State {
     /// The distinct headers of the requests that some map routes to this shard for the key.
     fn headers(&self, shard: usize, key: u8) -> Vec<Option<Header>> {
         let maps = self.maps.iter().enumerate();
-        let maps = maps.filter(|(_, map)| {
-            map.route::<MutantRules>(KEYS[usize::from(key)])
-                .includes(shard_id(shard))
-        });
+        let maps = maps.filter(|(_, map)| map.route::<MutantRules>(KEYS[usize::from(key)]).includes(shard_id(shard)));
         let header = maps.map(|(version, map)| (version > 0).then(|| map.header::<MutantRules>(shard_id(shard))));
         let mut headers: Vec<_> = header.collect();
         headers.dedup();
@@ -59,10 +56,7 @@ impl ShardWorld {
         let mut candidates: Vec<ReplicaReport> = Vec::new();
         for (shard, partition) in self.partitions.iter().enumerate() {
             let headers = state.headers(shard, key);
-            for index in (partition.first..)
-                .take(partition.nodes())
-                .filter(|_| !headers.is_empty())
-            {
+            for index in (partition.first..).take(partition.nodes()).filter(|_| !headers.is_empty()) {
                 for found in self.reports_of(state, index, key, &headers) {
                     let is_same = |other: &ReplicaReport| other.row == found.row && other.report == found.report;
                     if !candidates.iter().any(is_same) {
@@ -94,10 +88,8 @@ impl ShardWorld {
                     row: Some(row),
                     operation: Operation::Report(Fetch::Full),
                 };
-                let mut store = KeyStore {
-                    ledger: Some((&ledger, state.now_ms())),
-                    ..replica.key_store(row, &row_key)
-                };
+                let mut store =
+                    KeyStore { ledger: Some((&ledger, state.now_ms())), ..replica.key_store(row, &row_key) };
                 let served = store.serve(&request.at(replica.shard, fencing_state));
                 if let Ok(Reply::Report { report, is_legacy }) = served.map(|served| served.reply) {
                     reports.push(ReplicaReport {

@@ -259,9 +259,7 @@ fn collect_log(state: &mut State, excluded: usize) {
         return;
     }
     let log = read.content.live().and_then(Row::attempt_log);
-    let inquiries = log
-        .map(|log| log.inquiries::<MutantRules>(&address))
-        .unwrap_or_default();
+    let inquiries = log.map(|log| log.inquiries::<MutantRules>(&address)).unwrap_or_default();
     if let Some(inquiry) = inquiries.into_iter().rev().nth(proofs.len())
         && let (Finding::Dead(proof), _) = state.replicas.inquire(excluded, incarnation, Some(inquiry))
     {
@@ -341,13 +339,10 @@ impl Model for AttemptWorld {
             Property::always("an upload has at most one version", |world: &Self, state: &State| {
                 !world.is_completion || state.replicas.readable_versions().len() <= 1
             }),
-            Property::sometimes(
-                "the blocks are collected after every attempt was sent",
-                |_, state: &State| {
-                    let was_sent = |attempt: &Progress| matches!(attempt, Progress::Sent | Progress::Rejected);
-                    state.blocks == Blocks::Dead && state.attempts.iter().all(was_sent)
-                },
-            ),
+            Property::sometimes("the blocks are collected after every attempt was sent", |_, state: &State| {
+                let was_sent = |attempt: &Progress| matches!(attempt, Progress::Sent | Progress::Rejected);
+                state.blocks == Blocks::Dead && state.attempts.iter().all(was_sent)
+            }),
         ]
     }
 }

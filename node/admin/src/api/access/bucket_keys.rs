@@ -39,10 +39,7 @@ pub(crate) async fn change_permission(
         Err(error) => return Err(error),
     };
     let store = context.store();
-    let updated_bucket = store
-        .buckets
-        .change_permission(&bucket.name, &AccessKey(id), request.change)
-        .await?;
+    let updated_bucket = store.buckets.change_permission(&bucket.name, &AccessKey(id), request.change).await?;
     Ok(to_json(&buckets::describe(context, &updated_bucket).await?))
 }
 
@@ -54,15 +51,9 @@ pub(crate) async fn create(
     request: NewBucketKey,
 ) -> Result<Bytes, AdminError> {
     check_key_name(&request.name)?;
-    let permissions = KeyRights {
-        creates_buckets: false,
-        operator: false,
-    };
+    let permissions = KeyRights { creates_buckets: false, operator: false };
     let (store, provenance) = (context.store(), actor.provenance(Some(bucket)));
-    let key = store
-        .access_keys
-        .create_key(&request.name, permissions, provenance)
-        .await?;
+    let key = store.access_keys.create_key(&request.name, permissions, provenance).await?;
     let change = match request.writes {
         true => RightChange::AllowWrite,
         false => RightChange::AllowRead,
@@ -72,11 +63,7 @@ pub(crate) async fn create(
         let _ = store.access_keys.delete_key(key.id.as_str()).await;
         return Err(error.into());
     }
-    Ok(to_json(&KeySecret {
-        id: key.id.0,
-        name: request.name,
-        secret: key.secret.0,
-    }))
+    Ok(to_json(&KeySecret { id: key.id.0, name: request.name, secret: key.secret.0 }))
 }
 
 /// Deletes a key that can use this bucket and nothing else.
@@ -86,15 +73,9 @@ pub(crate) async fn delete(
     bucket: &BucketInfo,
     id_or_name: &str,
 ) -> Result<Bytes, AdminError> {
-    let (store, id) = (
-        context.store(),
-        confined_key(context, actor, bucket, id_or_name, "delete").await?,
-    );
+    let (store, id) = (context.store(), confined_key(context, actor, bucket, id_or_name, "delete").await?);
     store.access_keys.delete_key(id.as_str()).await?;
-    store
-        .buckets
-        .change_permission(&bucket.name, &id, RightChange::DenyAll)
-        .await?;
+    store.buckets.change_permission(&bucket.name, &id, RightChange::DenyAll).await?;
     Ok(to_json(&()))
 }
 

@@ -31,11 +31,7 @@ impl Principal {
     /// The name by which commands refer to it, or its ID.
     pub(super) fn label(&self) -> String {
         let name = self.report.key.qualified_name.as_ref().unwrap_or(&self.report.key.name);
-        if name.is_empty() {
-            self.id().clone()
-        } else {
-            name.clone()
-        }
+        if name.is_empty() { self.id().clone() } else { name.clone() }
     }
 
     pub(super) fn is_usable(&self, now_ms: u64) -> bool {
@@ -124,11 +120,7 @@ pub(super) async fn principals(context: &AdminContext) -> Result<Vec<Principal>,
         for group in mapped_groups {
             let group_names = vec![group];
             let groups = store.group_policies(&group_names).await?;
-            principal.identities.push(identity.with_session(Session {
-                groups,
-                group_names,
-                ..Session::default()
-            }));
+            principal.identities.push(identity.with_session(Session { groups, group_names, ..Session::default() }));
         }
         principals.push(principal);
     }
@@ -158,8 +150,5 @@ pub(crate) async fn directory(context: &AdminContext) -> Result<Directory, Admin
 
 fn kept_claims(provider: &Provider) -> BTreeSet<String> {
     let configured = provider.settings.claims.iter().map(String::as_str);
-    configured
-        .chain(["iss", "sub", "aud"])
-        .map(str::to_ascii_lowercase)
-        .collect_tree()
+    configured.chain(["iss", "sub", "aud"]).map(str::to_ascii_lowercase).collect_tree()
 }

@@ -40,12 +40,8 @@ pub(crate) async fn secrets(context: &AdminContext, actor: &Actor) -> Result<Exp
     let identity = context.identity();
     for provider in identity.providers().await? {
         let named = |secret: String| (provider.name.clone(), secret);
-        credentials
-            .client_secrets
-            .extend(identity.client_secret(&provider)?.map(named));
-        credentials
-            .bearer_tokens
-            .extend(identity.bearer_token(&provider)?.map(named));
+        credentials.client_secrets.extend(identity.client_secret(&provider)?.map(named));
+        credentials.bearer_tokens.extend(identity.bearer_token(&provider)?.map(named));
     }
     Ok(credentials)
 }

@@ -110,10 +110,8 @@ pub(crate) async fn check_import(
         Some(true) => return Ok(to_json(&ImportState::SameSecret)),
         Some(false) => ImportState::OtherSecret,
         None if is_id_used => {
-            let message = format!(
-                "the access key {} was deleted, and its ID cannot be reused; choose another ID",
-                key.id
-            );
+            let message =
+                format!("the access key {} was deleted, and its ID cannot be reused; choose another ID", key.id);
             return Err(admin_error(StatusCode::CONFLICT, message));
         }
         None => ImportState::New,
@@ -132,12 +130,7 @@ pub(crate) async fn import_secret(
     request: ImportedSecret,
 ) -> Result<Bytes, AdminError> {
     check_key_secret(&request.secret).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
-    Ok(to_json(
-        &context
-            .access_keys()
-            .import_secret(id, &Secret(request.secret), arrival)
-            .await?,
-    ))
+    Ok(to_json(&context.access_keys().import_secret(id, &Secret(request.secret), arrival).await?))
 }
 
 /// Creates the key. Fails without a change if the ID belongs to an existing or a deleted key.
@@ -148,19 +141,8 @@ pub(crate) async fn import(
 ) -> Result<Bytes, AdminError> {
     check(&request).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     let NewImportedKey { id, secret, key } = request;
-    let permissions = KeyRights {
-        creates_buckets: key.creates_buckets,
-        operator: key.operator,
-    };
-    create(
-        context,
-        arrival,
-        &key.name,
-        (id, secret),
-        permissions,
-        Provenance::default(),
-    )
-    .await
+    let permissions = KeyRights { creates_buckets: key.creates_buckets, operator: key.operator };
+    create(context, arrival, &key.name, (id, secret), permissions, Provenance::default()).await
 }
 
 pub(crate) async fn import_for_bucket(
@@ -175,19 +157,8 @@ pub(crate) async fn import_for_bucket(
         true => Provenance::namespaced(None, &bucket),
         false => Provenance::child(bucket.owner.as_str(), &bucket),
     };
-    let permissions = KeyRights {
-        creates_buckets: false,
-        operator: false,
-    };
-    create(
-        context,
-        arrival,
-        &request.name,
-        (request.id, request.secret),
-        permissions,
-        provenance,
-    )
-    .await
+    let permissions = KeyRights { creates_buckets: false, operator: false };
+    create(context, arrival, &request.name, (request.id, request.secret), permissions, provenance).await
 }
 
 async fn create(
@@ -199,16 +170,9 @@ async fn create(
     provenance: Provenance,
 ) -> Result<Bytes, AdminError> {
     check_key_name(name)?;
-    let credentials = NewKey {
-        id: AccessKey(id.clone()),
-        secret: Secret(secret),
-    };
+    let credentials = NewKey { id: AccessKey(id.clone()), secret: Secret(secret) };
     let store = context.store();
-    match store
-        .access_keys
-        .import_key(name, &credentials, permissions, provenance, arrival)
-        .await?
-    {
+    match store.access_keys.import_key(name, &credentials, permissions, provenance, arrival).await? {
         ImportOutcome::Created => Ok(to_json(&id)),
         ImportOutcome::Known => {
             let message = format!(
@@ -251,11 +215,7 @@ mod tests {
     #[test]
     fn keys_of_other_s3_services_are_accepted_and_malformed_ones_rejected() {
         let check = |id: &str, secret: &str| {
-            let key = NewKeyName {
-                name: String::new(),
-                creates_buckets: true,
-                operator: false,
-            };
+            let key = NewKeyName { name: String::new(), creates_buckets: true, operator: false };
             let (id, secret) = (id.to_owned(), secret.to_owned());
             check(&NewImportedKey { id, secret, key })
         };

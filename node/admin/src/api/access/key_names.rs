@@ -32,9 +32,7 @@ pub(crate) async fn rename(
     let KeyRename { name } = parse_body(body)?;
     check_key_name(&name)?;
     let keys = context.access_keys().list_key_reports().await?;
-    let keys: Vec<KeySummary> = (keys.into_iter())
-        .filter_map(|report| (!report.role).then_some(report.key))
-        .collect();
+    let keys: Vec<KeySummary> = (keys.into_iter()).filter_map(|report| (!report.role).then_some(report.key)).collect();
     let key = find(&keys, &percent_decode(encoded_key), None)?;
     Ok(context.access_keys().rename_key(&key.id, name).await?)
 }
@@ -49,9 +47,7 @@ pub fn matching_keys<'k>(keys: &'k [KeySummary], id_or_name: &str, bucket_id: Op
         &|key| key.qualified_name.as_deref() == Some(id_or_name),
         &|key| bucket_id.is_some_and(|id| key.has_name_in(id, id_or_name)),
     ];
-    let mut matches = rules
-        .iter()
-        .map(|rule| keys.iter().filter(|key| rule(key)).collect::<Vec<_>>());
+    let mut matches = rules.iter().map(|rule| keys.iter().filter(|key| rule(key)).collect::<Vec<_>>());
     let found = matches.find(|found| !found.is_empty() && !id_or_name.is_empty());
     found.unwrap_or_default()
 }
@@ -67,10 +63,8 @@ pub(crate) fn find<'k>(
         [] => Err(KeyError::NoSuchKey(id_or_name.to_owned()).into()),
         several => {
             let ids: Vec<&str> = several.iter().map(|key| key.id.as_str()).collect();
-            let message = format!(
-                "several access keys are named {id_or_name}: {}; use one of these IDs",
-                ids.join(", ")
-            );
+            let message =
+                format!("several access keys are named {id_or_name}: {}; use one of these IDs", ids.join(", "));
             Err(admin_error(StatusCode::CONFLICT, message))
         }
     }
@@ -95,19 +89,11 @@ mod tests {
     use super::*;
 
     fn key(id: &str, name: &str) -> KeySummary {
-        KeySummary {
-            id: id.to_owned(),
-            name: name.to_owned(),
-            ..KeySummary::default()
-        }
+        KeySummary { id: id.to_owned(), name: name.to_owned(), ..KeySummary::default() }
     }
 
     fn in_photos(id: &str, name: &str) -> KeySummary {
-        KeySummary {
-            bucket_id: Some("01".to_owned()),
-            qualified_name: Some(format!("photos/{name}")),
-            ..key(id, name)
-        }
+        KeySummary { bucket_id: Some("01".to_owned()), qualified_name: Some(format!("photos/{name}")), ..key(id, name) }
     }
 
     fn id(found: Result<&KeySummary, AdminError>) -> Result<&str, u16> {
@@ -116,13 +102,7 @@ mod tests {
 
     #[test]
     fn key_is_found_by_id_or_unique_name() {
-        let keys = [
-            key("A", "anna"),
-            key("B", "twice"),
-            key("C", "twice"),
-            key("D", ""),
-            key("anna", "other"),
-        ];
+        let keys = [key("A", "anna"), key("B", "twice"), key("C", "twice"), key("D", ""), key("anna", "other")];
         let resolve = |id_or_name| id(find(&keys, id_or_name, None));
         assert_eq!(resolve("A"), Ok("A"));
         assert_eq!(resolve("anna"), Ok("anna"));
@@ -134,12 +114,7 @@ mod tests {
 
     #[test]
     fn name_in_a_bucket_namespace_never_shadows_a_global_name() {
-        let keys = [
-            key("A", "anna"),
-            in_photos("B", "anna"),
-            in_photos("C", "app"),
-            in_photos("D", "A"),
-        ];
+        let keys = [key("A", "anna"), in_photos("B", "anna"), in_photos("C", "app"), in_photos("D", "A")];
         assert_eq!(id(find(&keys, "anna", None)), Ok("A"));
         assert_eq!(id(find(&keys, "anna", Some("01"))), Ok("A"));
         assert_eq!(id(find(&keys, "photos/anna", None)), Ok("B"));

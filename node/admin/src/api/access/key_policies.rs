@@ -26,13 +26,7 @@ const ASSUME_ROLE_ACTION: &str = "sts:AssumeRole";
 /// The condition keys that describe the connection of a client.
 const CONNECTION_KEYS: [&str; 2] = ["aws:SecureTransport", "aws:SourceIp"];
 /// The condition keys whose values follow from the caller, so that a check cannot set them.
-const CALLER_KEYS: [&str; 5] = [
-    "aws:groups",
-    "aws:principalarn",
-    "aws:principaltype",
-    "aws:userid",
-    "aws:username",
-];
+const CALLER_KEYS: [&str; 5] = ["aws:groups", "aws:principalarn", "aws:principaltype", "aws:userid", "aws:username"];
 
 /// An atomic change to the policies of an access key or role. Anything that it omits stays unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,13 +87,7 @@ impl AttachmentChange {
     /// Applies the change. `inherits_from` must be an ID.
     pub fn apply(&self, attachments: &mut Attachments) {
         let unless_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
-        let Attachments {
-            mut policies,
-            mut groups,
-            inline,
-            inherits_from,
-            limit,
-        } = std::mem::take(attachments);
+        let Attachments { mut policies, mut groups, inline, inherits_from, limit } = std::mem::take(attachments);
         policies = self.policies.clone().unwrap_or(policies);
         edit_list(&mut policies, &self.attach, &self.detach);
         groups = self.groups.clone().unwrap_or(groups);
@@ -150,15 +138,7 @@ pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck
     if request.action.eq_ignore_ascii_case(ADMIN_ACTION) {
         return Ok(to_json(&check_admin(context, &key, session).await?));
     }
-    let explanation = explain(
-        context.store(),
-        &key,
-        session,
-        &request.action,
-        &request.resource,
-        &facts,
-    )
-    .await?;
+    let explanation = explain(context.store(), &key, session, &request.action, &request.resource, &facts).await?;
     let mut decision = AccessDecision {
         allowed: explanation.is_allowed,
         reason: explanation.reason,
@@ -187,11 +167,7 @@ pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck
 fn connection_keys_in(trust_policy: &str) -> Vec<String> {
     let text = trust_policy.to_ascii_lowercase();
     let is_mentioned = |name: &&str| text.contains(&name.to_ascii_lowercase());
-    CONNECTION_KEYS
-        .into_iter()
-        .filter(is_mentioned)
-        .map(str::to_owned)
-        .collect()
+    CONNECTION_KEYS.into_iter().filter(is_mentioned).map(str::to_owned).collect()
 }
 
 async fn check_admin(
@@ -199,10 +175,8 @@ async fn check_admin(
     key: &AccessKey,
     session: Option<Session>,
 ) -> Result<AccessDecision, AdminError> {
-    let (summary, signer) = tokio::try_join!(
-        context.access_keys().key_uncached(key),
-        context.store().session_parent(key)
-    )?;
+    let (summary, signer) =
+        tokio::try_join!(context.access_keys().key_uncached(key), context.store().session_parent(key))?;
     let result = match summary.zip(signer) {
         None => Err("the access key is disabled, suspended or expired".to_owned()),
         Some((summary, _)) if !summary.operator => Err("the access key is not an operator".to_owned()),
@@ -214,9 +188,7 @@ async fn check_admin(
     };
     Ok(AccessDecision {
         allowed: result.is_ok(),
-        reason: result
-            .err()
-            .unwrap_or_else(|| "the access key is an operator".to_owned()),
+        reason: result.err().unwrap_or_else(|| "the access key is an operator".to_owned()),
         depends_on: BTreeSet::new(),
     })
 }

@@ -178,9 +178,7 @@ impl Profile {
             reads,
             writes,
         });
-        let wider = folders
-            .into_iter()
-            .filter(|folder| (folder.reads && !reads) || (folder.writes && !writes));
+        let wider = folders.into_iter().filter(|folder| (folder.reads && !reads) || (folder.writes && !writes));
         self.folders.extend(wider.map(|folder| MyFolder {
             bucket: bucket.name.to_string(),
             prefix: folder.prefix,
@@ -191,10 +189,7 @@ impl Profile {
 
     /// The identity of a caller on the admin socket.
     pub(crate) fn of_socket() -> Profile {
-        Profile {
-            operator: true,
-            ..Profile::default()
-        }
+        Profile { operator: true, ..Profile::default() }
     }
 
     /// The identity of a caller with a token.

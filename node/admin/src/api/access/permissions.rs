@@ -130,12 +130,7 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: Obje
     let permissions = in_bucket(&principals, bucket, &settings, &key_grants, now_ms).await;
     let public_acls = honors_public_acls(bucket, &settings);
     let mut public = anonymous_access(bucket, &settings);
-    public.extend(
-        public_grants
-            .into_iter()
-            .filter(|_| public_acls)
-            .map(|(_, access)| access),
-    );
+    public.extend(public_grants.into_iter().filter(|_| public_acls).map(|(_, access)| access));
     principals.retain(|principal| principal.is_usable(now_ms));
 
     let operators: BTreeSet<&String> = (principals.iter().filter(|principal| principal.is_operator()))
@@ -172,11 +167,7 @@ pub(crate) fn anonymous_access(bucket: &BucketInfo, settings: &Settings) -> Vec<
 /// The access that the ACLs of objects give, by the ID of the key or role.
 fn object_access(grants: &ObjectGrants, bucket: &BucketInfo) -> impl Iterator<Item = (String, EffectiveAccess)> {
     let mut by_id = BTreeMap::<String, EffectiveAccess>::new();
-    for (grantee, objects) in grants
-        .by_grantee
-        .iter()
-        .filter(|(grantee, _)| **grantee != bucket.owner)
-    {
+    for (grantee, objects) in grants.by_grantee.iter().filter(|(grantee, _)| **grantee != bucket.owner) {
         // A user of a role owns objects as `ROLE_ID:PROVIDER:SUBJECT`.
         let id = grantee.as_str().split(':').next().unwrap_or_default();
         let access = by_id.entry(id.to_owned()).or_insert_with(|| EffectiveAccess {
@@ -255,15 +246,12 @@ async fn in_bucket(
         }
         findings.retain(|finding| !public.contains(finding));
         let through_objects = object_access.iter().filter(|(id, _)| *id == key.id);
-        for access in combine(findings)
-            .into_iter()
-            .chain(through_objects.map(|(_, access)| access.clone()))
-        {
+        for access in combine(findings).into_iter().chain(through_objects.map(|(_, access)| access.clone())) {
             for id in principal.assumed_by.iter().filter(|_| principal.is_usable(now_ms)) {
-                by_key.entry(id).or_default().push(EffectiveAccess {
-                    through_role: Some(principal.label()),
-                    ..access.clone()
-                });
+                by_key
+                    .entry(id)
+                    .or_default()
+                    .push(EffectiveAccess { through_role: Some(principal.label()), ..access.clone() });
             }
             by_key.entry(&key.id).or_default().push(access);
         }

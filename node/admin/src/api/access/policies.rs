@@ -88,33 +88,22 @@ impl Surroundings {
             aliases.extend(others.map(|alias| (alias, bucket.name.to_string())));
         }
         let directory = callers::directory(context).await?;
-        Ok(Surroundings {
-            keys,
-            groups,
-            aliases,
-            directory,
-        })
+        Ok(Surroundings { keys, groups, aliases, directory })
     }
 
     fn report(&self, name: String, document: String) -> PolicyReport {
         let mut warnings = match IdentityPolicy::parse(&document) {
             Ok(policy) => [policy.warnings().to_vec(), self.directory.review_policy(&policy)].concat(),
-            Err(error) => vec![format!(
-                "this version cannot read the policy, so it denies every request: {error}"
-            )],
+            Err(error) => vec![format!("this version cannot read the policy, so it denies every request: {error}")],
         };
         for (alias, bucket) in &self.aliases {
             let is_named = |end| document.contains(&format!(":::{alias}{end}"));
             if ['/', '"'].into_iter().any(is_named) {
-                warnings.push(format!(
-                    "{alias} is an alias, which no resource matches; name the bucket {bucket} instead"
-                ));
+                warnings
+                    .push(format!("{alias} is an alias, which no resource matches; name the bucket {bucket} instead"));
             }
         }
-        let keys = self
-            .keys
-            .iter()
-            .filter(|(_, attachments)| attachments.policies.contains(&name));
+        let keys = self.keys.iter().filter(|(_, attachments)| attachments.policies.contains(&name));
         let groups = self.groups.iter().filter(|(_, group)| group.policies.contains(&name));
         PolicyReport {
             keys: keys.map(|(id, _)| id.clone()).collect(),
@@ -144,10 +133,7 @@ pub(crate) async fn show(context: &AdminContext, segment: &str) -> Result<Bytes,
 
 #[boxed]
 pub(crate) async fn set(context: &AdminContext, segment: &str, request: NewPolicy) -> Result<Bytes, AdminError> {
-    context
-        .store()
-        .put_policy(&percent_decode(segment), &request.document)
-        .await?;
+    context.store().put_policy(&percent_decode(segment), &request.document).await?;
     show(context, segment).await
 }
 
@@ -205,9 +191,7 @@ pub(crate) fn edit_list(names: &mut BTreeSet<String>, added: &[String], removed:
 }
 
 fn group_report(name: String, group: Group, keys: &KeyAttachments) -> GroupReport {
-    let members = keys
-        .iter()
-        .filter(|(_, attachments)| attachments.groups.contains(&name));
+    let members = keys.iter().filter(|(_, attachments)| attachments.groups.contains(&name));
     GroupReport {
         keys: members.map(|(id, _)| id.clone()).collect(),
         policies: group.policies.into_iter().collect(),

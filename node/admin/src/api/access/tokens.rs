@@ -112,21 +112,14 @@ impl StoredToken {
     }
 
     fn summary(self, name: String) -> TokenSummary {
-        TokenSummary {
-            name,
-            scope: self.scope,
-            created_ms: self.created_ms,
-            ends_ms: self.ends_ms,
-        }
+        TokenSummary { name, scope: self.scope, created_ms: self.created_ms, ends_ms: self.ends_ms }
     }
 }
 
 /// Lists all tokens, including expired ones.
 pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
     let entries = context.store().entries(ENTRY_KIND).await?;
-    let tokens = entries
-        .into_iter()
-        .filter_map(|(name, text)| Some(StoredToken::parse(&text)?.summary(name)));
+    let tokens = entries.into_iter().filter_map(|(name, text)| Some(StoredToken::parse(&text)?.summary(name)));
     Ok(to_json(&tokens.collect::<Vec<_>>()))
 }
 
@@ -187,12 +180,7 @@ pub(crate) async fn create(context: &AdminContext, request: NewToken) -> Result<
     if !store.change_entry(ENTRY_KIND, &name, last_write, Some(text)).await? {
         return Err(name_in_use_error());
     }
-    Ok(to_json(&TokenSecret {
-        token: format!("{PREFIX}.{name}.{secret}"),
-        name,
-        scope,
-        ends_ms,
-    }))
+    Ok(to_json(&TokenSecret { token: format!("{PREFIX}.{name}.{secret}"), name, scope, ends_ms }))
 }
 
 /// Deletes a token. All nodes reject it from then on.
@@ -205,10 +193,7 @@ pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, 
         )
     };
     let old_entry = store.entry(ENTRY_KIND, name).await?.ok_or_else(not_found_error)?;
-    if !store
-        .change_entry(ENTRY_KIND, name, Some(old_entry.written_by), None)
-        .await?
-    {
+    if !store.change_entry(ENTRY_KIND, name, Some(old_entry.written_by), None).await? {
         let message = "the token was modified concurrently, so nothing was changed; retry the command";
         return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
     }

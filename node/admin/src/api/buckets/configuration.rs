@@ -53,35 +53,22 @@ pub struct BucketGrant {
 #[boxed]
 pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
     let store = context.store();
-    let (settings, lifecycle_paused) = tokio::try_join!(
-        store.buckets.settings_uncached(bucket),
-        store.buckets.is_lifecycle_paused(bucket)
-    )?;
+    let (settings, lifecycle_paused) =
+        tokio::try_join!(store.buckets.settings_uncached(bucket), store.buckets.is_lifecycle_paused(bucket))?;
     let text = |setting: Setting| settings.get(setting).map(str::to_owned);
     let encryption = settings.get(Setting::Encryption).and_then(Defaults::from_stored);
-    let tags = settings
-        .get(Setting::Tagging)
-        .and_then(Tags::decode)
-        .unwrap_or_default();
+    let tags = settings.get(Setting::Tagging).and_then(Tags::decode).unwrap_or_default();
     let block = settings.get(Setting::PublicAccessBlock).unwrap_or_default();
-    let grant = |(grantee, permission): (String, &str)| BucketGrant {
-        grantee,
-        permission: permission.to_owned(),
-    };
+    let grant = |(grantee, permission): (String, &str)| BucketGrant { grantee, permission: permission.to_owned() };
     Ok(to_json(&BucketConfiguration {
         documents: Documents::from_fn(|kind| text(kind.setting())),
         lifecycle_paused,
         blocks_customer_keys: encryption.as_ref().is_some_and(Defaults::blocks_customer_keys),
-        encryption: encryption
-            .map(|defaults| defaults.to_string())
-            .filter(|method| !method.is_empty()),
+        encryption: encryption.map(|defaults| defaults.to_string()).filter(|method| !method.is_empty()),
         notification: text(Setting::Notification),
         ownership: text(Setting::Ownership),
         acl: acl_grants(bucket, &settings).into_iter().map(grant).collect(),
         public_access_block: block.split_terminator(',').map(str::to_owned).collect(),
-        tags: tags
-            .iter()
-            .map(|tag| (tag.key.clone(), tag.value.clone()))
-            .collect_tree(),
+        tags: tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect_tree(),
     }))
 }

@@ -17,9 +17,7 @@ pub(crate) async fn set(
     bucket: &BucketInfo,
     consistency: Consistency,
 ) -> Result<Bytes, AdminError> {
-    consistency
-        .check()
-        .map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
+    consistency.check().map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
     let store = context.store();
     let origin = Origin::new(bucket.owner.clone());
     let change = consistency.change(&*store.buckets.settings_uncached(bucket).await?);

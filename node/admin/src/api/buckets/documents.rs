@@ -76,9 +76,7 @@ impl Documents {
             (Kind::Website, &self.website),
         ];
         let documents = documents.into_iter();
-        documents
-            .filter_map(|(kind, text)| Some((kind, text.as_deref()?)))
-            .collect()
+        documents.filter_map(|(kind, text)| Some((kind, text.as_deref()?))).collect()
     }
 }
 

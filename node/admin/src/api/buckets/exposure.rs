@@ -176,11 +176,7 @@ async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposur
 
 fn unblocked(bucket: &BucketInfo, settings: &Settings) -> Option<Unblocked> {
     let block = public_access_block(bucket, settings);
-    let remaining = PublicAccessBlock {
-        block_policy: false,
-        restrict_buckets: false,
-        ..block
-    };
+    let remaining = PublicAccessBlock { block_policy: false, restrict_buckets: false, ..block };
     if remaining == block {
         return None;
     }
@@ -203,10 +199,7 @@ mod tests {
 
     #[test]
     fn bucket_with_unchecked_objects_is_not_reported_private() {
-        let mut exposure = Exposure {
-            public_through: vec![PublicThrough::Permission],
-            ..Exposure::default()
-        };
+        let mut exposure = Exposure { public_through: vec![PublicThrough::Permission], ..Exposure::default() };
         assert_eq!(exposure.obstacles("photos"), None);
         exposure.search_timed_out = true;
         assert!(exposure.obstacles("photos").unwrap().contains("too many objects"));

@@ -83,17 +83,11 @@ async fn delete_page(
     bucket: &BucketInfo,
     cursor: Option<ItemCursor>,
 ) -> Result<DeletedItems, StoreError> {
-    let range = KeyRange {
-        start: cursor.as_ref().map(|cursor| cursor.partition_key.clone()),
-        ..KeyRange::default()
-    };
+    let range = KeyRange { start: cursor.as_ref().map(|cursor| cursor.partition_key.clone()), ..KeyRange::default() };
     let index = store.read_index(bucket, &range, PAGE_PARTITION_KEYS).await?;
     let position_in = |partition_key: String| match &cursor {
         Some(cursor) if cursor.partition_key == partition_key => cursor.clone(),
-        _ => ItemCursor {
-            partition_key,
-            sort_key: None,
-        },
+        _ => ItemCursor { partition_key, sort_key: None },
     };
     let (mut starts, mut expected_items, mut next_partition_key) = (Vec::new(), 0, index.next);
     for (partition_key, counts) in index.entries {
@@ -116,34 +110,19 @@ async fn delete_page(
 async fn delete_in_partition_key(
     store: &ClusterStore,
     bucket: &BucketInfo,
-    ItemCursor {
-        partition_key,
-        sort_key,
-    }: ItemCursor,
+    ItemCursor { partition_key, sort_key }: ItemCursor,
 ) -> Result<DeletedItems, StoreError> {
-    let range = KeyRange {
-        start: sort_key,
-        ..KeyRange::default()
-    };
-    let page = store
-        .read_items(bucket, &partition_key, &range, PAGE_ITEMS, Tombstones::Include)
-        .await?;
+    let range = KeyRange { start: sort_key, ..KeyRange::default() };
+    let page = store.read_items(bucket, &partition_key, &range, PAGE_ITEMS, Tombstones::Include).await?;
     let mut tombstones = Vec::new();
     for (sort, item) in page.entries {
         if item.is_live() {
             let partition = partition_key.clone();
-            tombstones.push(ItemWrite {
-                key: ItemKey { partition, sort },
-                token: Some(item.token),
-                value: None,
-            });
+            tombstones.push(ItemWrite { key: ItemKey { partition, sort }, token: Some(item.token), value: None });
         }
     }
     let items = tombstones.len() as u64;
     store.write_items(bucket, tombstones).await?;
-    let cursor = page.next.map(|sort_key| ItemCursor {
-        partition_key,
-        sort_key: Some(sort_key),
-    });
+    let cursor = page.next.map(|sort_key| ItemCursor { partition_key, sort_key: Some(sort_key) });
     Ok(DeletedItems { items, cursor })
 }

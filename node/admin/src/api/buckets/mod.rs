@@ -70,16 +70,8 @@ pub(super) async fn list(context: &AdminContext, filter: impl Fn(&BucketInfo) ->
     let store = context.store();
     let buckets = store.buckets.buckets_with_settings(filter).await?;
     let may_be_coded = context.coordinator().layouts().now().peer.knowledge.has_had_shares();
-    let coded = if may_be_coded {
-        store.buckets.coded_buckets().await?
-    } else {
-        Vec::new()
-    };
-    Ok(to_json(
-        &describe_all(context, buckets, coded.iter().map(|bucket| bucket.id).collect_tree())
-            .await?
-            .0,
-    ))
+    let coded = if may_be_coded { store.buckets.coded_buckets().await? } else { Vec::new() };
+    Ok(to_json(&describe_all(context, buckets, coded.iter().map(|bucket| bucket.id).collect_tree()).await?.0))
 }
 
 /// One bucket with its current settings and usage.
@@ -107,11 +99,7 @@ async fn describe_all(
         let (usage, counts) = usage.get(&bucket.id).copied().unzip();
         ListedBucket {
             redundancy: BucketRedundancy::of(coded.contains(&bucket.id)),
-            summary: BucketSummary {
-                aliases,
-                usage,
-                ..summary(bucket, &settings, &key_names)
-            },
+            summary: BucketSummary { aliases, usage, ..summary(bucket, &settings, &key_names) },
             counts: counts.flatten(),
         }
     };
@@ -174,11 +162,7 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
     }
     let coded = BTreeSet::from_iter(is_coded.then_some(bucket.id));
     let (mut listed, keys) = describe_all(context, vec![(bucket.clone(), settings.clone())], coded).await?;
-    let ListedBucket {
-        summary,
-        counts,
-        redundancy,
-    } = listed.pop().ok_or(StoreError::NoSuchBucket)?;
+    let ListedBucket { summary, counts, redundancy } = listed.pop().ok_or(StoreError::NoSuchBucket)?;
     let key_ids = |is_match: &dyn Fn(&KeyReport) -> bool| -> Vec<String> {
         let matches = keys.iter().filter(|report| is_match(report));
         matches.map(|report| report.key.id.clone()).collect()
@@ -187,10 +171,7 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
     let bucket_keys = key_ids(&|report| report.key.is_for_bucket(&summary.id));
     let disabled_keys = key_ids(&|report| report.disabled && has_permission(&report.key.id));
     let key_names = KeyNames::new(keys.iter().map(|report| &report.key));
-    let named_key = |key: AccessKey| NamedKey {
-        name: key_names.name_of(&key),
-        key: key.0,
-    };
+    let named_key = |key: AccessKey| NamedKey { name: key_names.name_of(&key), key: key.0 };
     let is_shown = |name: &&str| *name != Setting::PolicyKeys.name();
     let versioning = BucketVersioning::of(&settings);
     let map = context.store().cached_shard_map(bucket);
@@ -222,9 +203,7 @@ pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result
     owner.require_independent()?;
     let origin = Origin::new(AccessKey(owner.id.clone()));
     let store = context.store();
-    let addressing = request.content_addressed.then_some(ContentAddressing {
-        allow_delete: request.allow_delete,
-    });
+    let addressing = request.content_addressed.then_some(ContentAddressing { allow_delete: request.allow_delete });
     let created = store.create_bucket(&origin, &name, addressing).await?;
     let settings = Settings::for_new_bucket(PublicAccessBlock::NEW_BUCKET, addressing);
     Ok(to_json(&summary(created, &settings, &KeyNames::new(keys.iter()))))
@@ -261,10 +240,7 @@ pub(super) async fn set_quota(context: &AdminContext, name: &str, quota: Quota) 
 
 pub(super) async fn add_alias(context: &AdminContext, name: &str, request: NewAlias) -> Result<Bytes, AdminError> {
     let bucket = require_bucket(context, &bucket_name(name)?).await?;
-    context
-        .buckets()
-        .add_alias(&bucket, &alias_name(&request.alias)?)
-        .await?;
+    context.buckets().add_alias(&bucket, &alias_name(&request.alias)?).await?;
     Ok(to_json(&request))
 }
 
@@ -273,10 +249,8 @@ pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str
     let alias = alias_name(alias)?;
     let removed = context.buckets().remove_alias(&bucket, &alias).await;
     if matches!(removed, Err(StoreError::NoSuchBucket)) {
-        let message = format!(
-            "{alias} is not an alias of {}; run `trellis bucket list` to see its aliases",
-            bucket.name
-        );
+        let message =
+            format!("{alias} is not an alias of {}; run `trellis bucket list` to see its aliases", bucket.name);
         return Err(admin_error(StatusCode::NOT_FOUND, message));
     }
     removed?;

@@ -85,10 +85,7 @@ pub(crate) async fn purge(
     if cursor.is_none() {
         let availability = store.require_all_shards(bucket).await;
         availability.map_err(|error| {
-            with_bucket_state(
-                error.into(),
-                "a shard of the bucket is unavailable, so nothing was deleted",
-            )
+            with_bucket_state(error.into(), "a shard of the bucket is unavailable, so nothing was deleted")
         })?;
     }
     stop_writes(store, &origin, bucket, &settings).await?;
@@ -99,10 +96,7 @@ pub(crate) async fn purge(
 
 /// Prefixes the error with the state in which it leaves the bucket.
 fn with_bucket_state(error: AdminError, state: &str) -> AdminError {
-    AdminError {
-        message: format!("{state}: {}", error.message),
-        ..error
-    }
+    AdminError { message: format!("{state}: {}", error.message), ..error }
 }
 
 /// Deletes the objects that follow `cursor`, and the bucket after the last of them.
@@ -121,12 +115,8 @@ async fn delete_page(
     let page = store.scan(bucket, scan).await?;
     let keys: Vec<ObjectKey> = page.entries.into_iter().map(|entry| entry.key).collect();
     let objects = keys.len() as u64;
-    let delete = |key| async move {
-        store
-            .delete_object(origin, bucket, &key, DeleteObject::default())
-            .await
-            .map(drop)
-    };
+    let delete =
+        |key| async move { store.delete_object(origin, bucket, &key, DeleteObject::default()).await.map(drop) };
     let deletes = stream::iter(keys).map(delete).buffer_unordered(CONCURRENT_DELETES);
     deletes.try_collect::<()>().await?;
     let cursor = page.resume;
@@ -147,10 +137,7 @@ async fn stop_writes(
     // Local reads, which one replica serves without a quorum, assume that objects never disappear. New objects or K2V
     // items would keep the bucket from becoming empty.
     let mut change = Consistency::default().change(settings);
-    let no_objects = Quota {
-        objects: Some(0),
-        bytes: None,
-    };
+    let no_objects = Quota { objects: Some(0), bytes: None };
     change.extend(no_objects.change());
     let current_value = |setting: &Setting| (*setting, settings.get(*setting).map(str::to_owned));
     let undo: SettingsChange = change.keys().map(current_value).collect_tree();

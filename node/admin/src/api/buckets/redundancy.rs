@@ -73,10 +73,7 @@ impl BucketRedundancy {
 
 impl From<BucketRedundancy> for NewRedundancy {
     fn from(redundancy: BucketRedundancy) -> Self {
-        NewRedundancy {
-            redundancy,
-            together_with: BTreeSet::new(),
-        }
+        NewRedundancy { redundancy, together_with: BTreeSet::new() }
     }
 }
 
@@ -114,10 +111,7 @@ pub(crate) async fn preview(
         let message = "changing the redundancy of a bucket requires an operator key, or a token with the scope `all`";
         return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
     }
-    let NewRedundancy {
-        redundancy,
-        together_with,
-    } = parse_body(body)?;
+    let NewRedundancy { redundancy, together_with } = parse_body(body)?;
     let (store, bucket) = (context.store(), buckets::find(context, name).await?);
     let previous = BucketRedundancy::of(store.buckets.is_coded(&bucket).await?);
     let snapshot = context.layouts();
@@ -149,12 +143,7 @@ pub(crate) async fn preview(
             Conversion { layout, code, bytes }.effects_of_copies(others, &survey, &context.nodes())?
         }
     };
-    Ok(RedundancyPreview {
-        previous,
-        redundancy,
-        erasure_code: erasure_code(context),
-        effects,
-    })
+    Ok(RedundancyPreview { previous, redundancy, erasure_code: erasure_code(context), effects })
 }
 
 async fn total_size(context: &AdminContext, buckets: &[BucketInfo]) -> Result<u64, AdminError> {
@@ -207,11 +196,7 @@ impl Conversion<'_> {
 
         let mut effects = vec![
             format!("With {code}, the bucket will use about {coded} instead of {copies}."),
-            format!(
-                "Recovering a block will need {} of its {} nodes instead of 1.",
-                code.data(),
-                code.width()
-            ),
+            format!("Recovering a block will need {} of its {} nodes instead of 1.", code.data(), code.width()),
         ];
         if compresses {
             let warning = "These sizes ignore compression. Parity does not compress, so data that compresses well, such as \
@@ -225,15 +210,9 @@ impl Conversion<'_> {
         }
         let zones = Vec::from_iter(self.layout.zones_beyond_parity());
         if !zones.is_empty() {
-            effects.push(format!(
-                "The loss of zone {} will destroy its objects.",
-                zones.join(" or ")
-            ));
+            effects.push(format!("The loss of zone {} will destroy its objects.", zones.join(" or ")));
         }
-        effects.push(format!(
-            "Every download will read from {} nodes, which may be at other sites.",
-            code.data()
-        ));
+        effects.push(format!("Every download will read from {} nodes, which may be at other sites.", code.data()));
         effects
     }
 
@@ -266,19 +245,14 @@ impl Conversion<'_> {
             effects.push(format!("Its copies need about {total} more{scope}."));
         }
         for member in layout.members.iter().filter(|member| member.role.stores()) {
-            let partitions = layout
-                .block_partitions()
-                .filter(|partition| layout.holds(member.id, *partition))
-                .count();
+            let partitions = layout.block_partitions().filter(|partition| layout.holds(member.id, *partition)).count();
             let on_node = |bytes: u64| bytes / layout.assignment.len() as u64 * partitions as u64;
             let needed = on_node(total_growth);
             let label = node_label(nodes, &NodeName::of(member).to_string());
             let condition = survey.conditions.get(&member.id).and_then(|reply| reply.condition());
             let Some(free) = condition.and_then(|condition| free_for_blocks(&condition.disks)) else {
                 let needed = binary_size(needed);
-                effects.push(format!(
-                    "The free space of {label} is unknown; it needs about {needed}."
-                ));
+                effects.push(format!("The free space of {label} is unknown; it needs about {needed}."));
                 continue;
             };
             // Both are upper bounds: the backlog includes blocks that will not grow, and the switched buckets include
@@ -288,11 +262,7 @@ impl Conversion<'_> {
             if needed.saturating_add(pending) <= free {
                 continue;
             }
-            let space = format!(
-                "{label} needs about {} more, and has {} free",
-                binary_size(needed),
-                binary_size(free)
-            );
+            let space = format!("{label} needs about {} more, and has {} free", binary_size(needed), binary_size(free));
             let message = match needed > free {
                 true => format!(
                     "full copies would not fit{scope}: {space}; add a disk or a node, or delete data and wait until its \
@@ -320,31 +290,21 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     fn layout(zones: [&str; 3]) -> Layout {
-        let members = (1..)
-            .zip(zones)
-            .map(|(id, zone)| Member::storage([id; 32], [id; 16], zone, 1 << 40));
+        let members = (1..).zip(zones).map(|(id, zone)| Member::storage([id; 32], [id; 16], zone, 1 << 40));
         let mut layout = initial(members.collect(), 3, 8).unwrap();
         layout.members[0].tags.push("\0code=2+1".to_owned());
         layout
     }
 
     fn conversion(layout: &Layout) -> Conversion<'_> {
-        Conversion {
-            layout,
-            code: Code::TwoOne,
-            bytes: 2 * GIB,
-        }
+        Conversion { layout, code: Code::TwoOne, bytes: 2 * GIB }
     }
 
     #[test]
     fn preview_of_coding_states_the_space_and_the_risks() {
         let text = |zones| conversion(&layout(zones)).effects_of_coding(false).join(" ");
         let spread = text(["a", "b", "c"]);
-        for expected in [
-            "3.0 GiB instead of 6.0 GiB",
-            "2 of its 3 nodes instead of 1",
-            "also exists elsewhere",
-        ] {
+        for expected in ["3.0 GiB instead of 6.0 GiB", "2 of its 3 nodes instead of 1", "also exists elsewhere"] {
             assert!(spread.contains(expected), "{spread}");
         }
         assert!(!spread.contains("zone") && !spread.contains("compress"), "{spread}");
@@ -361,10 +321,7 @@ mod tests {
             {"folder": "/blocks", "holds": "blocks", "state": "in-use", "free_bytes": free_bytes},
         ]);
         let reply = serde_json::from_value(json!({"condition": {"disks": disks, "conversion": report}})).unwrap();
-        let survey = Redundancy {
-            conditions: [(layout.members[1].id, reply)].into(),
-            ..Redundancy::default()
-        };
+        let survey = Redundancy { conditions: [(layout.members[1].id, reply)].into(), ..Redundancy::default() };
         let effects = conversion(&layout).effects_of_copies(others, &survey, &[]);
         effects.map(|effects| effects.join(" ")).map_err(|error| error.message)
     }
@@ -377,10 +334,7 @@ mod tests {
             (0, GIB / 2, "needs about 1.0 GiB more, and has 512.0 MiB free"),
             (GIB, GIB, "needs about 1.5 GiB more, and has 1.0 GiB free"),
         ] {
-            let others = OtherBuckets {
-                planned_bytes,
-                switched_bytes: 0,
-            };
+            let others = OtherBuckets { planned_bytes, switched_bytes: 0 };
             let error = preview_copies(others, free_bytes, Value::Null).unwrap_err();
             assert!(error.contains(expected), "{error}");
         }
@@ -399,10 +353,7 @@ mod tests {
         ] {
             let report =
                 json!({"waiting_blocks": blocks, "waiting_bytes": backlog_gib * GIB, "counted_for": counted_for});
-            let others = OtherBuckets {
-                planned_bytes: 0,
-                switched_bytes: switched_gib * GIB,
-            };
+            let others = OtherBuckets { planned_bytes: 0, switched_bytes: switched_gib * GIB };
             let error = preview_copies(others, 2 * GIB, report.clone()).err();
             assert_eq!(error.is_none(), fits, "{switched_gib} GiB, {report}");
             assert!(error.is_none_or(|error| error.contains("retry when")));

@@ -72,9 +72,7 @@ pub(crate) async fn page(
     let search = Search {
         prefix: request.prefix,
         from: request.cursor.unwrap_or_default(),
-        limit: request
-            .limit
-            .map_or(PAGE_MAX_ENTRIES, |limit| limit.min(PAGE_MAX_ENTRIES)),
+        limit: request.limit.map_or(PAGE_MAX_ENTRIES, |limit| limit.min(PAGE_MAX_ENTRIES)),
         filter: Some(filter),
     };
     let page = context.store().search(bucket, search).await?;
@@ -92,10 +90,7 @@ impl From<FoundObject> for SearchMatch {
             size: listed.size,
             modified_ms: listed.modified.ms(),
             etag: listed.etag.as_str().to_owned(),
-            tags: tags
-                .iter()
-                .map(|tag| (tag.key.clone(), tag.value.clone()))
-                .collect_tree(),
+            tags: tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect_tree(),
         }
     }
 }

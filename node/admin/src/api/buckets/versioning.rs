@@ -100,9 +100,9 @@ impl BucketVersioning {
                 Versioning::Enabled => Some(VersioningStatus::Enabled),
                 Versioning::Suspended => Some(VersioningStatus::Suspended),
             },
-            object_lock: settings.object_lock().map(|lock| ObjectLock {
-                default_retention: lock.default_retention.map(DefaultRetention::from),
-            }),
+            object_lock: settings
+                .object_lock()
+                .map(|lock| ObjectLock { default_retention: lock.default_retention.map(DefaultRetention::from) }),
         }
     }
 

@@ -80,9 +80,7 @@ fn content(schema: Schema) -> Value {
 }
 
 fn parameters(path: &str) -> Vec<Value> {
-    let names = path
-        .split('/')
-        .filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+    let names = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
     let parameter = |name: &str| {
         let description = parameter_description(name);
         json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}, "description": description})
@@ -108,10 +106,7 @@ impl Schemas {
         });
         Schemas {
             requests: settings.clone().for_deserialize().into_generator(),
-            responses: settings
-                .for_serialize()
-                .with_transform(remove_defaults)
-                .into_generator(),
+            responses: settings.for_serialize().with_transform(remove_defaults).into_generator(),
         }
     }
 
@@ -134,9 +129,7 @@ pub(super) fn render(value: &Value, depth: usize) -> String {
     let child = |value: &Value| render(value, depth + 1);
     let (open, lines, close): (char, Vec<String>, char) = match value {
         Value::Object(fields) if depth < INLINE_DEPTH && !fields.is_empty() => {
-            let lines = fields
-                .iter()
-                .map(|(name, value)| format!("{}: {}", json!(name), child(value)));
+            let lines = fields.iter().map(|(name, value)| format!("{}: {}", json!(name), child(value)));
             ('{', lines.collect(), '}')
         }
         Value::Array(items) if depth < INLINE_DEPTH && items.iter().any(Value::is_object) => {

@@ -65,12 +65,7 @@ pub(super) struct Route {
 
 /// All routes, grouped by OpenAPI tag.
 pub(super) fn routes() -> [(&'static str, Vec<Route>); 4] {
-    [
-        ("access", access()),
-        ("buckets", buckets()),
-        ("cluster", cluster()),
-        ("webhooks", webhooks()),
-    ]
+    [("access", access()), ("buckets", buckets()), ("cluster", cluster()), ("webhooks", webhooks())]
 }
 
 fn access() -> Vec<Route> {
@@ -78,10 +73,7 @@ fn access() -> Vec<Route> {
         get::<Profile>(ME_PATH, "Get the identity and permissions of the caller"),
         get::<Map<String, Value>>(PATH, "Get this document"),
         get::<Vec<SignInChoice>>("/v1/sign-in", "List the providers that offer single sign-on"),
-        get::<SignInParameters>(
-            "/v1/sign-in/{provider}",
-            "Get the parameters that start a single sign-on",
-        ),
+        get::<SignInParameters>("/v1/sign-in/{provider}", "Get the parameters that start a single sign-on"),
         post::<SignInSession>("/v1/sign-in", "Redeem an authorization code for temporary credentials")
             .body::<SignInRequest>(),
         get::<Vec<KeyReport>>("/v1/keys", "List access keys"),
@@ -90,25 +82,13 @@ fn access() -> Vec<Route> {
         post::<String>("/v1/keys/import/bucket", "Import an access key for one bucket").body::<ImportedBucketKey>(),
         post::<Role>("/v1/keys/import/role", "Create a role with a given ID").body::<ImportedRole>(),
         post::<KeySummary>("/v1/keys/{key}/expiry", "Set the expiry of an access key to a time").body::<KeyExpiry>(),
-        get::<Vec<KeyReport>>(
-            "/v1/export/keys",
-            "List access keys without the limits that they inherit",
-        ),
+        get::<Vec<KeyReport>>("/v1/export/keys", "List access keys without the limits that they inherit"),
         post::<ExportedCredentials>("/v1/export/secrets", "Export all secrets; only on the admin socket"),
-        post::<ImportState>(
-            "/v1/keys/import/check",
-            "Compare an ID and a secret with the existing access keys",
-        )
-        .body::<ImportCheck>(),
-        post::<KeySummary>(
-            "/v1/keys/{key}/import-secret",
-            "Replace the secret of an access key with a given one",
-        )
-        .body::<ImportedSecret>(),
-        get::<KeyDetails>(
-            "/v1/keys/{key}",
-            "Get an access key, its permissions and the keys that it created",
-        ),
+        post::<ImportState>("/v1/keys/import/check", "Compare an ID and a secret with the existing access keys")
+            .body::<ImportCheck>(),
+        post::<KeySummary>("/v1/keys/{key}/import-secret", "Replace the secret of an access key with a given one")
+            .body::<ImportedSecret>(),
+        get::<KeyDetails>("/v1/keys/{key}", "Get an access key, its permissions and the keys that it created"),
         post::<KeyReport>("/v1/keys/{key}/disable", "Disable an access key and its child keys"),
         post::<KeyReport>(
             "/v1/keys/{key}/enable",
@@ -119,10 +99,7 @@ fn access() -> Vec<Route> {
         post::<KeySummary>("/v1/keys/{key}/rights", "Change the permissions of a key").body::<NewKeyRights>(),
         post::<KeySummary>("/v1/keys/{key}/name", "Rename an access key; only on the admin socket").body::<KeyRename>(),
         post::<KeySummary>("/v1/keys/{key}/end", "Set the expiry of an access key").body::<NewKeyEnd>(),
-        post::<KeySummary>(
-            "/v1/keys/{key}/detach",
-            "Make a child key independent of the bucket owner that created it",
-        ),
+        post::<KeySummary>("/v1/keys/{key}/detach", "Make a child key independent of the bucket owner that created it"),
         post::<KeySummary>("/v1/keys/{key}/rate", "Set the rate limits of an access key").body::<Rate>(),
         get::<Attachments>("/v1/keys/{key}/policies", "Get the policies and groups of a key"),
         post::<Attachments>("/v1/keys/{key}/policies", "Change the policies of a key").body::<AttachmentChange>(),
@@ -152,11 +129,8 @@ fn access() -> Vec<Route> {
             "Return whether a provider already has these settings and secrets",
         )
         .body::<ProviderChange>(),
-        post::<TokenTestReport>(
-            "/v1/providers/{provider}/test",
-            "Fetch the keys of a provider and explain a token",
-        )
-        .body::<TokenTest>(),
+        post::<TokenTestReport>("/v1/providers/{provider}/test", "Fetch the keys of a provider and explain a token")
+            .body::<TokenTest>(),
         get::<Vec<TokenSummary>>("/v1/tokens", "List tokens, including expired ones"),
         post::<TokenSecret>("/v1/tokens", "Create a token").body::<NewToken>(),
         delete::<()>("/v1/tokens/{token}", "Delete a token"),
@@ -166,10 +140,7 @@ fn access() -> Vec<Route> {
             "/v1/secrets/{secret}",
             "Delete an encryption key, which makes its objects permanently unreadable",
         ),
-        post::<SecretSummary>(
-            "/v1/secrets/{secret}/rotate",
-            "Rotate an encryption key for future writes",
-        ),
+        post::<SecretSummary>("/v1/secrets/{secret}/rotate", "Rotate an encryption key for future writes"),
     ]
 }
 
@@ -275,10 +246,7 @@ post::<RedundancyPreview>("/v1/buckets/{bucket}/redundancy/preview", "Preview a 
 
 fn cluster() -> Vec<Route> {
     vec![
-        get::<Status>(
-            "/v1/status",
-            "Get the status of the node and the cluster (`trellis status --json`)",
-        ),
+        get::<Status>("/v1/status", "Get the status of the node and the cluster (`trellis status --json`)"),
         get::<Status>(
             "/v1/status/brief",
             "Get a recent status without the details that cause most traffic (`trellis status --brief --json`)",
@@ -289,20 +257,14 @@ fn cluster() -> Vec<Route> {
         ),
         post::<BandwidthLimits>("/v1/bandwidth", "Set or remove a limit on background traffic")
             .body::<BandwidthChange>(),
-        get::<Traffic>(
-            "/v1/traffic",
-            "Get the client traffic of the cluster during the last hour",
-        ),
+        get::<Traffic>("/v1/traffic", "Get the client traffic of the cluster during the last hour"),
         get::<Vec<WorkerReport>>("/v1/workers", "List the workers that maintain replicas and membership"),
         get::<Vec<crate::ListedWorker>>("/v1/workers/all", "List all background workers of the node"),
         get::<LossReport>(
             "/v1/lost",
             "List objects that have lost blocks, corrupt data without an intact copy, and the losses of forced layouts",
         ),
-        get::<Endpoints>(
-            "/v1/endpoints",
-            "Get the S3 and K2V addresses for clients on the machine of this node",
-        ),
+        get::<Endpoints>("/v1/endpoints", "Get the S3 and K2V addresses for clients on the machine of this node"),
         get::<Vec<NodeListeners>>("/v1/listeners", "List the last known listen addresses of the nodes"),
         get::<Vec<NodeStatus>>("/v1/nodes", "List known nodes, with or without a role"),
         post::<NewNode>("/v1/nodes", "Connect to a node at an address").body::<NewNode>(),
@@ -311,39 +273,24 @@ fn cluster() -> Vec<Route> {
             "/v1/cluster-secret",
             "Get the work that remains after a rotation of the cluster secret",
         ),
-        post::<RotationPreview>(
-            "/v1/cluster-secret/preview",
-            "List the nodes that a rotation would include",
-        )
-        .body::<PreviewRotation>(),
+        post::<RotationPreview>("/v1/cluster-secret/preview", "List the nodes that a rotation would include")
+            .body::<PreviewRotation>(),
         post::<ClusterSecretReport>(
             "/v1/cluster-secret/rotate",
             "Rotate the cluster secret, and optionally revoke nodes",
         )
         .body::<RotateSecret>(),
-        post::<ExportedSecret>(
-            "/v1/cluster-secret/export",
-            "Get the cluster secret (only on the admin socket)",
-        ),
-        post::<ConfirmedDate>(
-            "/v1/clock/confirm",
-            "Confirm the date of a single node after its clock has jumped",
-        )
-        .body::<ConfirmedDate>(),
+        post::<ExportedSecret>("/v1/cluster-secret/export", "Get the cluster secret (only on the admin socket)"),
+        post::<ConfirmedDate>("/v1/clock/confirm", "Confirm the date of a single node after its clock has jumped")
+            .body::<ConfirmedDate>(),
         post::<InvitationResponse>("/v1/invitations", "Create an invitation for new nodes").body::<NewInvitation>(),
         get::<LayoutReport>("/v1/layout", "Get the current layout (`trellis layout show --json`)"),
-        get::<History>(
-            "/v1/layout/history",
-            "List the known layouts (`trellis layout history --json`)",
-        ),
+        get::<History>("/v1/layout/history", "List the known layouts (`trellis layout history --json`)"),
         post::<StagedReport>("/v1/layout/staged", "Stage a layout change").body::<ChangeRequest>(),
         delete::<StagedReport>("/v1/layout/staged", "Discard all staged changes"),
         get::<Preview>("/v1/layout/preview", "Preview the staged changes"),
-        post::<Preview>(
-            "/v1/layout/check",
-            "Preview changes without staging them; fails if applying them would fail",
-        )
-        .body::<Vec<ChangeRequest>>(),
+        post::<Preview>("/v1/layout/check", "Preview changes without staging them; fails if applying them would fail")
+            .body::<Vec<ChangeRequest>>(),
         post::<Applied>("/v1/layout/apply", "Apply the staged changes").body::<Apply>(),
         post::<AdoptionReport>("/v1/layout/adopt", "Adopt restored data directories").body::<Adopt>(),
         post::<ForceReport>("/v1/layout/force/preview", "Preview a forced layout").body::<Force>(),
@@ -352,20 +299,14 @@ fn cluster() -> Vec<Route> {
             .body::<NewHealingPeriod>(),
         post::<HealingReport>("/v1/layout/hold", "Suspend automatic re-replication").body::<NewHold>(),
         get::<JoinProgress>("/v1/layout/join", "Get the progress of this node's join"),
-        post::<JoinProgress>(
-            "/v1/layout/join",
-            "Confirm this node's join, and apply its layout if possible",
-        ),
+        post::<JoinProgress>("/v1/layout/join", "Confirm this node's join, and apply its layout if possible"),
         get::<Vec<BackupReport>>("/v1/backups", "List the recorded backups"),
         post::<BackupReport>("/v1/backups/{backup}/start", "Record the start of a run of a backup")
             .optional_body::<NewRun>(),
         post::<BackupReport>("/v1/backups/{backup}/complete", "Record a complete run of a backup")
             .body::<CompleteRun>(),
-        post::<()>(
-            "/v1/backups/{backup}/maintenance",
-            "Record the result of a command on a repository",
-        )
-        .body::<MaintenanceResult>(),
+        post::<()>("/v1/backups/{backup}/maintenance", "Record the result of a command on a repository")
+            .body::<MaintenanceResult>(),
         delete::<()>("/v1/backups/{backup}", "Remove the record of a backup"),
         get::<Vec<DestinationReport>>("/v1/notifications", "List the destinations of notifications"),
         post::<DestinationReport>("/v1/notifications/{destination}", "Test and add a destination")
@@ -380,20 +321,14 @@ fn cluster() -> Vec<Route> {
         ),
         post::<ImportOutcome>(IMPORT_BLOCK_PATH, "Rebuild a lost block; only on the admin socket")
             .body::<BlockImport>(),
-        post::<()>(
-            "/v1/repair/reconcile",
-            "Repeat the reconciliation after a forced layout on this node",
-        ),
+        post::<()>("/v1/repair/reconcile", "Repeat the reconciliation after a forced layout on this node"),
         post::<()>("/v1/repair/scrub", "Start a scrub of all blocks on this node"),
     ]
 }
 
 fn webhooks() -> Vec<Route> {
     vec![
-        get::<Vec<WebhookQueue>>(
-            "/v1/webhooks",
-            "List this node's webhooks and the buckets that have queued events",
-        ),
+        get::<Vec<WebhookQueue>>("/v1/webhooks", "List this node's webhooks and the buckets that have queued events"),
         get::<Vec<QueuedEvent>>(
             "/v1/webhooks/{webhook}/buckets/{bucket}/events",
             "List the oldest events of a bucket that are queued on this node, at most 256",

@@ -20,10 +20,7 @@ fn checked_in_document_matches_the_types() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/openapi.json");
         std::fs::write(path, text).unwrap();
     } else {
-        assert!(
-            DOCUMENT == text,
-            "deploy/openapi.json is out of date; run\n{UPDATE_COMMAND}"
-        );
+        assert!(DOCUMENT == text, "deploy/openapi.json is out of date; run\n{UPDATE_COMMAND}");
     }
 }
 
@@ -47,26 +44,17 @@ fn route_table_matches_the_router() {
     let routes = routes().into_iter().flat_map(|(_, routes)| routes);
     let documented = routes.map(|route| {
         let parts = route.path.split('/');
-        let parts: Vec<&str> = parts
-            .map(|part| if part.starts_with('{') { "{}" } else { part })
-            .collect();
+        let parts: Vec<&str> = parts.map(|part| if part.starts_with('{') { "{}" } else { part }).collect();
         (route.method.to_owned(), parts.join("/"))
     });
     let mut routed = router_arms();
     // These routes are handled before the router.
     routed.extend([ME_PATH, PATH].map(|path| ("get".to_owned(), path.to_owned())));
-    let sign_in = [
-        ("get", "/v1/sign-in"),
-        ("get", "/v1/sign-in/{}"),
-        ("post", "/v1/sign-in"),
-    ];
+    let sign_in = [("get", "/v1/sign-in"), ("get", "/v1/sign-in/{}"), ("post", "/v1/sign-in")];
     routed.extend(sign_in.map(|(method, path)| (method.to_owned(), path.to_owned())));
     let documented: BTreeSet<_> = documented.collect();
     let differences: Vec<_> = documented.symmetric_difference(&routed).collect();
-    assert!(
-        differences.is_empty(),
-        "the route table and the router differ in {differences:?}"
-    );
+    assert!(differences.is_empty(), "the route table and the router differ in {differences:?}");
 }
 
 /// All strings that are stored under `key`, at any depth.
@@ -83,9 +71,7 @@ fn every_reference_resolves() {
     let references = strings_under(&document, "$ref");
     assert!(references.contains(&"#/components/schemas/Status"));
     for reference in references {
-        let target = reference
-            .strip_prefix('#')
-            .and_then(|pointer| document.pointer(pointer));
+        let target = reference.strip_prefix('#').and_then(|pointer| document.pointer(pointer));
         assert!(target.is_some_and(Value::is_object), "{reference} does not resolve");
     }
 }
@@ -95,10 +81,7 @@ fn schema_names_do_not_collide() {
     for name in document()["components"]["schemas"].as_object().unwrap().keys() {
         // `schemars` appends a number to the name of the second type.
         let is_unique = name.chars().all(|c| c.is_ascii_alphabetic());
-        assert!(
-            is_unique,
-            "{name} shares its name with another type; use `schemars(rename)`"
-        );
+        assert!(is_unique, "{name} shares its name with another type; use `schemars(rename)`");
     }
 }
 

@@ -137,11 +137,7 @@ impl BackupReport {
     /// Whether this records damage, after which no check has found the newest snapshot intact.
     pub fn reports_damage(&self) -> bool {
         let is_check = matches!(self.failed_task(), Some((_, "check")));
-        is_check
-            && self
-                .detail
-                .as_ref()
-                .is_some_and(|cause| cause.starts_with(Self::DAMAGE))
+        is_check && self.detail.as_ref().is_some_and(|cause| cause.starts_with(Self::DAMAGE))
     }
 
     /// The name of the backup and of the command, if this records a failed command.
@@ -166,9 +162,7 @@ pub fn check_backup_name(name: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     match (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_allowed) {
         true => Ok(name.to_owned()),
-        false => Err(format!(
-            "the name of a backup must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`"
-        )),
+        false => Err(format!("the name of a backup must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`")),
     }
 }
 
@@ -190,19 +184,14 @@ pub(crate) async fn start(context: &AdminContext, name: &str, body: &[u8]) -> Re
     let run = NewRun::parse(body)?;
     run.max_age_s.map(NewRun::check_max_age).transpose().map_err(invalid)?;
     if run.node.as_ref().is_some_and(|id| id.parse::<NodeName>().is_err()) {
-        return Err(invalid(
-            "`node` must be a complete ID, as `trellis node id` prints it".to_owned(),
-        ));
+        return Err(invalid("`node` must be a complete ID, as `trellis node id` prints it".to_owned()));
     }
     let backups = list(context).await?;
     if backups.len() >= BACKUPS_MAX && backups.iter().all(|backup| backup.name != name) {
         let message = format!("{BACKUPS_MAX} backups are recorded; remove one with `trellis backup forget`");
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    update(context, name, |previous| {
-        Ok(started(name, previous, run, context.now_ms()))
-    })
-    .await
+    update(context, name, |previous| Ok(started(name, previous, run, context.now_ms()))).await
 }
 
 /// The record after the start of a run.
@@ -248,10 +237,7 @@ pub(crate) async fn maintain(context: &AdminContext, name: &str, result: Mainten
         remove(context, &record_name).await?;
     } else {
         let record_failure = |previous| {
-            Ok(BackupReport {
-                detail: detail.clone(),
-                ..started(&record_name, previous, NewRun::default(), now_ms)
-            })
+            Ok(BackupReport { detail: detail.clone(), ..started(&record_name, previous, NewRun::default(), now_ms) })
         };
         update(context, &record_name, record_failure).await?;
     }
@@ -285,9 +271,7 @@ async fn remove(context: &AdminContext, name: &str) -> Result<bool, AdminError> 
     let Some(entry) = store.entry(ENTRY_KIND, name).await? else {
         return Ok(false);
     };
-    let is_removed = store
-        .change_entry(ENTRY_KIND, name, Some(entry.written_by), None)
-        .await?;
+    let is_removed = store.change_entry(ENTRY_KIND, name, Some(entry.written_by), None).await?;
     is_removed.then_some(true).ok_or_else(conflict_error)
 }
 
@@ -298,11 +282,7 @@ async fn update(
 ) -> Result<BackupReport, AdminError> {
     let store = context.store();
     let entry = store.entry(ENTRY_KIND, name).await?;
-    let backup = change(
-        entry
-            .as_ref()
-            .and_then(|entry| serde_json::from_slice(&entry.text).ok()),
-    )?;
+    let backup = change(entry.as_ref().and_then(|entry| serde_json::from_slice(&entry.text).ok()))?;
     let (last_write, text) = (entry.map(|entry| entry.written_by), Blob::from(&to_json(&backup)[..]));
     let is_written = store.change_entry(ENTRY_KIND, name, last_write, Some(text)).await?;
     is_written.then_some(backup).ok_or_else(conflict_error)
@@ -354,10 +334,7 @@ mod tests {
             destination: destination.map(str::to_owned),
             node: node.map(str::to_owned),
         };
-        let completed = |run| BackupReport {
-            complete_as_of_ms: Some(1),
-            ..started("a", None, run, 1)
-        };
+        let completed = |run| BackupReport { complete_as_of_ms: Some(1), ..started("a", None, run, 1) };
         let next = |first, second| started("a", Some(completed(first)), second, 2);
         let usb = || run(Some("/mnt/usb"), Some("home"));
         for (first, second) in [(usb(), usb()), (run(None, None), usb()), (usb(), run(None, None))] {
@@ -365,10 +342,7 @@ mod tests {
             assert!(backup.writes_to("/mnt/usb"));
             assert_eq!((backup.first_started_ms, backup.complete_as_of_ms), (1, Some(1)));
         }
-        for other in [
-            run(Some("/mnt/other"), Some("home")),
-            run(Some("/mnt/usb"), Some("office")),
-        ] {
+        for other in [run(Some("/mnt/other"), Some("home")), run(Some("/mnt/usb"), Some("office"))] {
             let backup = next(usb(), other);
             assert_eq!((backup.first_started_ms, backup.complete_as_of_ms), (2, None));
         }

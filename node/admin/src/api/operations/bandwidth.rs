@@ -56,11 +56,7 @@ pub(crate) async fn show(context: &AdminContext) -> Result<BandwidthReport, Admi
     let (coordinator, nodes) = (context.coordinator(), context.nodes());
     let ids: Vec<_> = nodes.iter().filter_map(node_id).collect();
     let (stored_limits, reports) = join(read_limits(context), uplink_reports(coordinator, ids.clone())).await;
-    let (limits, snapshot, now_us) = (
-        stored_limits?.0,
-        context.layouts(),
-        context.now_ms().saturating_mul(1000),
-    );
+    let (limits, snapshot, now_us) = (stored_limits?.0, context.layouts(), context.now_ms().saturating_mul(1000));
     let describe = |((node, id), report): ((&NodeStatus, _), Option<UplinkReport>)| NodeBandwidth {
         id: node.id.clone(),
         name: node.name.clone(),
@@ -92,11 +88,7 @@ pub(crate) async fn change(context: &AdminContext, change: BandwidthChange) -> R
         return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
     }
     let coordinator = context.coordinator();
-    coordinator
-        .replica
-        .bandwidth
-        .limits
-        .store(&coordinator.env, Some(limits.clone()));
+    coordinator.replica.bandwidth.limits.store(&coordinator.env, Some(limits.clone()));
     Ok(limits)
 }
 

@@ -181,10 +181,7 @@ pub(crate) async fn rotate(context: &AdminContext, request: RotateSecret) -> Res
         );
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
-    let membership = Membership {
-        members: keys(&members),
-        revoked: keys(&revoke),
-    };
+    let membership = Membership { members: keys(&members), revoked: keys(&revoke) };
     context.store().rotate_cluster_secret(membership).await?;
     Ok(report(context).await?)
 }

@@ -52,9 +52,6 @@ fn check_range(subject: &str, seconds: u64, range: RangeInclusive<u64>) -> Resul
     if range.contains(&seconds) {
         return Ok(());
     }
-    let message = format!(
-        "{subject} cannot be {seconds} seconds; specify {} seconds to 365 days",
-        range.start()
-    );
+    let message = format!("{subject} cannot be {seconds} seconds; specify {} seconds to 365 days", range.start());
     Err(admin_error(StatusCode::BAD_REQUEST, message))
 }

@@ -90,10 +90,7 @@ pub(crate) async fn show(context: &AdminContext) -> Traffic {
     let local_reply = Some(NodeHistory::of(&coordinator.replica));
     let peers = traffic_of_peers(coordinator).await.into_iter();
     let peers = peers.map(|(member, reply)| (NodeName::of(&member).to_string(), reply));
-    combine(
-        end_ms,
-        [(context.name().to_string(), local_reply)].into_iter().chain(peers),
-    )
+    combine(end_ms, [(context.name().to_string(), local_reply)].into_iter().chain(peers))
 }
 
 fn combine(end_ms: u64, replies: impl Iterator<Item = (String, Option<NodeHistory>)>) -> Traffic {
@@ -106,9 +103,7 @@ fn combine(end_ms: u64, replies: impl Iterator<Item = (String, Option<NodeHistor
             None => (TrafficSourceState::Unreachable, None, Vec::new()),
         };
         for (interval, sample) in samples {
-            let index = interval
-                .checked_sub(first_interval)
-                .and_then(|index| usize::try_from(index).ok());
+            let index = interval.checked_sub(first_interval).and_then(|index| usize::try_from(index).ok());
             if let Some(sum) = index.and_then(|index| sums.get_mut(index)) {
                 sum.add(&sample);
                 total.add(&sample);
@@ -149,10 +144,7 @@ mod tests {
         let traffic = combine(last_interval * INTERVAL_MS + 1, replies);
         let sent: Vec<u64> = traffic.intervals.iter().map(|totals| totals.sent_bytes).collect();
         assert_eq!((sent.first(), sent.last()), (Some(&1), Some(&2)));
-        assert_eq!(
-            (traffic.total.sent_bytes, traffic.start_ms),
-            (3, first_interval * INTERVAL_MS)
-        );
+        assert_eq!((traffic.total.sent_bytes, traffic.start_ms), (3, first_interval * INTERVAL_MS));
         let states: Vec<_> = traffic.nodes.iter().map(|node| &node.state).collect();
         assert_eq!(json!(states), json!(["included", "included", "unreachable"]));
     }

@@ -59,12 +59,7 @@ impl JoinProgress {
     /// The requests that stage all changes of the join.
     pub fn requests(&self) -> Vec<ChangeRequest> {
         let shares = (!self.shares.is_empty()).then(|| ChangeRequest::Shares(self.shares.clone()));
-        self.changes
-            .iter()
-            .cloned()
-            .map(ChangeRequest::Replicas)
-            .chain(shares)
-            .collect()
+        self.changes.iter().cloned().map(ChangeRequest::Replicas).chain(shares).collect()
     }
 }
 
@@ -158,10 +153,7 @@ pub(crate) async fn unfinished_joins(context: &AdminContext, nodes: &[NodeStatus
 async fn retry(context: &AdminContext) {
     let load = || {
         let request = PendingJoin::load(context.data_dir());
-        request
-            .inspect_err(|error| tracing::warn!(%error, "cannot continue the join"))
-            .ok()
-            .flatten()
+        request.inspect_err(|error| tracing::warn!(%error, "cannot continue the join")).ok().flatten()
     };
     let Some(request) = load() else { return };
     set_joining(context.coordinator(), request.will_change_layout());
@@ -180,13 +172,8 @@ async fn retry(context: &AdminContext) {
                 continue;
             }
         }
-        let JoinProgress {
-            state,
-            reason,
-            changes,
-            unreachable,
-            ..
-        } = advance(context, &request, request.is_confirmed).await;
+        let JoinProgress { state, reason, changes, unreachable, .. } =
+            advance(context, &request, request.is_confirmed).await;
         if let (JoinState::Blocked, Some(member)) = (state, unreachable) {
             await_member(context, request, member);
         }
@@ -274,24 +261,13 @@ async fn attempt(
     };
     // A join that has waited for a long time must not leave out the node that it waits for.
     staged.offline = Some(OfflinePolicy::Keep);
-    if load_staged(context)?
-        .nodes
-        .keys()
-        .any(|node| staged.nodes.contains_key(node))
-    {
+    if load_staged(context)?.nodes.keys().any(|node| staged.nodes.contains_key(node)) {
         let reason = "other changes to the same nodes are staged on this node; apply or revert them";
         return Ok((JoinState::Blocked, reason.to_owned()));
     }
     let stays = |node: &&NodeStatus| staged.nodes.keys().all(|changed| changed.to_string() != node.id);
-    let offline = nodes
-        .iter()
-        .filter(stays)
-        .find(|node| node.role == NodeRole::Storage && !node.is_connected());
-    let blocked = if is_starting {
-        JoinState::Waiting
-    } else {
-        JoinState::Blocked
-    };
+    let offline = nodes.iter().filter(stays).find(|node| node.role == NodeRole::Storage && !node.is_connected());
+    let blocked = if is_starting { JoinState::Waiting } else { JoinState::Blocked };
     if let Some(stuck) = context.stuck() {
         let reason = format!(
             "{} of {} partitions have no quorum; start the unreachable nodes, or see docs/operate/disaster-recovery.md",
@@ -301,27 +277,18 @@ async fn attempt(
     }
     if let Some(node) = offline {
         progress.unreachable = Some(node.id.clone());
-        return Ok((
-            blocked,
-            format!("it includes node {}, which is unreachable", label(node)),
-        ));
+        return Ok((blocked, format!("it includes node {}, which is unreachable", label(node))));
     }
     if let Err(reason) = rules::check_staged(newest(&snapshot)?, &staged) {
         return Ok((JoinState::Blocked, reason));
     }
     let (planned, preview) = plan_staged(context, &staged).await?;
     if planned.draft.newest.version != version {
-        return Ok((
-            JoinState::Waiting,
-            "another layout was committed concurrently".to_owned(),
-        ));
+        return Ok((JoinState::Waiting, "another layout was committed concurrently".to_owned()));
     }
     let preview = progress.preview.insert(preview);
     // More nodes without more replicas make a failure more likely, so the operator has to choose that.
-    let too_few_replicas = preview
-        .replication_warning
-        .clone()
-        .filter(|_| matches!(request.goal, JoinGoal::Add(_)));
+    let too_few_replicas = preview.replication_warning.clone().filter(|_| matches!(request.goal, JoinGoal::Add(_)));
     if let Some(reason) = space_obstacle(context, preview).await.or(too_few_replicas) {
         return Ok((JoinState::Blocked, reason));
     }
@@ -353,22 +320,9 @@ async fn space_obstacle(context: &AdminContext, preview: &Preview) -> Option<Str
     if let Some(problem) = disk_problem {
         return Some(problem.summary.clone());
     }
-    let needed = preview
-        .nodes
-        .iter()
-        .find(|node| node.id == status.id)?
-        .copies
-        .counted
-        .bytes;
+    let needed = preview.nodes.iter().find(|node| node.id == status.id)?.copies.counted.bytes;
     let directories = status.storage.block_dirs.iter();
-    let free = directories
-        .filter_map(|directory| directory.free_bytes)
-        .reduce(u64::saturating_add)?;
-    (needed > free).then(|| {
-        format!(
-            "this node must copy {}, but has only {} free",
-            format_bytes(needed),
-            format_bytes(free)
-        )
-    })
+    let free = directories.filter_map(|directory| directory.free_bytes).reduce(u64::saturating_add)?;
+    (needed > free)
+        .then(|| format!("this node must copy {}, but has only {} free", format_bytes(needed), format_bytes(free)))
 }

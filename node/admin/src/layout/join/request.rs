@@ -85,15 +85,9 @@ impl PendingJoin {
     pub(super) fn witnesses(&self, changes: &[Change]) -> ShareChanges {
         let mut shares = ShareChanges::default();
         if let JoinGoal::Add(newcomers) = &self.goal {
-            let is_assigned = |id: &String| {
-                changes
-                    .iter()
-                    .any(|change| matches!(change, Change::Assign { node, .. } if node == id))
-            };
-            let ids = newcomers
-                .iter()
-                .filter(|node| node.is_witness())
-                .map(|node| node.id.to_string());
+            let is_assigned =
+                |id: &String| changes.iter().any(|change| matches!(change, Change::Assign { node, .. } if node == id));
+            let ids = newcomers.iter().filter(|node| node.is_witness()).map(|node| node.id.to_string());
             shares.witnesses.extend(ids.filter(is_assigned).map(|id| (id, true)));
         }
         shares
@@ -108,16 +102,8 @@ impl PendingJoin {
         me: NodeName,
         nodes: &[NodeStatus],
     ) -> Result<Vec<Change>, String> {
-        let is_new = |node: NodeName| {
-            knowledge
-                .newest_first()
-                .all(|layout| layout.member(node.id()).is_none())
-        };
-        let members: Vec<NodeStatus> = nodes
-            .iter()
-            .filter(|node| node.role != NodeRole::None)
-            .cloned()
-            .collect();
+        let is_new = |node: NodeName| knowledge.newest_first().all(|layout| layout.member(node.id()).is_none());
+        let members: Vec<NodeStatus> = nodes.iter().filter(|node| node.role != NodeRole::None).cloned().collect();
         let assign = |node: NodeName, zone: Option<String>, capacity: Option<u64>| Change::Assign {
             node: node.to_string(),
             zone,
@@ -131,19 +117,14 @@ impl PendingJoin {
                     remaining.map(|node| assign(node.id, Some(node.zone_name().to_owned()), Some(node.capacity_bytes)));
                 let changes: Vec<Change> = changes.collect();
                 match &self.awaited_member {
-                    Some(id) if !changes.is_empty() && members.iter().all(|node| node.id != *id) => Err(format!(
-                        "node {id:.16}, for which the join waited, was replaced or removed"
-                    )),
+                    Some(id) if !changes.is_empty() && members.iter().all(|node| node.id != *id) => {
+                        Err(format!("node {id:.16}, for which the join waited, was replaced or removed"))
+                    }
                     Some(_) | None => Ok(changes),
                 }
             }
             JoinGoal::Replace { .. } if !is_new(me) => Ok(Vec::new()),
-            JoinGoal::Replace {
-                old: name,
-                zone,
-                capacity_bytes,
-                disk_bytes,
-            } => {
+            JoinGoal::Replace { old: name, zone, capacity_bytes, disk_bytes } => {
                 let old = find_member(&members, name)?;
                 // A zone or a tag passes to the node with which an operator has replaced the old one.
                 if let Some(original) = knowledge.layout(LayoutVersion(self.layout_version)) {
@@ -153,14 +134,8 @@ impl PendingJoin {
                     }
                 }
                 let reduced_capacity = (*disk_bytes < old.capacity_bytes).then_some(*disk_bytes);
-                let replace = Change::Replace {
-                    old: old.id.clone(),
-                    new: me.to_string(),
-                };
-                Ok(vec![
-                    replace,
-                    assign(me, zone.clone(), capacity_bytes.or(reduced_capacity)),
-                ])
+                let replace = Change::Replace { old: old.id.clone(), new: me.to_string() };
+                Ok(vec![replace, assign(me, zone.clone(), capacity_bytes.or(reduced_capacity))])
             }
         }
     }
@@ -175,10 +150,7 @@ fn find_member<'a>(members: &'a [NodeStatus], name: &str) -> Result<&'a NodeStat
     let list = |nodes: Vec<&NodeStatus>| nodes.into_iter().map(label).collect::<Vec<_>>().join(", ");
     match found[..] {
         [node] => Ok(node),
-        [] => Err(format!(
-            "no node of the layout matches {name:?}; its nodes are {}",
-            list(members.iter().collect())
-        )),
+        [] => Err(format!("no node of the layout matches {name:?}; its nodes are {}", list(members.iter().collect()))),
         _ => Err(format!("{name:?} matches several nodes: {}", list(found))),
     }
 }

@@ -29,9 +29,8 @@ pub(in crate::layout) fn warnings(knowledge: &Knowledge, unusable: &BTreeSet<Nod
             .to_owned(),
     };
     let partitions = layout.block_partitions().count();
-    let short = (layout.block_partitions())
-        .filter(|partition| !can_supply_blocks(knowledge, *partition, unusable))
-        .count();
+    let short =
+        (layout.block_partitions()).filter(|partition| !can_supply_blocks(knowledge, *partition, unusable)).count();
     let extent = match short {
         0 if !knowledge.newest().is_some_and(Layout::has_shares) => {
             "This applies only to blocks that have not returned to full copies.".to_owned()

@@ -67,10 +67,7 @@ impl ChangeRequest {
         match self {
             ChangeRequest::Replicas(change) => change.nodes_mut().into_iter().for_each(|node| *node = resolve(node)),
             ChangeRequest::Shares(ShareChanges { witnesses, .. }) => {
-                *witnesses = witnesses
-                    .iter()
-                    .map(|(node, is_witness)| (resolve(node), *is_witness))
-                    .collect_tree();
+                *witnesses = witnesses.iter().map(|(node, is_witness)| (resolve(node), *is_witness)).collect_tree();
             }
         }
     }
@@ -79,10 +76,7 @@ impl ChangeRequest {
 impl ShareChanges {
     /// The change that makes a node a witness, or an ordinary storage node.
     pub fn witness(node: String, is_witness: bool) -> Self {
-        ShareChanges {
-            witnesses: BTreeMap::from([(node, is_witness)]),
-            ..ShareChanges::default()
-        }
+        ShareChanges { witnesses: BTreeMap::from([(node, is_witness)]), ..ShareChanges::default() }
     }
 
     /// Whether nothing changes.
@@ -104,8 +98,7 @@ impl ShareChanges {
         }
         let code = self.erasure_code.map_or(newest.code(), |choice| choice.0);
         requirements.set_code(code);
-        code.map(Code::width)
-            .or(can_use_witness(&requirements.members).then_some(WITNESS_FACTOR))
+        code.map(Code::width).or(can_use_witness(&requirements.members).then_some(WITNESS_FACTOR))
     }
 
     /// The changes that differ from the newest layout.
@@ -116,9 +109,7 @@ impl ShareChanges {
         };
         let mut changes = self.clone();
         changes.erasure_code.take_if(|choice| choice.0 == newest.code());
-        changes
-            .witnesses
-            .retain(|id, is_witness| *is_witness != is_witness_now(id));
+        changes.witnesses.retain(|id, is_witness| *is_witness != is_witness_now(id));
         changes
     }
 }
@@ -128,8 +119,7 @@ impl FromStr for CodeChoice {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let code = (text != "none").then(|| text.parse::<Code>()).transpose();
-        code.map(CodeChoice)
-            .map_err(|error| format!("{error}; `none` removes the code"))
+        code.map(CodeChoice).map_err(|error| format!("{error}; `none` removes the code"))
     }
 }
 

@@ -20,9 +20,7 @@ pub(in crate::layout) fn check(
     survey: &Redundancy,
 ) -> Result<(), String> {
     let (next, mut next_knowledge) = (&draft.next, knowledge.clone());
-    next_knowledge
-        .learn(next.clone())
-        .map_err(|error| format!("{error:?}"))?;
+    next_knowledge.learn(next.clone()).map_err(|error| format!("{error:?}"))?;
     for member in &next.members {
         let Some(condition) = survey.conditions.get(&member.id).and_then(|reply| reply.condition()) else {
             continue;
@@ -68,8 +66,6 @@ fn shortfall(next: &Layout, code: Code, member: &Member, condition: &Condition, 
     };
     let held = next.partitions().filter(|partition| next.holds(member.id, *partition));
     let needed_bytes = held.map(coded_size).fold(0, u64::saturating_add);
-    let available_bytes = condition
-        .stored_bytes?
-        .saturating_add(free_for_blocks(&condition.disks)?);
+    let available_bytes = condition.stored_bytes?.saturating_add(free_for_blocks(&condition.disks)?);
     needed_bytes.checked_sub(available_bytes).filter(|bytes| *bytes > 0)
 }

@@ -27,15 +27,8 @@ pub struct CodingReport {
 impl CodingReport {
     pub(in crate::layout) fn of(layout: &Layout) -> Self {
         let code = layout.code();
-        let witness = layout
-            .members
-            .iter()
-            .find(|member| member.is_witness())
-            .map(NodeName::of);
-        let notes = [
-            code.map(|code| code_note(layout, code)),
-            witness.map(|witness| witness_note(layout, &witness)),
-        ];
+        let witness = layout.members.iter().find(|member| member.is_witness()).map(NodeName::of);
+        let notes = [code.map(|code| code_note(layout, code)), witness.map(|witness| witness_note(layout, &witness))];
         CodingReport {
             erasure_code: code,
             usable_bytes: code.map(|code| layout.usable_bytes().saturating_mul(code.data().into())),
@@ -49,9 +42,7 @@ impl CodingReport {
         let mut report = CodingReport::of(next);
         report.notes.extend(code_change(newest, next));
         if newest.witness().is_some() && report.witness.is_none() {
-            report
-                .notes
-                .push("THE WITNESS IS REMOVED: every replica will store data.".to_owned());
+            report.notes.push("THE WITNESS IS REMOVED: every replica will store data.".to_owned());
         }
         if needs_shares_format(next) && !needs_shares_format(newest) {
             let note = "Afterwards, no node can be rolled back to a version without erasure codes and witnesses.";
@@ -73,10 +64,7 @@ fn code_note(layout: &Layout, code: Code) -> String {
         [] => ", or of any zone.".to_owned(),
         zones => format!(". THE LOSS OF ZONE {} DESTROYS IT.", zones.join(" or ")),
     };
-    format!(
-        "Coded data survives the loss of any {} {nodes}{zones}{warning}",
-        code.parity()
-    )
+    format!("Coded data survives the loss of any {} {nodes}{zones}{warning}", code.parity())
 }
 
 fn witness_note(layout: &Layout, witness: &NodeName) -> String {

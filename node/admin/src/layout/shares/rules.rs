@@ -21,9 +21,7 @@ const ACCEPT: &str = "or accept the risk with `trellis layout config --allow-zon
 
 /// The members that keep blocks, including those that are left out while they are offline.
 fn data_nodes(members: &[Member]) -> impl Iterator<Item = &Member> {
-    members
-        .iter()
-        .filter(|member| member.role != Role::Gateway && !member.is_witness())
+    members.iter().filter(|member| member.role != Role::Gateway && !member.is_witness())
 }
 
 /// Whether there is a witness, and enough storage nodes for the two copies.
@@ -107,10 +105,7 @@ pub(super) fn witness_risk(members: &[Member]) -> Option<String> {
         ));
     }
     let total: usize = sites.values().sum();
-    let (zone, largest) = sites
-        .into_iter()
-        .max_by_key(|(_, nodes)| *nodes)
-        .filter(|_| total > 1)?;
+    let (zone, largest) = sites.into_iter().max_by_key(|(_, nodes)| *nodes).filter(|_| total > 1)?;
     if largest == total {
         return Some(format!("both copies are in zone {zone}, whose loss destroys the data"));
     }
@@ -196,8 +191,7 @@ pub(in crate::layout) fn check_offline_owners(
     offline: &[NodeName],
 ) -> Result<(), String> {
     let stalls = |node: &&NodeName| {
-        next.block_partitions()
-            .any(|blocks| next.holds(node.id(), blocks) && is_last(knowledge, next, blocks))
+        next.block_partitions().any(|blocks| next.holds(node.id(), blocks) && is_last(knowledge, next, blocks))
     };
     let stalling: Vec<NodeName> = offline.iter().filter(stalls).copied().collect();
     if stalling.is_empty() || !next.has_shares() {
@@ -218,10 +212,8 @@ pub(in crate::layout) fn stalled_migration_advice(
     error: &DraftError,
 ) -> &'static str {
     let was_forced = knowledge.newest_first().any(|layout| layout.forced.is_some());
-    let is_barred = matches!(
-        error,
-        DraftError::Assign(AssignError::Stuck(_)) | DraftError::Unfit(CandidateError::ComesBack(..))
-    );
+    let is_barred =
+        matches!(error, DraftError::Assign(AssignError::Stuck(_)) | DraftError::Unfit(CandidateError::ComesBack(..)));
     let is_full = matches!(error, DraftError::Unfit(CandidateError::TooManyActive(_)));
     match newest.has_shares() {
         true if is_barred => {
@@ -246,13 +238,9 @@ pub(in crate::layout) fn reversal_advice(knowledge: &Knowledge, staged: &Staged)
     let oldest = newest.block_partitions().map(|blocks| knowledge.view(blocks).lo).min();
     let (oldest, remaining) = (knowledge.layout(oldest?)?, staged.requirements(newest).members);
     let only_in = |layout: &Layout, other: &Layout| {
-        let mut members = layout
-            .members
-            .iter()
-            .filter(|member| member.role.stores() && other.member(member.id).is_none());
-        members
-            .find(|member| remaining.iter().all(|kept| kept.id != member.id))
-            .map(NodeName::of)
+        let mut members =
+            layout.members.iter().filter(|member| member.role.stores() && other.member(member.id).is_none());
+        members.find(|member| remaining.iter().all(|kept| kept.id != member.id)).map(NodeName::of)
     };
     let (new, old) = (only_in(newest, oldest)?, only_in(oldest, newest)?);
     let (new, old) = (short_id(&new), short_id(&old));

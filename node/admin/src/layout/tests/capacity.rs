@@ -20,14 +20,8 @@ fn shrinking_draft() -> Draft {
 /// Builds counts from the size in bytes of each partition.
 pub(super) fn sizes_of(counted: impl Iterator<Item = (Partition, u64)>) -> PartitionSizes {
     let count = |(partition, bytes)| {
-        let amount = Amount {
-            bytes,
-            ..Amount::default()
-        };
-        let count = Count {
-            amount,
-            ..Count::default()
-        };
+        let amount = Amount { bytes, ..Amount::default() };
+        let count = Count { amount, ..Count::default() };
         (partition, count)
     };
     PartitionSizes::of(counted.map(count).collect(), 0)
@@ -46,10 +40,7 @@ fn oversized_partition_is_accepted_if_its_nodes_have_capacity() {
     let sizes = sizes_of(draft.next.partitions().map(size));
     let preview = draft.preview(&sizes);
     assert!(preview.usable_bytes_after < preview.usable_bytes_before);
-    assert_eq!(
-        (preview.capacity_check.too_small.len(), preview.capacity_check.uncounted),
-        (0, 0)
-    );
+    assert_eq!((preview.capacity_check.too_small.len(), preview.capacity_check.uncounted), (0, 0));
     assert_eq!(check_capacity(&draft, &sizes), Ok(()));
 }
 
@@ -69,12 +60,7 @@ fn uncounted_partitions_are_assumed_to_have_the_average_size() {
     // With its rows and blocks, a partition has 20 GiB. 48 partitions fit in 1 TiB, but 64 do not.
     assert_eq!(shortfalls(&draft, &sizes), (vec![256 * GIB; 3], 0));
     let error = check_capacity(&draft, &sizes).unwrap_err();
-    for fragment in [
-        "768 GiB",
-        "0303030303030303",
-        "because 56 partitions",
-        "Nothing was changed",
-    ] {
+    for fragment in ["768 GiB", "0303030303030303", "because 56 partitions", "Nothing was changed"] {
         assert!(error.contains(fragment), "no {fragment:?} in: {error}");
     }
 }
@@ -94,11 +80,7 @@ fn layout_that_reduces_an_existing_shortfall_is_accepted() {
     let mut fixture = Fixture::new();
     fixture.assign(&prefix(4), Some("zone-4"), Some(STORAGE)).unwrap();
     let draft = fixture.draft().unwrap();
-    assert_eq!(
-        check_capacity(&draft, &PartitionSizes::default()),
-        Ok(()),
-        "the capacity increases"
-    );
+    assert_eq!(check_capacity(&draft, &PartitionSizes::default()), Ok(()), "the capacity increases");
     let sizes = sizes_of(draft.next.partitions().map(|partition| (partition, 12 * GIB)));
     assert_eq!(shortfalls(&draft, &sizes), (vec![128 * GIB; 4], 3 * 512 * GIB));
     assert_eq!(check_capacity(&draft, &sizes), Ok(()));
@@ -116,10 +98,7 @@ fn preview_compares_the_data_to_copy_with_the_free_space_of_each_kind_of_disk() 
         state: DiskState::InUse,
         why: None,
     };
-    let read_only = DiskReport {
-        state: DiskState::ReadOnly,
-        ..disk(Blocks, 90)
-    };
+    let read_only = DiskReport { state: DiskState::ReadOnly, ..disk(Blocks, 90) };
     // Each node gains 16 GiB of rows and 16 GiB of blocks.
     for (disks, expected) in [
         (vec![disk(Data, 48)], vec![]),
@@ -130,9 +109,7 @@ fn preview_compares_the_data_to_copy_with_the_free_space_of_each_kind_of_disk() 
         (vec![disk(Data, 90), disk(Blocks, 15), read_only], vec![(Blocks, true)]),
     ] {
         let sizes = sizes_of(draft.next.partitions().map(|partition| (partition, GIB)));
-        let check = draft
-            .preview(&sizes.with_disks([(member(1).id, disks)].into()))
-            .disk_space;
+        let check = draft.preview(&sizes.with_disks([(member(1).id, disks)].into())).disk_space;
         let low: Vec<_> = check.low.iter().map(|disk| (disk.holds, disk.overflows())).collect();
         assert_eq!((low, check.unknown.len()), (expected, 2));
     }

@@ -18,38 +18,22 @@ fn replacement(zone: &str) -> Draft {
 }
 
 fn sizes(draft: &Draft) -> PartitionSizes {
-    let count = |bytes| Count {
-        amount: Amount::block(bytes),
-        ..Count::default()
-    };
+    let count = |bytes| Count { amount: Amount::block(bytes), ..Count::default() };
     let rows = draft.newest.row_partitions().map(|partition| (partition, count(10)));
-    let blocks = draft
-        .newest
-        .block_partitions()
-        .map(|partition| (partition, count(1000)));
+    let blocks = draft.newest.block_partitions().map(|partition| (partition, count(1000)));
     PartitionSizes::of(rows.chain(blocks).collect(), 0)
 }
 
 fn limit(bytes_per_s: Option<u64>) -> BandwidthLimit {
-    BandwidthLimit {
-        bytes_per_s,
-        schedule: Vec::new(),
-        utc_offset: None,
-    }
+    BandwidthLimit { bytes_per_s, schedule: Vec::new(), utc_offset: None }
 }
 
 fn every_zone(bytes_per_s: u64) -> BandwidthLimits {
-    BandwidthLimits {
-        default: Some(limit(Some(bytes_per_s))),
-        ..BandwidthLimits::default()
-    }
+    BandwidthLimits { default: Some(limit(Some(bytes_per_s))), ..BandwidthLimits::default() }
 }
 
 fn rate_limits(zones: &BandwidthLimits) -> RateLimits<'_> {
-    RateLimits {
-        sync_bytes_per_s: SYNC_BYTES_PER_S,
-        zones,
-    }
+    RateLimits { sync_bytes_per_s: SYNC_BYTES_PER_S, zones }
 }
 
 fn seconds(draft: &Draft, zones: &BandwidthLimits, offline: &[u8]) -> Option<u64> {
@@ -89,11 +73,7 @@ fn duration_is_unknown_unless_every_sending_zone_has_a_constant_limit() {
     let draft = replacement("zone-4");
     assert_eq!(seconds(&draft, &BandwidthLimits::default(), &[]), None);
     let scheduled = BandwidthLimit {
-        schedule: vec![BandwidthPeriod {
-            from: "07:00".to_owned(),
-            to: "23:00".to_owned(),
-            bytes_per_s: Some(1),
-        }],
+        schedule: vec![BandwidthPeriod { from: "07:00".to_owned(), to: "23:00".to_owned(), bytes_per_s: Some(1) }],
         ..limit(Some(10))
     };
     for exception in [limit(None), scheduled] {
@@ -110,8 +90,5 @@ fn duration_is_unknown_without_counts_sources_or_the_receiver() {
     assert_eq!(seconds(&draft, &zones, &[4]), None);
     assert_eq!(seconds(&draft, &zones, &[1, 2, 3]), None);
     let uncounted = PartitionSizes::default();
-    assert_eq!(
-        draft.migration_seconds(&uncounted, &rate_limits(&zones), |_| true),
-        None
-    );
+    assert_eq!(draft.migration_seconds(&uncounted, &rate_limits(&zones), |_| true), None);
 }

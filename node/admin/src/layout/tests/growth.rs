@@ -53,8 +53,7 @@ impl Cluster {
         if draft.next.barred.is_empty() {
             assert_eq!(avoidable_zone_risk(&draft.next), None);
         }
-        self.recorded
-            .extend(is_recorded.then(|| factor::record_name(&draft.next)));
+        self.recorded.extend(is_recorded.then(|| factor::record_name(&draft.next)));
         self.knowledge.learn(draft.next).unwrap();
         true
     }
@@ -72,20 +71,14 @@ impl Cluster {
             role: Some(Role::Storage { capacity_bytes }),
             tags: None,
         };
-        let config = |factor: u8| Change::Config {
-            replication_factor: Some(factor),
-            zone_redundancy: None,
-            offline: None,
-        };
+        let config =
+            |factor: u8| Change::Config { replication_factor: Some(factor), zone_redundancy: None, offline: None };
         let lower_to = |nodes: u8| (nodes < before).then(|| config(nodes));
         let (mut lost, mut wanted) = (BTreeSet::new(), self.wanted);
         let changes: Vec<Change> = match rng.u8(..12) {
             0..=4 if members.len() < NODES_MAX => vec![assign(prefix(new))],
             5 => vec![Change::Replace { old, new: prefix(new) }],
-            6 if count > 1 => lower_to(count - 1)
-                .into_iter()
-                .chain([Change::Remove { node: old }])
-                .collect(),
+            6 if count > 1 => lower_to(count - 1).into_iter().chain([Change::Remove { node: old }]).collect(),
             7 if count > 1 => {
                 lost.extend(members.iter().skip(members.len() / 2).map(|member| member.id));
                 lower_to(count / 2).into_iter().collect()
@@ -106,37 +99,20 @@ impl Cluster {
     fn migrate(&mut self, mut is_selected: impl FnMut() -> bool) {
         let version = self.newest().version;
         for partition in self.newest().partitions().filter(|_| is_selected()) {
-            self.knowledge.adopt_view(
-                partition,
-                View {
-                    lo: version,
-                    hi: version,
-                },
-            );
+            self.knowledge.adopt_view(partition, View { lo: version, hi: version });
         }
     }
 }
 
 fn subsets<T: Copy>(items: &[T]) -> Vec<Vec<T>> {
-    let subset = |bits: usize| {
-        (0..items.len())
-            .filter(|index| bits >> index & 1 == 1)
-            .map(|index| items[index])
-            .collect()
-    };
+    let subset =
+        |bits: usize| (0..items.len()).filter(|index| bits >> index & 1 == 1).map(|index| items[index]).collect();
     (0..1_usize << items.len()).map(subset).collect()
 }
 
 /// Tries every set of nodes and of zones on every partition, with the quorum rule that requests use.
 fn assert_is_real(stated: &Tolerance, knowledge: &Knowledge, unavailable: &BTreeSet<NodeId>) {
-    let zone_of = |node: NodeId| {
-        knowledge
-            .newest_first()
-            .find_map(|layout| layout.member(node))
-            .unwrap()
-            .zone
-            .as_str()
-    };
+    let zone_of = |node: NodeId| knowledge.newest_first().find_map(|layout| layout.member(node)).unwrap().zone.as_str();
     let vote = |is_yes: bool| if is_yes { Vote::Yes } else { Vote::No };
     // The sizes of the smallest sets of nodes and of zones that stop requests, and that destroy data.
     let mut smallest = [[usize::MAX; 2]; 2];
@@ -152,13 +128,10 @@ fn assert_is_real(stated: &Tolerance, knowledge: &Knowledge, unavailable: &BTree
                 failed.contains(&node) || unavailable.contains(&node) || knowledge.lost().contains(&node)
             };
             let stops = sets.verdict(|node| vote(!is_down(node))) != Verdict::Reached;
-            let destroys = [&sets, &earlier]
-                .iter()
-                .any(|sets| sets.verdict(|node| vote(is_down(node))) == Verdict::Reached);
+            let destroys =
+                [&sets, &earlier].iter().any(|sets| sets.verdict(|node| vote(is_down(node))) == Verdict::Reached);
             let zones: BTreeSet<&str> = failed.iter().copied().map(zone_of).collect();
-            for (sizes, is_fatal) in smallest
-                .iter_mut()
-                .zip([stops, destroys || knowledge.accepts_loss_in(partition)])
+            for (sizes, is_fatal) in smallest.iter_mut().zip([stops, destroys || knowledge.accepts_loss_in(partition)])
             {
                 if is_fatal {
                     *sizes = [sizes[0].min(failed.len()), sizes[1].min(zones.len())];
@@ -169,10 +142,8 @@ fn assert_is_real(stated: &Tolerance, knowledge: &Knowledge, unavailable: &BTree
             }
         }
     }
-    let real = smallest.map(|[nodes, zones]| Failures {
-        nodes: nodes.saturating_sub(1),
-        zones: zones.saturating_sub(1),
-    });
+    let real =
+        smallest.map(|[nodes, zones]| Failures { nodes: nodes.saturating_sub(1), zones: zones.saturating_sub(1) });
     assert_eq!([stated.without_stopping, stated.without_data_loss], real);
     assert_eq!(stated.has_quorums, smallest[0][0] > 0);
     if stated.has_quorums {
@@ -194,10 +165,7 @@ fn grow_and_shrink(seeds: std::ops::Range<u64>) {
             cluster.step(&mut rng, step);
             let newest = cluster.newest().clone();
             assert_eq!(factor::desired(&cluster.knowledge, &cluster.recorded), cluster.wanted);
-            assert_eq!(
-                newest.replication_factor,
-                cluster.wanted.min(newest.members.len() as u8)
-            );
+            assert_eq!(newest.replication_factor, cluster.wanted.min(newest.members.len() as u8));
             let ids = newest.members.iter().map(|member| member.id);
             let unavailable = ids.filter(|_| rng.u8(..10) == 0).collect();
             let stated = Tolerance::of(&cluster.knowledge, &unavailable);
@@ -207,10 +175,7 @@ fn grow_and_shrink(seeds: std::ops::Range<u64>) {
             cluster.migrate(|| waits || rng.bool());
         }
     }
-    assert!(
-        seen.is_superset(&BTreeSet::from([(0, 0), (1, 0), (1, 1), (2, 1)])),
-        "{seen:?}"
-    );
+    assert!(seen.is_superset(&BTreeSet::from([(0, 0), (1, 0), (1, 1), (2, 1)])), "{seen:?}");
 }
 
 #[test]
@@ -228,10 +193,7 @@ mod extended {
 
 /// The initial layout of equal nodes, each of which is given as the letter of its zone.
 fn configured(zones: &str, factor: u8) -> Layout {
-    let members = (1..).zip(zones.chars()).map(|(number, zone)| Member {
-        zone: zone.to_string(),
-        ..member(number)
-    });
+    let members = (1..).zip(zones.chars()).map(|(number, zone)| Member { zone: zone.to_string(), ..member(number) });
     initial(members.collect(), factor, 16).unwrap()
 }
 
@@ -239,11 +201,7 @@ fn configured(zones: &str, factor: u8) -> Layout {
 fn configured_factor_is_a_choice_unless_the_nodes_allow_no_more() {
     for (zones, configured_factor, desired) in [("a", 1, 3), ("ab", 2, 3), ("ab", 1, 1), ("abc", 2, 2), ("abcde", 5, 5)]
     {
-        assert_eq!(
-            factor::upper_bound(&Knowledge::of(configured(zones, configured_factor))),
-            desired,
-            "{zones}"
-        );
+        assert_eq!(factor::upper_bound(&Knowledge::of(configured(zones, configured_factor))), desired, "{zones}");
     }
 }
 
@@ -253,10 +211,7 @@ fn incomplete_replica_lowers_the_tolerance_but_keeps_its_vote() {
     let incomplete = (layout.members[0].id, layout.block_partitions().next().unwrap());
     let is_complete = |node, partition| (node, partition) != incomplete;
     let stated = Tolerance::observed(&Knowledge::of(layout), &BTreeSet::new(), &[], &is_complete);
-    assert_eq!(
-        [stated.without_stopping, stated.without_data_loss],
-        [Failures::default(); 2]
-    );
+    assert_eq!([stated.without_stopping, stated.without_data_loss], [Failures::default(); 2]);
     assert!(stated.has_quorums && stated.summary.contains("verified to be complete"));
 }
 
@@ -270,11 +225,7 @@ fn layout_can_change_although_a_dead_node_and_its_replacement_are_down() {
     let mut knowledge = Knowledge::of(first);
     knowledge.learn(second).unwrap();
     let stated = Tolerance::of(&knowledge, &[dead, member(4).id].into());
-    assert!(
-        stated.has_quorums && !stated.summary.contains("cannot change"),
-        "{}",
-        stated.summary
-    );
+    assert!(stated.has_quorums && !stated.summary.contains("cannot change"), "{}", stated.summary);
 }
 
 #[test]
@@ -284,11 +235,7 @@ fn summary_states_each_weakness() {
         ("ab", 2, "Two nodes stop when either fails. Keeps all data"),
         ("abc", 1, "depends on all 3 nodes"),
         ("abc", 3, "Keeps serving after the failure of any 1 node or any 1 zone."),
-        (
-            "aab",
-            3,
-            "but not of a whole zone. The failure of zone a stops requests.",
-        ),
+        ("aab", 3, "but not of a whole zone. The failure of zone a stops requests."),
         ("aabc", 3, "Zone a has at least half of the storage nodes"),
         ("aaaabbc", 5, "The failure of zone a stops requests."),
     ] {

@@ -9,10 +9,7 @@ use crate::status::NodeStatus;
 
 fn request(goal: JoinGoal) -> PendingJoin {
     PendingJoin {
-        host: Hint {
-            name: name(1),
-            address: "127.0.0.1:1".to_owned(),
-        },
+        host: Hint { name: name(1), address: "127.0.0.1:1".to_owned() },
         layout_version: 1,
         goal,
         is_confirmed: true,
@@ -35,22 +32,11 @@ fn remaining(request: &PendingJoin, fixture: &Fixture) -> Option<usize> {
 
 #[test]
 fn join_never_changes_a_role_that_the_operator_assigned_or_removed() {
-    let newcomer = |number| Newcomer {
-        id: name(number),
-        zone: "home".to_owned(),
-        capacity_bytes: TIB,
-    };
+    let newcomer = |number| Newcomer { id: name(number), zone: "home".to_owned(), capacity_bytes: TIB };
     let addition = request(JoinGoal::Add(vec![newcomer(4), newcomer(5)]));
-    let blocked = PendingJoin {
-        awaited_member: Some(name(3).to_string()),
-        ..addition.clone()
-    };
-    let replacement = request(JoinGoal::Replace {
-        old: "zone-3".to_owned(),
-        zone: None,
-        capacity_bytes: None,
-        disk_bytes: TIB,
-    });
+    let blocked = PendingJoin { awaited_member: Some(name(3).to_string()), ..addition.clone() };
+    let replacement =
+        request(JoinGoal::Replace { old: "zone-3".to_owned(), zone: None, capacity_bytes: None, disk_bytes: TIB });
     let all = |fixture: &Fixture| [&addition, &blocked, &replacement].map(|request| remaining(request, fixture));
     let mut fixture = Fixture::new();
     assert_eq!(all(&fixture), [Some(2); 3]);

@@ -58,12 +58,7 @@ impl Fixture {
     }
 
     fn assign(&mut self, node: &str, zone: Option<&str>, role: Option<Role>) -> Result<(), StagedError> {
-        self.stage(Change::Assign {
-            node: node.to_owned(),
-            zone: zone.map(str::to_owned),
-            role,
-            tags: None,
-        })
+        self.stage(Change::Assign { node: node.to_owned(), zone: zone.map(str::to_owned), role, tags: None })
     }
 
     fn remove(&mut self, number: u8) -> Result<(), StagedError> {
@@ -103,19 +98,11 @@ fn offline_node_is_left_out_and_regains_partitions_when_it_returns() {
     let mut fixture = Fixture::new();
     let partition_count = |fixture: &Fixture| {
         let newest = fixture.knowledge.newest().unwrap();
-        let count_for = |node| {
-            newest
-                .row_partitions()
-                .filter(|partition| newest.holds(node, *partition))
-                .count()
-        };
+        let count_for = |node| newest.row_partitions().filter(|partition| newest.holds(node, *partition)).count();
         [1, 2, 3, 4].map(|number| count_for(name(number).id()))
     };
     fixture.offline = BTreeSet::from([name(3).id()]);
-    let too_few = matches!(
-        fixture.draft(),
-        Err(DraftError::Assign(AssignError::TooFewNodes { .. }))
-    );
+    let too_few = matches!(fixture.draft(), Err(DraftError::Assign(AssignError::TooFewNodes { .. })));
     assert!(too_few, "no other node can take its partitions");
     fixture.assign(&prefix(4), Some("zone-4"), Some(STORAGE)).unwrap();
     assert_eq!(fixture.draft().unwrap().left_out().count(), 1);
@@ -138,16 +125,11 @@ fn node_that_returns_during_a_migration_regains_all_partitions_afterwards() {
     fixture.offline.clear();
     let partition_count = |fixture: &Fixture| {
         let newest = fixture.knowledge.newest().unwrap();
-        let partitions = newest
-            .row_partitions()
-            .filter(|partition| newest.holds(name(3).id(), *partition));
+        let partitions = newest.row_partitions().filter(|partition| newest.holds(name(3).id(), *partition));
         partitions.count()
     };
     fixture.apply();
-    assert!(
-        partition_count(&fixture) < 48,
-        "the node cannot rejoin a partition that it is still leaving"
-    );
+    assert!(partition_count(&fixture) < 48, "the node cannot rejoin a partition that it is still leaving");
     fixture.finish_migration();
     fixture.apply();
     assert_eq!(partition_count(&fixture), 48);
@@ -158,10 +140,7 @@ fn node_that_returns_during_a_migration_regains_all_partitions_afterwards() {
 #[test]
 fn replacement_inherits_the_role_and_partitions_of_the_old_node() {
     let mut fixture = Fixture::new();
-    let replace = |old: &str, new: &str| Change::Replace {
-        old: old.to_owned(),
-        new: new.to_owned(),
-    };
+    let replace = |old: &str, new: &str| Change::Replace { old: old.to_owned(), new: new.to_owned() };
     for (old, new, error) in [
         (4, 5, StagedError::NotAMember(name(4))),
         (1, 2, StagedError::HasRole(name(2))),
@@ -173,28 +152,14 @@ fn replacement_inherits_the_role_and_partitions_of_the_old_node() {
     fixture.assign(&prefix(2), Some("attic"), None).unwrap();
     fixture.stage(replace(&prefix(2), &prefix(4))).unwrap();
     let requirements = fixture.staged.requirements(fixture.knowledge.newest().unwrap());
-    let new = requirements
-        .members
-        .iter()
-        .find(|member| member.id == name(4).id())
-        .unwrap();
-    assert_eq!(
-        (&*new.zone, Role::of(new.role)),
-        ("attic", STORAGE),
-        "the staged zone of the old node is inherited"
-    );
+    let new = requirements.members.iter().find(|member| member.id == name(4).id()).unwrap();
+    assert_eq!((&*new.zone, Role::of(new.role)), ("attic", STORAGE), "the staged zone of the old node is inherited");
     assert!(requirements.members.iter().all(|member| member.id != name(2).id()));
     // A replacement node can itself be replaced before anything is applied.
     fixture.stage(replace(&prefix(4), &prefix(5))).unwrap();
     let preview = fixture.draft().unwrap().preview(&PartitionSizes::default());
     let changes: Vec<(u64, u64)> = preview.nodes.iter().map(|node| (node.gains, node.loses)).collect();
-    assert_eq!(
-        (
-            preview.moves,
-            changes.iter().filter(|change| **change == (64, 0)).count()
-        ),
-        (64, 1)
-    );
+    assert_eq!((preview.moves, changes.iter().filter(|change| **change == (64, 0)).count()), (64, 1));
 }
 
 #[test]
@@ -227,39 +192,23 @@ fn staged_changes_accumulate_and_survive_a_restart() {
     fixture.assign(&prefix(4), Some("garden"), None).unwrap();
     fixture.assign(&prefix(1), None, Some(Role::Gateway)).unwrap();
     fixture.remove(2).unwrap();
-    let config = |replication_factor, zone_redundancy| Change::Config {
-        replication_factor,
-        zone_redundancy,
-        offline: None,
-    };
+    let config =
+        |replication_factor, zone_redundancy| Change::Config { replication_factor, zone_redundancy, offline: None };
     fixture.stage(config(Some(2), None)).unwrap();
     fixture.stage(config(None, Some("1".parse().unwrap()))).unwrap();
     fixture.staged.save(&file).unwrap();
     assert_eq!(Staged::load(&file).unwrap(), fixture.staged);
     let requirements = fixture.staged.requirements(fixture.knowledge.newest().unwrap());
-    let zones = requirements
-        .members
-        .iter()
-        .map(|member| (member.key[0], &*member.zone, Role::of(member.role)));
+    let zones = requirements.members.iter().map(|member| (member.key[0], &*member.zone, Role::of(member.role)));
     let zones: BTreeSet<(u8, &str, bool)> = zones.map(|(key, zone, role)| (key, zone, role == STORAGE)).collect();
     let expected = [(1, "zone-1", false), (3, "zone-3", true), (4, "garden", true)];
     assert_eq!(zones, BTreeSet::from(expected));
-    assert_eq!(
-        (requirements.replication_factor, Redundancy(requirements.redundancy)),
-        (2, "1".parse().unwrap())
-    );
+    assert_eq!((requirements.replication_factor, Redundancy(requirements.redundancy)), (2, "1".parse().unwrap()));
     let report = fixture.staged.report(fixture.knowledge.newest().unwrap());
-    assert!(report.nodes.contains(&NewRole::Remove {
-        id: name(2).to_string()
-    }));
+    assert!(report.nodes.contains(&NewRole::Remove { id: name(2).to_string() }));
     assert_eq!(report.nodes.len(), 3);
     std::fs::write(&file, "{}x").unwrap();
-    assert!(
-        Staged::load(&file)
-            .unwrap_err()
-            .to_string()
-            .contains("stage them again")
-    );
+    assert!(Staged::load(&file).unwrap_err().to_string().contains("stage them again"));
 }
 
 #[test]
@@ -274,18 +223,11 @@ fn invalid_changes_are_rejected_with_the_next_step() {
     assert!(incomplete.contains("--capacity SIZE"), "{incomplete}");
     let no_member = message(fixture.remove(4));
     assert!(no_member.contains("nothing to remove"), "{no_member}");
-    let empty_change = Change::Config {
-        replication_factor: None,
-        zone_redundancy: None,
-        offline: None,
-    };
+    let empty_change = Change::Config { replication_factor: None, zone_redundancy: None, offline: None };
     assert_eq!(fixture.stage(empty_change), Err(StagedError::Nothing));
     let invalid_zone = fixture.assign(&prefix(4), Some("a\nb"), Some(STORAGE));
     assert_eq!(invalid_zone, Err(StagedError::Name("a\nb".to_owned())));
-    let same_key_name = NodeName {
-        disk: [9; 16],
-        ..name(1)
-    };
+    let same_key_name = NodeName { disk: [9; 16], ..name(1) };
     let change = Change::Assign {
         node: same_key_name.to_string(),
         zone: Some("zone".to_owned()),
@@ -309,32 +251,18 @@ fn lost_node_cannot_be_assigned_a_role() {
     fixture.assign(&prefix(4), Some("attic"), Some(STORAGE)).unwrap();
     let lost = BTreeSet::from([name(3).id(), name(4).id()]);
     let forced = Forced::assess(&fixture.knowledge, Epoch(1), lost);
-    let fewer_replicas = Staged {
-        replication_factor: Some(2),
-        ..Staged::default()
-    };
+    let fewer_replicas = Staged { replication_factor: Some(2), ..Staged::default() };
     let requirements = fewer_replicas.requirements(fixture.knowledge.newest().unwrap());
-    let next = draft_forced(&fixture.knowledge, requirements, &fixture.offline, forced)
-        .unwrap()
-        .next;
+    let next = draft_forced(&fixture.knowledge, requirements, &fixture.offline, forced).unwrap().next;
     fixture.knowledge.learn(next).unwrap();
     let error = fixture.assign(&prefix(3), Some("attic"), Some(STORAGE));
     assert_eq!(error, Err(StagedError::Lost(name(3))));
     let message = error.unwrap_err().to_string();
-    assert!(
-        message.contains("declared lost") && message.contains("trellis node init"),
-        "{message}"
-    );
-    let replace = Change::Replace {
-        old: prefix(1),
-        new: prefix(3),
-    };
+    assert!(message.contains("declared lost") && message.contains("trellis node init"), "{message}");
+    let replace = Change::Replace { old: prefix(1), new: prefix(3) };
     assert_eq!(fixture.stage(replace), Err(StagedError::Lost(name(3))));
     fixture.remove(4).unwrap();
-    assert!(
-        fixture.staged.is_empty(),
-        "an assignment that was staged before the force can be cancelled"
-    );
+    assert!(fixture.staged.is_empty(), "an assignment that was staged before the force can be cancelled");
 }
 
 #[test]
@@ -354,47 +282,25 @@ fn preview_reports_assignments_and_migration_size() {
     let draft = fixture.draft().unwrap();
     assert_eq!(draft.next.check(Some(&draft.newest)), Ok(()));
     // Every row partition has one row. The blocks have not been counted yet.
-    let row = Count {
-        amount: Amount {
-            rows: 1,
-            blocks: 0,
-            bytes: 10,
-        },
-        at_us: 5_000_000,
-        layout: LayoutVersion(1),
-    };
+    let row = Count { amount: Amount { rows: 1, blocks: 0, bytes: 10 }, at_us: 5_000_000, layout: LayoutVersion(1) };
     let counted = draft.newest.row_partitions().map(|partition| (partition, row));
     let preview = draft.preview(&PartitionSizes::of(counted.collect(), 65_000_000));
     assert_eq!((preview.version, preview.moves, preview.left), (2, 48, 0));
     assert_eq!((preview.copies.counted.rows, preview.copies.counted.bytes), (48, 480));
     assert_eq!((preview.copies.uncounted, preview.copies.counted_seconds_ago), (48, 60));
-    assert_eq!(
-        (preview.usable_bytes_before, preview.usable_bytes_after),
-        (TIB, TIB / 48 * 64)
-    );
+    assert_eq!((preview.usable_bytes_before, preview.usable_bytes_after), (TIB, TIB / 48 * 64));
     assert_eq!(preview.bytes_to_move_at_most, 48 * TIB / 64);
-    let new = preview
-        .nodes
-        .iter()
-        .find(|node| node.id == name(4).to_string())
-        .unwrap();
+    let new = preview.nodes.iter().find(|node| node.id == name(4).to_string()).unwrap();
     assert_eq!((new.before, new.after, new.gains, new.loses), (0, 48, 48, 0));
     assert_eq!(new.copies, preview.copies, "the others gain nothing");
     assert_eq!(new.role, Some(STORAGE));
     let mut fixture = Fixture::new();
     fixture.remove(3).unwrap();
     let message = explain(&fixture.draft().unwrap_err(), &fixture.staged, &BTreeSet::new());
-    assert!(
-        message.contains("3 replicas cannot be stored on 2 storage nodes: add nodes"),
-        "{message}"
-    );
+    assert!(message.contains("3 replicas cannot be stored on 2 storage nodes: add nodes"), "{message}");
     fixture.assign(&prefix(5), Some("zone-5"), Some(STORAGE)).unwrap();
     let preview = fixture.draft().unwrap().preview(&PartitionSizes::default());
-    let removed = preview
-        .nodes
-        .iter()
-        .find(|node| node.id == name(3).to_string())
-        .unwrap();
+    let removed = preview.nodes.iter().find(|node| node.id == name(3).to_string()).unwrap();
     assert_eq!((removed.role, removed.loses, preview.moves), (None, 64, 64));
 }
 
@@ -408,15 +314,9 @@ fn removed_node_regains_partitions_only_after_the_transition() {
     let during_migration = fixture.draft().unwrap();
     let partition_count = |draft: &Draft| {
         let partitions = draft.next.row_partitions();
-        partitions
-            .filter(|partition| draft.next.holds(name(3).id(), *partition))
-            .count()
+        partitions.filter(|partition| draft.next.holds(name(3).id(), *partition)).count()
     };
-    assert_eq!(
-        partition_count(&during_migration),
-        0,
-        "the node is still leaving every partition"
-    );
+    assert_eq!(partition_count(&during_migration), 0, "the node is still leaving every partition");
     fixture.finish_migration();
     let after_migration = fixture.draft().unwrap();
     assert_eq!(partition_count(&after_migration), 48);
@@ -434,10 +334,7 @@ fn number_of_active_layouts_is_limited() {
     let error = fixture.draft().unwrap_err();
     assert_eq!(error, DraftError::Unfit(CandidateError::TooManyActive(Partition(0))));
     let message = explain(&error, &fixture.staged, &BTreeSet::new());
-    assert!(
-        message.contains("trellis layout history") && message.contains("remain staged"),
-        "{message}"
-    );
+    assert!(message.contains("trellis layout history") && message.contains("remain staged"), "{message}");
     fixture.finish_migration();
     assert_eq!(fixture.draft().unwrap().next.version, LayoutVersion(4));
 }

@@ -11,11 +11,7 @@ fn tolerance(zones: &str, storage: u8) -> Tolerance {
     let nodes = Vec::from_iter((1..).zip(zones.chars()));
     let members = nodes.iter().map(|(number, zone)| Member {
         zone: zone.to_ascii_lowercase().to_string(),
-        role: if *number <= storage {
-            member(*number).role
-        } else {
-            assign::Role::Gateway
-        },
+        role: if *number <= storage { member(*number).role } else { assign::Role::Gateway },
         ..member(*number)
     });
     let layout = initial(members.collect(), storage, 16).unwrap();

@@ -90,10 +90,7 @@ fn impossible_and_unsafe_layouts_are_rejected_with_the_cause() {
         (vec![code("2+1"), in_zone(3, "zone-1")], "the loss of zone zone-1"),
         (vec![code("2+1"), witness(3)], "cannot have both"),
         (vec![witness(2), witness(3)], "only one witness"),
-        (
-            vec![witness(3), json!({ "change": "remove", "node": prefix(2) })],
-            "needs 2 other storage nodes",
-        ),
+        (vec![witness(3), json!({ "change": "remove", "node": prefix(2) })], "needs 2 other storage nodes"),
         (vec![witness(4)], "has no role yet"),
         (vec![witness(3), replicas(2)], "needs the replication factor 3"),
         (vec![witness(3), in_zone(3, "zone-1")], "shares zone zone-1"),
@@ -109,10 +106,7 @@ fn impossible_and_unsafe_layouts_are_rejected_with_the_cause() {
 #[test]
 fn accepted_zone_risk_is_stated_and_does_not_block_a_replacement() {
     let accept = json!({ "change": "shares", "allow_zone_loss": true });
-    for (shares, warning) in [
-        (code("2+1"), "ZONE zone-1 DESTROYS"),
-        (witness(3), "both copies are in zone"),
-    ] {
+    for (shares, warning) in [(code("2+1"), "ZONE zone-1 DESTROYS"), (witness(3), "both copies are in zone")] {
         let mut fixture = Fixture::after(&[shares, in_zone(2, "zone-1"), accept.clone()]);
         let notes = CodingReport::of(&fixture.plan(&[replace(2, 4)]).unwrap().next).notes;
         assert!(notes.concat().contains(warning), "{notes:?}");
@@ -121,10 +115,7 @@ fn accepted_zone_risk_is_stated_and_does_not_block_a_replacement() {
 
 #[test]
 fn code_and_witness_survive_new_tags_and_replacements() {
-    for (shares, expected) in [
-        (code("2+1"), (Some(Code::TwoOne), None)),
-        (witness(3), (None, Some(name(4).id()))),
-    ] {
+    for (shares, expected) in [(code("2+1"), (Some(Code::TwoOne), None)), (witness(3), (None, Some(name(4).id())))] {
         let mut fixture = Fixture::after(&[shares]);
         let next = fixture.plan(&[tag(1, "a"), tag(2, "b"), replace(3, 4)]).unwrap().next;
         assert_eq!((next.code(), next.witness()), expected);
@@ -141,23 +132,13 @@ fn witness_without_capacity_is_used_once_the_second_site_has_joined() {
     let mut fixture = Fixture::after(&[small, witness(3), remove, replicas(1)]);
     let newest = fixture.knowledge.newest().unwrap();
     assert_eq!(factor::raise(&newest.requirements(), 3, &BTreeSet::new()), None);
-    assert_eq!(
-        fixture.plan(&[in_zone(4, "zone-4")]).unwrap().next.witness(),
-        Some(name(3).id())
-    );
+    assert_eq!(fixture.plan(&[in_zone(4, "zone-4")]).unwrap().next.witness(), Some(name(3).id()));
     fixture.apply();
     let draft = fixture.plan(&[replace(3, 5)]).unwrap();
-    assert_eq!(
-        (draft.plan.usable_bytes_before, draft.plan.usable_bytes_after),
-        (TIB, TIB)
-    );
+    assert_eq!((draft.plan.usable_bytes_before, draft.plan.usable_bytes_after), (TIB, TIB));
     let sizes = sizes_of(draft.next.partitions().map(|partition| (partition, GIB)));
     assert_eq!(draft.fits(&sizes), Ok(()));
-    assert_eq!(
-        draft.preview(&sizes).copies.counted.bytes,
-        64 * GIB,
-        "only the rows are copied"
-    );
+    assert_eq!(draft.preview(&sizes).copies.counted.bytes, 64 * GIB, "only the rows are copied");
 }
 
 #[test]
@@ -180,14 +161,8 @@ fn removing_the_code_needs_space_for_copies_of_the_coded_data() {
     assert!(draft.fits(&sizes).is_err(), "all data may be coded");
     for (coded_gib, expected) in [(320, (true, true)), (640, (true, false)), (1280, (false, false))] {
         sizes.set_coded_bytes(coded_gib * GIB);
-        assert_eq!(
-            draft.migration_size(member(1).id, &sizes).counted.bytes,
-            coded_gib * GIB
-        );
-        assert_eq!(
-            (draft.fits(&sizes).is_ok(), rules::check_disks(&draft, &sizes).is_ok()),
-            expected
-        );
+        assert_eq!(draft.migration_size(member(1).id, &sizes).counted.bytes, coded_gib * GIB);
+        assert_eq!((draft.fits(&sizes).is_ok(), rules::check_disks(&draft, &sizes).is_ok()), expected);
     }
 }
 
@@ -233,10 +208,7 @@ fn last_active_layout_is_reserved_for_the_replacement_of_an_offline_owner() {
     let mut fixture = Fixture::after(&[code("2+1")]);
     for (request, is_accepted) in [(tag(1, "a"), true), (tag(1, "b"), false), (replace(3, 4), true)] {
         let next = fixture.plan(&[request]).unwrap().next;
-        assert_eq!(
-            rules::check_offline_owners(&fixture.knowledge, &next, &[name(3)]).is_ok(),
-            is_accepted
-        );
+        assert_eq!(rules::check_offline_owners(&fixture.knowledge, &next, &[name(3)]).is_ok(), is_accepted);
         if is_accepted {
             fixture.apply();
         }
@@ -289,11 +261,7 @@ fn code_that_a_force_has_removed_returns_with_its_replication_factor() {
     let mut requirements = draft.next.requirements();
     requirements.members.extend([5, 6].map(member));
     let raised = factor::raise(&requirements, 4, &BTreeSet::new()).unwrap();
-    let restored = super::draft(
-        &fixture.knowledge,
-        factor::with_code(raised, suspended),
-        &BTreeSet::new(),
-    );
+    let restored = super::draft(&fixture.knowledge, factor::with_code(raised, suspended), &BTreeSet::new());
     let restored = restored.unwrap().next;
     assert_eq!((restored.code(), check(&restored)), (suspended, Ok(())));
     fixture.knowledge.learn(restored).unwrap();
@@ -320,10 +288,7 @@ fn stated_tolerance_is_the_most_nodes_that_a_forced_layout_can_lose_harmlessly()
         assert_eq!((stated, lost), (code.parity(), [0, 4]), "{code}");
     }
     let knowledge = Fixture::after(&[witness(3)]).knowledge;
-    assert_eq!(
-        [2..=3, 1..=2].map(|lost| unrecoverable(&knowledge, lost).only_witness.len()),
-        [0, 64]
-    );
+    assert_eq!([2..=3, 1..=2].map(|lost| unrecoverable(&knowledge, lost).only_witness.len()), [0, 64]);
 }
 
 #[test]

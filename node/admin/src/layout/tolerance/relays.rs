@@ -49,10 +49,7 @@ impl<'a> Topology<'a> {
 
     /// The outages of at most `size_max` domains that consist of all relays of some links.
     fn outages(&self, size_max: usize, domain_of: &dyn Fn(PeerId) -> Domain<'a>) -> BTreeSet<Outage<'a>> {
-        let of_links = self
-            .links
-            .iter()
-            .map(|link| link.relays().map(domain_of).collect_tree());
+        let of_links = self.links.iter().map(|link| link.relays().map(domain_of).collect_tree());
         let mut outages = BTreeSet::from([Outage::new()]);
         for relays in of_links.collect_tree::<BTreeSet<Outage<'a>>>() {
             let larger = Vec::from_iter(outages.iter().map(|outage| outage | &relays));

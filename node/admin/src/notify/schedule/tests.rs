@@ -60,10 +60,7 @@ impl Cluster {
     }
 
     fn reporting_outages() -> Self {
-        Cluster {
-            reports_outages: true,
-            ..Cluster::steady()
-        }
+        Cluster { reports_outages: true, ..Cluster::steady() }
     }
 
     fn are_connected(&self, from: usize, to: usize) -> bool {
@@ -272,11 +269,7 @@ fn flapping_site_is_one_problem_and_does_not_report_its_peers() {
             [outage, cluster.run(2, &["behind-1"]), cluster.run(1, &[])].concat()
         };
         let messages: Vec<String> = (0..100).flat_map(cycle).collect();
-        assert_eq!(
-            cluster.summaries,
-            [format!("down-{site} (intermittent)")],
-            "{messages:?}"
-        );
+        assert_eq!(cluster.summaries, [format!("down-{site} (intermittent)")], "{messages:?}");
         assert_eq!(messages.len(), 1, "{messages:?}");
         assert_eq!(cluster.run(20, &[]).len(), 1);
     }

@@ -30,16 +30,9 @@ impl AdminContext {
         let (membership, snapshot) = (&self.inner.components.membership, self.layouts());
         let own_addresses = membership.own_contact().addresses;
         membership.known_peers().iter().any(|node| {
-            let is_active = || {
-                matches!(
-                    NoRole::of(&snapshot.peer.knowledge, node.name.id()),
-                    None | Some(NoRole::Leaving)
-                )
-            };
-            node.addresses
-                .first()
-                .is_some_and(|address| own_addresses.contains(address))
-                && is_active()
+            let is_active =
+                || matches!(NoRole::of(&snapshot.peer.knowledge, node.name.id()), None | Some(NoRole::Leaving));
+            node.addresses.first().is_some_and(|address| own_addresses.contains(address)) && is_active()
         })
     }
 }

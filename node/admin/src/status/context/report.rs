@@ -61,9 +61,7 @@ impl AdminContext {
         let status = &mut assembled.status;
         status.moves = moves;
         let older_peers = self.inner.components.mesh.older_peers().into_iter();
-        status.older_nodes = older_peers
-            .map(|peer| format!("node {peer:.16} runs an older version"))
-            .collect();
+        status.older_nodes = older_peers.map(|peer| format!("node {peer:.16} runs an older version")).collect();
         if status.copies.lacks.iter().any(|missing| missing.why == Reason::Lost) {
             status.lost = Some(cluster::lost_objects(coordinator, LOST_OBJECTS_SHOWN).await);
         }
@@ -103,11 +101,7 @@ impl AdminContext {
     pub(crate) fn protection(&self, assembled: &Assembled) -> Protection {
         let has_no_backup = self.inner.backups.lock().as_ref().is_some_and(Vec::is_empty);
         let links = self.relayed_links();
-        let Assembled {
-            status,
-            votes,
-            completeness,
-        } = assembled;
+        let Assembled { status, votes, completeness } = assembled;
         let knowledge = &self.layouts().peer.knowledge;
         Protection::of(knowledge, status, votes, completeness, &links, has_no_backup)
     }
@@ -151,10 +145,7 @@ impl AdminContext {
     /// The roles that admit more users than they are meant for. If they cannot be read, the previous ones apply.
     async fn role_problems(&self, has_quorum: bool) -> Vec<Problem> {
         let env = &self.inner.components.env;
-        if has_quorum
-            && let Ok(Ok(roles)) = env
-                .timeout(RECORDS_TIMEOUT, Box::pin(self.identity().open_roles()))
-                .await
+        if has_quorum && let Ok(Ok(roles)) = env.timeout(RECORDS_TIMEOUT, Box::pin(self.identity().open_roles())).await
         {
             *self.inner.open_roles.lock() = roles;
         }
@@ -198,11 +189,7 @@ impl AdminContext {
         let cause = self.inner.components.standing.refusal_cause();
         problems.extend(cause.filter(|_| !needs_adoption).map(|cause| {
             let summary = "the other nodes reject this node's data directory";
-            Problem::new(
-                ProblemCode::DirectoryRejected,
-                summary,
-                Exclusion::of_rejection(cause).action,
-            )
+            Problem::new(ProblemCode::DirectoryRejected, summary, Exclusion::of_rejection(cause).action)
         }));
         problems.extend([self.certificate_problems(), rotation, layout, backups, roles].concat());
         problems.extend(crate::notify::failures(self).into_iter().map(|(name, summary)| {
@@ -255,24 +242,11 @@ impl AdminContext {
         let unsurveyed = Box::pin(self.unsurveyed_webhook_problems(&status, survey)).await;
         facts.problems.extend(unsurveyed.into_iter().map(Diagnosis::from));
         status.overall = Assessment::evaluate(&status, facts);
-        let warnings = status
-            .overall
-            .problems
-            .iter()
-            .filter(|problem| problem.kind == ProblemKind::Warning);
+        let warnings = status.overall.problems.iter().filter(|problem| problem.kind == ProblemKind::Warning);
         status.warnings = warnings.map(Problem::message).collect();
-        let shares = ShareSurvey {
-            snapshot: &snapshot,
-            redundancy,
-            nodes: &status.nodes,
-            readers: &votes.readers,
-        };
+        let shares = ShareSurvey { snapshot: &snapshot, redundancy, nodes: &status.nodes, readers: &votes.readers };
         status.shares = shares.status();
-        Assembled {
-            completeness: Completeness::of(redundancy),
-            status,
-            votes,
-        }
+        Assembled { completeness: Completeness::of(redundancy), status, votes }
     }
 }
 
@@ -361,12 +335,7 @@ pub(super) fn surveyed_facts(
     let redundancy = &survey.redundancy;
     let name = |node| member(snapshot, node).map(NodeName::of);
     let mut problems = Vec::from_iter(votes.problems(&status.nodes).into_iter().map(Diagnosis::from));
-    let shares = ShareSurvey {
-        snapshot,
-        redundancy,
-        nodes: &status.nodes,
-        readers: &votes.readers,
-    };
+    let shares = ShareSurvey { snapshot, redundancy, nodes: &status.nodes, readers: &votes.readers };
     problems.extend(shares.stalls());
     let witness = snapshot.newest_layout().and_then(Layout::witness);
     for node in &status.nodes {
@@ -387,26 +356,14 @@ pub(super) fn surveyed_facts(
     };
     Facts {
         problems,
-        needed_nodes: ids(survey
-            .holders
-            .iter()
-            .flat_map(|holders| &holders.unreachable)
-            .collect_tree()),
-        needed_disks: ids(survey
-            .holders
-            .iter()
-            .flat_map(|holders| &holders.failing)
-            .collect_tree()),
+        needed_nodes: ids(survey.holders.iter().flat_map(|holders| &holders.unreachable).collect_tree()),
+        needed_disks: ids(survey.holders.iter().flat_map(|holders| &holders.failing).collect_tree()),
         witness: witness.and_then(name).map(|name| name.to_string()),
         lacks_quorum: unavailable_among(quorums, snapshot, &votes.writers).is_some(),
         system_replicas: offline_replicas.filter_map(name).map(|name| name.to_string()).collect(),
         writes: write_outage(status, |can_store| {
             let accepts = |name: NodeName| votes.writers.contains(&name.key) && can_store(&name.to_string());
-            Some(
-                quorums
-                    .find_unavailable(|node| name(node).is_some_and(accepts))?
-                    .partitions,
-            )
+            Some(quorums.find_unavailable(|node| name(node).is_some_and(accepts))?.partitions)
         }),
         needs_adoption: redundancy.lacks.iter().any(|missing| missing.why == Reason::OldCopy)
             && are_irreplaceable(&snapshot.peer.knowledge, &unusable),
@@ -418,10 +375,7 @@ fn layout_status(knowledge: &Knowledge) -> LayoutStatus {
     let Some(newest) = knowledge.newest() else {
         return LayoutStatus::default();
     };
-    let oldest = newest
-        .partitions()
-        .map(|partition| knowledge.view(partition).lo.0)
-        .min();
+    let oldest = newest.partitions().map(|partition| knowledge.view(partition).lo.0).min();
     LayoutStatus {
         version: newest.version.0,
         oldest_active: oldest.unwrap_or(newest.version.0),

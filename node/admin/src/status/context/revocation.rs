@@ -56,17 +56,12 @@ impl AdminContext {
     /// The number of partitions that would have no quorum without these nodes. `None` if the partition of the buckets
     /// and access keys is among them.
     pub(crate) fn unavailable_without(&self, excluded: &BTreeSet<NodeKey>) -> Option<u64> {
-        let (snapshot, mut connected) = (
-            self.layouts(),
-            self.connected_nodes(&self.inner.components.mesh.status()),
-        );
+        let (snapshot, mut connected) = (self.layouts(), self.connected_nodes(&self.inner.components.mesh.status()));
         let cut_off = self.relayed_only_by(excluded);
         connected.retain(|peer| !excluded.contains(&peer.0) && !cut_off.contains(peer));
         let unavailable = self.unavailable_partitions(&snapshot, &connected);
         let partitions = unavailable.map_or(0, |unavailable| unavailable.partitions as u64);
-        missing_system_replicas(&snapshot, &connected)
-            .is_empty()
-            .then_some(partitions)
+        missing_system_replicas(&snapshot, &connected).is_empty().then_some(partitions)
     }
 
     /// The other peers that this node reaches only through these relays.
@@ -174,10 +169,7 @@ impl AdminContext {
 
     /// The work that remains after a rotation of the cluster secret.
     pub(super) async fn rotation_problems(&self) -> Vec<Problem> {
-        let (local, completed) = (
-            cluster_secret::local_report(self),
-            &self.inner.revocation.completed_generation,
-        );
+        let (local, completed) = (cluster_secret::local_report(self), &self.inner.revocation.completed_generation);
         if local.generation == completed.load(Ordering::Relaxed) {
             return describe(&local);
         }

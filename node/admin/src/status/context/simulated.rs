@@ -63,9 +63,7 @@ fn evaluate(coordinator: &Coordinator, links: &[RelayedLink], survey: Survey) ->
             node.state = LinkState::Connected;
         }
     }
-    let keys = connected
-        .iter()
-        .filter_map(|node| Some(PeerId(member(&snapshot, *node)?.key)));
+    let keys = connected.iter().filter_map(|node| Some(PeerId(member(&snapshot, *node)?.key)));
     let votes = Votes::count(coordinator, keys.collect_tree(), Some(&survey));
     let mut status = surveyed_status(coordinator, &snapshot, &survey.redundancy, nodes);
     let facts = surveyed_facts(&status, &snapshot, &Quorums::of(knowledge), &survey, &votes);

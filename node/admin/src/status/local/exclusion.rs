@@ -37,10 +37,9 @@ impl Exclusion {
     /// A forced layout excludes this node.
     pub(crate) fn of_forced_layout(fenced: Fenced) -> Self {
         let summary = match fenced {
-            Fenced::Lost(version, epoch) => format!(
-                "this node was declared lost when layout {} was forced (epoch {})",
-                version.0, epoch.0
-            ),
+            Fenced::Lost(version, epoch) => {
+                format!("this node was declared lost when layout {} was forced (epoch {})", version.0, epoch.0)
+            }
             Fenced::Overruled(overruled) => format!(
                 "layout {} was forced elsewhere with epoch {}, but this node follows a different one",
                 overruled.version.0, overruled.theirs.epoch.0

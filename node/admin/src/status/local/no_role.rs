@@ -44,9 +44,7 @@ impl NoRole {
         if let Some(newest) = knowledge.newest()
             && newest.member(node).is_some_and(is_left_out)
         {
-            let is_retained = newest
-                .partitions()
-                .any(|partition| retains_permanently(knowledge, node, partition));
+            let is_retained = newest.partitions().any(|partition| retains_permanently(knowledge, node, partition));
             return Some(if is_retained { NoRole::Kept } else { NoRole::LeftOut });
         }
         let newest = knowledge.newest().filter(|newest| !is_member(newest))?;
@@ -164,14 +162,8 @@ mod tests {
         let third = successor(&second, second.requirements(), BTreeMap::new()).unwrap();
         let (lo, hi) = (third.version, third.version);
         let role_after_quorum_loss = |affected: Partition| {
-            let forced = Forced {
-                doubtful: BTreeSet::from([affected]),
-                ..Forced::default()
-            };
-            let forced = Layout {
-                forced: Some(forced),
-                ..third.clone()
-            };
+            let forced = Forced { doubtful: BTreeSet::from([affected]), ..Forced::default() };
+            let forced = Layout { forced: Some(forced), ..third.clone() };
             let mut knowledge = Knowledge::of(first.clone());
             for layout in [second.clone(), forced] {
                 knowledge.learn(layout).unwrap();

@@ -21,11 +21,7 @@ pub struct SetupVariables {
 
 impl SetupVariables {
     pub(crate) fn problems(&self, context: &AdminContext) -> Vec<Problem> {
-        let problems = [
-            self.join_problem(context),
-            self.zone_problem(context),
-            self.address_problem(),
-        ];
+        let problems = [self.join_problem(context), self.zone_problem(context), self.address_problem()];
         problems.into_iter().flatten().collect()
     }
 

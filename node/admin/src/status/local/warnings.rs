@@ -45,12 +45,7 @@ impl HostMount {
 
 /// Logs each new warning until the node stops.
 pub async fn log_warnings(context: AdminContext) {
-    join3(
-        context.track_removed_nodes(),
-        context.track_routes(),
-        log_new_warnings(&context),
-    )
-    .await;
+    join3(context.track_removed_nodes(), context.track_routes(), log_new_warnings(&context)).await;
 }
 
 async fn log_new_warnings(context: &AdminContext) {
@@ -108,20 +103,13 @@ pub(crate) fn missing_objects(losses: LossRecords<'_>) -> Option<Problem> {
 /// The warning about a peer that shares no link version with this node.
 pub(crate) fn older_node(peer: PeerId) -> Problem {
     let summary = format!("node {peer:.16} runs a version that is too old, so this node rejects its connections");
-    Problem::new(
-        ProblemCode::NodeTooOld,
-        summary,
-        "upgrade that node to 0.6.0 or to this version",
-    )
+    Problem::new(ProblemCode::NodeTooOld, summary, "upgrade that node to 0.6.0 or to this version")
 }
 
 /// The warning about another process that uses this node's identity.
 pub(crate) fn duplicate_node_warning(other: &Contact, own: &Contact) -> Problem {
     let location = |contact: &Contact, except: &Contact| {
-        let mut addresses = contact
-            .addresses
-            .iter()
-            .filter(|address| !except.addresses.contains(address));
+        let mut addresses = contact.addresses.iter().filter(|address| !except.addresses.contains(address));
         let location = addresses.next().map(|address| format!(" at {address}"));
         format!("{}{}", contact.host, location.unwrap_or_default())
     };
@@ -144,10 +132,7 @@ mod tests {
     #[test]
     fn duplicate_nodes_are_identified_by_their_distinct_addresses() {
         let contact = |addresses: &[&str]| Contact {
-            name: NodeName {
-                key: PeerId([1; 32]),
-                disk: [1; 16],
-            },
+            name: NodeName { key: PeerId([1; 32]), disk: [1; 16] },
             number: 1,
             addresses: addresses.iter().map(|address| (*address).to_owned()).collect(),
             host: "garden".to_owned(),

@@ -65,12 +65,8 @@ fn workers(context: &AdminContext) -> Vec<WorkerReport> {
 /// The workers that maintain replicas and membership.
 pub(crate) fn cluster_workers(context: &AdminContext) -> Vec<WorkerReport> {
     let mut workers = workers(context);
-    workers.retain(|report| {
-        !matches!(
-            report.worker,
-            Job::Lifecycle | Job::UploadExpiry | Job::Webhooks | Job::Sharding
-        )
-    });
+    workers
+        .retain(|report| !matches!(report.worker, Job::Lifecycle | Job::UploadExpiry | Job::Webhooks | Job::Sharding));
     workers
 }
 
@@ -87,10 +83,7 @@ fn membership_report(context: &AdminContext) -> WorkerReport {
         steps_done: connected.count() as u64,
         seconds: context.uptime().as_secs(),
         // The problem is ongoing, so it gets the current time.
-        last_error: problem.map(|problem| WorkerError {
-            what: problem,
-            at_ms: context.now_ms(),
-        }),
+        last_error: problem.map(|problem| WorkerError { what: problem, at_ms: context.now_ms() }),
         ..WorkerReport::idle(Job::Membership)
     }
 }

@@ -18,9 +18,7 @@ pub(crate) fn warnings(context: &AdminContext) -> Vec<Problem> {
         return Vec::new();
     }
     let (nodes, own_key) = (context.nodes(), context.name().key);
-    let warnings = missing
-        .into_iter()
-        .filter_map(|missing| describe(missing, own_key, &nodes));
+    let warnings = missing.into_iter().filter_map(|missing| describe(missing, own_key, &nodes));
     warnings.take(SHOWN_MAX).collect()
 }
 

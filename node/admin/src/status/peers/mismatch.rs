@@ -104,11 +104,7 @@ pub(crate) fn find_mismatch(nodes: &[NodeStatus], is_clock_wrong: bool) -> Optio
 fn mismatch_with(setting: ClusterSetting, others: &str) -> SettingMismatch {
     SettingMismatch {
         what: setting,
-        advice: format!(
-            "the {} of this node differs from {others}: {}",
-            setting.name(),
-            setting.advice()
-        ),
+        advice: format!("the {} of this node differs from {others}: {}", setting.name(), setting.advice()),
     }
 }
 
@@ -132,14 +128,8 @@ mod tests {
         let differing = || node(LinkState::Failing, secret);
         let setting = |nodes: Vec<NodeStatus>| find_mismatch(&nodes, false).map(|mismatch| mismatch.what);
         assert_eq!(setting(vec![this_node(), differing(), differing()]), secret);
-        assert_eq!(
-            setting(vec![this_node(), differing(), node(LinkState::Connected, None)]),
-            None
-        );
-        assert_eq!(
-            setting(vec![this_node(), differing(), node(LinkState::Failing, None)]),
-            None
-        );
+        assert_eq!(setting(vec![this_node(), differing(), node(LinkState::Connected, None)]), None);
+        assert_eq!(setting(vec![this_node(), differing(), node(LinkState::Failing, None)]), None);
         assert_eq!(setting(vec![this_node(), differing()]), secret);
         assert_eq!(setting(vec![this_node(), node(LinkState::Failing, None)]), None);
         let clock_mismatch = find_mismatch(&[this_node(), node(LinkState::Connected, None)], true).unwrap();

@@ -41,16 +41,9 @@ pub(crate) fn nodes(
         return Vec::new();
     };
     let mut listed_nodes: BTreeMap<NodeName, ListedNode<'_>> = BTreeMap::new();
-    let listed_node = |name, state, host| ListedNode {
-        name,
-        member: None,
-        host,
-        state,
-    };
-    listed_nodes.insert(
-        own_contact.name,
-        listed_node(own_contact.name, LinkState::ThisNode, Some(own_contact.host.clone())),
-    );
+    let listed_node = |name, state, host| ListedNode { name, member: None, host, state };
+    listed_nodes
+        .insert(own_contact.name, listed_node(own_contact.name, LinkState::ThisNode, Some(own_contact.host.clone())));
     listed_nodes.extend(known_peers.iter().map(|peer| {
         let state = match peer.addresses.is_empty() {
             true => LinkState::NoAddress,
@@ -60,9 +53,7 @@ pub(crate) fn nodes(
     }));
     for member in &newest.members {
         let name = NodeName::of(member);
-        let entry = listed_nodes
-            .entry(name)
-            .or_insert_with(|| listed_node(name, LinkState::NoAddress, None));
+        let entry = listed_nodes.entry(name).or_insert_with(|| listed_node(name, LinkState::NoAddress, None));
         entry.member = Some(member);
     }
     let names: BTreeMap<PeerId, NodeName> = listed_nodes.keys().map(|name| (name.key, *name)).collect_tree();
@@ -74,9 +65,7 @@ pub(crate) fn nodes(
             let name = names.get(&conflict.by).map(NodeName::to_string);
             name.unwrap_or_else(|| conflict.by.to_string())
         });
-        let last_membership = knowledge
-            .newest_first()
-            .find_map(|layout| layout.member(listed.name.id()));
+        let last_membership = knowledge.newest_first().find_map(|layout| layout.member(listed.name.id()));
         let former_membership = last_membership.filter(|_| listed.member.is_none());
         NodeStatus {
             former_zone: former_membership.map(|member| member.zone.clone()),
@@ -91,10 +80,7 @@ pub(crate) fn nodes(
     for (node, name) in nodes.iter_mut().zip(display_names) {
         node.name = name.unwrap_or_default();
     }
-    let conflicts: Vec<Option<String>> = nodes
-        .iter()
-        .map(|node| describe_address_conflict(node, &nodes, ""))
-        .collect();
+    let conflicts: Vec<Option<String>> = nodes.iter().map(|node| describe_address_conflict(node, &nodes, "")).collect();
     for (node, conflict) in nodes.iter_mut().zip(conflicts) {
         node.problem = conflict.or(node.problem.take());
     }
@@ -105,9 +91,7 @@ pub(crate) fn nodes(
 /// to the suggested commands.
 pub fn describe_address_conflict(node: &NodeStatus, nodes: &[NodeStatus], options: &str) -> Option<String> {
     let other = node.replied_by.as_ref()?;
-    let is_other_unassigned = nodes
-        .iter()
-        .any(|node| node.id == *other && node.role == NodeRole::None);
+    let is_other_unassigned = nodes.iter().any(|node| node.id == *other && node.role == NodeRole::None);
     let [id, new] = [&node.id, other].map(|id| id.get(..ID_DIGITS).unwrap_or(id));
     let next_step = match (node.role, node.no_role) {
         (NodeRole::None, Some(NoRole::Leaving)) => format!(
@@ -123,9 +107,7 @@ pub fn describe_address_conflict(node: &NodeStatus, nodes: &[NodeStatus], option
             .to_owned(),
     };
     let address = node.address.as_deref().unwrap_or("its address");
-    Some(format!(
-        "node {id} is no longer at {address}: node {new} responds there. {next_step}"
-    ))
+    Some(format!("node {id} is no longer at {address}: node {new} responds there. {next_step}"))
 }
 
 fn node_status(listed: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&PeerStatus>) -> NodeStatus {
@@ -153,10 +135,7 @@ fn node_status(listed: ListedNode<'_>, no_role: Option<NoRole>, peer: Option<&Pe
     };
     if let Some(peer) = peer {
         let lanes = [&peer.control, &peer.bulk];
-        status.state = lanes
-            .iter()
-            .map(|lane| link_state(&lane.state))
-            .fold(LinkState::Connected, worse);
+        status.state = lanes.iter().map(|lane| link_state(&lane.state)).fold(LinkState::Connected, worse);
         status.round_trip_ms = peer.round_trip.map(|time| (time.as_secs_f64() * 1e6).round() / 1e3);
         status.last_seen_ms = lanes.iter().filter_map(|lane| idle_ms(lane)).min();
         status.connections_lost = lanes.iter().map(|lane| connections_lost(lane)).sum();
@@ -224,10 +203,7 @@ pub fn names(nodes: &[NodeStatus]) -> Vec<Option<String>> {
     // Each node gets the first of its candidate names that no other node has.
     let names: Vec<[Option<String>; 2]> = nodes.iter().map(candidates).collect();
     let is_unique = |name: &&String| names.iter().flatten().flatten().filter(|other| other == name).count() == 1;
-    names
-        .iter()
-        .map(|names| names.iter().flatten().find(is_unique).cloned())
-        .collect()
+    names.iter().map(|names| names.iter().flatten().find(is_unique).cloned()).collect()
 }
 
 fn candidates(node: &NodeStatus) -> [Option<String>; 2] {
@@ -268,14 +244,8 @@ mod tests {
 
     #[test]
     fn node_without_an_address_is_reported_with_advice() {
-        let name = |node: u8| NodeName {
-            key: PeerId([node; 32]),
-            disk: [node; 16],
-        };
-        let lane = LaneStatus {
-            state: LaneState::NoAddress,
-            connections: 0,
-        };
+        let name = |node: u8| NodeName { key: PeerId([node; 32]), disk: [node; 16] };
+        let lane = LaneStatus { state: LaneState::NoAddress, connections: 0 };
         let peer = PeerStatus {
             peer: name(2).key,
             address: None,
@@ -284,12 +254,7 @@ mod tests {
             control: lane.clone(),
             bulk: lane,
         };
-        let listed = || ListedNode {
-            name: name(2),
-            member: None,
-            host: None,
-            state: LinkState::NoAddress,
-        };
+        let listed = || ListedNode { name: name(2), member: None, host: None, state: LinkState::NoAddress };
         for peer in [Some(&peer), None] {
             let status = node_status(listed(), Some(NoRole::New), peer);
             assert_eq!((status.state, status.address), (LinkState::NoAddress, None));

@@ -28,9 +28,7 @@ pub struct RelayedLinkStatus {
 pub(crate) fn relayed_links(links: &[RelayedLink], nodes: &[NodeStatus]) -> Vec<RelayedLinkStatus> {
     let ids = |keys: Vec<&PeerId>| {
         let keys = Vec::from_iter(keys.into_iter().map(PeerId::to_string));
-        let matching = nodes
-            .iter()
-            .filter(|node| keys.iter().any(|key| node.id.starts_with(key)));
+        let matching = nodes.iter().filter(|node| keys.iter().any(|key| node.id.starts_with(key)));
         Vec::from_iter(matching.map(|node| node.id.clone()))
     };
     let status = |link: &RelayedLink| RelayedLinkStatus {
@@ -69,9 +67,7 @@ impl Routes {
         for (_, route) in self.0.iter_mut().filter(|(peer, _)| !connected.contains(*peer)) {
             route.lost_at.get_or_insert(now);
         }
-        let relayed = links
-            .iter()
-            .filter_map(|link| Some((link.other_end(me)?, &link.in_use)));
+        let relayed = links.iter().filter_map(|link| Some((link.other_end(me)?, &link.in_use)));
         let relayed: BTreeMap<PeerId, &BTreeSet<PeerId>> = relayed.collect_tree();
         for peer in connected {
             let relays = relayed.get(peer).map(|relays| (*relays).clone()).unwrap_or_default();
@@ -134,10 +130,7 @@ mod tests {
         assert_eq!(routes.lost_relays(&nodes), []);
 
         routes.update(me, &[], &BTreeSet::new(), seconds(105));
-        let expected = LostRelay {
-            relay: relay.to_string(),
-            cut_off: vec![office.to_string()],
-        };
+        let expected = LostRelay { relay: relay.to_string(), cut_off: vec![office.to_string()] };
         assert_eq!(routes.lost_relays(&nodes), [expected]);
 
         routes.update(me, &[], &[relay].into(), seconds(200));

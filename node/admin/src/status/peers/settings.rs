@@ -27,9 +27,7 @@ pub(crate) struct NodeListeners {
 
 /// Names each setting that must agree, but differs among the connected nodes.
 pub(crate) fn problems(context: &AdminContext) -> Vec<Problem> {
-    let differences = context
-        .membership()
-        .setting_differences(|peer| context.is_connected(peer));
+    let differences = context.membership().setting_differences(|peer| context.is_connected(peer));
     if differences.is_empty() {
         return Vec::new();
     }
@@ -51,9 +49,7 @@ pub(crate) fn problems(context: &AdminContext) -> Vec<Problem> {
 /// The listeners of all nodes that have reported them.
 pub(crate) fn listeners(context: &AdminContext) -> Vec<NodeListeners> {
     let of_node = |node: NodeStatus| {
-        let listeners = context
-            .membership()
-            .listen_addresses(node.id.parse::<NodeName>().ok()?.key)?;
+        let listeners = context.membership().listen_addresses(node.id.parse::<NodeName>().ok()?.key)?;
         Some(NodeListeners {
             id: node.id,
             is_this_node: node.state == LinkState::ThisNode,

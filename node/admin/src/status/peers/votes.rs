@@ -52,21 +52,13 @@ impl Votes {
         for member in members.filter(|member| member.role.stores() && connected.contains(&PeerId(member.key))) {
             let name = NodeName::of(member);
             let mut found = Vec::new();
-            if let Some(Survey {
-                redundancy, started_ms, ..
-            }) = survey
-            {
+            if let Some(Survey { redundancy, started_ms, .. }) = survey {
                 let report = redundancy.nodes.get(&member.id);
-                let condition = redundancy
-                    .conditions
-                    .get(&member.id)
-                    .and_then(ConditionReply::condition);
+                let condition = redundancy.conditions.get(&member.id).and_then(ConditionReply::condition);
                 let wall_ms = condition.and_then(|condition| condition.wall_ms);
                 let wall_ms = wall_ms.filter(|_| member.id != coordinator.me() && !is_own_clock_wrong);
                 found.extend([
-                    report
-                        .is_some_and(|report| report.is_old_copy)
-                        .then_some(Fault::OldCopy),
+                    report.is_some_and(|report| report.is_old_copy).then_some(Fault::OldCopy),
                     condition.and_then(Fault::reported),
                     wall_ms.and_then(|wall_ms| {
                         Fault::of_clock(wall_ms, *started_ms, coordinator.limits.clock_skew_max_ms)
@@ -97,12 +89,7 @@ impl Votes {
                 Fault::ClockAhead => {}
             }
         }
-        Votes {
-            connected,
-            readers,
-            writers,
-            faults,
-        }
+        Votes { connected, readers, writers, faults }
     }
 
     pub(crate) fn problems(&self, nodes: &[NodeStatus]) -> Vec<Problem> {
@@ -164,14 +151,8 @@ mod tests {
 
     /// Whether a connected node with this fault votes on reads and on writes.
     fn votes(fault: Option<Fault>) -> [bool; 2] {
-        let name = NodeName {
-            key: PeerId([1; 32]),
-            disk: [1; 16],
-        };
-        let votes = Votes::with_faults(
-            [name.key].into(),
-            fault.map(|fault| (name, fault)).into_iter().collect(),
-        );
+        let name = NodeName { key: PeerId([1; 32]), disk: [1; 16] };
+        let votes = Votes::with_faults([name.key].into(), fault.map(|fault| (name, fault)).into_iter().collect());
         [votes.readers, votes.writers].map(|nodes| nodes.contains(&name.key))
     }
 

@@ -26,16 +26,10 @@ impl Completeness {
             // For these reasons, a verified replica can only have missed writes, and the tolerance already assumes that
             // a write is on no more than a quorum.
             let has_lost_nothing = |reason| matches!(reason, Reason::Outdated | Reason::Behind | Reason::Syncing);
-            let affected = entry
-                .replicas
-                .iter()
-                .filter(|(_, reason, _)| !has_lost_nothing(*reason));
+            let affected = entry.replicas.iter().filter(|(_, reason, _)| !has_lost_nothing(*reason));
             incomplete.extend(affected.map(|(node, ..)| (*node, entry.partition)));
         }
-        Completeness {
-            reporters: redundancy.nodes.keys().copied().collect_tree(),
-            incomplete,
-        }
+        Completeness { reporters: redundancy.nodes.keys().copied().collect_tree(), incomplete }
     }
 
     pub(crate) fn includes(&self, node: NodeId, partition: Partition) -> bool {

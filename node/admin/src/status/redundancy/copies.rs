@@ -189,9 +189,8 @@ pub fn status(
 ) -> (CopiesStatus, Vec<NodeDisks>, Vec<NodeWork>) {
     let snapshot = coordinator.layouts().now();
     let members = snapshot.all_members();
-    let names: BTreeMap<NodeId, String> = members
-        .map(|member| (member.id, NodeName::of(member).to_string()))
-        .collect_tree();
+    let names: BTreeMap<NodeId, String> =
+        members.map(|member| (member.id, NodeName::of(member).to_string())).collect_tree();
     let row_partitions = snapshot.newest_layout().into_iter().flat_map(Layout::row_partitions);
     let disks = disks::node_disks(&redundancy, |node| name(&names, node));
     let work = workers::node_work(&redundancy, |node| name(&names, node));
@@ -214,11 +213,8 @@ fn build_status(
     let name = |node: &NodeId| name(names, *node);
     let full_until_ms = redundancy.full_until_us.map(|us| us / 1000);
     let seconds_ago = |since_ms: u64| now_ms.saturating_sub(since_ms) / 1000;
-    let absence = |missing_data: &MissingCopies| {
-        absences
-            .get(&missing_data.node)
-            .filter(|_| missing_data.why == Reason::Offline)
-    };
+    let absence =
+        |missing_data: &MissingCopies| absences.get(&missing_data.node).filter(|_| missing_data.why == Reason::Offline);
     let describe_missing = |missing_data: &MissingCopies| NodeMissingData {
         id: name(&missing_data.node),
         partitions: missing_data.partitions,
@@ -267,10 +263,7 @@ fn build_status(
         nodes: redundancy
             .nodes
             .into_iter()
-            .map(|(node, report)| NodeCopies {
-                id: name(&node),
-                evidence: report,
-            })
+            .map(|(node, report)| NodeCopies { id: name(&node), evidence: report })
             .collect(),
     }
 }

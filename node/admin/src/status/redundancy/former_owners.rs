@@ -34,9 +34,8 @@ impl AdminContext {
                 return None;
             }
             let reply = query_handover(self.coordinator(), node_id(node)?).await;
-            let has_last_copies = reply
-                .as_ref()
-                .is_some_and(|reply| reply.handover.needed + reply.handover.unidentified > 0);
+            let has_last_copies =
+                reply.as_ref().is_some_and(|reply| reply.handover.needed + reply.handover.unidentified > 0);
             (is_removed || has_last_copies).then(|| FormerOwner {
                 id: node.id.clone(),
                 is_empty: reply.as_ref().is_some_and(is_empty),
@@ -88,10 +87,7 @@ fn summary(reply: Option<&HandoverReply>, nodes: &[NodeStatus]) -> String {
              webhook is missing there, restore it in the configuration)"
         )),
     }
-    format!(
-        "still has data, so keep it running and do not erase it: {}",
-        reasons.join("; ")
-    )
+    format!("still has data, so keep it running and do not erase it: {}", reasons.join("; "))
 }
 
 /// The reasons why a node still has rows or blocks.
@@ -118,10 +114,8 @@ fn reasons(report: &HandoverReport, nodes: &[NodeStatus]) -> Vec<String> {
             None => "a removed node".to_owned(),
         };
         let labels: Vec<String> = report.silent.iter().map(label).collect();
-        reasons.push(format!(
-            "it needs a confirmation from {} (start or replace any that is offline)",
-            labels.join(", ")
-        ));
+        reasons
+            .push(format!("it needs a confirmation from {} (start or replace any that is offline)", labels.join(", ")));
     }
     let other_reasons = [
         (report.awaits_sync, "the new owners have not all finished copying"),
@@ -131,18 +125,8 @@ fn reasons(report: &HandoverReport, nodes: &[NodeStatus]) -> Vec<String> {
             "the owners are still verifying their copies, or deleted blocks are still in their grace period",
         ),
     ];
-    reasons.extend(
-        other_reasons
-            .iter()
-            .filter(|(applies, _)| *applies)
-            .map(|(_, reason)| (*reason).to_owned()),
-    );
-    reasons.extend(
-        report
-            .error
-            .iter()
-            .map(|error| format!("its last check failed: {error}")),
-    );
+    reasons.extend(other_reasons.iter().filter(|(applies, _)| *applies).map(|(_, reason)| (*reason).to_owned()));
+    reasons.extend(report.error.iter().map(|error| format!("its last check failed: {error}")));
     reasons
 }
 
@@ -155,18 +139,9 @@ mod tests {
     #[test]
     fn node_is_empty_only_if_it_reports_neither_data_nor_events() {
         let cases = [
-            (
-                json!({"handover": {}, "undelivered_events": 0}),
-                "has handed over all its data",
-            ),
-            (
-                json!({"handover": {}, "undelivered_events": 5}),
-                "deliver 5 of its events",
-            ),
-            (
-                json!({"handover": {"needed": 1}, "undelivered_events": 0}),
-                "no intact copy",
-            ),
+            (json!({"handover": {}, "undelivered_events": 0}), "has handed over all its data"),
+            (json!({"handover": {}, "undelivered_events": 5}), "deliver 5 of its events"),
+            (json!({"handover": {"needed": 1}, "undelivered_events": 0}), "no intact copy"),
             (json!({"handover": {}}), "runs an older version"),
             (json!(null), "does not report whether"),
         ];

@@ -103,22 +103,12 @@ impl AdminContext {
             status.map(|status| status.name.clone()).or_else(id).unwrap_or_default()
         };
         let (guard, reason) = match blocker {
-            Blocker::Hold => (
-                "hold",
-                "a hold is in effect; `trellis layout hold off` ends it".to_owned(),
-            ),
-            Blocker::NoMajority => (
-                "majority",
-                "this node cannot reach a majority of the storage nodes".to_owned(),
-            ),
-            Blocker::SeenBy(node) => (
-                "agreement",
-                format!("{} is still connected to it; check the network", name(node)),
-            ),
-            Blocker::Revoked => (
-                "revoked",
-                "it was revoked; remove it with `trellis layout remove`".to_owned(),
-            ),
+            Blocker::Hold => ("hold", "a hold is in effect; `trellis layout hold off` ends it".to_owned()),
+            Blocker::NoMajority => ("majority", "this node cannot reach a majority of the storage nodes".to_owned()),
+            Blocker::SeenBy(node) => {
+                ("agreement", format!("{} is still connected to it; check the network", name(node)))
+            }
+            Blocker::Revoked => ("revoked", "it was revoked; remove it with `trellis layout remove`".to_owned()),
             Blocker::Flapping => (
                 "flapping",
                 "it was left out twice within 30 days; once it is reliable, run `trellis layout apply`".to_owned(),
@@ -128,14 +118,12 @@ impl AdminContext {
                 "some partitions have no quorum; start the offline nodes, or see docs/operate/disaster-recovery.md"
                     .to_owned(),
             ),
-            Blocker::Migration => (
-                "migration",
-                "a migration is in progress; `trellis layout history` shows it".to_owned(),
-            ),
-            Blocker::Reconciliation(node) => (
-                "reconciliation",
-                format!("{} is still reconciling its buckets after a forced layout", name(node)),
-            ),
+            Blocker::Migration => {
+                ("migration", "a migration is in progress; `trellis layout history` shows it".to_owned())
+            }
+            Blocker::Reconciliation(node) => {
+                ("reconciliation", format!("{} is still reconciling its buckets after a forced layout", name(node)))
+            }
             Blocker::SiteOutage(node) => (
                 "site-outage",
                 format!(
@@ -154,33 +142,25 @@ impl AdminContext {
                      offline nodes"
                 ),
             ),
-            Blocker::FewerZones => (
-                "zones",
-                "some partitions would span fewer zones; replace the node, or add one in its zone".to_owned(),
-            ),
+            Blocker::FewerZones => {
+                ("zones", "some partitions would span fewer zones; replace the node, or add one in its zone".to_owned())
+            }
             Blocker::ZoneLoss => (
                 "zones",
                 "the loss of one zone would destroy coded data; replace the node, or apply a layout yourself"
                     .to_owned(),
             ),
-            Blocker::UnhealthyReceiver(node) => (
-                "unhealthy-receiver",
-                format!("{} would receive data, but is offline or has a fault", name(node)),
-            ),
+            Blocker::UnhealthyReceiver(node) => {
+                ("unhealthy-receiver", format!("{} would receive data, but is offline or has a fault", name(node)))
+            }
             Blocker::Uncounted => ("uncounted", "the nodes are still counting their data".to_owned()),
             Blocker::Capacity(node) => (
                 "capacity",
-                format!(
-                    "{} would reach {USED_PERCENT_MAX}% of its capacity; add capacity or delete data",
-                    name(node)
-                ),
+                format!("{} would reach {USED_PERCENT_MAX}% of its capacity; add capacity or delete data", name(node)),
             ),
             Blocker::DiskSpace(node) => (
                 "disk-space",
-                format!(
-                    "{} would reach {USED_PERCENT_MAX}% of its disk space; add a disk or delete data",
-                    name(node)
-                ),
+                format!("{} would reach {USED_PERCENT_MAX}% of its disk space; add a disk or delete data", name(node)),
             ),
         };
         let guard = guard.to_owned();
@@ -190,11 +170,7 @@ impl AdminContext {
 
 /// Explains why no node can be left out of a layout that has no absent node, if it is too small.
 fn too_few_nodes(layout: &Layout) -> Option<String> {
-    let nodes = layout
-        .members
-        .iter()
-        .filter(|member| member.role != Role::Gateway)
-        .count();
+    let nodes = layout.members.iter().filter(|member| member.role != Role::Gateway).count();
     let needed = (usize::from(layout.replication_factor) + 1).max(100_usize.div_ceil(100 - KEPT_PERCENT_MIN));
     (nodes < needed)
         .then(|| format!("no node can be left out until there are {needed} storage nodes; the layout has {nodes}"))

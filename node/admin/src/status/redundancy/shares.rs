@@ -84,9 +84,7 @@ impl ShareSurvey<'_> {
         let reports = newest.members.iter().filter_map(|member| self.report(member.id));
         let pauses = reports.filter_map(|report| Some(self.describe_pause(report.paused.as_ref()?)));
         let completeness = Completeness::of(self.redundancy);
-        let losses = newest
-            .block_partitions()
-            .map(|partition| self.tolerated_losses(partition, &completeness));
+        let losses = newest.block_partitions().map(|partition| self.tolerated_losses(partition, &completeness));
         let mut status = SharesStatus {
             code: newest.code().map(|code| code.to_string()),
             witness: newest.witness().map(|witness| self.id(witness)),
@@ -111,10 +109,7 @@ impl ShareSurvey<'_> {
             return Vec::new();
         };
         let mut stalled = BTreeMap::new();
-        for partition in newest
-            .block_partitions()
-            .filter(|partition| knowledge.view(*partition).lo < newest.version)
-        {
+        for partition in newest.block_partitions().filter(|partition| knowledge.view(*partition).lo < newest.version) {
             let is_unsynced = |node: &NodeId| self.snapshot.synced(partition, *node) < newest.version;
             for node in newest.replicas(partition).into_iter().filter(is_unsynced) {
                 // A node that is running may hold the last fragments of the previous layout, and cannot be replaced then.
@@ -131,11 +126,7 @@ impl ShareSurvey<'_> {
             let (label, version) = (self.label(node), newest.version.0);
             let summary = format!(
                 "{label} stalls the migration to layout {version}, which needs every replica because of its {}",
-                if newest.code().is_some() {
-                    "erasure code"
-                } else {
-                    "witness"
-                }
+                if newest.code().is_some() { "erasure code" } else { "witness" }
             );
             let action = format!("{remedy}, and keep the nodes of the previous layout running");
             let problem = Problem::new(ProblemCode::Migrating, summary, action);
@@ -147,24 +138,17 @@ impl ShareSurvey<'_> {
     /// The number and the size of the waiting blocks.
     fn backlog(&self, newest: &Layout) -> (u64, u64) {
         if let Some(witness) = newest.witness() {
-            return self
-                .report(witness)
-                .map_or((0, 0), |report| (report.waiting_blocks, report.waiting_bytes));
+            return self.report(witness).map_or((0, 0), |report| (report.waiting_blocks, report.waiting_bytes));
         }
         // Every owner queues a block, so the sum is divided by the average number of owners that have replied.
-        let owners = newest
-            .block_partitions()
-            .flat_map(|partition| newest.replicas(partition));
+        let owners = newest.block_partitions().flat_map(|partition| newest.replicas(partition));
         let replies = owners.filter(|node| self.condition(*node).is_some()).count().max(1) as u64;
         let estimate = |field: fn(&ConversionReport) -> u64| {
             let reports = newest.members.iter().filter_map(|member| self.report(member.id));
             let sum = reports.map(field).fold(0, u64::saturating_add);
             sum.saturating_mul(newest.assignment.len() as u64).div_ceil(replies)
         };
-        (
-            estimate(|report| report.waiting_blocks),
-            estimate(|report| report.waiting_bytes),
-        )
+        (estimate(|report| report.waiting_blocks), estimate(|report| report.waiting_bytes))
     }
 
     /// A node that has missed a change of a bucket's setting reports another hash than the node that made the change.
@@ -173,15 +157,9 @@ impl ShareSurvey<'_> {
         if let Some(witness) = newest.witness() {
             return counted_for(witness).is_some();
         }
-        let owners = newest
-            .block_partitions()
-            .flat_map(|partition| newest.replicas(partition));
+        let owners = newest.block_partitions().flat_map(|partition| newest.replicas(partition));
         // The change may have been made through a gateway, so its hash is compared too, once it has one.
-        let reported = newest
-            .members
-            .iter()
-            .filter_map(|member| counted_for(member.id))
-            .map(Some);
+        let reported = newest.members.iter().filter_map(|member| counted_for(member.id)).map(Some);
         let hashes: BTreeSet<_> = owners.map(counted_for).chain(reported).collect_tree();
         hashes.len() == 1 && !hashes.contains(&None)
     }
@@ -191,9 +169,8 @@ impl ShareSurvey<'_> {
         let knowledge = &self.snapshot.peer.knowledge;
         let oldest = knowledge.layout(knowledge.view(partition).lo)?;
         let needed = usize::from(oldest.code().map_or(1, |code| code.data()));
-        let holders = oldest
-            .shares(partition)
-            .filter(|(node, share)| *share != Share::Nothing && self.is_available(*node));
+        let holders =
+            oldest.shares(partition).filter(|(node, share)| *share != Share::Nothing && self.is_available(*node));
         let holders: Vec<NodeId> = holders.map(|(node, _)| node).collect();
         let complete = holders.iter().filter(|node| completeness.includes(**node, partition));
         (holders.len() >= needed).then_some(complete.count().saturating_sub(needed) as u64)
@@ -215,12 +192,7 @@ impl ShareSurvey<'_> {
             None => String::new(),
         };
         let mut lines = vec![format!("{label} holds {held}{space}")];
-        lines.extend(
-            status
-                .paused
-                .iter()
-                .map(|cause| format!("it keeps new blocks while {cause}")),
-        );
+        lines.extend(status.paused.iter().map(|cause| format!("it keeps new blocks while {cause}")));
         match status.tolerated_losses {
             None => lines.push("large objects are unreadable until a storage node returns".to_owned()),
             Some(0) => lines.push("some data may be on only one storage node".to_owned()),
@@ -250,9 +222,7 @@ impl ShareSurvey<'_> {
     /// The reason why a replica is not known to be in sync.
     fn reason(&self, node: NodeId, partition: Partition) -> Option<Reason> {
         let affected = &self.redundancy.below;
-        let index = affected
-            .binary_search_by_key(&partition, |entry| entry.partition)
-            .ok()?;
+        let index = affected.binary_search_by_key(&partition, |entry| entry.partition).ok()?;
         let mut replicas = affected[index].replicas.iter();
         replicas.find_map(|(replica, reason, _)| (*replica == node).then_some(*reason))
     }
@@ -268,8 +238,7 @@ impl ShareSurvey<'_> {
     }
 
     fn id(&self, node: NodeId) -> String {
-        self.name(node)
-            .map_or_else(|| format!("{:016x}", node.0), |name| name.to_string())
+        self.name(node).map_or_else(|| format!("{:016x}", node.0), |name| name.to_string())
     }
 
     fn label(&self, node: NodeId) -> String {
@@ -289,10 +258,7 @@ fn describe_coding(status: &SharesStatus) -> Vec<String> {
     let Some(code) = &status.code else {
         return vec![match status.waiting_blocks {
             0 => "no code or witness: the migration gives every replica full copies".to_owned(),
-            _ => format!(
-                "no code or witness: {} waiting for conversion to full copies",
-                waiting_amount(status)
-            ),
+            _ => format!("no code or witness: {} waiting for conversion to full copies", waiting_amount(status)),
         }];
     };
     let mut lines = vec![match status.known_backlog() {
@@ -301,10 +267,7 @@ fn describe_coding(status: &SharesStatus) -> Vec<String> {
         Some(_) => format!("{code}: {} waiting to be checked or converted", waiting_amount(status)),
     }];
     if !status.paused.is_empty() {
-        lines.push(format!(
-            "paused: {}; new data stays as full copies",
-            status.paused.join(", and ")
-        ));
+        lines.push(format!("paused: {}; new data stays as full copies", status.paused.join(", and ")));
     }
     lines.push(match status.tolerated_losses {
         None => "some coded data is unreadable until more nodes return; do not erase their disks".to_owned(),

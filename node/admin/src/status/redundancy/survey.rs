@@ -50,12 +50,7 @@ impl Survey {
         let started_ms = coordinator.env.clock.wall_us() / 1000;
         let redundancy = assessment.await;
         let holders = possible_holders(coordinator, &redundancy).await;
-        Survey {
-            started,
-            started_ms,
-            redundancy,
-            holders,
-        }
+        Survey { started, started_ms, redundancy, holders }
     }
 
     fn is_fresh(&self, now: Duration, newest: LayoutVersion) -> bool {
@@ -66,11 +61,7 @@ impl Survey {
 impl Surveys {
     /// The last survey, if it is of the newest layout and was fresh at `time`.
     pub(crate) fn fresh(&self, time: Duration, newest: LayoutVersion) -> Option<Arc<Survey>> {
-        self.state
-            .lock()
-            .last
-            .clone()
-            .filter(|last| last.is_fresh(time, newest))
+        self.state.lock().last.clone().filter(|last| last.is_fresh(time, newest))
     }
     /// Waits up to `wait` for a fresh survey, and returns the latest one regardless of its age. Returns `None` if no
     /// survey has finished yet.
@@ -103,10 +94,7 @@ impl Surveys {
         let (surveys, task_coordinator) = (self.clone(), coordinator.clone());
         let task = async move {
             let survey = Survey::run(&task_coordinator, survey_redundancy(&task_coordinator)).await;
-            *surveys.state.lock() = SurveyState {
-                last: Some(Arc::new(survey)),
-                is_running: false,
-            };
+            *surveys.state.lock() = SurveyState { last: Some(Arc::new(survey)), is_running: false };
             surveys.done.notify_waiters();
         };
         coordinator.env.spawner.spawn("survey", Box::pin(task));

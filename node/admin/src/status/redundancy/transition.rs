@@ -185,9 +185,7 @@ pub(crate) fn transition(context: &AdminContext, snapshot: &LayoutSnapshot) -> T
 
 pub(crate) fn roles(context: &AdminContext, snapshot: &LayoutSnapshot, newest: &Layout) -> Vec<RoleReport> {
     let role = |member: &Member| {
-        let assigned = newest
-            .row_partitions()
-            .filter(|partition| newest.holds(member.id, *partition));
+        let assigned = newest.row_partitions().filter(|partition| newest.holds(member.id, *partition));
         let progress = progress_of(snapshot, newest, member.id);
         RoleReport {
             id: NodeName::of(member).to_string(),
@@ -230,14 +228,8 @@ mod tests {
         assert_eq!(transition(LayoutState::Moving, &synced), Transition::Moving);
         let one_offline = [role("a", 4, true), role("b", 3, false)];
         let nodes = vec!["b".to_owned()];
-        assert_eq!(
-            transition(LayoutState::Settled, &one_offline),
-            Transition::Waiting { nodes }
-        );
+        assert_eq!(transition(LayoutState::Settled, &one_offline), Transition::Waiting { nodes });
         let copying = [role("a", 2, true), role("b", 3, false)];
-        assert_eq!(
-            transition(LayoutState::Settled, &copying),
-            Transition::Copying { shares: 2 }
-        );
+        assert_eq!(transition(LayoutState::Settled, &copying), Transition::Copying { shares: 2 });
     }
 }

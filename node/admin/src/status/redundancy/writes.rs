@@ -31,9 +31,7 @@ pub(crate) fn write_outage(
         Some(_) => "uploads fail",
         None => "uploads fail, except for small objects",
     };
-    Some(format!(
-        "{writes}: {blocked} of {total} partitions have no quorum of nodes that can store new data"
-    ))
+    Some(format!("{writes}: {blocked} of {total} partitions have no quorum of nodes that can store new data"))
 }
 
 /// The IDs of the connected nodes that are not known to reject this data.
@@ -41,11 +39,7 @@ fn writable_nodes(status: &Status, data: Data) -> BTreeSet<&str> {
     let connected = (status.nodes.iter()).filter(|node| node.is_connected());
     let mut nodes: BTreeSet<&str> = connected.map(|node| node.id.as_str()).collect_tree();
     let mut has_disk_report = BTreeSet::new();
-    for node in status
-        .disks
-        .iter()
-        .filter(|node| node.report_state == DiskReportState::Reported)
-    {
+    for node in status.disks.iter().filter(|node| node.report_state == DiskReportState::Reported) {
         has_disk_report.insert(&node.id);
         if !can_store(&node.disks, data) {
             nodes.remove(node.id.as_str());
@@ -69,10 +63,7 @@ pub fn free_for_blocks(disks: &[DiskReport]) -> Option<u64> {
     let usable = disks
         .iter()
         .filter(|disk| (disk.holds == DiskContents::Blocks) == has_block_disks && disk.state == DiskState::InUse);
-    usable
-        .map(|disk| disk.free_bytes)
-        .sum::<Option<u64>>()
-        .filter(|_| !disks.is_empty())
+    usable.map(|disk| disk.free_bytes).sum::<Option<u64>>().filter(|_| !disks.is_empty())
 }
 
 fn can_store(disks: &[DiskReport], data: Data) -> bool {

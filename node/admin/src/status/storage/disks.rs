@@ -102,10 +102,7 @@ impl DiskMonitor {
 
     fn probe(&self, disk: &DiskReport) {
         // Nothing may be written to the mount point of a missing disk.
-        let is_in_use = !matches!(
-            disk.state,
-            DiskState::Offline | DiskState::Resting | DiskState::ReadOnly
-        );
+        let is_in_use = !matches!(disk.state, DiskState::Offline | DiskState::Resting | DiskState::ReadOnly);
         if is_in_use || (disk.state == DiskState::ReadOnly && self.probes.is_read_only(&disk.directory)) {
             self.probes.start(&disk.directory, self.env.clock.monotonic(), touch);
         }
@@ -129,17 +126,12 @@ impl DiskMonitor {
 
     async fn current(&self) -> Vec<DiskReport> {
         let disks = self.disks.clone();
-        let measurement = self
-            .sampler
-            .measure(&self.env, MEASURE_TIMEOUT, move || disks.measure())
-            .await;
+        let measurement = self.sampler.measure(&self.env, MEASURE_TIMEOUT, move || disks.measure()).await;
         let (mut disks, now) = (measurement.unwrap_or_default(), self.env.clock.monotonic());
         let blocked = self.blocked_writes(&disks, now);
         for disk in &mut disks {
-            if let Some(waited) = blocked
-                .get(&disk.directory)
-                .copied()
-                .max(self.probes.stalled_for(&disk.directory, now))
+            if let Some(waited) =
+                blocked.get(&disk.directory).copied().max(self.probes.stalled_for(&disk.directory, now))
             {
                 disk.state = DiskState::Stalled;
                 disk.why = Some(format!("a write has been pending for {} s", waited.as_secs()));
@@ -279,19 +271,15 @@ fn space(directory: &Path) -> Option<(u64, u64)> {
 /// The disks that the nodes of the layout reported.
 pub(crate) fn node_disks(redundancy: &Redundancy, name: impl Fn(NodeId) -> String) -> Vec<NodeDisks> {
     let disks_of_node = |(node, reply): (&NodeId, &ConditionReply)| {
-        let waiting = redundancy
-            .lacks
-            .iter()
-            .filter(|missing| missing.node == *node && missing.why == Reason::DiskFull);
+        let waiting =
+            redundancy.lacks.iter().filter(|missing| missing.node == *node && missing.why == Reason::DiskFull);
         NodeDisks {
             id: name(*node),
             report_state: match reply {
                 ConditionReply::Condition(_) => DiskReportState::Reported,
                 ConditionReply::Nothing => DiskReportState::NoResponse,
             },
-            disks: reply
-                .condition()
-                .map_or_else(Vec::new, |condition| condition.disks.clone()),
+            disks: reply.condition().map_or_else(Vec::new, |condition| condition.disks.clone()),
             waiting_partitions: waiting.clone().map(|missing| missing.partitions).sum(),
             waiting: waiting.fold(Missing::default(), |sum, missing| sum.plus(missing.missing)),
         }

@@ -61,26 +61,16 @@ impl StorageMonitor {
     pub(crate) async fn inodes(&self, components: &NodeComponents) -> Vec<(String, Inodes)> {
         let (data_dir, blocks) = (components.data_dir.clone(), components.blocks.clone());
         let read = move || {
-            let blocks = blocks
-                .directories()
-                .into_iter()
-                .filter(is_available)
-                .map(|directory| directory.path);
+            let blocks = blocks.directories().into_iter().filter(is_available).map(|directory| directory.path);
             let inodes_of = |path: PathBuf| Some((path.display().to_string(), inodes(&path)?));
             blocks.chain([data_dir]).filter_map(inodes_of).collect()
         };
-        self.inodes
-            .measure(&components.env, MEASURE_TIMEOUT, read)
-            .await
-            .unwrap_or_default()
+        self.inodes.measure(&components.env, MEASURE_TIMEOUT, read).await.unwrap_or_default()
     }
 
     async fn free_space(&self, components: &NodeComponents) -> (Option<u64>, Vec<BlockDirectoryInfo>) {
         let (data_dir, blocks) = (components.data_dir.clone(), components.blocks.clone());
-        let read = move || FreeSpace {
-            free_bytes: free_bytes(&data_dir),
-            blocks: blocks.directories(),
-        };
+        let read = move || FreeSpace { free_bytes: free_bytes(&data_dir), blocks: blocks.directories() };
         let space = self.free_space.measure(&components.env, MEASURE_TIMEOUT, read).await;
         space.map_or_else(Default::default, |space| (space.free_bytes, space.blocks))
     }
@@ -89,10 +79,7 @@ impl StorageMonitor {
     pub(crate) async fn without_sizes(&self, components: &NodeComponents) -> StorageStatus {
         let (free, blocks) = self.free_space(components).await;
         StorageStatus {
-            block_dirs: blocks
-                .into_iter()
-                .map(|directory| directory_status(None, directory))
-                .collect(),
+            block_dirs: blocks.into_iter().map(|directory| directory_status(None, directory)).collect(),
             write_admission: write_admission(&components.rows, free),
             ..UNMEASURED
         }
@@ -106,12 +93,7 @@ impl StorageMonitor {
         let count = move || row_directories.map(|directory| directory_bytes(&directory));
         let [log_bytes, index_bytes] = self
             .sizes
-            .measure_throttled(
-                &components.env,
-                SIZES_TIMEOUT,
-                components.rows.durable_so_far().0,
-                count,
-            )
+            .measure_throttled(&components.env, SIZES_TIMEOUT, components.rows.durable_so_far().0, count)
             .await
             .unwrap_or_default();
         let sizes = components.blocks.used_bytes();
@@ -140,10 +122,7 @@ impl StorageMonitor {
             commit_counter: components.opened.commit_counter,
             log_bytes,
             index_bytes,
-            blocks_bytes: block_directories
-                .iter()
-                .filter_map(|directory| directory.used_bytes)
-                .sum(),
+            blocks_bytes: block_directories.iter().filter_map(|directory| directory.used_bytes).sum(),
             block_dirs: block_directories,
             free_bytes,
             min_free_bytes,
@@ -223,22 +202,14 @@ mod tests {
     #[test]
     fn writes_resume_once_enough_space_is_reclaimed() {
         let by_time = BTreeMap::from([(4_000_000, 10), (9_000_001, 20)]);
-        let writes_in_s = |needed_bytes| {
-            reclaimable_space(&by_time, 1_000_000, needed_bytes)
-                .unwrap()
-                .writes_in_s
-        };
+        let writes_in_s = |needed_bytes| reclaimable_space(&by_time, 1_000_000, needed_bytes).unwrap().writes_in_s;
         assert_eq!(writes_in_s(None), None);
         assert_eq!(writes_in_s(Some(10)), Some(3));
         assert_eq!(writes_in_s(Some(11)), Some(9));
         assert_eq!(writes_in_s(Some(31)), None);
         let late = reclaimable_space(&by_time, 60_000_000, Some(1));
-        let immediate = ReclaimableSpace {
-            bytes: 30,
-            all_in_s: 0,
-            writes_in_s: Some(0),
-            ..ReclaimableSpace::default()
-        };
+        let immediate =
+            ReclaimableSpace { bytes: 30, all_in_s: 0, writes_in_s: Some(0), ..ReclaimableSpace::default() };
         assert_eq!(late, Some(immediate));
         assert_eq!(reclaimable_space(&BTreeMap::new(), 0, Some(1)), None);
     }

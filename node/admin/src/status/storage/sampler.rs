@@ -30,10 +30,7 @@ struct Measurement<T> {
 
 impl<T> Default for Sampler<T> {
     fn default() -> Self {
-        Sampler {
-            last: Arc::default(),
-            permit: Arc::new(Semaphore::new(1)),
-        }
+        Sampler { last: Arc::default(), permit: Arc::new(Semaphore::new(1)) }
     }
 }
 
@@ -86,11 +83,7 @@ impl<T: Clone + Send + 'static> Sampler<T> {
                 let now = clock.monotonic();
                 let expires_at = now + now.saturating_sub(started) * CACHE_TIME_FACTOR;
                 let version = version.filter(|_| now.saturating_sub(started) >= SLOW_MEASUREMENT);
-                *last.lock() = Some(Measurement {
-                    value,
-                    expires_at,
-                    version,
-                });
+                *last.lock() = Some(Measurement { value, expires_at, version });
                 drop(permit);
             });
             // The blocking task continues even if the caller times out.
@@ -119,16 +112,8 @@ mod tests {
             let _ = blocker.recv();
             2
         };
-        assert_eq!(
-            sampler.measure(&env, short_timeout, hang).await,
-            Some(1),
-            "the previous value"
-        );
-        assert_eq!(
-            sampler.measure(&env, short_timeout, || 3).await,
-            Some(1),
-            "one measurement at a time"
-        );
+        assert_eq!(sampler.measure(&env, short_timeout, hang).await, Some(1), "the previous value");
+        assert_eq!(sampler.measure(&env, short_timeout, || 3).await, Some(1), "one measurement at a time");
         drop(release);
         assert_eq!(sampler.measure(&env, long_timeout, || 4).await, Some(4));
     }
@@ -160,10 +145,7 @@ mod tests {
     #[tokio::test]
     async fn slow_measurement_is_cached_in_proportion_to_its_duration() {
         let clock = Arc::new(ManualClock::default());
-        let env = Env {
-            clock: clock.clone(),
-            ..Env::real()
-        };
+        let env = Env { clock: clock.clone(), ..Env::real() };
         let (sampler, second) = (Sampler::default(), Duration::from_secs(1));
         let count = |measurement: u32, version: u64| {
             let (clock, env, sampler) = (clock.clone(), &env, &sampler);

@@ -93,14 +93,8 @@ impl Probes {
 
 /// Writes to the file system of a directory and waits until the write is durable.
 pub(crate) fn touch(directory: &Path) -> io::Result<()> {
-    let now = Timespec {
-        tv_sec: 0,
-        tv_nsec: UTIME_NOW,
-    };
-    let times = Timestamps {
-        last_access: now,
-        last_modification: now,
-    };
+    let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+    let times = Timestamps { last_access: now, last_modification: now };
     let directory = File::open(directory)?;
     futimens(&directory, &times)?;
     directory.sync_all()
@@ -147,16 +141,10 @@ mod tests {
     #[tokio::test]
     async fn disk_is_read_only_until_a_probe_succeeds() {
         let probes = Arc::new(Probes::default());
-        let rejected = probes.start("/disk", Duration::ZERO, |_| {
-            Err(io::ErrorKind::ReadOnlyFilesystem.into())
-        });
+        let rejected = probes.start("/disk", Duration::ZERO, |_| Err(io::ErrorKind::ReadOnlyFilesystem.into()));
         rejected.unwrap().await.unwrap();
         assert!(probes.is_read_only("/disk") && !probes.is_read_only("/other"));
-        probes
-            .start("/disk", Duration::ZERO, |_| Ok(()))
-            .unwrap()
-            .await
-            .unwrap();
+        probes.start("/disk", Duration::ZERO, |_| Ok(())).unwrap().await.unwrap();
         assert!(!probes.is_read_only("/disk"));
     }
 

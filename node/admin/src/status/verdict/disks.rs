@@ -94,14 +94,7 @@ pub(super) fn adapt_to_witness(diagnoses: &mut Vec<Diagnosis>, witness: &str) {
 pub(super) fn faults(status: &Status) -> Vec<Diagnosis> {
     let reported = status.disks.iter().flat_map(|node| {
         let disks = node.disks.iter();
-        disks.map(
-            |DiskReport {
-                 directory,
-                 state,
-                 why: reason,
-                 ..
-             }| (&node.id, directory, *state, reason.as_ref()),
-        )
+        disks.map(|DiskReport { directory, state, why: reason, .. }| (&node.id, directory, *state, reason.as_ref()))
     });
     // A node outside the layout is not in `disks`.
     let data_state = match status.storage.write_admission {
@@ -118,9 +111,7 @@ pub(super) fn faults(status: &Status) -> Vec<Diagnosis> {
         };
         (&status.id, &directory.path, state, reason)
     });
-    let local = [(&status.id, &status.data_dir, data_state, None)]
-        .into_iter()
-        .chain(blocks);
+    let local = [(&status.id, &status.data_dir, data_state, None)].into_iter().chain(blocks);
     let (mut listed, mut problems) = (Vec::new(), Vec::new());
     for (id, directory, state, reason) in reported.chain(local) {
         let Some((code, description, action)) = disk_problem(state).filter(|_| !listed.contains(&(id, directory)))
@@ -145,21 +136,15 @@ fn disk_problem(state: DiskState) -> Option<(ProblemCode, &'static str, &'static
         DiskState::InUse | DiskState::Other => return None,
         DiskState::NearlyFull => (ProblemCode::DiskFull, "is nearly full and rejects new data", FREE_SPACE),
         DiskState::Full => (ProblemCode::DiskFull, "is full", FREE_SPACE),
-        DiskState::Stalled => (
-            ProblemCode::DiskStalled,
-            "is stalled",
-            "check the kernel log and whether the file system is frozen",
-        ),
+        DiskState::Stalled => {
+            (ProblemCode::DiskStalled, "is stalled", "check the kernel log and whether the file system is frozen")
+        }
         DiskState::ReadOnly => (
             ProblemCode::DiskFailed,
             "is read-only",
             "check the kernel log, then remount the disk for writing; after an I/O error, restart the node",
         ),
         DiskState::Offline => (ProblemCode::DiskFailed, "is missing", NextStep::MountDisk.text()),
-        DiskState::Resting => (
-            ProblemCode::DiskFailed,
-            "is temporarily out of use",
-            "wait up to a minute",
-        ),
+        DiskState::Resting => (ProblemCode::DiskFailed, "is temporarily out of use", "wait up to a minute"),
     })
 }

@@ -92,10 +92,7 @@ impl NextStep {
 impl Diagnosis {
     /// A problem of the entire cluster.
     pub(crate) fn new(code: ProblemCode, summary: impl Into<String>, step: NextStep) -> Self {
-        Diagnosis {
-            problem: Problem::new(code, summary, step.text()),
-            step: Some(step),
-        }
+        Diagnosis { problem: Problem::new(code, summary, step.text()), step: Some(step) }
     }
 
     /// Sets the affected node.

@@ -14,9 +14,7 @@ const MOSTLY_RESTORED: &str =
 
 /// The reason why this node does not serve, if there is one, followed by the problems with other nodes.
 pub(super) fn diagnose(status: &Status, facts: &Facts) -> Vec<Diagnosis> {
-    let mut relays: Vec<Diagnosis> = (facts.lost_relays.iter())
-        .map(|lost| relay_problem(status, lost))
-        .collect();
+    let mut relays: Vec<Diagnosis> = (facts.lost_relays.iter()).map(|lost| relay_problem(status, lost)).collect();
     let mut outage = outage(status, facts);
     if let Some(outage) = &mut outage
         && outage.problem.code == ProblemCode::NoQuorum
@@ -47,11 +45,7 @@ fn relay_problem(status: &Status, lost: &LostRelay) -> Diagnosis {
 
 fn outage(status: &Status, facts: &Facts) -> Option<Diagnosis> {
     if facts.needs_adoption {
-        return Some(Diagnosis::new(
-            ProblemCode::AdoptionNeeded,
-            MOSTLY_RESTORED,
-            NextStep::Adopt,
-        ));
+        return Some(Diagnosis::new(ProblemCode::AdoptionNeeded, MOSTLY_RESTORED, NextStep::Adopt));
     }
     if status.health.state == HealthState::Well {
         let action = "resolve the problems with nodes and disks; reads continue";
@@ -59,10 +53,7 @@ fn outage(status: &Status, facts: &Facts) -> Option<Diagnosis> {
     }
     let (code, general_action) = match facts.lacks_quorum {
         true => (ProblemCode::NoQuorum, "resolve the problems with nodes and disks"),
-        false => (
-            ProblemCode::NotServing,
-            "if this persists, check this node's log and the other problems",
-        ),
+        false => (ProblemCode::NotServing, "if this persists, check this node's log and the other problems"),
     };
     if let Some(exclusion) = &facts.exclusion {
         return Some(Problem::new(code, &exclusion.summary, exclusion.action).into());
@@ -74,10 +65,7 @@ fn outage(status: &Status, facts: &Facts) -> Option<Diagnosis> {
         Some(mismatch) => mismatch.advice.clone(),
         None if is_isolated(status, facts) => return Some(isolation(status, facts, code, summary)),
         None if replicas.is_empty() => general_action.to_owned(),
-        None => format!(
-            "start these replicas of the buckets and access keys first: {}",
-            labels(status, &replicas)
-        ),
+        None => format!("start these replicas of the buckets and access keys first: {}", labels(status, &replicas)),
     };
     Some(Problem::new(code, summary, action).into())
 }
@@ -95,10 +83,7 @@ fn isolation(status: &Status, facts: &Facts, code: ProblemCode, summary: &str) -
         step.text(),
         labels(status, &ids)
     );
-    Diagnosis {
-        problem: Problem::new(code, summary, action),
-        step: Some(step),
-    }
+    Diagnosis { problem: Problem::new(code, summary, action), step: Some(step) }
 }
 
 /// Whether this node needs other nodes, and gets no response from any of them.

@@ -221,15 +221,7 @@ impl Problem {
     /// A problem of the entire cluster.
     pub fn new(code: ProblemCode, summary: impl Into<String>, action: impl Into<String>) -> Self {
         let (_, severity, kind, _) = code.definition();
-        Problem {
-            code,
-            severity,
-            kind,
-            node: None,
-            subject: None,
-            summary: summary.into(),
-            action: action.into(),
-        }
+        Problem { code, severity, kind, node: None, subject: None, summary: summary.into(), action: action.into() }
     }
 
     /// Sets the affected node.

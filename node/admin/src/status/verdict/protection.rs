@@ -68,11 +68,7 @@ pub(super) fn notes(status: &Status, has_no_backup: bool) -> Vec<String> {
         ),
         (has_no_backup, "No backup is recorded."),
     ];
-    notes
-        .iter()
-        .filter(|(applies, _)| *applies)
-        .map(|(_, note)| (*note).to_owned())
-        .collect()
+    notes.iter().filter(|(applies, _)| *applies).map(|(_, note)| (*note).to_owned()).collect()
 }
 
 pub(crate) fn backup_problem(backup: &BackupReport, nodes: &[NodeStatus], now_ms: u64) -> Option<Problem> {
@@ -93,24 +89,19 @@ pub(crate) fn backup_problem(backup: &BackupReport, nodes: &[NodeStatus], now_ms
     }
     let (name, hours) = (&backup.name, backup.age_s(now_ms) / 3600);
     if let Some(node) = backup.departed_node(nodes) {
-        let summary = format!(
-            "backup {name} has stopped, because its node {} has left the cluster",
-            short_id(node)
-        );
+        let summary = format!("backup {name} has stopped, because its node {} has left the cluster", short_id(node));
         let action = format!(
             "run `trellis backup init REPOSITORY --nightly` on another node, or retire the backup with `trellis backup forget {name}`"
         );
         return Some(Problem::new(ProblemCode::BackupFailing, summary, action).about(name));
     }
     let (code, summary) = match backup.complete_as_of_ms {
-        None if hours >= FIRST_BACKUP_MAX_HOURS => (
-            ProblemCode::BackupFailing,
-            format!("no run of backup {name} has completed in {hours} hours"),
-        ),
-        Some(_) if backup.age_s(now_ms) >= backup.max_age_s => (
-            ProblemCode::BackupOld,
-            format!("the last complete run of backup {name} started {hours} hours ago"),
-        ),
+        None if hours >= FIRST_BACKUP_MAX_HOURS => {
+            (ProblemCode::BackupFailing, format!("no run of backup {name} has completed in {hours} hours"))
+        }
+        Some(_) if backup.age_s(now_ms) >= backup.max_age_s => {
+            (ProblemCode::BackupOld, format!("the last complete run of backup {name} started {hours} hours ago"))
+        }
         None | Some(_) => return None,
     };
     let action = format!(

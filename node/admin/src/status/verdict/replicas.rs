@@ -18,9 +18,7 @@ pub(super) const UNREADABLE_OBJECTS: &str = "unreadable-objects";
 pub(super) fn diagnose(status: &Status, facts: &Facts, earlier: &[Diagnosis]) -> Vec<Diagnosis> {
     let mut unexplained = Vec::from_iter(&status.copies.lacks);
     unexplained.retain(|missing_data| !is_explained(status, missing_data, earlier));
-    let problems = unexplained
-        .into_iter()
-        .map(|missing_data| problem(status, missing_data));
+    let problems = unexplained.into_iter().map(|missing_data| problem(status, missing_data));
     let mut problems: Vec<Diagnosis> = unreadable_objects(status, facts).into_iter().chain(problems).collect();
     // The reasons that one repair resolves are adjacent, and give the same problem.
     problems.dedup();

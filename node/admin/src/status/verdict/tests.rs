@@ -76,10 +76,7 @@ fn assess(status: &Status) -> (Verdict, Vec<String>) {
         let writable = ["a", "b", "c"].into_iter().filter(|id| can_write(id));
         (writable.count() < 2).then_some(1)
     };
-    let facts = Facts {
-        writes: write_outage(status, count_blocked),
-        ..Facts::default()
-    };
+    let facts = Facts { writes: write_outage(status, count_blocked), ..Facts::default() };
     let Assessment { state, problems } = Assessment::evaluate(status, facts);
     (state, problems.into_iter().map(|problem| problem.summary).collect())
 }
@@ -122,11 +119,7 @@ fn outage(lost_relays: Vec<LostRelay>) -> Vec<(ProblemCode, Option<NextStep>)> {
     status.nodes[1].state = LinkState::Failing;
     status.nodes[2].state = LinkState::Failing;
     set_missing_data(&mut status, &[("b", Reason::Offline), ("c", Reason::Offline)]);
-    let facts = Facts {
-        lacks_quorum: true,
-        lost_relays,
-        ..Facts::default()
-    };
+    let facts = Facts { lacks_quorum: true, lost_relays, ..Facts::default() };
     let diagnoses = diagnose(&status, facts).into_iter();
     diagnoses.map(|found| (found.problem.code, found.step)).collect()
 }
@@ -140,31 +133,18 @@ fn node_that_reaches_no_other_suspects_its_own_connection() {
 
 #[test]
 fn lost_relay_is_one_problem() {
-    let lost = LostRelay {
-        relay: "b".to_owned(),
-        cut_off: vec!["c".to_owned()],
-    };
-    assert_eq!(
-        outage(vec![lost]),
-        [(ProblemCode::NoQuorum, Some(NextStep::RestoreRelay))]
-    );
+    let lost = LostRelay { relay: "b".to_owned(), cut_off: vec!["c".to_owned()] };
+    assert_eq!(outage(vec![lost]), [(ProblemCode::NoQuorum, Some(NextStep::RestoreRelay))]);
 }
 
 #[test]
 fn unreadable_objects_are_critical_but_not_lost() {
-    let facts = Facts {
-        needed_nodes: vec!["b".to_owned()],
-        needed_disks: vec!["c".to_owned()],
-        ..Facts::default()
-    };
+    let facts = Facts { needed_nodes: vec!["b".to_owned()], needed_disks: vec!["c".to_owned()], ..Facts::default() };
     let Assessment { state, problems } = Assessment::evaluate(&healthy(), facts);
     assert_eq!(state, Verdict::Degraded);
     assert_eq!(problems[0].severity, Severity::Critical);
     assert_eq!(problems[0].code, ProblemCode::UnderReplicated);
-    assert_eq!(
-        problems[0].summary,
-        "some objects are unreadable without node b or a disk of node c"
-    );
+    assert_eq!(problems[0].summary, "some objects are unreadable without node b or a disk of node c");
 }
 
 #[test]
@@ -197,12 +177,7 @@ fn stalled_disks_make_the_cluster_unavailable_only_without_a_quorum() {
 fn any_second_node_that_rejects_writes_makes_the_cluster_unavailable() {
     let mut one_offline = healthy();
     one_offline.nodes[2].state = LinkState::Failing;
-    for state in [
-        DiskState::NearlyFull,
-        DiskState::Full,
-        DiskState::ReadOnly,
-        DiskState::Resting,
-    ] {
+    for state in [DiskState::NearlyFull, DiskState::Full, DiskState::ReadOnly, DiskState::Resting] {
         let mut status = one_offline.clone();
         status.disks[1].disks[0].state = state;
         assert_eq!(assess(&status).0, Verdict::Unavailable, "{state:?}");
@@ -270,10 +245,7 @@ fn retaining_partitions_are_named_before_they_have_an_unused_block() {
     let summary = |partitions: Vec<u16>| {
         let mut status = healthy();
         status.retained = serde_json::from_value(json!([{"id": "b", "bytes": 0, "partitions": partitions}])).unwrap();
-        Assessment::evaluate(&status, Facts::default())
-            .problems
-            .remove(0)
-            .summary
+        Assessment::evaluate(&status, Facts::default()).problems.remove(0).summary
     };
     assert!(summary(vec![3]).contains("will retain the blocks of deleted objects in partition 3,"));
     assert!(summary((0..10).collect()).contains("in partitions 0, 1, 2, 3, 4, 5, 6, 7 and 2 more,"));
@@ -284,13 +256,8 @@ fn each_fault_of_a_webhook_is_a_problem() {
     let faults = json!([{"name": "index", "has_lost_events": true}, {"name": "audit", "keeps_failing": true}]);
     let faults: Vec<_> = serde_json::from_value(faults).unwrap();
     let problems = webhooks::problems(&healthy(), "b", &faults);
-    let described = problems
-        .iter()
-        .map(|problem| (problem.code.name(), problem.subject.as_deref()));
-    assert_eq!(
-        Vec::from_iter(described),
-        [("events-lost", Some("index")), ("webhook-failing", Some("audit"))]
-    );
+    let described = problems.iter().map(|problem| (problem.code.name(), problem.subject.as_deref()));
+    assert_eq!(Vec::from_iter(described), [("events-lost", Some("index")), ("webhook-failing", Some("audit"))]);
 }
 
 #[test]
@@ -317,10 +284,7 @@ fn backup_is_a_problem_although_failing_runs_keep_starting() {
 
 #[test]
 fn backup_is_a_problem_as_soon_as_its_node_has_left() {
-    let backup = crate::BackupReport {
-        node: Some("b".to_owned()),
-        ..crate::BackupReport::default()
-    };
+    let backup = crate::BackupReport { node: Some("b".to_owned()), ..crate::BackupReport::default() };
     let has_stopped = |nodes: &[NodeStatus]| protection::backup_problem(&backup, nodes, 0).is_some();
     let mut nodes = healthy().nodes;
     nodes[1].role = crate::NodeRole::None;

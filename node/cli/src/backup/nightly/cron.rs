@@ -45,10 +45,7 @@ pub(super) fn line(address: &Address, record: &str, user: User, steps: &mut Vec<
     // The lock skips a night if the previous run to this destination is still copying.
     let create = format!("flock -n {lock} {binary} backup create {SOURCE} {arguments} --record {record} --quiet");
     let prune = format!("{binary} backup prune {arguments} {PRUNE_OPTIONS}");
-    Ok(format!(
-        "0 2 * * * {}",
-        escape(&format!("{setup}{prefix}{create} && {prefix}{prune}"))
-    ))
+    Ok(format!("0 2 * * * {}", escape(&format!("{setup}{prefix}{create} && {prefix}{prune}"))))
 }
 
 /// Quotes a path with single quotes only, as [`escape`] requires.

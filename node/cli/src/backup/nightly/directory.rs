@@ -39,15 +39,11 @@ pub(super) fn check(given: &Path, user: User) -> Result<PathBuf, String> {
     drop_in::mounted_disk(&path, &mounted, &fstab).map_err(unusable)?;
     user.check_parents(&path).map_err(unusable)?;
     if resolve(&FILES.directory).starts_with(&path) {
-        return Err(unusable(
-            "it would contain the key file. Choose another directory".to_owned(),
-        ));
+        return Err(unusable("it would contain the key file. Choose another directory".to_owned()));
     }
     let is_own = path.metadata().is_ok_and(|metadata| metadata.uid() == user.id);
     if absolute.is_symlink() && !is_own {
-        return Err(unusable(
-            "it is a symbolic link. Specify the directory itself".to_owned(),
-        ));
+        return Err(unusable("it is a symbolic link. Specify the directory itself".to_owned()));
     }
     // `Repository::init` reports a directory that cannot be opened.
     let entries = open_root(&path).and_then(|root| names(&root)).unwrap_or_default();

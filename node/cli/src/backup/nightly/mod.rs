@@ -144,13 +144,7 @@ pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confi
         }
         None => Some(cron::line(address, &record, user, &mut steps)?),
     };
-    Ok(Report {
-        init,
-        key_file,
-        access_key,
-        cron,
-        steps,
-    })
+    Ok(Report { init, key_file, access_key, cron, steps })
 }
 
 /// The record that a destination has, or else a name that no other backup or unit uses.

@@ -63,12 +63,7 @@ impl Profiles {
                 None => (Some(Profile::load(name)?), true),
             },
         };
-        Ok(Profiles {
-            file,
-            source,
-            provider,
-            needs_provider,
-        })
+        Ok(Profiles { file, source, provider, needs_provider })
     }
 
     /// Whether the profile of the cluster has this access key.
@@ -100,11 +95,7 @@ impl Profiles {
             let Some(profile) = profile else { continue };
             let Some(file) = profile.ca_file() else { continue };
             // A new profile is stored with the absolute path.
-            let file = if is_new {
-                std::path::absolute(file)?
-            } else {
-                file.to_owned()
-            };
+            let file = if is_new { std::path::absolute(file)? } else { file.to_owned() };
             if let Some(reason) = why_unreadable(&file, user, is_sandboxed) {
                 let place = match is_new {
                     true => String::new(),
@@ -141,9 +132,7 @@ impl Profiles {
             self.append(&sections, user)?;
             steps.push(format!("The profile {SOURCE} in {path} keeps its access key."));
             if let Some(url) = endpoints.k2v.as_ref().filter(|_| !source.has_k2v()) {
-                notes.push(format!(
-                    "To back up K2V items, add `k2v_endpoint_url = {url}` to that profile."
-                ));
+                notes.push(format!("To back up K2V items, add `k2v_endpoint_url = {url}` to that profile."));
             }
             return Ok(source.access_key.clone());
         }
@@ -156,10 +145,7 @@ impl Profiles {
             let _ = node.delete(&format!("/v1/keys/{}", key.id)).await;
             return Err(error);
         }
-        steps.push(format!(
-            "Created the read-only access key {}, and the profile {SOURCE} in {path}.",
-            key.name
-        ));
+        steps.push(format!("Created the read-only access key {}, and the profile {SOURCE} in {path}.", key.name));
         for old in existing.iter().filter(|old| is_backup_name(&old.name)) {
             notes.push(format!(
                 "A key named {} already exists, but this backup does not use it. Any bucket policy that exempts its ID {id} needs \

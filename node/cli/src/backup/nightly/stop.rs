@@ -59,11 +59,7 @@ impl Stop {
 }
 
 async fn stop(address: &Address, destination: &str) -> Result<Report, Failure> {
-    let unit = if unit::is_managed()? {
-        Unit::find(address)?
-    } else {
-        None
-    };
+    let unit = if unit::is_managed()? { Unit::find(address)? } else { None };
     // The run must end first, because it would record its interruption.
     if let Some(unit) = &unit {
         unit.stop()?;

@@ -29,18 +29,11 @@ impl Timer {
             note(format!("warning: {missing}"));
             return Ok(None);
         } else if User::of_unit(&first.service())?.id != user.id {
-            note(format!(
-                "warning: {} is not used, because the node runs as another user",
-                first.service()
-            ));
+            note(format!("warning: {} is not used, because the node runs as another user", first.service()));
             return Ok(None);
         }
         if let Some(unit) = Unit::find(address)? {
-            return Ok(Some(Timer {
-                is_scheduled: unit.state() != "disabled",
-                drop_in: None,
-                unit,
-            }));
+            return Ok(Some(Timer { is_scheduled: unit.state() != "disabled", drop_in: None, unit }));
         }
         let unit = match first.repository()? {
             None => first,
@@ -55,16 +48,9 @@ impl Timer {
         }
         let path = unit.drop_in();
         if path.symlink_metadata().is_ok() {
-            return Err(format!(
-                "{} does not name this repository, and is not replaced; rename it",
-                quoted(&path)
-            ));
+            return Err(format!("{} does not name this repository, and is not replaced; rename it", quoted(&path)));
         }
-        Ok(Some(Timer {
-            is_scheduled: false,
-            drop_in: Some(drop_in_text(&unit, address)?),
-            unit,
-        }))
+        Ok(Some(Timer { is_scheduled: false, drop_in: Some(drop_in_text(&unit, address)?), unit }))
     }
 
     /// The service's value of `--record`, if an earlier setup has given it the repository.
@@ -85,9 +71,7 @@ impl Timer {
         let timer = self.unit.timer();
         run("systemctl", &["daemon-reload"])?;
         run("systemctl", &["enable", "--now", &timer])?;
-        steps.push(format!(
-            "Enabled {timer}, which adds a snapshot every night, and prunes old ones."
-        ));
+        steps.push(format!("Enabled {timer}, which adds a snapshot every night, and prunes old ones."));
         if starts_now {
             steps.push(match run("systemctl", &["start", "--no-block", &self.unit.service()]) {
                 Ok(_) => "Started the first run. `sudo trellis backup list` shows when it is complete.".to_owned(),
@@ -107,19 +91,12 @@ fn drop_in_text(unit: &Unit, address: &Address) -> Result<String, String> {
             drop_in::check_path(path).map_err(unusable)?;
             let [mounted, fstab] = drop_in::mount_tables();
             // The service also starts without the disk, so that it records the failure.
-            drop_in::sections(
-                path,
-                &drop_in::mounted_disk(path, &mounted, &fstab).map_err(unusable)?,
-                path,
-            )
+            drop_in::sections(path, &drop_in::mounted_disk(path, &mounted, &fstab).map_err(unusable)?, path)
         }
         Address::Bucket { .. } => "[Service]\n".to_owned(),
     };
     let repository = drop_in::escape(&address.to_string());
-    Ok(format!(
-        "{DROP_IN_HEADER}{sections}Environment=\"{}={repository}\"\n",
-        unit.variable()
-    ))
+    Ok(format!("{DROP_IN_HEADER}{sections}Environment=\"{}={repository}\"\n", unit.variable()))
 }
 
 #[cfg(test)]

@@ -47,10 +47,7 @@ impl Unit {
         };
         let instances = fs::read_dir(UNITS).into_iter().flatten().flatten().filter_map(instance);
         for unit in [Unit::First].into_iter().chain(instances) {
-            if unit
-                .repository()?
-                .is_some_and(|repository| is_same(&repository, address))
-            {
+            if unit.repository()?.is_some_and(|repository| is_same(&repository, address)) {
                 return Ok(Some(unit));
             }
         }
@@ -102,13 +99,8 @@ impl Unit {
     /// The state of the timer, such as `enabled` or `disabled`. `systemctl` prints it whatever its exit code is.
     pub(super) fn state(&self) -> String {
         let mut command = Command::new("systemctl");
-        let output = command
-            .args(["is-enabled", &self.timer()])
-            .stdin(Stdio::null())
-            .output();
-        String::from_utf8_lossy(&output.map(|output| output.stdout).unwrap_or_default())
-            .trim()
-            .to_owned()
+        let output = command.args(["is-enabled", &self.timer()]).stdin(Stdio::null()).output();
+        String::from_utf8_lossy(&output.map(|output| output.stdout).unwrap_or_default()).trim().to_owned()
     }
 
     /// The repository that the operator has given the service. The unit's default counts only if the timer is enabled.
@@ -148,10 +140,7 @@ impl Unit {
             let is_taken = |extension: &str| path.with_extension(extension).symlink_metadata().is_ok();
             let renamed = path.with_extension(unused_name("stopped", is_taken));
             fs::rename(&path, &renamed).map_err(failure)?;
-            note(format!(
-                "The options of this backup are kept in {}, which systemd ignores.",
-                quoted(&renamed)
-            ));
+            note(format!("The options of this backup are kept in {}, which systemd ignores.", quoted(&renamed)));
         }
         run("systemctl", &["daemon-reload"]).map(drop)
     }
@@ -206,19 +195,10 @@ mod tests {
     #[test]
     fn repository_is_found_as_operators_write_it() {
         for (text, expected) in [
-            (
-                "[Service]\nEnvironment=REPOSITORY=/mnt/a\nReadWritePaths=/mnt/a\n",
-                Some("/mnt/a"),
-            ),
-            (
-                "Environment=REPOSITORY=/mnt/a\nEnvironment = A=b \\\n 'REPOSITORY=/mnt/b c'",
-                Some("/mnt/b c"),
-            ),
+            ("[Service]\nEnvironment=REPOSITORY=/mnt/a\nReadWritePaths=/mnt/a\n", Some("/mnt/a")),
+            ("Environment=REPOSITORY=/mnt/a\nEnvironment = A=b \\\n 'REPOSITORY=/mnt/b c'", Some("/mnt/b c")),
             ("RUST_LOG=info\nREPOSITORY=\"/mnt/a\"\n", Some("/mnt/a")),
-            (
-                "#Environment=REPOSITORY=/mnt/a\nEnvironment=OTHER_REPOSITORY=/mnt/b",
-                None,
-            ),
+            ("#Environment=REPOSITORY=/mnt/a\nEnvironment=OTHER_REPOSITORY=/mnt/b", None),
         ] {
             assert_eq!(last_value(text, "REPOSITORY").as_deref(), expected, "{text}");
         }
@@ -228,27 +208,19 @@ mod tests {
     fn unit_has_the_source_the_record_and_the_retention_that_the_setup_assumes() {
         assert!(FIRST.contains(&format!("backup create {SOURCE} ")) && FIRST.contains(PRUNE_OPTIONS));
         assert!(FIRST.contains(&format!("--record {RECORD} ")));
-        assert_eq!(
-            last_value(FIRST, "REPOSITORY").as_deref(),
-            Some("offsite/trellis-backup")
-        );
+        assert_eq!(last_value(FIRST, "REPOSITORY").as_deref(), Some("offsite/trellis-backup"));
     }
 
     #[test]
     fn template_differs_from_the_first_unit_only_in_its_repository_and_record() {
         let settings = |unit: &str| {
-            let lines = unit
-                .lines()
-                .filter(|line| !line.starts_with('#') && !line.starts_with("Description="));
+            let lines = unit.lines().filter(|line| !line.starts_with('#') && !line.starts_with("Description="));
             lines.collect::<Vec<_>>().join("\n")
         };
         let expected = settings(FIRST)
             .replace("REPOSITORY=offsite/trellis-backup ", "")
             .replace("REPOSITORY", Unit::Instance(String::new()).variable())
             .replace("--record snapshots", "--record %i");
-        assert_eq!(
-            settings(include_str!("../../../../../deploy/trellis-snapshot@.service")),
-            expected
-        );
+        assert_eq!(settings(include_str!("../../../../../deploy/trellis-snapshot@.service")), expected);
     }
 }

@@ -100,12 +100,7 @@ impl Restore {
         let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
         self.admin.with_node(async |mut node| {
             let now_ms = Env::real().clock.wall_us() / 1000;
-            let job = Job {
-                options: &self,
-                bucket: path_segment(bucket)?,
-                prefix,
-                to_ms: self.to.resolve(now_ms)?,
-            };
+            let job = Job { options: &self, bucket: path_segment(bucket)?, prefix, to_ms: self.to.resolve(now_ms)? };
             job.run(&mut node, now_ms).await
         })
     }
@@ -131,9 +126,7 @@ impl Job<'_> {
         let prompt = format!("\nChange {}?", counted(changes, "object", "objects"));
         if !self.options.yes && !confirmed(&prompt)? {
             let command = self.command();
-            return Err(
-                format!("the restore was not confirmed; to run it without a prompt:\n  {command} --yes").into(),
-            );
+            return Err(format!("the restore was not confirmed; to run it without a prompt:\n  {command} --yes").into());
         }
         self.write(node, &preview).await
     }
@@ -141,17 +134,10 @@ impl Job<'_> {
     async fn write(&self, node: &mut Client, preview: &Summary) -> CliResult {
         let changes = preview.totals.changes();
         let (mut signals, mut summary) = (Signals::listen()?, Summary::default());
-        let result = signals
-            .run_until_signal(self.pass(node, Pass::Write(changes), &mut summary))
-            .await;
+        let result = signals.run_until_signal(self.pass(node, Pass::Write(changes), &mut summary)).await;
         self.print_json(&summary)?;
-        let is_new = |expiry: &&RestoreExpiry| {
-            preview
-                .totals
-                .expiring
-                .iter()
-                .all(|previewed| previewed.rule != expiry.rule)
-        };
+        let is_new =
+            |expiry: &&RestoreExpiry| preview.totals.expiring.iter().all(|previewed| previewed.rule != expiry.rule);
         self.warn_of_expiry(summary.totals.expiring.iter().filter(is_new));
         let next_step = format!(
             "after at least {} of {changes} changes; to continue, run:\n  {}",
@@ -197,12 +183,7 @@ impl Job<'_> {
                 Pass::Preview => (summary.examined(), 0, "objects examined"),
                 Pass::Write(changes) => (summary.totals.changes() + summary.failed, changes, "changes"),
             };
-            progress.show(&Step {
-                done,
-                total,
-                unit,
-                ..Step::default()
-            });
+            progress.show(&Step { done, total, unit, ..Step::default() });
         }
     }
 

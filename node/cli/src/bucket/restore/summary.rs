@@ -40,11 +40,7 @@ impl Summary {
             ("roll back", &totals.roll_back, "overwritten since then"),
             ("undelete", &totals.undelete, "deleted since then"),
             ("hide", &totals.hide, "no version from that time; gets a delete marker"),
-            (
-                "skip",
-                &totals.no_history,
-                "no history: written later, without versioning",
-            ),
+            ("skip", &totals.no_history, "no history: written later, without versioning"),
             ("keep", &totals.keep, "no version from that time"),
             ("unchanged", &totals.unchanged, "same as the version from that time"),
         ];
@@ -89,11 +85,8 @@ mod tests {
     #[test]
     fn preview_escapes_keys_and_counts_the_rest() {
         let mut summary = Summary::default();
-        summary.totals.undelete = RestoreGroup {
-            objects: 3,
-            bytes: 2048,
-            sample: vec!["a\u{1b}[2J\n\u{202e}é".to_owned()],
-        };
+        summary.totals.undelete =
+            RestoreGroup { objects: 3, bytes: 2048, sample: vec!["a\u{1b}[2J\n\u{202e}é".to_owned()] };
         let expected = r#"ACTION    OBJECTS  SIZE     REASON
 undelete  3        2.0 KiB  deleted since then
 

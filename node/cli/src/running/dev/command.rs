@@ -41,9 +41,7 @@ impl Supervisor {
     pub(super) fn listen() -> io::Result<Self> {
         // The command inherits an ignored signal, as under `nohup`, only if this process has no handler for it.
         let ignored = Status::from_file("/proc/self/status").map_or(0, |status| status.sigign);
-        let handled = FORWARDED
-            .into_iter()
-            .filter(|signal| ignored & (1_u64 << (signal - 1)) == 0);
+        let handled = FORWARDED.into_iter().filter(|signal| ignored & (1_u64 << (signal - 1)) == 0);
         let signals = SignalsInfo::new(handled.chain([SIGCHLD]))?;
         Ok(Supervisor { signals })
     }
@@ -82,11 +80,7 @@ impl Supervisor {
             "error: cannot run {program}: {error}; the first word after `--` must be an executable file or a program \
              in PATH"
         ));
-        let code = if error.kind() == ErrorKind::NotFound {
-            EXIT_NOT_FOUND
-        } else {
-            EXIT_NOT_EXECUTABLE
-        };
+        let code = if error.kind() == ErrorKind::NotFound { EXIT_NOT_FOUND } else { EXIT_NOT_EXECUTABLE };
         // A raw status has the exit code in its second byte.
         Ok(ExitStatus::from_raw(c_int::from(code) << 8))
     }
@@ -132,10 +126,7 @@ fn bypass_proxies(command: &mut Command, endpoint: &Uri) {
     let host = endpoint.host().unwrap_or_default();
     // Programs differ in which spelling they prefer, so a variable that is new must not hide the other one's hosts.
     for names in [["no_proxy", "NO_PROXY"], ["NO_PROXY", "no_proxy"]] {
-        let inherited = names
-            .iter()
-            .filter_map(|name| std::env::var(name).ok())
-            .find(|hosts| !hosts.is_empty());
+        let inherited = names.iter().filter_map(|name| std::env::var(name).ok()).find(|hosts| !hosts.is_empty());
         let hosts = match inherited {
             None => host.to_owned(),
             // The wildcard has no effect in a list.
@@ -153,9 +144,6 @@ pub(super) fn exit_like(status: ExitStatus) -> io::Result<u8> {
         trellis_env::logging::flush_all();
         emulate_default_handler(SIGINT)?;
     }
-    let code = status
-        .signal()
-        .map(|signal| EXIT_SIGNAL_BASE + signal)
-        .or(status.code());
+    let code = status.signal().map(|signal| EXIT_SIGNAL_BASE + signal).or(status.code());
     Ok(code.and_then(|code| code.try_into().ok()).unwrap_or(u8::MAX))
 }

@@ -183,10 +183,7 @@ impl Dev {
 
 /// Creates a directory that only this user can read, and that is deleted when it is dropped.
 fn temporary_directory() -> Result<TempDir, String> {
-    let created = tempfile::Builder::new()
-        .prefix("trellis-dev-")
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir();
+    let created = tempfile::Builder::new().prefix("trellis-dev-").permissions(Permissions::from_mode(0o700)).tempdir();
     created.map_err(|error| {
         format!("cannot create a temporary directory: {error}; set TMPDIR to a writable directory, or use --data")
     })

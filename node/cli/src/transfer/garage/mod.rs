@@ -40,12 +40,8 @@ const READ_ACTIONS: &[&str] = &[
     "s3:GetBucketVersioning",
     "s3:GetLifecycleConfiguration",
 ];
-const WRITE_ACTIONS: &[&str] = &[
-    "s3:PutObject",
-    "s3:DeleteObject",
-    "s3:AbortMultipartUpload",
-    "s3:PutLifecycleConfiguration",
-];
+const WRITE_ACTIONS: &[&str] =
+    &["s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:PutLifecycleConfiguration"];
 const OWNER_ACTIONS: &[&str] = &[
     "s3:DeleteBucket",
     "s3:GetBucketCORS",
@@ -247,14 +243,8 @@ fn convert(keys: &[Key], buckets: &[Bucket], owner: &str) -> Description {
     }
     for bucket in buckets {
         let names = valid_names(&bucket.global_aliases);
-        for alias in bucket
-            .global_aliases
-            .iter()
-            .filter(|alias| !names.contains(&alias.as_str()))
-        {
-            description.omit(format!(
-                "the alias {alias} is omitted, because it is not a valid bucket name"
-            ));
+        for alias in bucket.global_aliases.iter().filter(|alias| !names.contains(&alias.as_str())) {
+            description.omit(format!("the alias {alias} is omitted, because it is not a valid bucket name"));
         }
         let Some(name) = own_name(&bucket.global_aliases) else {
             description.omit(format!(
@@ -274,15 +264,9 @@ fn convert(keys: &[Key], buckets: &[Bucket], owner: &str) -> Description {
         table.set("name", name).set("owner", owner);
         let aliases: Vec<&str> = names.into_iter().filter(|alias| *alias != name).collect();
         table.set("aliases", (!aliases.is_empty()).then_some(aliases));
-        let (objects, bytes) = (
-            bucket.quotas.max_objects,
-            bucket.quotas.max_size.map(|bytes| format!("{bytes}B")),
-        );
+        let (objects, bytes) = (bucket.quotas.max_objects, bucket.quotas.max_size.map(|bytes| format!("{bytes}B")));
         let has_quota = objects.is_some() || bytes.is_some();
-        table.set(
-            "quota",
-            has_quota.then(|| json!({ "objects": objects, "bytes": bytes })),
-        );
+        table.set("quota", has_quota.then(|| json!({ "objects": objects, "bytes": bytes })));
         description.add(table);
     }
     description
@@ -313,23 +297,13 @@ fn add_key(key: &Key, owner: &str, description: &mut Description) {
             "key {id} is named after its ID, because {owner} is the owner's name; to make it the owner, pass --owner {id}"
         ));
     }
-    let name = if check_key_name(&key.name).is_ok() && !has_name_of_owner {
-        &key.name
-    } else {
-        id
-    };
+    let name = if check_key_name(&key.name).is_ok() && !has_name_of_owner { &key.name } else { id };
     let secret = usable_secret(id, key.secret_access_key.as_deref().unwrap_or_default(), description);
     let mut table = Table::key(name, id, secret);
-    table
-        .set("create_buckets", key.permissions.create_bucket)
-        .set("operator", false);
+    table.set("create_buckets", key.permissions.create_bucket).set("operator", false);
     table.set("expires", key.expiration.as_deref().unwrap_or("never"));
     for bucket in &key.buckets {
-        for alias in bucket
-            .local_aliases
-            .iter()
-            .filter(|alias| !bucket.global_aliases.contains(alias))
-        {
+        for alias in bucket.local_aliases.iter().filter(|alias| !bucket.global_aliases.contains(alias)) {
             description.omit(format!(
                 "the local alias {alias} of key {id} is omitted; its application must use a global name of the bucket"
             ));

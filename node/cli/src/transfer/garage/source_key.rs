@@ -47,9 +47,7 @@ pub(super) fn obstacles(key: &Key, keys: &[Key], buckets: &[Bucket]) -> Vec<Obst
 /// A global alias for a bucket that has none. If possible, it is a local alias, so that its application keeps working.
 fn free_name(bucket: &Bucket, keys: &[Key], buckets: &[Bucket]) -> String {
     let grants = keys.iter().flat_map(|key| &key.buckets);
-    let mut aliases = grants
-        .filter(|grant| grant.id == bucket.id)
-        .flat_map(|grant| &grant.local_aliases);
+    let mut aliases = grants.filter(|grant| grant.id == bucket.id).flat_map(|grant| &grant.local_aliases);
     let is_taken = |alias: &String| buckets.iter().any(|other| other.global_aliases.contains(alias));
     let alias = aliases.find(|alias| bucket_name(alias).is_ok() && !is_taken(alias));
     alias.cloned().unwrap_or_else(|| format!("bucket-{:.16}", bucket.id))
@@ -103,10 +101,7 @@ mod tests {
             (vec![photos.clone()], allow),
             (vec![photos.clone(), grant("t", "read write", &[])], allow),
             (vec![photos.clone(), grant("t", "write owner", &[])], allow),
-            (
-                vec![grant("p", "read owner", &["thesis"]), grant("t", "read owner", &[])],
-                unalias,
-            ),
+            (vec![grant("p", "read owner", &["thesis"]), grant("t", "read owner", &[])], unalias),
             (vec![photos, thesis], None),
         ] {
             let (description, advice) = inventory(&grants).describe("admin", Some("GK1")).unwrap();
@@ -123,21 +118,16 @@ mod tests {
             let mut inventory = inventory(&[grant("p", "read owner", &[]), grant("t", "read owner", &[local_alias])]);
             inventory.buckets[1].global_aliases.clear();
             let (_, advice) = inventory.describe("admin", Some("GK1")).unwrap();
-            assert!(
-                advice.contains(&format!("garage bucket alias t {expected}")),
-                "{advice}"
-            );
+            assert!(advice.contains(&format!("garage bucket alias t {expected}")), "{advice}");
         }
     }
 
     #[test]
     fn source_key_must_exist_and_is_imported_only_as_the_owner() {
         assert!(inventory(&[]).describe("admin", Some("GK2")).is_err());
-        for (owner, source_key, is_imported) in [
-            ("admin", Some("GK1"), false),
-            ("GK1", Some("GK1"), true),
-            ("admin", None, true),
-        ] {
+        for (owner, source_key, is_imported) in
+            [("admin", Some("GK1"), false), ("GK1", Some("GK1"), true), ("admin", None, true)]
+        {
             let (description, _) = inventory(&[]).describe(owner, source_key).unwrap();
             assert_eq!(description.parsed()["key"].is_array(), is_imported);
         }

@@ -65,10 +65,7 @@ impl BlockStore {
         let inner = &*self.inner;
         let mut from = None;
         while inner.blocks.accepts_removals() {
-            let page = read(&*inner.rows, || {
-                inner.references.walk_stranded(from.clone(), PAGE_BLOCKS)
-            })
-            .await?;
+            let page = read(&*inner.rows, || inner.references.walk_stranded(from.clone(), PAGE_BLOCKS)).await?;
             for MarkedBlock { partition, block, mark } in page.found {
                 inner.rows.ready().await?;
                 let _lock = inner.lock(block).await;
@@ -108,38 +105,19 @@ impl Inner {
         }
         let is_removable = removable(state.value, now_us, grace_us);
         self.record(&block, || {
-            Record::Deleted(DeleteStep {
-                partition,
-                block,
-                held: state.value,
-                now_us,
-                grace_us,
-                may_go: is_removable,
-            })
+            Record::Deleted(DeleteStep { partition, block, held: state.value, now_us, grace_us, may_go: is_removable })
         });
         if !is_removable {
             return Ok(DeleteOutcome::Kept);
         }
         let assignment = self.assignment(block);
-        assert_eq!(
-            assignment.partition, partition,
-            "the evidence is from the owners of the block's partition"
-        );
-        assert!(
-            matches!(state.value, ReferenceState::Marked(_)),
-            "only a block without references is deleted"
-        );
+        assert_eq!(assignment.partition, partition, "the evidence is from the owners of the block's partition");
+        assert!(matches!(state.value, ReferenceState::Marked(_)), "only a block without references is deleted");
         // The permit was issued under the same view, and only a new layout starts a retention.
-        assert!(
-            !self.cleared.retains(&snapshot.peer, partition),
-            "no block of a retained partition is deleted"
-        );
+        assert!(!self.cleared.retains(&snapshot.peer, partition), "no block of a retained partition is deleted");
         let is_owner = (snapshot.newest_layout()).is_some_and(|newest| newest.holds(snapshot.peer.me, partition));
         drop(snapshot);
-        match self
-            .remove_pieces(block, collected::<NodeRules>(assignment.possible))
-            .await
-        {
+        match self.remove_pieces(block, collected::<NodeRules>(assignment.possible)).await {
             // An unavailable disk may also hold the data, and a read-only one keeps it, so a record must stay.
             Err(BlocksError::Offline { .. } | BlocksError::Closed { .. }) => {
                 if !is_owner {

@@ -93,10 +93,7 @@ impl Inner {
             return Ok(DropOutcome::Kept);
         }
         let partition = self.assignment(reference.block).partition;
-        permit.assert_for(Removal::HandedOverReference(
-            partition,
-            snapshot.peer.knowledge.view(partition),
-        ));
+        permit.assert_for(Removal::HandedOverReference(partition, snapshot.peer.knowledge.view(partition)));
         drop(snapshot);
         let has_others = read(&*self.rows, || self.references.has_others(partition, reference)).await?;
         let outcome = drop_reference(has_others, now_us);

@@ -46,23 +46,15 @@ pub(super) struct Files {
 
 /// The file of each piece.
 pub(super) fn files_of(block: BlockName, pieces: Pieces) -> Vec<(Share, BlockName)> {
-    let fragments = pieces
-        .fragments()
-        .map(|piece| (Share::Fragment(piece), fragment::name_of(block, piece)));
-    fragments
-        .chain(pieces.has_copy().then_some((Share::Copy, block)))
-        .collect()
+    let fragments = pieces.fragments().map(|piece| (Share::Fragment(piece), fragment::name_of(block, piece)));
+    fragments.chain(pieces.has_copy().then_some((Share::Copy, block))).collect()
 }
 
 impl BlockStore {
     /// The pieces that are on an available disk. They are not read. A conversion in progress finishes first.
     pub(crate) async fn pieces(&self, name: BlockName) -> Pieces {
         if !self.inner.layouts.now().peer.knowledge.has_had_shares() {
-            return if self.data(name).await == Data::Verified {
-                Pieces::COPY
-            } else {
-                Pieces::NONE
-            };
+            return if self.data(name).await == Data::Verified { Pieces::COPY } else { Pieces::NONE };
         }
         let _lock = self.inner.lock(name).await;
         self.inner.files(name).await.pieces
@@ -76,10 +68,7 @@ impl BlockStore {
         }
         let assignment = self.inner.assignment(name);
         let possible = files_of(name, assignment.possible).into_iter();
-        let pieces: Pieces = possible
-            .filter(|(_, file)| exists(file))
-            .map(|(share, _)| share)
-            .collect();
+        let pieces: Pieces = possible.filter(|(_, file)| exists(file)).map(|(share, _)| share).collect();
         pieces.covers(assignment.share)
     }
 
@@ -115,11 +104,7 @@ impl BlockStore {
         }
         let _lock = self.inner.lock(name).await;
         if let Share::Fragment(piece) = share
-            && self
-                .inner
-                .verify(fragment::name_of(name, piece), Check::FragmentChecksums)
-                .await
-                == Data::Absent
+            && self.inner.verify(fragment::name_of(name, piece), Check::FragmentChecksums).await == Data::Absent
         {
             return false;
         }
@@ -158,17 +143,12 @@ impl BlockStore {
         piece: Fragment,
         within: Range<u32>,
     ) -> Result<Option<Bytes>, BlocksError> {
-        let (length, slot) = (
-            fragment::length(piece.code(), block_bytes) as usize,
-            usize::from(piece.slot()),
-        );
+        let (length, slot) = (fragment::length(piece.code(), block_bytes) as usize, usize::from(piece.slot()));
         let end = length.min(within.end as usize);
         let start = end.min(within.start as usize);
         let from_copy = async {
             if piece.is_data() {
-                let range = self
-                    .fetch_within(name, slot * length + start..slot * length + end)
-                    .await?;
+                let range = self.fetch_within(name, slot * length + start..slot * length + end).await?;
                 return Ok(range.map(|data| match end - start - data.len() {
                     0 => data,
                     padding => [&data[..], &vec![0; padding]].concat().into(),
@@ -178,11 +158,7 @@ impl BlockStore {
             let copy = copy.filter(|data| data.len() == block_bytes as usize);
             Ok(copy.map(|data| Bytes::from(fragment::encode(piece.code(), &data).swap_remove(slot)).slice(start..end)))
         };
-        stored_or(
-            || self.fetch_within(fragment::name_of(name, piece), start..end),
-            from_copy,
-        )
-        .await
+        stored_or(|| self.fetch_within(fragment::name_of(name, piece), start..end), from_copy).await
     }
 }
 
@@ -212,9 +188,7 @@ impl Inner {
         Assignment {
             partition,
             view: knowledge.view(partition),
-            share: newest
-                .and_then(|layout| layout.share(*me, partition))
-                .unwrap_or(Share::Copy),
+            share: newest.and_then(|layout| layout.share(*me, partition)).unwrap_or(Share::Copy),
             possible: knowledge.possible_pieces(*me, partition),
         }
     }

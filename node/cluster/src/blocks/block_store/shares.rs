@@ -47,17 +47,12 @@ impl BlockStore {
     pub(crate) async fn enqueue(&self, name: BlockName) -> Result<(), CellsError> {
         let _lock = self.inner.lock(name).await;
         let partition = self.inner.assignment(name).partition;
-        self.conversions()
-            .set(partition, name, true, SpaceClass::Migration)
-            .await
-            .map(drop)
+        self.conversions().set(partition, name, true, SpaceClass::Migration).await.map(drop)
     }
 
     /// Removes a block from the queue of conversions, unless its state has changed since it was `checked`.
     pub(crate) fn dequeue(&self, name: BlockName, checked: BlockState) -> Outcome<'_, ()> {
-        self.locked(name, move |inner| async move {
-            inner.set_queued(name, inner.state(name).await? != checked).await
-        })
+        self.locked(name, move |inner| async move { inner.set_queued(name, inner.state(name).await? != checked).await })
     }
 
     /// Persists this node's share beside its copy. Returns the hashes of all fragments, or `None` if the rules reject
@@ -161,20 +156,14 @@ impl BlockStore {
 impl Inner {
     async fn references_of(&self, name: BlockName) -> Result<Vec<BlockReference>, CellsError> {
         let partition = self.assignment(name).partition;
-        let references = read(&*self.rows, || {
-            self.references.of_block(partition, name, REFERENCES_MAX + 1)
-        })
-        .await?;
+        let references = read(&*self.rows, || self.references.of_block(partition, name, REFERENCES_MAX + 1)).await?;
         self.durable(references.written_at).await?;
         Ok(references.value)
     }
 
     async fn state(&self, name: BlockName) -> Result<BlockState, BlockStoreError> {
         let (references, files) = (self.references_of(name).await?, self.files(name).await);
-        let pieces = files
-            .error
-            .filter(|_| !files.pieces.has_copy())
-            .map_or(Ok(files.pieces), Err)?;
+        let pieces = files.error.filter(|_| !files.pieces.has_copy()).map_or(Ok(files.pieces), Err)?;
         Ok(BlockState { references, pieces })
     }
 
@@ -196,11 +185,7 @@ impl Inner {
     ) -> Result<Option<Bytes>, BlockStoreError> {
         let state = self.state(name).await?;
         let local = self.local(name, &state);
-        let source = if state.pieces.contains(local.share) {
-            local.share
-        } else {
-            Share::Copy
-        };
+        let source = if state.pieces.contains(local.share) { local.share } else { Share::Copy };
         let content = match files_of(name, source.into()).pop() {
             Some((_, file)) => self.blocks.get(file).await?,
             None => None,
@@ -248,18 +233,13 @@ impl Inner {
         if assignment.is_plain() || stays_empty {
             return Ok(());
         }
-        Box::pin(self.conversions.set(assignment.partition, name, true, class))
-            .await
-            .map(drop)
+        Box::pin(self.conversions.set(assignment.partition, name, true, class)).await.map(drop)
     }
 
     /// A new entry is durable when this returns, so that it outlasts the change of files that follows.
     async fn set_queued(&self, name: BlockName, is_queued: bool) -> Result<(), BlockStoreError> {
         let partition = self.assignment(name).partition;
-        let position = self
-            .conversions
-            .set(partition, name, is_queued, SpaceClass::Upkeep)
-            .await?;
+        let position = self.conversions.set(partition, name, is_queued, SpaceClass::Upkeep).await?;
         if is_queued {
             self.durable(position).await?;
         }

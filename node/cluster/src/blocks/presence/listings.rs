@@ -37,11 +37,7 @@ impl ListedPartition {
             0 => (1, 1),
             references => (references, self.blocks),
         };
-        ScanTotals {
-            references,
-            blocks,
-            bytes: blocks.saturating_mul(self.mean_bytes.unwrap_or(0)),
-        }
+        ScanTotals { references, blocks, bytes: blocks.saturating_mul(self.mean_bytes.unwrap_or(0)) }
     }
 }
 

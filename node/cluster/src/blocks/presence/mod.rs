@@ -89,10 +89,7 @@ impl LocalReference {
             LocalCopy::Here(_) | LocalCopy::Unknown => Data::Verified,
             LocalCopy::Absent | LocalCopy::NotNeeded => Data::Absent,
         };
-        PulledReference {
-            reference: self.reference,
-            data,
-        }
+        PulledReference { reference: self.reference, data }
     }
 }
 
@@ -241,10 +238,9 @@ impl DiskScans {
         let number = table.started_count;
         let progress = match table.last.insert(partition, ScanState::InProgress(number)) {
             Some(ScanState::Interrupted(progress)) => progress,
-            Some(ScanState::InProgress(_) | ScanState::Done { .. }) | None => Box::new(PartialScan {
-                started: now,
-                ..PartialScan::default()
-            }),
+            Some(ScanState::InProgress(_) | ScanState::Done { .. }) | None => {
+                Box::new(PartialScan { started: now, ..PartialScan::default() })
+            }
         };
         ScanDecision::Scan(ScanGuard {
             scans: self,
@@ -264,9 +260,7 @@ impl DiskScans {
     /// scans.
     pub fn age(&self, partition: Partition, now: Duration) -> Duration {
         let completed = self.table().completed.get(&partition).copied();
-        completed.map_or(Duration::ZERO, |scan| {
-            now.saturating_sub(scan.started) + scan.initial_age
-        })
+        completed.map_or(Duration::ZERO, |scan| now.saturating_sub(scan.started) + scan.initial_age)
     }
 
     /// Forces a new scan because data may be missing. A scan in progress is invalidated too, because it may have passed
@@ -314,13 +308,7 @@ impl DiskScans {
 
 impl Table {
     fn valid_totals(&self, partition: Partition, now: Duration) -> Option<ScanTotals> {
-        let Some(ScanState::Done {
-            finished,
-            validity: fixed,
-            totals,
-            ..
-        }) = self.last.get(&partition)
-        else {
+        let Some(ScanState::Done { finished, validity: fixed, totals, .. }) = self.last.get(&partition) else {
             return None;
         };
         let valid_until = finished.saturating_add(fixed.unwrap_or_else(|| validity(self.pass)));
@@ -374,9 +362,7 @@ impl ScanGuard<'_> {
             cost: restored.map_or(self.progress.cost, |restored| restored.cost),
         };
         let previous = table.completed.insert(self.partition, scan);
-        let other_costs = table
-            .pass
-            .saturating_sub(previous.map_or(Duration::ZERO, |previous| previous.cost));
+        let other_costs = table.pass.saturating_sub(previous.map_or(Duration::ZERO, |previous| previous.cost));
         table.pass = other_costs.saturating_add(scan.cost);
         true
     }

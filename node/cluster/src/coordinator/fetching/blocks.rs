@@ -56,14 +56,7 @@ impl BlockRead {
             Verifier::Both => u64::from(block.length),
         };
         let demand = Scheduler::foreground(download, position, bytes);
-        BlockRead {
-            block,
-            within,
-            verifier,
-            demand,
-            is_continuation: position > 1,
-            queued: Mutex::default(),
-        }
+        BlockRead { block, within, verifier, demand, is_continuation: position > 1, queued: Mutex::default() }
     }
 
     /// The same read, extended to the whole block.
@@ -129,11 +122,8 @@ impl Coordinator {
     ) -> Boxed<'static, Result<Bytes, BlockFailure>> {
         self.record_client_operation();
         let mut read = BlockRead::new(block, within, verifier, download.clone(), position);
-        let may_be_coded = || {
-            self.is_any_active(&self.place(&Placement::Block(block.name)), |layout| {
-                layout.code().is_some()
-            })
-        };
+        let may_be_coded =
+            || self.is_any_active(&self.place(&Placement::Block(block.name)), |layout| layout.code().is_some());
         if self.scheduler.is_short(read.demand.bytes) && !may_be_coded() {
             return Box::pin(async move { self.read_block(read).await });
         }
@@ -200,9 +190,7 @@ impl Coordinator {
     ) -> Result<Bytes, BlockFailure> {
         let (block, within) = (read.block, read.within.start as usize..read.within.end as usize);
 
-        let mut fetch = Fetch::new(self, sources, read.demand.clone(), |node| {
-            self.request_block(place, node, read)
-        });
+        let mut fetch = Fetch::new(self, sources, read.demand.clone(), |node| self.request_block(place, node, read));
         let mut failure = BlockFailure::from(BlockError::Missing);
         while let Some((_, received)) = fetch.next_reply().await {
             match received {
@@ -245,11 +233,9 @@ impl Coordinator {
         read: &BlockRead,
     ) -> Boxed<'a, SizedReply<ReplyWithBody>> {
         let call = match read.verifier {
-            Verifier::Replica => Call::FetchWithin {
-                block: read.block.name,
-                from: read.within.start,
-                to: read.within.end,
-            },
+            Verifier::Replica => {
+                Call::FetchWithin { block: read.block.name, from: read.within.start, to: read.within.end }
+            }
             Verifier::Both => Call::FetchBlock(read.block.name),
         };
         let Some(mut queued) = read.queued.lock().take_if(|_| node == self.me()) else {

@@ -35,16 +35,11 @@ impl Coordinator {
     pub fn prefers_whole_blocks(&self) -> bool {
         let snapshot = self.layouts().now();
         let knowledge = &snapshot.peer.knowledge;
-        knowledge
-            .newest()
-            .filter(|layout| layout.code().is_some())
-            .is_some_and(|layout| {
-                let mut storage = layout.members.iter().filter(|member| member.role.stores());
-                storage.any(|member| !self.is_connected(member.id) || self.calls.slow_rate(member.id).is_some())
-                    || layout
-                        .block_partitions()
-                        .any(|partition| knowledge.view(partition).lo < layout.version)
-            })
+        knowledge.newest().filter(|layout| layout.code().is_some()).is_some_and(|layout| {
+            let mut storage = layout.members.iter().filter(|member| member.role.stores());
+            storage.any(|member| !self.is_connected(member.id) || self.calls.slow_rate(member.id).is_some())
+                || layout.block_partitions().any(|partition| knowledge.view(partition).lo < layout.version)
+        })
     }
 
     #[boxed]
@@ -88,11 +83,7 @@ impl Coordinator {
         mut second: Boxed<'a, Fetched>,
     ) -> Boxed<'a, Fetched> {
         Box::pin(async move {
-            let stalled = select_all(
-                nodes
-                    .into_iter()
-                    .map(|node| self.until_stalled(node, FALLBACK_HEDGE_FACTOR)),
-            );
+            let stalled = select_all(nodes.into_iter().map(|node| self.until_stalled(node, FALLBACK_HEDGE_FACTOR)));
             let hedge = async {
                 stalled.await;
                 (&mut second).await
@@ -118,23 +109,14 @@ impl Coordinator {
         read: &'a BlockRead,
         ranges: Vec<(Holder, Range<u32>)>,
     ) -> Boxed<'a, Option<Bytes>> {
-        let fetches = ranges
-            .into_iter()
-            .map(move |(Holder { node, fragment, .. }, within)| async move {
-                let (block_bytes, bytes) = (read.block.length, within.len());
-                let request = ShareRequest::FetchRange {
-                    block_bytes,
-                    fragment,
-                    within,
-                };
-                match self
-                    .fetch_share(place, read.block.name, node, read.demand.resized(bytes as u64), request)
-                    .await
-                {
-                    Some((CallReply::Block, data)) if data.len() == bytes => Ok(data),
-                    Some(_) | None => Err(()),
-                }
-            });
+        let fetches = ranges.into_iter().map(move |(Holder { node, fragment, .. }, within)| async move {
+            let (block_bytes, bytes) = (read.block.length, within.len());
+            let request = ShareRequest::FetchRange { block_bytes, fragment, within };
+            match self.fetch_share(place, read.block.name, node, read.demand.resized(bytes as u64), request).await {
+                Some((CallReply::Block, data)) if data.len() == bytes => Ok(data),
+                Some(_) | None => Err(()),
+            }
+        });
         let join = |parts: Vec<Bytes>| match parts.as_slice() {
             [only] => Some(only.clone()),
             parts => Some(parts.concat().into()),
@@ -153,30 +135,18 @@ impl Coordinator {
                 // A node that has timed out once is not awaited again.
                 let mut sources = self.block_sources(place);
                 sources.retain(|source| !gathering.shortfall.silent.contains(&source.node));
-                let copy = async {
-                    self.read_copy(place, sources, &whole)
-                        .await
-                        .inspect_err(|error| failure = *error)
-                        .ok()
-                };
+                let copy =
+                    async { self.read_copy(place, sources, &whole).await.inspect_err(|error| failure = *error).ok() };
                 let data = gathering.round(Box::pin(copy)).await;
                 if let Some(data) = data.filter(|data| data.len() == block.length as usize) {
                     // A slice would keep the whole block in memory.
                     let range = &data[read.within.start as usize..read.within.end as usize];
-                    return Ok(if range.len() == data.len() {
-                        data
-                    } else {
-                        Bytes::copy_from_slice(range)
-                    });
+                    return Ok(if range.len() == data.len() { data } else { Bytes::copy_from_slice(range) });
                 }
             }
             let shortfall = BlockFailure::from(gathering.shortfall);
             Err(BlockFailure {
-                error: if failure.error == BlockError::Missing {
-                    shortfall.error
-                } else {
-                    failure.error
-                },
+                error: if failure.error == BlockError::Missing { shortfall.error } else { failure.error },
                 cause: BlockFailure::main_cause(shortfall.cause, failure.cause),
             })
         })
@@ -210,9 +180,7 @@ fn ranges_in_fragments(holders: &[Holder], read: &BlockRead) -> Option<Vec<(Hold
     }
     let length = fragment::length(code, read.block.length);
     let ranges = (start / length..end.div_ceil(length)).map(|slot| {
-        let holder = holders
-            .iter()
-            .find(|holder| holder.is_preferred && u32::from(holder.fragment.slot()) == slot)?;
+        let holder = holders.iter().find(|holder| holder.is_preferred && u32::from(holder.fragment.slot()) == slot)?;
         let offset = slot * length;
         Some((*holder, start.saturating_sub(offset)..length.min(end - offset)))
     });

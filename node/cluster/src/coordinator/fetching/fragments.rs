@@ -62,10 +62,7 @@ impl From<Shortfall> for BlockFailure {
             true => BlockError::Missing,
             false => BlockError::NoQuorum,
         };
-        BlockFailure {
-            error,
-            cause: shortfall.cause,
-        }
+        BlockFailure { error, cause: shortfall.cause }
     }
 }
 
@@ -93,26 +90,17 @@ impl Coordinator {
         let knowledge = &snapshot.peer.knowledge;
         // A retired layout matters only for a block that a sync could not reconstruct.
         let retired = knowledge.newest_first().filter(|layout| layout.version < place.view.lo);
-        let coded = knowledge
-            .since(place.view.lo)
-            .chain(retired)
-            .filter(|layout| layout.code().is_some());
+        let coded = knowledge.since(place.view.lo).chain(retired).filter(|layout| layout.code().is_some());
         let mut holders: Vec<Holder> = Vec::new();
         for (index, layout) in coded.enumerate() {
             for (node, share) in layout.shares(place.partition) {
                 if let Share::Fragment(fragment) = share
-                    && !holders
-                        .iter()
-                        .any(|holder| (holder.node, holder.fragment) == (node, fragment))
+                    && !holders.iter().any(|holder| (holder.node, holder.fragment) == (node, fragment))
                     && !knowledge.lost().contains(&node)
                     && (owners.contains(&node) || self.is_connected(node))
                 {
                     let is_preferred = index == 0 && self.is_connected(node);
-                    holders.push(Holder {
-                        node,
-                        fragment,
-                        is_preferred,
-                    });
+                    holders.push(Holder { node, fragment, is_preferred });
                 }
             }
         }
@@ -137,9 +125,7 @@ impl Coordinator {
         let demand = self.scheduler.background(self.scheduler.expected_block_bytes());
         let mut gathering = Gathering::new(self, place, name, demand, None);
         // Background work is retried, so it does not wait for a connection.
-        let offline = gathering
-            .holders
-            .extract_if(.., |holder| !self.is_connected(holder.node));
+        let offline = gathering.holders.extract_if(.., |holder| !self.is_connected(holder.node));
         gathering.shortfall.silent = offline.map(|holder| holder.node).collect();
         for file in files {
             if let Some(data) = gathering.add_file(&file).await {
@@ -207,9 +193,7 @@ impl<'a> Gathering<'a> {
     /// only if the preferred holders are too few.
     pub(super) async fn round(&mut self, copy: Boxed<'_, Option<Bytes>>) -> Option<Bytes> {
         let holders = std::mem::take(&mut self.holders);
-        let needed = holders
-            .first()
-            .map_or(1, |holder| usize::from(holder.fragment.code().data()));
+        let needed = holders.first().map_or(1, |holder| usize::from(holder.fragment.code().data()));
         let (mut replies, mut stalls) = (FuturesUnordered::new(), FuturesUnordered::new());
         let (mut untried, mut delivering) = (holders.into_iter().enumerate().peekable(), Vec::new());
         let (mut copy, mut is_copy_finished, mut is_exhausted) = (pin!(copy), false, false);
@@ -256,11 +240,8 @@ impl<'a> Gathering<'a> {
             },
             None => ShareRequest::FetchFile(fragment),
         };
-        let demand = self
-            .demand
-            .resized(self.demand.bytes / u64::from(fragment.code().data()));
-        self.coordinator
-            .fetch_share(self.place, self.name, node, demand, request)
+        let demand = self.demand.resized(self.demand.bytes / u64::from(fragment.code().data()));
+        self.coordinator.fetch_share(self.place, self.name, node, demand, request)
     }
 
     fn stalled(&self, holder: Holder) -> Boxed<'a, ()> {
@@ -293,8 +274,7 @@ impl<'a> Gathering<'a> {
 
     async fn add_file(&mut self, content: &Bytes) -> Option<Bytes> {
         let file = FragmentFile::parse(content).filter(|file| file.block == self.name)?;
-        self.add(file.fragment, file.block_bytes, content.slice_ref(file.data))
-            .await
+        self.add(file.fragment, file.block_bytes, content.slice_ref(file.data)).await
     }
 
     /// Adds a fragment, and tries to decode each set of k fragments that includes it.
@@ -310,12 +290,7 @@ impl<'a> Gathering<'a> {
             if slots.count_ones() != u32::from(code.data()) || !includes(added) {
                 continue;
             }
-            let chosen: Vec<_> = self
-                .found
-                .iter()
-                .filter(|(fragment, _)| includes(*fragment))
-                .cloned()
-                .collect();
+            let chosen: Vec<_> = self.found.iter().filter(|(fragment, _)| includes(*fragment)).cloned().collect();
             if chosen.len() == usize::from(code.data())
                 && let Some(data) = fragment::decode(code, block_bytes, &chosen)
             {

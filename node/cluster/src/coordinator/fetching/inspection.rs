@@ -60,10 +60,7 @@ impl Coordinator {
         shortfall.silent = offline;
         let inspect = |node| async move {
             let call = self.call_share(node, place, name, ShareRequest::Inspect, Bytes::new());
-            (
-                node,
-                self.calls.transfer(node, Lane::Bulk, self.block_timeout(), call).await,
-            )
+            (node, self.calls.transfer(node, Lane::Bulk, self.block_timeout(), call).await)
         };
         for _ in 0..read_rounds::<NodeRules>() {
             for (node, reply) in join_all(std::mem::take(&mut responsive).into_iter().map(inspect)).await {

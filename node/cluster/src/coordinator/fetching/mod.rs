@@ -242,10 +242,7 @@ impl<'a, T> Fetch<'a, T> {
         let calls = &self.coordinator.calls;
         (!sources.is_empty()).then(|| WaitingRequest {
             queued: self.coordinator.scheduler.enqueue(&self.demand, sources.clone()),
-            samples: sources
-                .iter()
-                .map(|source| ProgressSample::new(calls, source.node))
-                .collect(),
+            samples: sources.iter().map(|source| ProgressSample::new(calls, source.node)).collect(),
             sources,
         })
     }
@@ -339,10 +336,7 @@ impl<'a, T> Fetch<'a, T> {
 
     /// Charges received data to the limit on background traffic, less the prepaid amount.
     async fn charge(&mut self, node: NodeId, bytes: u64) {
-        let (coordinator, prepaid) = (
-            self.coordinator,
-            self.prepaid.take_if(|prepaid_node| *prepaid_node == node),
-        );
+        let (coordinator, prepaid) = (self.coordinator, self.prepaid.take_if(|prepaid_node| *prepaid_node == node));
         let prepaid_bytes = prepaid.map_or(0, |_| self.demand.bytes);
         if bytes > prepaid_bytes {
             coordinator.pace_background(node, bytes - prepaid_bytes).await;
@@ -378,20 +372,14 @@ impl<T> Attempt<'_, T> {
     }
 
     fn is_overtaken(&self, calls: &Calls) -> bool {
-        let since_check = ProgressSample::new(calls, self.source.node)
-            .bytes
-            .saturating_sub(self.sample.bytes);
+        let since_check = ProgressSample::new(calls, self.source.node).bytes.saturating_sub(self.sample.bytes);
         self.received_bytes + since_check > self.slot.due_bytes + OVERTAKEN_BYTES
     }
 }
 
 impl ProgressSample {
     fn new(calls: &Calls, node: NodeId) -> Self {
-        ProgressSample {
-            node,
-            bytes: calls.progress(node, Lane::Bulk).received_bytes,
-            at: calls.env.clock.monotonic(),
-        }
+        ProgressSample { node, bytes: calls.progress(node, Lane::Bulk).received_bytes, at: calls.env.clock.monotonic() }
     }
 
     /// Takes a new reading, and returns the bytes and the time since the previous one.

@@ -28,10 +28,7 @@ pub(super) struct QueuedRead {
 impl DiskOrder {
     pub(super) fn enqueue(&self) -> QueuedRead {
         let (sender, receiver) = oneshot::channel();
-        QueuedRead {
-            previous: self.0.lock().replace(receiver),
-            _finished: sender,
-        }
+        QueuedRead { previous: self.0.lock().replace(receiver), _finished: sender }
     }
 }
 
@@ -49,10 +46,7 @@ impl Coordinator {
     #[boxed]
     pub async fn load_block_metadata(&self, mut names: Vec<BlockName>) {
         names.retain(|name| self.is_first_source(*name));
-        let _ = self
-            .env
-            .timeout(METADATA_TIMEOUT, self.replica.load_block_metadata(names))
-            .await;
+        let _ = self.env.timeout(METADATA_TIMEOUT, self.replica.load_block_metadata(names)).await;
     }
 
     /// Whether a fetch of the block starts with this node.

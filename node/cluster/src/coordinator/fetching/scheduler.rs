@@ -139,12 +139,7 @@ impl Scheduler {
 
     /// The demand of a client for the block at `position` in its download.
     pub(super) fn foreground(download: Download, position: u64, bytes: u64) -> Demand {
-        Demand {
-            bytes,
-            is_background: false,
-            download,
-            position,
-        }
+        Demand { bytes, is_background: false, download, position }
     }
 
     /// The demand of background work. Inline bodies go before blocks, because one block is as large as many rows.
@@ -153,11 +148,7 @@ impl Scheduler {
             bytes,
             is_background: true,
             download: self.0.background.clone(),
-            position: if self.is_short(bytes) {
-                0
-            } else {
-                self.0.state.lock().next_number()
-            },
+            position: if self.is_short(bytes) { 0 } else { self.0.state.lock().next_number() },
         }
     }
 
@@ -209,18 +200,10 @@ impl Scheduler {
         if demand.download.0.last_served.load(Ordering::Relaxed) == 0 {
             demand.download.0.last_served.store(number, Ordering::Relaxed);
         }
-        let waiter = Waiter {
-            demand: demand.clone(),
-            sources,
-            grant: sender,
-        };
+        let waiter = Waiter { demand: demand.clone(), sources, grant: sender };
         state.waiters.insert(number, waiter);
         self.dispatch(state);
-        Queued {
-            scheduler: self.clone(),
-            number,
-            grant,
-        }
+        Queued { scheduler: self.clone(), number, grant }
     }
 
     /// Grants slots until no waiting request has a source with capacity.
@@ -228,16 +211,8 @@ impl Scheduler {
         let (now, mut grants) = (self.now(), Vec::new());
         while let Some((waiter, source)) = self.take_next(&mut state, now) {
             let Waiter { demand, grant, .. } = waiter;
-            demand
-                .download
-                .0
-                .last_served
-                .store(state.next_number(), Ordering::Relaxed);
-            let window_bytes = if self.is_exempt(&demand, &source) {
-                0
-            } else {
-                demand.bytes
-            };
+            demand.download.0.last_served.store(state.next_number(), Ordering::Relaxed);
+            let window_bytes = if self.is_exempt(&demand, &source) { 0 } else { demand.bytes };
             let load = state.loads.entry(source.node).or_default();
             load.bytes += demand.bytes;
             load.window_bytes += window_bytes;

@@ -74,9 +74,7 @@ impl Calls {
         let snapshot = self.layouts().now();
         let zone_of = |node| {
             let mut layouts = snapshot.peer.knowledge.newest_first();
-            layouts
-                .find_map(|layout| layout.member(node))
-                .map(|member| &member.zone)
+            layouts.find_map(|layout| layout.member(node)).map(|member| &member.zone)
         };
         node == other || zone_of(node).is_some_and(|zone| Some(zone) == zone_of(other))
     }

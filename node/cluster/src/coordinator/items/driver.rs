@@ -112,9 +112,7 @@ impl Coordinator {
                         let bytes = 2 * value.bytes.as_ref().map_or(0, |bytes| bytes.len());
                         quorum.proposal_bytes = quorum.proposal_bytes.max(bytes);
                     }
-                    quorum
-                        .tracker
-                        .next_round(round, matches!(*call, ItemCall::Item(_, Request::Write(_))));
+                    quorum.tracker.next_round(round, matches!(*call, ItemCall::Item(_, Request::Write(_))));
                     machine.record_sent(&quorum.place);
                     current.insert(self.start_round(&quorum.place, round, call))
                 }
@@ -167,14 +165,7 @@ impl Coordinator {
     fn start_round(&self, place: &Place, number: u32, call: Arc<ItemCall>) -> Round {
         let nodes = self.nearest_first(place.sets.members()).into_iter();
         let events = nodes.map(|node| self.send_items(node, place, &call)).collect();
-        Round {
-            number,
-            call,
-            events,
-            rejections: 0,
-            omissions: Omissions::default(),
-            has_mismatch: false,
-        }
+        Round { number, call, events, rejections: 0, omissions: Omissions::default(), has_mismatch: false }
     }
 
     fn on_event<M: Exchange>(
@@ -183,16 +174,7 @@ impl Coordinator {
         round: &mut Round,
         quorum: &mut Quorum<'_>,
     ) -> Option<Input<M::Response>> {
-        let (
-            node,
-            ItemResponse {
-                call_reply,
-                reply,
-                fault,
-                ..
-            },
-            subscription,
-        ) = match event {
+        let (node, ItemResponse { call_reply, reply, fault, .. }, subscription) = match event {
             Event::Reply(node, response, subscription) => (node, response, subscription),
             Event::Fired(node, was_watching) => {
                 // Every replica of an old view may be gone, so that none would report the new one.
@@ -209,9 +191,7 @@ impl Coordinator {
             return Some(Input::View(sets));
         }
         round.rejections += usize::from(is_item_full(reply.as_ref()));
-        quorum
-            .tracker
-            .record(&RoundReply::new(round.number, node, call_reply, fault));
+        quorum.tracker.record(&RoundReply::new(round.number, node, call_reply, fault));
         if let (Some(ItemReply::Watching(nonce)), Some(mut subscription)) = (&reply, subscription) {
             subscription.confirm(*nonce);
             (round.events).push(Box::pin(async move { Event::Fired(node, subscription.fired().await) }));

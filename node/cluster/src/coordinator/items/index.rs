@@ -100,11 +100,7 @@ impl ItemClient<'_> {
             let call_for = move |()| ItemCall::Occupancy(bucket);
             (self.coordinator).exchange::<EmptinessCheck<NodeRules>>(place, ballot, call_for, None)
         });
-        let outcomes: Vec<_> = join_all(checks)
-            .await
-            .into_iter()
-            .map(|result| result.outcome)
-            .collect();
+        let outcomes: Vec<_> = join_all(checks).await.into_iter().map(|result| result.outcome).collect();
         Emptiness::of_all::<NodeRules>(&outcomes).ok_or(ClusterError::NoQuorum)
     }
 }

@@ -90,11 +90,7 @@ impl Drop for Subscription {
 
 impl Listeners {
     pub(crate) fn new(calls: Calls, request_deadline_ms: u64) -> Self {
-        Listeners {
-            calls,
-            wait_ms: request_deadline_ms / 2,
-            sessions: Arc::default(),
-        }
+        Listeners { calls, wait_ms: request_deadline_ms / 2, sessions: Arc::default() }
     }
 
     /// Allocates a watch on a replica.
@@ -115,10 +111,7 @@ impl Listeners {
         let subscription = Subscription {
             sessions: self.sessions.clone(),
             node,
-            id: WatchId {
-                session: session.id,
-                number: session.last_number,
-            },
+            id: WatchId { session: session.id, number: session.last_number },
             is_offline: session.is_offline,
             fired,
         };

@@ -59,10 +59,7 @@ pub struct ItemClient<'a> {
 
 impl<'a> ItemClient<'a> {
     pub fn new(coordinator: &'a Coordinator) -> Self {
-        ItemClient {
-            coordinator,
-            has_seen_closed_gate: AtomicBool::new(false),
-        }
+        ItemClient { coordinator, has_seen_closed_gate: AtomicBool::new(false) }
     }
 
     /// The state of the bucket's gate. It is closed if any replica has reported so, in which case the bucket may have
@@ -91,10 +88,7 @@ impl<'a> ItemClient<'a> {
         token: Token,
         timeout: Duration,
     ) -> Result<Option<Siblings<Blob>>, ItemError> {
-        match self
-            .run(key, self.place(key), Command::Poll(token), Some(timeout))
-            .await?
-        {
+        match self.run(key, self.place(key), Command::Poll(token), Some(timeout)).await? {
             Outcome::Found(siblings) => Ok(Some(siblings)),
             Outcome::Unchanged | Outcome::Written | Outcome::Purged => Ok(None),
             Outcome::Rejected(_) | Outcome::Unreadable(_) | Outcome::Unknown | Outcome::Unavailable => {
@@ -125,20 +119,16 @@ impl<'a> ItemClient<'a> {
         timeout: Option<Duration>,
     ) -> Result<Outcome<Blob>, ItemError> {
         let call_for = |request| ItemCall::Item(key.clone(), request);
-        let result = (self.coordinator)
-            .exchange::<Operation<Blob, NodeRules>>(place, command, call_for, timeout)
-            .await;
+        let result = (self.coordinator).exchange::<Operation<Blob, NodeRules>>(place, command, call_for, timeout).await;
         let rejections = result.rejections;
         match self.record_gate(result) {
             Outcome::Rejected(Rejection::Gated) => Err(ClusterError::Gated.into()),
-            Outcome::Rejected(Rejection::ItemFull) => Err(ItemError::ItemFull {
-                is_rejected_by_all: rejections.by_all,
-            }),
+            Outcome::Rejected(Rejection::ItemFull) => {
+                Err(ItemError::ItemFull { is_rejected_by_all: rejections.by_all })
+            }
             Outcome::Unreadable(token) => Err(ItemError::Unreadable(key.clone(), token)),
             // The item is full on only some replicas, and the others are too few for a quorum.
-            Outcome::Unknown if rejections.is_item_full => Err(ItemError::ItemFull {
-                is_rejected_by_all: false,
-            }),
+            Outcome::Unknown if rejections.is_item_full => Err(ItemError::ItemFull { is_rejected_by_all: false }),
             Outcome::Unknown => Err(rejections.or_unknown().into()),
             Outcome::Unavailable => Err(rejections.or_no_quorum().into()),
             Outcome::Rejected(Rejection::Incomplete) => Err(ClusterError::NoQuorum.into()),

@@ -69,12 +69,7 @@ pub struct ChangeCursor {
 
 impl ChangeCursor {
     fn new(range: &ItemRange, since: DatedMarker, started_ms: u64) -> Self {
-        ChangeCursor {
-            range: range.clone(),
-            changes: Changes::since(since.seen.clone()),
-            since,
-            started_ms,
-        }
+        ChangeCursor { range: range.clone(), changes: Changes::since(since.seen.clone()), since, started_ms }
     }
 }
 
@@ -87,9 +82,7 @@ impl ItemClient<'_> {
         limit: usize,
         needs_deleted: bool,
     ) -> Result<ItemPage<Siblings<Blob>>, ItemError> {
-        let mut page = self
-            .resolve_suspects(self.scan(range, limit, None, needs_deleted).await?)
-            .await?;
+        let mut page = self.resolve_suspects(self.scan(range, limit, None, needs_deleted).await?).await?;
         // Each replica respects the limit, but they can have different items.
         let excess = page.entries.split_off(limit.min(page.entries.len()));
         page.next = excess.into_iter().next().map(|(key, _)| key).or(page.next);
@@ -150,10 +143,7 @@ impl ItemClient<'_> {
         // A quorum has had no change at some time since the start of the poll. A later date could pass a deletion whose
         // report is still in flight.
         marker.date_ms = Some(started_ms);
-        Ok(Some(ChangedItems {
-            items: Vec::new(),
-            end: ChangesEnd::Marker(marker),
-        }))
+        Ok(Some(ChangedItems { items: Vec::new(), end: ChangesEnd::Marker(marker) }))
     }
 
     /// Fails if a deletion since this date may have been purged by now.
@@ -174,22 +164,15 @@ impl ItemClient<'_> {
     #[boxed]
     pub async fn read_changes(&self, mut cursor: ChangeCursor) -> Result<ChangedItems, ItemError> {
         loop {
-            let page = self
-                .scan(&cursor.range, usize::MAX, Some(&cursor.since.seen), true)
-                .await?;
+            let page = self.scan(&cursor.range, usize::MAX, Some(&cursor.since.seen), true).await?;
             cursor.changes.add_page::<_, _, NodeRules>(&page);
-            let ItemPage {
-                entries: mut items,
-                next,
-            } = self.resolve_suspects(page).await?;
+            let ItemPage { entries: mut items, next } = self.resolve_suspects(page).await?;
             // A slow client can delay a page for any time, so each page needs this check.
             self.check_marker(cursor.since.date_ms)?;
             items.retain(|(_, siblings)| cursor.changes.add_item(siblings));
             let Some(next) = next else {
-                let end = ChangesEnd::Marker(DatedMarker {
-                    seen: cursor.changes.finish(),
-                    date_ms: Some(cursor.started_ms),
-                });
+                let end =
+                    ChangesEnd::Marker(DatedMarker { seen: cursor.changes.finish(), date_ms: Some(cursor.started_ms) });
                 return Ok(ChangedItems { items, end });
             };
             cursor.range.advance_to(next);
@@ -215,11 +198,7 @@ impl ItemClient<'_> {
             is_abridged = is_abridged && place.can_omit_dead_rows();
             let (mut content_from, count) = self.coordinator.recipients(&place, Audience::All);
             content_from.truncate(count);
-            let call = if is_abridged {
-                ItemCall::ScanAbridged
-            } else {
-                ItemCall::Scan
-            };
+            let call = if is_abridged { ItemCall::ScanAbridged } else { ItemCall::Scan };
             let call_for = |()| {
                 call(ScanRequest {
                     range: range.clone(),
@@ -245,15 +224,8 @@ impl ItemClient<'_> {
             let siblings = self.resolve(&key.clone().into_key(), values).await?;
             Ok::<_, ItemError>((key, siblings))
         });
-        let resolved: Vec<_> = resolutions
-            .buffer_unordered(CONCURRENT_RESOLUTIONS)
-            .try_collect()
-            .await?;
-        (page.items).extend(
-            resolved
-                .into_iter()
-                .filter(|(_, siblings)| !siblings.values().is_empty()),
-        );
+        let resolved: Vec<_> = resolutions.buffer_unordered(CONCURRENT_RESOLUTIONS).try_collect().await?;
+        (page.items).extend(resolved.into_iter().filter(|(_, siblings)| !siblings.values().is_empty()));
         Ok(ItemPage {
             entries: (page.items.into_iter().map(|(key, siblings)| (key.into_key(), siblings))).collect(),
             next: page.bound.map(DirectedKey::into_key),

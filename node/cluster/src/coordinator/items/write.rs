@@ -33,13 +33,7 @@ pub struct PendingWrite {
 impl PendingWrite {
     pub fn new(key: RowKey, token: Token, content: Option<Blob>) -> Self {
         let (current, undecided) = Default::default();
-        PendingWrite {
-            key,
-            token,
-            content,
-            current,
-            undecided,
-        }
+        PendingWrite { key, token, content, current, undecided }
     }
 
     /// Extends the token by the values that equal this write's. Returns whether there were any.
@@ -84,10 +78,7 @@ impl ItemClient<'_> {
             let dot = dots.issue(partition, &write.key, is_insert, env);
             Value::new(dot, &write.token, write.content.clone(), created_ms)
         });
-        let result = self
-            .run(&write.key, place, Command::Write(value.clone()), None)
-            .await
-            .map(drop);
+        let result = self.run(&write.key, place, Command::Write(value.clone()), None).await.map(drop);
         match result {
             Ok(()) => {
                 dots.record_success(partition, &write.key, is_insert);
@@ -142,12 +133,7 @@ impl ItemClient<'_> {
     /// time reads the item, because that write makes room for many others.
     #[boxed]
     async fn write_to_full_item(&self, write: &mut PendingWrite) -> Result<(), ItemError> {
-        let Coordinator {
-            env,
-            limits,
-            full_item_locks: locks,
-            ..
-        } = self.coordinator;
+        let Coordinator { env, limits, full_item_locks: locks, .. } = self.coordinator;
         let lock = &locks[usize::from(self.place(&write.key).partition.0) % locks.len()];
         let timeout = Duration::from_millis(limits.request_deadline_ms);
         let mut result = Err(write.item_full());

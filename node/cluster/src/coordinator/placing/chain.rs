@@ -61,12 +61,9 @@ impl Loads {
         let best_rate = slow_replicas.iter().map(|(_, rate)| *rate).max()?;
         // A peer whose rate has not been measured yet stays a candidate, so that it can be measured.
         let is_measured = |node| calls.traffic(node).sent.bytes_per_second.is_some();
-        let candidates = slow_replicas
-            .iter()
-            .filter(|(node, rate)| *rate >= best_rate / SLOWER_MAX || !is_measured(*node));
-        let source = candidates
-            .map(|(node, _)| *node)
-            .min_by_key(|node| self.load_of(*node).copies)?;
+        let candidates =
+            slow_replicas.iter().filter(|(node, rate)| *rate >= best_rate / SLOWER_MAX || !is_measured(*node));
+        let source = candidates.map(|(node, _)| *node).min_by_key(|node| self.load_of(*node).copies)?;
         let nodes = slow_replicas.iter().map(|(node, _)| *node);
         let targets: Vec<NodeId> = nodes.filter(|node| *node != source).collect();
         (!targets.is_empty()).then_some(Chain { source, targets })

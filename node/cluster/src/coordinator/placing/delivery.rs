@@ -136,9 +136,7 @@ impl Delivery {
     /// Completes when the source stalls or is disconnected.
     fn watch_source(&self, source: NodeId) -> Boxed<'static, ()> {
         let calls = self.calls.clone();
-        let buffered_ms = calls
-            .slow_rate(source)
-            .map_or(0, |rate| BUFFERED_BYTES * 1000 / rate.max(1));
+        let buffered_ms = calls.slow_rate(source).map_or(0, |rate| BUFFERED_BYTES * 1000 / rate.max(1));
         let timeout = (SOURCE_STALL_TIMEOUT + Duration::from_millis(buffered_ms)).min(self.block_timeout);
         let mut stalled = calls.stalled(timeout, move |calls| calls.progress(source, Lane::Bulk).total_bytes());
         Box::pin(async move {
@@ -201,11 +199,7 @@ impl Delivery {
             if reply.0 != CallReply::Stored {
                 self.send_to_witness();
             }
-            if self
-                .waiting
-                .as_ref()
-                .is_some_and(|waiting| waiting.chain.source == node)
-            {
+            if self.waiting.as_ref().is_some_and(|waiting| waiting.chain.source == node) {
                 self.continue_chain();
             }
             return Some((node, reply));
@@ -233,13 +227,10 @@ impl Delivery {
                 continue;
             }
             let is_neighbour = |node| self.calls.are_in_same_zone(node, target);
-            let neighbour = relays
-                .iter()
-                .find(|(node, _)| is_neighbour(*node) && !is_neighbour(source));
+            let neighbour = relays.iter().find(|(node, _)| is_neighbour(*node) && !is_neighbour(source));
             let reply = self.relay(source, neighbour.cloned(), target).shared();
             relays.push((target, reply.clone()));
-            self.events
-                .push(Box::pin(reply.map(move |reply| Event::Relayed(target, reply))));
+            self.events.push(Box::pin(reply.map(move |reply| Event::Relayed(target, reply))));
         }
     }
 

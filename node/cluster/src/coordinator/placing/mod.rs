@@ -146,16 +146,8 @@ impl Coordinator {
     /// The number of replicas to which a source passes a block on, or 1 on fast links. They share its uplink, so an
     /// upload needs that many times more blocks in flight to keep all sources busy.
     pub fn chain_targets(&self) -> usize {
-        let replicas = self
-            .layouts()
-            .now()
-            .newest_layout()
-            .map_or(0, |layout| usize::from(layout.replication_factor));
-        if replicas > 3 && self.calls.slowest_rate().is_some() {
-            replicas - 2
-        } else {
-            1
-        }
+        let replicas = self.layouts().now().newest_layout().map_or(0, |layout| usize::from(layout.replication_factor));
+        if replicas > 3 && self.calls.slowest_rate().is_some() { replicas - 2 } else { 1 }
     }
 
     /// Whether an upload may exceed its window, because a quarter of the memory for blocks would remain for others.
@@ -205,9 +197,7 @@ impl Coordinator {
     ) -> Result<Stored, BlockFailure> {
         self.record_client_operation();
         let length = u32::try_from(block.data().len()).expect("blocks are at most a few MiB");
-        let stored = self
-            .reach_majority(reference, length, Some(block), route, &mut admission)
-            .await;
+        let stored = self.reach_majority(reference, length, Some(block), route, &mut admission).await;
         admission.finish(self.env.clock.monotonic(), stored.is_ok());
         stored
     }
@@ -216,9 +206,7 @@ impl Coordinator {
     #[boxed]
     pub async fn refer_block(&self, reference: BlockReference, length: u32) -> Result<Stored, BlockError> {
         let mut admission = Admission::unpaced();
-        let result = self
-            .reach_majority(reference, length, None, Route::Direct, &mut admission)
-            .await;
+        let result = self.reach_majority(reference, length, None, Route::Direct, &mut admission).await;
         result.map_err(|failure| failure.error)
     }
 
@@ -249,10 +237,7 @@ impl Coordinator {
                 share_votes = ShareVotes::new::<NodeRules>(block, place.sets.members(), place.view, is_coded);
             }
             delivery.start(self.nearest_first(place.sets.members()), route, self.witness_at(&place));
-            match self
-                .await_majority(&mut delivery, &place, block, share_votes, admission)
-                .await
-            {
+            match self.await_majority(&mut delivery, &place, block, share_votes, admission).await {
                 PlacingResult::Stored(stored, acks) => {
                     let mut pending_acks = PendingAcks::new(&self.calls, &place);
                     acks.into_iter().for_each(|(node, ack)| pending_acks.record(node, ack));
@@ -270,9 +255,8 @@ impl Coordinator {
     fn witness_at(&self, place: &Place) -> Option<NodeId> {
         let witness = self.layouts().now().peer.knowledge.layout(place.view.hi)?.witness()?;
         let needs_data = |share| share != Share::Nothing;
-        let is_needed = self.is_any_active(place, |layout| {
-            layout.share(witness, place.partition).is_some_and(needs_data)
-        });
+        let is_needed =
+            self.is_any_active(place, |layout| layout.share(witness, place.partition).is_some_and(needs_data));
         (!is_needed).then_some(witness)
     }
 
@@ -318,9 +302,7 @@ impl Coordinator {
             }
         }
         // A witness exists to stand in for a silent site, so its full disk is the cause to report.
-        let is_witness_full = self
-            .witness_at(place)
-            .is_some_and(|witness| acks.contains(&(witness, Err(Miss::Full))));
+        let is_witness_full = self.witness_at(place).is_some_and(|witness| acks.contains(&(witness, Err(Miss::Full))));
         let is_rejected = is_witness_full || delivery.placing.verdict() == Verdict::Impossible;
         let error = match (is_full && is_rejected, delivery.placing.needs_data()) {
             (true, _) => BlockError::Full,

@@ -59,20 +59,12 @@ impl Pacer {
         while !self.try_admit(bytes) {
             self.released.notified().await;
         }
-        Admission(Some(PacedBlock {
-            pacer: self.clone(),
-            bytes,
-            admitted_at: env.clock.monotonic(),
-        }))
+        Admission(Some(PacedBlock { pacer: self.clone(), bytes, admitted_at: env.clock.monotonic() }))
     }
 
     fn try_admit(&self, bytes: usize) -> bool {
         let mut state = self.state.lock();
-        let budget = state
-            .rate
-            .bytes_per_second()
-            .unwrap_or(0)
-            .saturating_mul(ADMITTED_SECONDS);
+        let budget = state.rate.bytes_per_second().unwrap_or(0).saturating_mul(ADMITTED_SECONDS);
         // One block may exceed the budget, so that the measured rate can grow even if the budget is smaller than a
         // block.
         let has_capacity = state.blocks < ADMITTED_BLOCKS_MIN

@@ -143,9 +143,7 @@ impl<'a> Quorum<'a> {
         }
         let context = RequestContext::of_reader(place.partition, place.view, place.newest);
         let (reply, gate) =
-            self.coordinator
-                .replica
-                .try_serve_row(context, row.key, Some(row.gate?), &round.request)?;
+            self.coordinator.replica.try_serve_row(context, row.key, Some(row.gate?), &round.request)?;
         budget::record_received(|| encoded_bytes(&reply));
         self.tracker.gate = self.tracker.gate.combined(gate);
         self.early_replica = Some(me);
@@ -162,20 +160,12 @@ impl<'a> Quorum<'a> {
     ) {
         self.start_round(round, is_proposal);
         let (mut nodes, with_body) = self.coordinator.recipients(&self.place, audience);
-        if let Some(sources) = self
-            .sources
-            .as_ref()
-            .filter(|_| !is_proposal && audience == Audience::All)
-        {
+        if let Some(sources) = self.sources.as_ref().filter(|_| !is_proposal && audience == Audience::All) {
             nodes.retain(|node| sources.contains(node));
         }
         let counts_unstored = self.place.joint_repair.is_some();
         let early_replica = self.early_replica.take();
-        for (rank, node) in nodes
-            .into_iter()
-            .enumerate()
-            .filter(|(_, node)| Some(*node) != early_replica)
-        {
+        for (rank, node) in nodes.into_iter().enumerate().filter(|(_, node)| Some(*node) != early_replica) {
             let call = call_for(node, rank < with_body);
             self.is_repairing |= repairs_row(&call);
             let pending = self.coordinator.call_member(&self.place, node, Lane::Control, call);
@@ -249,12 +239,7 @@ impl<'a> Quorum<'a> {
     fn on_unstored(&mut self, received: &mut RoundReply) -> Option<ReplicaSets> {
         let reply = *received.unstored.take()?;
         // A new view or map replaces the place, and thereby ends the counting.
-        match self
-            .place
-            .joint_repair
-            .as_mut()?
-            .on_unstored::<NodeRules>(received.node)
-        {
+        match self.place.joint_repair.as_mut()?.on_unstored::<NodeRules>(received.node) {
             UnstoredVote::Count => {
                 let gate = Gate::Open;
                 received.reply = CallReply::Row { reply, gate };
@@ -398,11 +383,7 @@ impl<'a> Quorum<'a> {
         if self.tracker.has_proposed() {
             self.linger();
         }
-        AttemptResult {
-            outcome,
-            gate,
-            rejections,
-        }
+        AttemptResult { outcome, gate, rejections }
     }
 
     /// Gives the replicas that have not yet responded to the last proposal some more time, and records those that miss

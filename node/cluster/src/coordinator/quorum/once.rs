@@ -227,11 +227,7 @@ impl<'a> OnceQuorum<'a> {
         if member == self.coordinator.me() {
             return self.attempt.own_reservation.take();
         }
-        let position = self
-            .attempt
-            .reservations
-            .iter()
-            .position(|other| other.member == member)?;
+        let position = self.attempt.reservations.iter().position(|other| other.member == member)?;
         Some(self.attempt.reservations.swap_remove(position))
     }
 
@@ -276,10 +272,7 @@ impl<'a> OnceQuorum<'a> {
 
     /// Stops waiting for a request, and returns whether it was outstanding.
     fn take_outstanding(&mut self, round: u32, member: NodeId) -> bool {
-        let mut matching = self
-            .attempt
-            .outstanding
-            .extract_if(.., |request| *request == (round, member));
+        let mut matching = self.attempt.outstanding.extract_if(.., |request| *request == (round, member));
         matching.next().is_some()
     }
 
@@ -340,12 +333,11 @@ impl<'a> OnceQuorum<'a> {
             let place = &self.quorum.place;
             let is_offline =
                 |member| self.route.silent.contains(&member) && !self.coordinator.is_connected(place.node_of(member));
-            let abandoned = self.attempt.outstanding.extract_if(.., |(round, member)| {
-                *round == self.attempt.round && is_offline(*member)
-            });
-            self.attempt
-                .events
-                .extend(abandoned.map(|(round, member)| OnceEvent::Inconclusive(round, member)));
+            let abandoned = self
+                .attempt
+                .outstanding
+                .extract_if(.., |(round, member)| *round == self.attempt.round && is_offline(*member));
+            self.attempt.events.extend(abandoned.map(|(round, member)| OnceEvent::Inconclusive(round, member)));
         }
         self.attempt.events.push_back(OnceEvent::Timeout(Timeout::Stragglers));
     }
@@ -363,15 +355,10 @@ impl<'a> OnceQuorum<'a> {
         self.attempt = StampAttempt::default();
         let (coordinator, started) = (self.coordinator, self.retries.started);
         // Holds reject the write instead of queueing it, so a stream of them would starve it without a priority.
-        self.priority
-            .get_or_insert_with(|| deferred_id(stamp, coordinator.writer_deferral_us()));
+        self.priority.get_or_insert_with(|| deferred_id(stamp, coordinator.writer_deferral_us()));
         // A hold reports the write's own stamp, and a lead does not help against it.
         let is_held = seen <= stamp;
-        let contention = if is_held {
-            Contention::Queued
-        } else {
-            Contention::Unlikely
-        };
+        let contention = if is_held { Contention::Queued } else { Contention::Unlikely };
         tokio::select! {
             biased;
             () = self.quorum.deadline() => return None,

@@ -99,11 +99,7 @@ pub(crate) fn sync(
     extent: Extent,
 ) -> RecordedSync<'_> {
     let recorder = recorder_for(recorder, &sync.sources().partition().0.to_be_bytes());
-    Recorded::new(sync, recorder, |sync| SyncRun {
-        sources: sync.sources().clone(),
-        extent,
-        events: Vec::new(),
-    })
+    Recorded::new(sync, recorder, |sync| SyncRun { sources: sync.sources().clone(), extent, events: Vec::new() })
 }
 
 /// Creates the state machine that stores a block on its replicas.
@@ -132,11 +128,7 @@ pub(crate) fn pulling<'a>(recorder: Option<&'a Recorder>, place: &Place, sources
 /// Records the purge decisions that were derived from the replicas' reports.
 pub(crate) fn record_purge_decisions(recorder: Option<&Recorder>, place: &Place, rows: &[PurgeDecision]) {
     let Some(recorder) = recorder else { return };
-    let rows: Vec<PurgeDecision> = rows
-        .iter()
-        .filter(|row| recorder.is_traced(&row.key))
-        .cloned()
-        .collect();
+    let rows: Vec<PurgeDecision> = rows.iter().filter(|row| recorder.is_traced(&row.key)).cloned().collect();
     if !rows.is_empty() {
         recorder.record(&Record::Judged(PurgeDecisionStep {
             partition: place.partition,

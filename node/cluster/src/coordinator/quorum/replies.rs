@@ -39,15 +39,7 @@ pub struct RoundReply {
 
 impl RoundReply {
     pub fn new(round: u32, node: NodeId, reply: CallReply, fault: Option<StorageFault>) -> Self {
-        RoundReply {
-            round,
-            node,
-            reply,
-            fault,
-            is_corrupt: false,
-            was_lost: false,
-            unstored: None,
-        }
+        RoundReply { round, node, reply, fault, is_corrupt: false, was_lost: false, unstored: None }
     }
 
     /// A reply whose body may name the cause of a failure.
@@ -150,14 +142,7 @@ pub(in crate::coordinator) fn proposes<V>(request: &Request<V>) -> bool {
 /// Whether a call writes back or starts to settle an existing value.
 pub(super) fn repairs_row(call: &Call) -> bool {
     fn is_repair<V>(request: &Request<V>) -> bool {
-        matches!(
-            request,
-            Request::WriteBack(_)
-                | Request::Prepare {
-                    purpose: Purpose::Settle,
-                    ..
-                }
-        )
+        matches!(request, Request::WriteBack(_) | Request::Prepare { purpose: Purpose::Settle, .. })
     }
     matches!(call, Call::Row { request, .. } if is_repair(request))
         || matches!(call, Call::Key { request: version::Request::Row(_, request), .. } if is_repair(request))
@@ -179,13 +164,8 @@ impl ReplyTracker {
     pub fn record(&mut self, received: &RoundReply) -> bool {
         let (round, node, call_reply) = (received.round, received.node, &received.reply);
         self.has_met_corruption |= received.is_corrupt;
-        let proposal = self
-            .proposal
-            .as_mut()
-            .filter(|(proposal_round, _)| *proposal_round == round);
-        let is_proposal = proposal
-            .map(|(_, acks)| acks.insert(node, ack_of(call_reply)))
-            .is_some();
+        let proposal = self.proposal.as_mut().filter(|(proposal_round, _)| *proposal_round == round);
+        let is_proposal = proposal.map(|(_, acks)| acks.insert(node, ack_of(call_reply))).is_some();
         if let Some((gate, is_gated)) = gate_in(call_reply) {
             self.gate = self.gate.combined(gate);
             if !is_gated || is_proposal {

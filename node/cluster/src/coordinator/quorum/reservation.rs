@@ -21,12 +21,7 @@ pub(super) struct Reservation {
 impl Reservation {
     pub(super) fn new(calls: &Calls, member: NodeId, node: NodeId, stamp: Stamp) -> Self {
         let calls = Some(calls.clone());
-        Reservation {
-            member,
-            node,
-            stamp,
-            calls,
-        }
+        Reservation { member, node, stamp, calls }
     }
 
     /// Omits the release, because the replica has served the write, which ends its reservation.

@@ -58,11 +58,7 @@ impl Coordinator {
         }
         let max_backoff = elapsed.max(Duration::from_millis(2)) * (1 << retries.count.min(5));
         let limit = Duration::from_millis(self.limits.contention_backoff_max_ms);
-        let max_backoff = max_backoff.min(if contention == Contention::Queued {
-            limit / 10
-        } else {
-            limit
-        });
+        let max_backoff = max_backoff.min(if contention == Contention::Queued { limit / 10 } else { limit });
         let fraction = u32::try_from(self.env.random_u64() % 1024).unwrap_or(0);
         self.env.clock.sleep(max_backoff * fraction / 1024).await;
         retries.started = self.env.clock.monotonic();

@@ -56,21 +56,13 @@ impl Silence {
         responsiveness.requests += 1;
         let sent = (self.env.clock.monotonic(), responsiveness.requests);
         responsiveness.outstanding.insert(sent);
-        AwaitedReply {
-            silence: self.clone(),
-            node,
-            sent,
-            is_stored: false,
-        }
+        AwaitedReply { silence: self.clone(), node, sent, is_stored: false }
     }
 
     /// A node's latency, or the age of its oldest unanswered request if that is higher.
     fn delay_of(&self, node: NodeId) -> Duration {
         let nodes = self.nodes.lock();
-        let Some(Responsiveness {
-            latency, outstanding, ..
-        }) = nodes.get(&node)
-        else {
+        let Some(Responsiveness { latency, outstanding, .. }) = nodes.get(&node) else {
             return Duration::ZERO;
         };
         let age = outstanding.first().map(|sent| self.age_of(*sent));
@@ -126,9 +118,7 @@ impl Coordinator {
     pub(in crate::coordinator) fn quorum_timer(&self, place: &Place) -> Boxed<'static, ()> {
         let slow = self.slow_members(place, |node| self.distance_to(node));
         let awaited = members(place).filter(|member| !slow.contains(member));
-        let farthest = awaited
-            .filter_map(|member| self.distance_to(place.node_of(member)))
-            .max();
+        let farthest = awaited.filter_map(|member| self.distance_to(place.node_of(member))).max();
         self.env.clock.sleep(self.straggler_limit(farthest.unwrap_or_default()))
     }
 
@@ -141,9 +131,8 @@ impl Coordinator {
         if members(place).all(|member| delay_of(member).is_some_and(|delay| delay <= timeout)) {
             return Vec::new();
         }
-        let delays: BTreeMap<NodeId, Duration> = members(place)
-            .filter_map(|member| Some((member, delay_of(member)?)))
-            .collect();
+        let delays: BTreeMap<NodeId, Duration> =
+            members(place).filter_map(|member| Some((member, delay_of(member)?))).collect();
         let is_within = |member, limit| delays.get(&member).is_some_and(|delay| *delay <= limit);
         let has_quorum_within = |limit: &Duration| place.sets.has_quorum(|member| is_within(member, *limit));
         let quorum_delay = delays.values().copied().filter(has_quorum_within).min();

@@ -58,9 +58,7 @@ impl Throttle {
 
     /// Whether this node or a peer is serving clients.
     pub fn is_busy(&self) -> bool {
-        let is_busy_locally = self
-            .last_client_operation
-            .was_within(BUSY_PERIOD, self.env.clock.monotonic());
+        let is_busy_locally = self.last_client_operation.was_within(BUSY_PERIOD, self.env.clock.monotonic());
         is_busy_locally || self.replica.peer_trust().is_some_and(PeerTrust::peers_serve_clients)
     }
 }

@@ -71,14 +71,8 @@ impl ProgressWatch {
         let current = ProgressWatch::new(calls, self.node, self.lane);
         let transferred = current.transferred_bytes.saturating_sub(self.transferred_bytes);
         let bytes = transferred.saturating_sub(current.deferred_bytes - self.deferred_bytes);
-        let required = bytes_at(
-            PROGRESS_MIN_BYTES_PER_S,
-            current.checked_at.saturating_sub(self.checked_at),
-        );
-        *self = ProgressWatch {
-            total_bytes: self.total_bytes + bytes,
-            ..current
-        };
+        let required = bytes_at(PROGRESS_MIN_BYTES_PER_S, current.checked_at.saturating_sub(self.checked_at));
+        *self = ProgressWatch { total_bytes: self.total_bytes + bytes, ..current };
         bytes > required && calls.round_trip_to(self.node).is_some() && !has_flaw(NodeFlaw::FixedBlockDeadline)
     }
 

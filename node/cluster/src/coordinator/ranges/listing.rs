@@ -49,13 +49,7 @@ enum Scan<V> {
 impl Coordinator {
     /// The rows from `from` to `to`, in pages of the largest size and without a check of their gate.
     pub fn span(&self, placement: Placement, from: RowKey, to: RowKey) -> Span {
-        Span {
-            placement,
-            from,
-            to,
-            limit: self.limits.scan_max_rows,
-            gate: None,
-        }
+        Span { placement, from, to, limit: self.limits.scan_max_rows, gate: None }
     }
 
     /// Reads one page of a range from a majority. Rows on which the replicas differ are repaired first.
@@ -118,22 +112,20 @@ impl Coordinator {
     ) -> Result<Listed<V>, ClusterError> {
         let (mut remaining_span, mut earlier_pages, mut shard_count) = (None, None, 1);
         loop {
-            let (listed, has_shard_ended) = match self
-                .scan_at(&place, remaining_span.as_ref().unwrap_or(span), filter, abridgement)
-                .await
-            {
-                Scan::Listed(listed) => (listed, false),
-                Scan::ShardEnded(listed) => (listed, true),
-                Scan::Failed(error) => return Err(error),
-                Scan::Mismatch => {
-                    abridgement = None;
-                    continue;
-                }
-                Scan::Moved(new_place) => {
-                    place = new_place;
-                    continue;
-                }
-            };
+            let (listed, has_shard_ended) =
+                match self.scan_at(&place, remaining_span.as_ref().unwrap_or(span), filter, abridgement).await {
+                    Scan::Listed(listed) => (listed, false),
+                    Scan::ShardEnded(listed) => (listed, true),
+                    Scan::Failed(error) => return Err(error),
+                    Scan::Mismatch => {
+                        abridgement = None;
+                        continue;
+                    }
+                    Scan::Moved(new_place) => {
+                        place = new_place;
+                        continue;
+                    }
+                };
             let listed = append_page(earlier_pages.take(), listed);
             if !has_shard_ended || shard_count == SHARDS_PER_PAGE_MAX {
                 return Ok(listed);
@@ -143,11 +135,7 @@ impl Coordinator {
                 return Ok(listed);
             };
             place = self.place_row(&span.placement, &from, Spread::Majorities);
-            remaining_span = Some(Span {
-                from,
-                limit,
-                ..span.clone()
-            });
+            remaining_span = Some(Span { from, limit, ..span.clone() });
             (earlier_pages, shard_count) = (Some(listed), shard_count + 1);
         }
     }
@@ -179,9 +167,7 @@ impl Coordinator {
             {
                 return Scan::Moved(new_place);
             }
-            let reply = incomplete::page_in(&body)
-                .filter(|_| V::HAS_PLACEHOLDERS)
-                .unwrap_or(reply);
+            let reply = incomplete::page_in(&body).filter(|_| V::HAS_PLACEHOLDERS).unwrap_or(reply);
             let Some(mut page) = V::page(reply) else {
                 error = error.after_rejection(&body);
                 continue;
@@ -222,13 +208,8 @@ impl Coordinator {
         let count = suspects.len();
         let reads = suspects.into_iter().map(|key| async move {
             let _permit = self.repair_permit(count).await;
-            let target = Target {
-                address: Address {
-                    placement: span.placement,
-                    key: key.clone(),
-                },
-                gate: span.gate.clone(),
-            };
+            let target =
+                Target { address: Address { placement: span.placement, key: key.clone() }, gate: span.gate.clone() };
             (key, self.read_row(&target, Fetch::Metadata).await)
         });
         let mut reads = futures_util::stream::iter(reads).buffer_unordered(REPAIR_BATCH_ROWS);

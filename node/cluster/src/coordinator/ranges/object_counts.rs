@@ -21,11 +21,7 @@ impl Coordinator {
         shards: u16,
         with_items: &BTreeSet<BucketId>,
     ) -> BTreeMap<BucketId, (Usage, Option<ObjectCounts>)> {
-        let scope = Scope {
-            shards,
-            with_items,
-            with_counts: true,
-        };
+        let scope = Scope { shards, with_items, with_counts: true };
         self.agreed_usage(buckets, scope).await
     }
 }

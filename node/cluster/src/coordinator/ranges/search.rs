@@ -32,11 +32,8 @@ impl Coordinator {
         let mut deadline = self.deadline_at(&place);
         'place: loop {
             let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
-            let call = Call::Search(Box::new(Request {
-                range: range.clone(),
-                end: end.clone(),
-                query: query.to_owned(),
-            }));
+            let call =
+                Call::Search(Box::new(Request { range: range.clone(), end: end.clone(), query: query.to_owned() }));
             let mut calls = FuturesUnordered::new();
             for member in place.sets.members() {
                 let pending_reply = self.call_member(&place, member, Lane::Control, call.clone());
@@ -56,9 +53,8 @@ impl Coordinator {
                 };
                 let Some((member, call_reply)) = reply else { break };
                 if is_redirection(&call_reply)
-                    && let Some(moved) = self
-                        .redirect(&place, &range.bucket.currents_from(&range.from), &call_reply)
-                        .await
+                    && let Some(moved) =
+                        self.redirect(&place, &range.bucket.currents_from(&range.from), &call_reply).await
                 {
                     place = moved;
                     continue 'place;

@@ -107,22 +107,14 @@ impl Coordinator {
             run(BucketId::currents_from, bucket.currents_from(&start.key)),
         )
         .await;
-        Some(Runs {
-            versions: versions?,
-            nulls: nulls?.map(|end| end.key),
-            currents: currents?.map(|end| end.key),
-        })
+        Some(Runs { versions: versions?, nulls: nulls?.map(|end| end.key), currents: currents?.map(|end| end.key) })
     }
 
     /// The arguments of [`Operation::skip`](trellis_spec::version::Operation::skip), for a search that has reached the
     /// versions below `below`. The result only guides a repair, so each shard of a joint place is queried separately.
     #[boxed]
     pub(in crate::coordinator) async fn skip_in_key(&self, key: &VersionedKey, below: Stamp) -> (Stamp, bool) {
-        let span = self.span(
-            key.placement(),
-            after_version(key, below),
-            after_version(key, Stamp::ZERO),
-        );
+        let span = self.span(key.placement(), after_version(key, below), after_version(key, Stamp::ZERO));
         let places = self.separate_shards(self.place_key(key.bucket, &key.key, Spread::Majorities));
         let shards = join_all(places.iter().map(|place| self.skip_at(place, &span))).await;
         let shards: Option<Vec<Skipped>> = shards.into_iter().collect();
@@ -204,9 +196,8 @@ impl Coordinator {
 fn position_of(row: &[u8]) -> Position {
     match VersionedKey::of_row(row, 0) {
         Some((key, RowId::Version(VersionId::Stamped(stamp)))) => Position::at(key.key, stamp),
-        Some((_, RowId::Current | RowId::Version(VersionId::Null))) | None => Position {
-            key: object_key_of(row),
-            below: None,
-        },
+        Some((_, RowId::Current | RowId::Version(VersionId::Null))) | None => {
+            Position { key: object_key_of(row), below: None }
+        }
     }
 }

@@ -51,11 +51,7 @@ pub(super) struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     fn without_counts(shards: u16, with_items: &'a BTreeSet<BucketId>) -> Self {
-        Scope {
-            shards,
-            with_items,
-            with_counts: false,
-        }
+        Scope { shards, with_items, with_counts: false }
     }
 }
 
@@ -81,11 +77,7 @@ impl Calls {
                 true => decode(&reply.body).unwrap_or_default(),
                 false => (decode(&reply.body).unwrap_or_default(), Vec::new()),
             };
-            return UsageReply {
-                reports: decode(&reply.head).unwrap_or_default(),
-                versions,
-                counts,
-            };
+            return UsageReply { reports: decode(&reply.head).unwrap_or_default(), versions, counts };
         }
         let is_trusted = match self.replica.peer_trust() {
             Some(peer_trust) => !PeerTrust::is_refused(peer_trust) && peer_trust.is_accepted().await,
@@ -139,9 +131,7 @@ impl Coordinator {
         shards: u16,
         with_items: &BTreeSet<BucketId>,
     ) -> BTreeMap<BucketId, Usage> {
-        let reports = self
-            .agreed_usage(buckets, Scope::without_counts(shards, with_items))
-            .await;
+        let reports = self.agreed_usage(buckets, Scope::without_counts(shards, with_items)).await;
         reports.into_iter().map(|(id, (usage, _))| (id, usage)).collect()
     }
 
@@ -180,9 +170,7 @@ impl Coordinator {
         shards: u16,
         with_items: &BTreeSet<BucketId>,
     ) -> BTreeMap<BucketId, Usage> {
-        let (queries, maps) = self
-            .query_shards(buckets, Scope::without_counts(shards, with_items))
-            .await;
+        let (queries, maps) = self.query_shards(buckets, Scope::without_counts(shards, with_items)).await;
         by_bucket(sum_by_id(&queries), &maps)
     }
 
@@ -190,12 +178,7 @@ impl Coordinator {
     #[boxed]
     pub async fn usage_of_shards(&self, shards: &[ShardId]) -> BTreeMap<ShardId, Usage> {
         let no_items = BTreeSet::new();
-        sum_by_id(
-            &self
-                .query_partitions(shards, Scope::without_counts(1, &no_items))
-                .await
-                .0,
-        )
+        sum_by_id(&self.query_partitions(shards, Scope::without_counts(1, &no_items)).await.0)
     }
 
     /// Queries all range shards of these buckets, and also returns the maps of those that have been split. A query
@@ -213,10 +196,7 @@ impl Coordinator {
             let shard_ids: Vec<ShardId> = buckets.iter().copied().chain(other_shards).collect();
             let (queries, mut stale_maps) = self.query_partitions(&shard_ids, scope).await;
             for map in &maps {
-                if stale_maps
-                    .get(&map.bucket())
-                    .is_some_and(|version| *version <= map.version())
-                {
+                if stale_maps.get(&map.bucket()).is_some_and(|version| *version <= map.version()) {
                     stale_maps.remove(&map.bucket());
                 }
             }
@@ -236,19 +216,12 @@ impl Coordinator {
     }
 
     async fn query_partitions(&self, buckets: &[BucketId], scope: Scope<'_>) -> (Vec<PartitionQuery>, MapVersions) {
-        let Scope {
-            shards,
-            with_items,
-            with_counts,
-        } = scope;
+        let Scope { shards, with_items, with_counts } = scope;
         let mut partitions: BTreeMap<Partition, PartitionQuery> = BTreeMap::new();
         for bucket in buckets {
             let item_shards = if with_items.contains(bucket) { ITEM_SHARDS } else { 0 };
             let item_placements = (0..item_shards).map(|shard| Placement::Items(*bucket, shard));
-            for placement in (0..shards)
-                .map(|shard| Placement::Index(*bucket, shard))
-                .chain(item_placements)
-            {
+            for placement in (0..shards).map(|shard| Placement::Index(*bucket, shard)).chain(item_placements) {
                 let query = self.new_query(&placement);
                 let query = partitions.entry(query.partition).or_insert(query);
                 if query.buckets.last() != Some(bucket) {
@@ -266,18 +239,9 @@ impl Coordinator {
         }
         let mut calls = FuturesUnordered::new();
         for (node, query_indexes) in nodes {
-            let partitions = query_indexes
-                .iter()
-                .map(|index| queries[*index].request_entry())
-                .collect();
+            let partitions = query_indexes.iter().map(|index| queries[*index].request_entry()).collect();
             let (sender, request) = (self.calls.clone(), UsageRequest { newest, partitions });
-            calls.push(async move {
-                (
-                    node,
-                    query_indexes,
-                    sender.query_usage(node, request, with_counts).await,
-                )
-            });
+            calls.push(async move { (node, query_indexes, sender.query_usage(node, request, with_counts).await) });
         }
         let mut versions = MapVersions::new();
         let collect_replies = async {
@@ -307,9 +271,7 @@ impl Coordinator {
     fn new_query(&self, placement: &Placement) -> PartitionQuery {
         let snapshot = self.layouts().now();
         let knowledge = &snapshot.peer.knowledge;
-        let partition = knowledge
-            .newest()
-            .map_or(Partition(0), |layout| placement.partition(layout));
+        let partition = knowledge.newest().map_or(Partition(0), |layout| placement.partition(layout));
         let view = knowledge.view(partition);
         PartitionQuery {
             partition,

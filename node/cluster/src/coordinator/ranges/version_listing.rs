@@ -56,15 +56,10 @@ impl Coordinator {
     #[boxed]
     pub async fn list_current(&self, range: &KeyRange) -> Result<KeyPage<Option<Summary>>, ClusterError> {
         let page_in = |reply| {
-            if let CallReply::Current(page) = reply {
-                Some(page)
-            } else {
-                None
-            }
+            if let CallReply::Current(page) = reply { Some(page) } else { None }
         };
         let call = Call::ListCurrent(range.clone());
-        self.merge_current(range, call, page_in, Some, summarize, OnCorruption::ShowPlaceholders)
-            .await
+        self.merge_current(range, call, page_in, Some, summarize, OnCorruption::ShowPlaceholders).await
     }
 
     /// Like [`Self::list_current`], with the headers of each object.
@@ -77,8 +72,7 @@ impl Coordinator {
             Some(page)
         };
         let (call, convert_row) = (Call::ListCurrentHeads(range.clone()), |row: Row| row.object().map(hit));
-        self.merge_current(range, call, page_in, convert_row, hit, OnCorruption::Fail)
-            .await
+        self.merge_current(range, call, page_in, convert_row, hit, OnCorruption::Fail).await
     }
 
     /// Merges the pages of a quorum, and reads the suspects. `convert_row` and `convert_object` convert the two kinds
@@ -92,9 +86,7 @@ impl Coordinator {
         convert_object: fn(&Object) -> T,
         on_corruption: OnCorruption,
     ) -> Result<KeyPage<Option<T>>, ClusterError> {
-        let (sets, pages) = self
-            .gather_pages(range, call, page_in, |page| &mut page.scanned.bound)
-            .await?;
+        let (sets, pages) = self.gather_pages(range, call, page_in, |page| &mut page.scanned.bound).await?;
         let mut listing = Listing::<RowKey, V, NodeRules>::new(sets, ReplyFilter::All);
         let (mut step, mut gate, mut disagreeing) = (ListingStep::Wait, Gate::Open, BTreeSet::new());
         for (node, page) in pages {
@@ -109,9 +101,7 @@ impl Coordinator {
         };
         suspect_disagreeing::<_, NodeRules>(&mut page, disagreeing);
 
-        let reread = self
-            .read_current(range, page.suspects, convert_object, on_corruption)
-            .await?;
+        let reread = self.read_current(range, page.suspects, convert_object, on_corruption).await?;
         let rows = page.rows.into_iter().map(|(key, accepted)| match accepted.content {
             Content::Value(value) => (key, convert_row(value)),
             Content::Tombstone => (key, None),
@@ -153,22 +143,15 @@ impl Coordinator {
         below: Option<Stamp>,
         on_corruption: OnCorruption,
     ) -> Result<KeyPage<Listed<Summary>>, ClusterError> {
-        let call = Call::ListVersions {
-            range: range.clone(),
-            below,
-        };
+        let call = Call::ListVersions { range: range.clone(), below };
         let page_in = |reply| {
             let CallReply::Versions { page, gate } = reply else {
                 return None;
             };
             Some((page, gate))
         };
-        let (_, pages) = self
-            .gather_pages(range, call, page_in, |(page, _)| &mut page.bound)
-            .await?;
-        let gate = pages
-            .values()
-            .fold(Gate::Open, |combined, (_, gate)| combined.combined(*gate));
+        let (_, pages) = self.gather_pages(range, call, page_in, |(page, _)| &mut page.bound).await?;
+        let gate = pages.values().fold(Gate::Open, |combined, (_, gate)| combined.combined(*gate));
         let pages = pages.into_values().map(|(page, _)| page).collect();
         let (keys, bound) = merge_snapshots::<_, NodeRules>(pages, (&range.from, below), range.limit);
 
@@ -188,9 +171,7 @@ impl Coordinator {
             };
             let versions = listed.versions.into_iter();
             let listed = Listed {
-                versions: versions
-                    .map(|version| map_version(version, |object| summarize(&object)))
-                    .collect(),
+                versions: versions.map(|version| map_version(version, |object| summarize(&object))).collect(),
                 current: listed.current,
                 bound: listed.bound,
             };
@@ -249,9 +230,8 @@ impl Coordinator {
                 };
                 error = error.after_rejection(&body);
                 if is_redirection(&reply)
-                    && let Some(new_place) = self
-                        .redirect(&place, &range.bucket.currents_from(&range.from), &reply)
-                        .await
+                    && let Some(new_place) =
+                        self.redirect(&place, &range.bucket.currents_from(&range.from), &reply).await
                 {
                     place = new_place;
                     continue 'place;

@@ -48,11 +48,7 @@ pub struct Subject<'a> {
 
 impl<'a> From<&'a Target> for Subject<'a> {
     fn from(target: &'a Target) -> Self {
-        Subject {
-            key: &target.address.key,
-            gate: target.gate.as_ref(),
-            hold: None,
-        }
+        Subject { key: &target.address.key, gate: target.gate.as_ref(), hold: None }
     }
 }
 
@@ -83,12 +79,7 @@ impl Place {
 
     /// A call to a replica of this place.
     pub fn envelope(&self, call: Call) -> Envelope {
-        Envelope {
-            partition: self.partition,
-            view: self.view,
-            newest: self.newest,
-            call,
-        }
+        Envelope { partition: self.partition, view: self.view, newest: self.newest, call }
     }
 }
 
@@ -125,16 +116,7 @@ impl Coordinator {
             // A quorum is a majority of every set, so one set per node requires all nodes.
             Spread::AllReplicas => ReplicaSets::new(majorities.members().into_iter().map(|node| vec![node]).collect()),
         };
-        Place {
-            partition,
-            view,
-            newest: snapshot.mark(),
-            sets,
-            spread,
-            route: None,
-            holder: None,
-            joint_repair: None,
-        }
+        Place { partition, view, newest: snapshot.mark(), sets, spread, route: None, holder: None, joint_repair: None }
     }
 
     /// The place under the current view, if the view has changed.

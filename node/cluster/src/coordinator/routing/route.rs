@@ -70,11 +70,7 @@ impl Place {
     /// The same replicas, for requests that carry this header.
     pub(crate) fn with_header(self, header: Header) -> Place {
         let (destination, end) = (None, None);
-        let route = Some(Arc::new(ShardRoute {
-            header,
-            destination,
-            end,
-        }));
+        let route = Some(Arc::new(ShardRoute { header, destination, end }));
         Place { route, ..self }
     }
 
@@ -101,11 +97,7 @@ impl Place {
         body: Option<Bytes>,
     ) -> (NodeId, Envelope, Payload) {
         let Some(route) = &self.route else {
-            return (
-                member,
-                self.envelope(call),
-                body.map_or(Payload::Nothing, Payload::Received),
-            );
+            return (member, self.envelope(call), body.map_or(Payload::Nothing, Payload::Received));
         };
         let (node, place, header) = match route.destination_of(member) {
             Some((destination, node)) => (node, &destination.place, &destination.header),
@@ -312,10 +304,7 @@ fn relocated(mut call: Call, shard: ShardId) -> Call {
         } else {
             // The range ends at the end of the table, which is not a key of the bucket, so it is replaced by the end of
             // the shard.
-            let all_keys = KeySpan {
-                from: RowKey::new(),
-                to: None,
-            };
+            let all_keys = KeySpan { from: RowKey::new(), to: None };
             *to = row_range(from[0], shard, &all_keys).1;
         }
         relocate(from, shard);

@@ -28,11 +28,7 @@ pub struct ShardMaps {
 
 impl ShardMaps {
     pub(in crate::coordinator) fn new(recovery: Arc<RecoveryState>) -> Self {
-        ShardMaps {
-            maps: RwLock::default(),
-            recovery,
-            refreshing: tokio::sync::Mutex::default(),
-        }
+        ShardMaps { maps: RwLock::default(), recovery, refreshing: tokio::sync::Mutex::default() }
     }
 
     /// The map of a bucket; `None` if it is not known to have been split.
@@ -68,9 +64,7 @@ impl Coordinator {
     /// Reads the map of a bucket from a quorum.
     #[boxed]
     pub async fn read_shard_map(&self, bucket: BucketId) -> Result<Arc<ShardMap>, ClusterError> {
-        let bucket_row = self
-            .read_row(&Target::of(Address::bucket(bucket)), Fetch::Metadata)
-            .await?;
+        let bucket_row = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Metadata).await?;
         if let Some(row) = bucket_row.live() {
             self.shard_maps.observe(row);
         }

@@ -40,10 +40,7 @@ impl Coordinator {
         until_us: u64,
     ) -> Result<Swapped, ClusterError> {
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
-        let key_lock = self
-            .env
-            .timeout(timeout, self.key_locks.lock(&target.address.key))
-            .await;
+        let key_lock = self.env.timeout(timeout, self.key_locks.lock(&target.address.key)).await;
         let _key_lock = key_lock.map_err(|_| ClusterError::NoQuorum)?;
         self.swap_row_when(target, op, until_us, async { Ok(swap) }).await
     }
@@ -71,8 +68,7 @@ impl Coordinator {
         swap: Swap,
         hold: &'a Hold<'a>,
     ) -> Result<Swapped, ClusterError> {
-        self.run_swap(target, op, u64::MAX, async { Ok(swap) }, Some(hold))
-            .await
+        self.run_swap(target, op, u64::MAX, async { Ok(swap) }, Some(hold)).await
     }
 
     async fn run_swap<E: From<ClusterError> + Send>(

@@ -79,12 +79,7 @@ impl Coordinator {
                             let (key, gate) = (row.key.clone(), row.gate.cloned());
                             Call::Row { key, gate, request }
                         };
-                        quorum.send(
-                            broadcast.round,
-                            proposes(&broadcast.request),
-                            broadcast.audience,
-                            call_for,
-                        );
+                        quorum.send(broadcast.round, proposes(&broadcast.request), broadcast.audience, call_for);
                         if let Some(reply) = own_reply {
                             self.observe(&reply);
                             step = attempt.on(Input::Reply(broadcast.round, self.me(), reply));
@@ -100,8 +95,7 @@ impl Coordinator {
                 Step::Again { above } => {
                     let retry = row.hold.and_then(|hold| hold.on_rejection(&mut escalation));
                     if retry.is_none_or(|retry| retry.needs_backoff) {
-                        self.back_off(&mut retries, retry.map_or(contention, |_| Contention::Queued))
-                            .await;
+                        self.back_off(&mut retries, retry.map_or(contention, |_| Contention::Queued)).await;
                     }
                     // Stay above the previous stamp even if the clock went back. Otherwise an earlier value that a
                     // minority accepted could override the one that is acknowledged now.

@@ -29,8 +29,7 @@ impl Coordinator {
     /// Determines whether a version is dead. `owner` is the row that would refer to it, and `until_us` is the deadline
     /// for proposing it.
     pub async fn inquire(&self, owner: &Address, version: VersionId, until_us: u64) -> Finding<Row> {
-        self.inquire_with_contention(owner, version, until_us, Contention::Expected)
-            .await
+        self.inquire_with_contention(owner, version, until_us, Contention::Expected).await
     }
 
     /// Like [`Self::inquire`], for background work. It returns no verdict while a client is changing the row.
@@ -40,8 +39,7 @@ impl Coordinator {
         version: VersionId,
         until_us: u64,
     ) -> Finding<Row> {
-        self.inquire_with_contention(owner, version, until_us, Contention::Yielding)
-            .await
+        self.inquire_with_contention(owner, version, until_us, Contention::Yielding).await
     }
 
     #[boxed]
@@ -95,11 +93,7 @@ impl Coordinator {
         let mut found = Vec::new();
         let single_row = |row: Address| ([&row.key[..], &[0]].concat(), row.key);
         let stamped_versions = (successor(&key.versions()).unwrap_or_default(), key.versions());
-        for (to, from) in [
-            single_row(key.row(RowId::Current)),
-            single_row(key.version(Null)),
-            stamped_versions,
-        ] {
+        for (to, from) in [single_row(key.row(RowId::Current)), single_row(key.version(Null)), stamped_versions] {
             let mut span = self.span(key.placement(), from, to);
             loop {
                 let page = self.list_unrepaired(&span, ReplyFilter::All).await?.page;
@@ -122,10 +116,7 @@ impl Coordinator {
     async fn confirm_alive(&self, key: &VersionedKey, row: Address, object: VersionId) -> Finding<Row> {
         if row == key.row(RowId::Current) {
             // The current row keeps its copy of a deleted version until the key is read, which clients may never do.
-            let target = KeyTarget {
-                key: key.clone(),
-                gate: GateState::default(),
-            };
+            let target = KeyTarget { key: key.clone(), gate: GateState::default() };
             let read = self.run_key(&target, KeyCommand::Get(Fetch::Metadata), KeyOptions::default());
             if read.await.outcome.is_err() {
                 return Finding::NoQuorum;
@@ -163,11 +154,7 @@ impl Coordinator {
             // A forced layout has not been reconciled yet. The inquiry must wait, because it would write a tombstone,
             // possibly to a shard that does not own the key.
             let (outcome, gate, rejections) = (Finding::NoQuorum, Gate::default(), Rejections::default());
-            return AttemptResult {
-                outcome,
-                gate,
-                rejections,
-            };
+            return AttemptResult { outcome, gate, rejections };
         }
         let place = self.place_at(owner);
         let inquiry = inquiry(place.sets.clone());

@@ -57,8 +57,7 @@ impl Coordinator {
             let mode = if row.is_legacy { legacy_mode } else { mode };
             mode.accepts::<Row, NodeRules>(&row.report)
         };
-        self.first_report(target, fetch, mode.max_stale_ms(), replicas, &is_usable)
-            .await
+        self.first_report(target, fetch, mode.max_stale_ms(), replicas, &is_usable).await
     }
 
     /// Reads a row that is written only once, from the nearest replica if that has it. Every copy has the same value.
@@ -100,9 +99,7 @@ impl Coordinator {
         };
         let requests = nodes.into_iter().map(|node| (node, call.clone()));
         let is_enough = |replies: &Replies<LocalRow>| !replies.is_empty();
-        let replies = self
-            .poll(&place, Lane::Control, requests, timeout, usable_report_in, is_enough)
-            .await;
+        let replies = self.poll(&place, Lane::Control, requests, timeout, usable_report_in, is_enough).await;
         replies.into_values().next()
     }
 
@@ -112,12 +109,7 @@ impl Coordinator {
         let place = self.place_at(address);
         let confirm = |node| {
             let key = address.key.clone();
-            self.call_member(
-                &place,
-                node,
-                Lane::Control,
-                Call::Local(Request::Confirm { key, ballot }),
-            )
+            self.call_member(&place, node, Lane::Control, Call::Local(Request::Confirm { key, ballot }))
         };
         let calls = join_all(self.local_replicas(&place, replicas).into_iter().map(confirm));
         let (env, timeout) = (self.env.clone(), Duration::from_millis(self.limits.linger_ms));

@@ -81,22 +81,14 @@ impl Coordinator {
             let write: Once<Row, NodeRules> = Once::new(place.sets.clone(), route, op, content, until_us);
             recorded::attempt(self.replica.recorder(), row, place, write)
         };
-        let call_of = |request| Call::Row {
-            key: row.key.clone(),
-            gate: row.gate.cloned(),
-            request,
-        };
+        let call_of = |request| Call::Row { key: row.key.clone(), gate: row.gate.cloned(), request };
         let mut input = Input::Start(stamp);
         let outcome = loop {
             let seen = match write.on(input) {
                 Step::Done(outcome) => break outcome,
                 Step::Again { .. } if matches!(stamps, Stamps::Only(_)) => return Ok(OnceOutcome::NoQuorum),
                 Step::Again { above } => Some(above),
-                Step::Ask(RoundRequest {
-                    round,
-                    audience,
-                    request,
-                }) => {
+                Step::Ask(RoundRequest { round, audience, request }) => {
                     if let Some(reply) = quorum.try_own_reservation(row, round, audience, &request) {
                         self.observe(&reply);
                         input = Input::Reply(round, self.me(), reply);
@@ -127,9 +119,7 @@ impl Coordinator {
         };
         let cause = (outcome == OnceOutcome::NoQuorum).then(|| quorum.unwritten_error());
         quorum.finish();
-        cause
-            .filter(|cause| *cause != ClusterError::NoQuorum)
-            .map_or(Ok(outcome), Err)
+        cause.filter(|cause| *cause != ClusterError::NoQuorum).map_or(Ok(outcome), Err)
     }
 }
 

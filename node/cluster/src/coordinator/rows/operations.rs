@@ -106,10 +106,7 @@ impl Coordinator {
         fetch: Fetch,
         hold: &Hold<'_>,
     ) -> Result<Found, ClusterError> {
-        let row = Subject {
-            hold: Some(hold),
-            ..target.into()
-        };
+        let row = Subject { hold: Some(hold), ..target.into() };
         loop {
             hold.start_read();
             let result = self.read_at(self.place_at(&target.address), row, fetch).await;
@@ -152,11 +149,7 @@ impl Coordinator {
     ) -> Result<Found, ClusterError> {
         let (place, key) = self.place_stored(partition, stored_key, spread);
         let gate = gate_of(&key);
-        let row = Subject {
-            key: &key,
-            gate: gate.as_ref(),
-            hold: None,
-        };
+        let row = Subject { key: &key, gate: gate.as_ref(), hold: None };
         self.read_at(place, row, fetch).await
     }
 
@@ -165,15 +158,11 @@ impl Coordinator {
         let attempt: Read<Row, NodeRules> = Read::new(place.sets.clone(), fetch);
         let result = self.run(row, place, attempt, Stamp::ZERO, Contention::Expected).await;
         match result.outcome {
-            ReadOutcome::Found(accepted) => Ok(Found {
-                accepted,
-                gate: result.gate,
-            }),
+            ReadOutcome::Found(accepted) => Ok(Found { accepted, gate: result.gate }),
             ReadOutcome::Gated => Err(ClusterError::Gated),
-            ReadOutcome::NoQuorum if !result.rejections.by_all && has_flaw(NodeFlaw::UnreachedIsAbsent) => Ok(Found {
-                accepted: None,
-                gate: result.gate,
-            }),
+            ReadOutcome::NoQuorum if !result.rejections.by_all && has_flaw(NodeFlaw::UnreachedIsAbsent) => {
+                Ok(Found { accepted: None, gate: result.gate })
+            }
             ReadOutcome::NoQuorum => Err(result.rejections.or_no_quorum()),
         }
     }
@@ -193,9 +182,7 @@ impl Coordinator {
         let place = self.place_at(&target.address);
         let attempt: Write<Row, NodeRules> =
             Write::new(WriteMode::Available, place.sets.clone(), op, content, until_us);
-        let result = self
-            .run(target, place, attempt, first_stamp, Contention::Unlikely)
-            .await;
+        let result = self.run(target, place, attempt, first_stamp, Contention::Unlikely).await;
         write_result(&result)
     }
 

@@ -29,10 +29,7 @@ impl Coordinator {
     /// replicas.
     pub(crate) fn local_fence(&self, partition: Partition, stored_key: &[u8]) -> Option<Fence> {
         shard::shard_of_row(stored_key)?;
-        self.replica
-            .shards()
-            .fence_of_row(self.replica.epoch(partition)?, stored_key)
-            .ok()?
+        self.replica.shards().fence_of_row(self.replica.epoch(partition)?, stored_key).ok()?
     }
 
     /// The key of a stored row with its bucket's ID.
@@ -60,10 +57,7 @@ impl Coordinator {
         let Some(epoch) = self.replica.epoch(place.partition) else {
             return Ok(None);
         };
-        let cell = self
-            .replica
-            .cells()
-            .load(epoch, &place.stored_key(&address.key), fetch)?;
+        let cell = self.replica.cells().load(epoch, &place.stored_key(&address.key), fetch)?;
         Ok(Some(cell.value))
     }
 
@@ -71,15 +65,9 @@ impl Coordinator {
     #[boxed]
     pub async fn settle(&self, place: Place, key: &RowKey, above: Stamp, contention: Contention) -> SettleOutcome<Row> {
         let gate = gate_of(key);
-        let row = Subject {
-            key,
-            gate: gate.as_ref(),
-            hold: None,
-        };
+        let row = Subject { key, gate: gate.as_ref(), hold: None };
         let settle: Settle<Row, NodeRules> = Settle::new(place.sets.clone(), 0);
-        self.run(row, place, settle, self.stamp(above), contention)
-            .await
-            .outcome
+        self.run(row, place, settle, self.stamp(above), contention).await.outcome
     }
 
     /// [Replaces](discard_request) a row with a tombstone on the replicas that reply, if its bucket has been deleted.
@@ -88,9 +76,7 @@ impl Coordinator {
         let Some(bucket) = bucket_of(key) else {
             return;
         };
-        let found = self
-            .read_row(&Target::of(Address::bucket(bucket)), Fetch::Metadata)
-            .await;
+        let found = self.read_row(&Target::of(Address::bucket(bucket)), Fetch::Metadata).await;
         let bucket = found.as_ref().ok().and_then(|found| found.live()?.bucket());
         let request = bucket.and_then(|bucket| discard_request::<_, NodeRules>(&bucket.state, || self.stamp(above)));
         let Some(request) = request else {
@@ -102,31 +88,22 @@ impl Coordinator {
         };
         let calls = join_all(place.sets.members().into_iter().map(discard));
         // The caller checks its own replica afterwards, and retries if necessary.
-        let _ = (self
-            .env
-            .timeout(Duration::from_millis(self.limits.request_deadline_ms), calls))
-        .await;
+        let _ = (self.env.timeout(Duration::from_millis(self.limits.request_deadline_ms), calls)).await;
     }
 
     /// The inline body with this digest, from any replica of its row.
     #[boxed]
     pub async fn fetch_inline<'a>(&'a self, row: &'a Address, digest: BlockName) -> Option<Blob> {
-        let (place, timeout) = (
-            self.place_at(row),
-            Duration::from_millis(self.limits.request_deadline_ms),
-        );
+        let (place, timeout) = (self.place_at(row), Duration::from_millis(self.limits.request_deadline_ms));
         let fetch = |member| {
             let (key, gate, request) = (row.key.clone(), None, Request::Read(Fetch::Full));
             let pending_reply = self.call_member(&place, member, Lane::Bulk, Call::Row { key, gate, request });
-            self.calls
-                .transfer(place.node_of(member), Lane::Bulk, timeout, pending_reply)
+            self.calls.transfer(place.node_of(member), Lane::Bulk, timeout, pending_reply)
         };
         let mut calls: FuturesUnordered<_> = place.sets.members().into_iter().map(fetch).collect();
         while let Some(received) = calls.next().await {
             if let Some((CallReply::Row { reply, .. }, _)) = received
-                && let Reply::Row {
-                    accepted: Some(accepted),
-                } = reply
+                && let Reply::Row { accepted: Some(accepted) } = reply
                 && let Content::Value(mut row) = accepted.content
                 && let Some(body) = row.detach().filter(|body| BlockName::of(body) == digest)
             {
@@ -155,11 +132,7 @@ impl Coordinator {
         };
         // Replicas reject an ordinary read if the shard has a fence.
         if self.local_fence(place.partition, stored_key).is_none() {
-            let read = Call::Row {
-                key: stored_key.clone(),
-                gate: None,
-                request: Request::Read(Fetch::Full),
-            };
+            let read = Call::Row { key: stored_key.clone(), gate: None, request: Request::Read(Fetch::Full) };
             let (call_reply, _) = send(read).await?;
             if let CallReply::Row { reply, .. } = call_reply {
                 let Reply::Row { accepted } = reply else { return None };

@@ -52,8 +52,7 @@ impl Coordinator {
         let read = |member: NodeId| {
             let (key, gate, request) = (key.clone(), None, request.clone());
             let pending_reply = self.call_member(place, member, Lane::Bulk, Call::Row { key, gate, request });
-            self.calls
-                .transfer(place.node_of(member), Lane::Bulk, timeout, pending_reply)
+            self.calls.transfer(place.node_of(member), Lane::Bulk, timeout, pending_reply)
         };
         let mut members = place.sets.members();
         members.retain(|member| self.is_connected(place.node_of(*member)));
@@ -64,10 +63,8 @@ impl Coordinator {
             if is_redirection(&reply) {
                 // The next survey uses the new place.
                 self.redirect(place, key, &reply).await;
-            } else if let CallReply::Row {
-                reply: Reply::Row { accepted } | Reply::Promise { accepted, .. },
-                ..
-            } = reply
+            } else if let CallReply::Row { reply: Reply::Row { accepted } | Reply::Promise { accepted, .. }, .. } =
+                reply
             {
                 replies.insert(member, Holding::Intact(accepted));
             } else if body == CORRUPT_ROW {

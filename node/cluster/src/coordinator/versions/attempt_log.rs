@@ -87,11 +87,7 @@ impl AttemptLogs {
                 LogUse::Exclusive(last_value) => Some(last_value.clone()),
                 LogUse::Shared(_) => None,
             };
-            Log {
-                object,
-                usage,
-                last_value,
-            }
+            Log { object, usage, last_value }
         };
         let logs: Vec<Log> = objects.into_iter().map(log).collect();
         (!logs.is_empty()).then_some(AttemptLogs {
@@ -166,16 +162,11 @@ impl AttemptLogs {
         if self.spare.is_empty() {
             // The spare stamps get a random issuer ID, so that this node's own issuer need not advance to their times.
             let incarnation = coordinator.env.random_u64();
-            let offsets = self
-                .append_us
-                .iter()
-                .flat_map(|us| SPARE_OFFSETS.map(|factor| factor * us));
+            let offsets = self.append_us.iter().flat_map(|us| SPARE_OFFSETS.map(|factor| factor * us));
             let times = offsets.map(|offset| fresh.time.saturating_add(offset));
             let spare = times.filter(|time| *time <= coordinator.latest_us());
-            let mut stamps: Vec<Stamp> = [fresh]
-                .into_iter()
-                .chain(spare.map(|time| Stamp::new(time, incarnation)))
-                .collect();
+            let mut stamps: Vec<Stamp> =
+                [fresh].into_iter().chain(spare.map(|time| Stamp::new(time, incarnation))).collect();
             self.record(coordinator, target, &stamps).await?;
             let now = coordinator.stamp(above);
             let past_count = stamps.partition_point(|stamp| *stamp < now);
@@ -192,14 +183,8 @@ impl AttemptLogs {
         stamps: &[Stamp],
     ) -> Result<(), ClusterError> {
         let started = coordinator.env.clock.monotonic();
-        let attempt = |&stamp| Attempt {
-            id: if self.is_null {
-                VersionId::Null
-            } else {
-                VersionId::Stamped(stamp)
-            },
-            stamp,
-        };
+        let attempt =
+            |&stamp| Attempt { id: if self.is_null { VersionId::Null } else { VersionId::Stamped(stamp) }, stamp };
         let attempts: Vec<Attempt> = stamps.iter().map(attempt).collect();
         for log in &mut self.logs {
             let mut recording = Recording::new(match log.usage {
@@ -252,12 +237,7 @@ impl Log {
                     let written = coordinator.write_row(&row, op, content.clone(), until_us).await;
                     written.map(|ballot| {
                         let base = None;
-                        Swapped::Written(Accepted {
-                            ballot,
-                            op,
-                            base,
-                            content,
-                        })
+                        Swapped::Written(Accepted { ballot, op, base, content })
                     })
                 }
                 // This variant takes no key lock, because the caller may hold that of the key's current row.
@@ -323,8 +303,7 @@ impl Coordinator {
         let Some(key) = log.versioned_key() else { return };
         let gate = GateState::default();
         let list = KeyCommand::List(Window::at_or_below(stamp, 1));
-        self.run_key(&KeyTarget { key, gate }, list, KeyOptions::default())
-            .await;
+        self.run_key(&KeyTarget { key, gate }, list, KeyOptions::default()).await;
     }
 
     /// Ensures that no attempt can take effect later, whether the attempt log at `address` already lists it or could
@@ -374,9 +353,6 @@ impl Coordinator {
             return false;
         };
         let (row, op) = (Target::of(address.clone()), OpId(self.env.random_id()));
-        matches!(
-            self.swap_row(&row, op, removal, u64::MAX).await,
-            Ok(Swapped::Written(_))
-        )
+        matches!(self.swap_row(&row, op, removal, u64::MAX).await, Ok(Swapped::Written(_)))
     }
 }

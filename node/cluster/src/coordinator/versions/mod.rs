@@ -149,22 +149,13 @@ impl Coordinator {
         options: KeyOptions<'a>,
     ) -> KeyResult {
         let (is_write, contended_row) = classify(&command);
-        let failed = |error| KeyResult {
-            outcome: Err(error),
-            gate: Gate::Open,
-            stamp: Stamp::ZERO,
-            chosen: None,
-        };
+        let failed = |error| KeyResult { outcome: Err(error), gate: Gate::Open, stamp: Stamp::ZERO, chosen: None };
         if is_write && let Err(error) = self.check_clock().await {
             return failed(error);
         }
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         let _key_lock = match contended_row {
-            Some(row) => match self
-                .env
-                .timeout(timeout, self.key_locks.lock(&target.key.row(row).key))
-                .await
-            {
+            Some(row) => match self.env.timeout(timeout, self.key_locks.lock(&target.key.row(row).key)).await {
                 Ok(key_lock) => Some(key_lock),
                 Err(_) => return failed(ClusterError::NoQuorum),
             },
@@ -210,16 +201,9 @@ impl Coordinator {
         let (timeout, mut above) = (Duration::from_millis(self.limits.request_deadline_ms), Stamp::ZERO);
         // The replica rejects the first write, and thereby reports the stamp that the second one must exceed.
         for _ in 0..2 {
-            let tombstone = RowRequest::Write(unconditional(
-                self.stamp(above),
-                OpId(self.env.random_id()),
-                Content::Tombstone,
-            ));
-            let (key, gate, request) = (
-                target.key.clone(),
-                target.gate,
-                Request::Row(RowId::Version(id), tombstone),
-            );
+            let tombstone =
+                RowRequest::Write(unconditional(self.stamp(above), OpId(self.env.random_id()), Content::Tombstone));
+            let (key, gate, request) = (target.key.clone(), target.gate, Request::Row(RowId::Version(id), tombstone));
             let pending_reply = self.call_member(&place, node, Lane::Control, Call::Key { key, gate, request });
             let Ok((CallReply::Key { response, .. }, _)) = self.env.timeout(timeout, pending_reply).await else {
                 return false;
@@ -250,10 +234,7 @@ fn classify(command: &KeyCommand) -> (bool, Option<RowId>) {
 }
 
 fn is_read(command: &KeyCommand) -> bool {
-    matches!(
-        command,
-        KeyCommand::Get(_) | KeyCommand::GetVersion(..) | KeyCommand::List(_)
-    )
+    matches!(command, KeyCommand::Get(_) | KeyCommand::GetVersion(..) | KeyCommand::List(_))
 }
 
 impl<'a> Driver<'a> {
@@ -290,11 +271,7 @@ impl<'a> Driver<'a> {
         let outcome = loop {
             step = match step {
                 Step::Done(outcome) => break outcome,
-                Step::Send {
-                    round,
-                    audience,
-                    request,
-                } => {
+                Step::Send { round, audience, request } => {
                     let is_deferred =
                         matches!(&request, Request::Row(_, row) if coordinator.defers(&self.quorum.place, row));
                     if is_deferred && coordinator.await_reconciliation().await.is_err() {
@@ -315,11 +292,7 @@ impl<'a> Driver<'a> {
                 Step::NeedStamp { is_retry: true, .. } if retries.count >= self.retries_max => {
                     break KeyOutcome::Completed;
                 }
-                Step::NeedStamp {
-                    above,
-                    is_retry,
-                    is_creation,
-                } => {
+                Step::NeedStamp { above, is_retry, is_creation } => {
                     if is_retry {
                         self.prepare_retry(&mut retries).await;
                     }
@@ -357,12 +330,7 @@ impl<'a> Driver<'a> {
         let next = self.hold.and_then(|hold| hold.on_rejection(&mut self.escalation));
         if next.is_none_or(|next| next.needs_backoff) {
             // The repairs of a holder carry its hold too.
-            let contention = self
-                .quorum
-                .place
-                .holder
-                .as_ref()
-                .map_or(Contention::Expected, |_| Contention::Queued);
+            let contention = self.quorum.place.holder.as_ref().map_or(Contention::Expected, |_| Contention::Queued);
             self.coordinator.back_off(retries, contention).await;
         }
         if let Some(command) = &self.reread
@@ -399,19 +367,15 @@ impl<'a> Driver<'a> {
     }
 
     fn send(&mut self, round: u32, audience: Audience, request: &Request<Object>) {
-        let (target, is_proposal) = (
-            self.target,
-            matches!(request, Request::Row(_, request) if proposes(request)),
-        );
-        self.quorum
-            .send(round, is_proposal, audience, &mut |_, needs_body| Call::Key {
-                key: target.key.clone(),
-                gate: target.gate,
-                request: match request {
-                    Request::Row(row, request) => Request::Row(*row, request_for(request, needs_body)),
-                    Request::Scan(_) => request.clone(),
-                },
-            });
+        let (target, is_proposal) = (self.target, matches!(request, Request::Row(_, request) if proposes(request)));
+        self.quorum.send(round, is_proposal, audience, &mut |_, needs_body| Call::Key {
+            key: target.key.clone(),
+            gate: target.gate,
+            request: match request {
+                Request::Row(row, request) => Request::Row(*row, request_for(request, needs_body)),
+                Request::Scan(_) => request.clone(),
+            },
+        });
     }
 
     fn on_event(&mut self, event: Event) -> Step<Object> {
@@ -458,11 +422,6 @@ impl<'a> Driver<'a> {
             | KeyOutcome::Denied(_)
             | KeyOutcome::NoSuchVersion) => Ok(outcome),
         };
-        KeyResult {
-            outcome,
-            gate: result.gate,
-            stamp: self.stamp,
-            chosen: self.operation.chosen(),
-        }
+        KeyResult { outcome, gate: result.gate, stamp: self.stamp, chosen: self.operation.chosen() }
     }
 }

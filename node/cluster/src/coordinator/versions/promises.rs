@@ -53,8 +53,7 @@ impl PromiseOrder {
         let is_prepare = matches!(request, Request::Row(RowId::Current, RowRequest::Prepare { .. }));
         self.round = (is_prepare && self.scans >= SCANS_BEFORE_REORDERING).then_some(round);
         // The operation ignores the responses of earlier rounds.
-        self.delayed
-            .retain(|event| matches!(event, Event::Reply(replied, ..) if *replied == round));
+        self.delayed.retain(|event| matches!(event, Event::Reply(replied, ..) if *replied == round));
     }
 
     /// The next promise whose delay has ended.

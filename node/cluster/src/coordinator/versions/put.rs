@@ -29,18 +29,10 @@ impl Coordinator {
         let operation = KeyOperation::new(command, place.sets.clone(), options.op, options.until_us);
         let mut quorum = OnceQuorum::new(self, place);
         let mut operation = operation.with_route(quorum.route().clone());
-        let call_of = |request| Call::Key {
-            key: target.key.clone(),
-            gate: target.gate,
-            request,
-        };
+        let call_of = |request| Call::Key { key: target.key.clone(), gate: target.gate, request };
         let current_row = || target.key.row(RowId::Current).key;
         let mut stamp = Stamp::ZERO;
-        let mut step = Step::NeedStamp {
-            above: stamp,
-            is_retry: false,
-            is_creation: true,
-        };
+        let mut step = Step::NeedStamp { above: stamp, is_retry: false, is_creation: true };
         let outcome = loop {
             step = match step {
                 Step::Done(KeyOutcome::Gated) => break Err(ClusterError::Gated),
@@ -68,11 +60,7 @@ impl Coordinator {
                     }
                     operation.on(Input::Stamp(stamp))
                 }
-                Step::Send {
-                    round,
-                    audience,
-                    request,
-                } => {
+                Step::Send { round, audience, request } => {
                     quorum.send(round, audience, call_of(request));
                     Step::Wait
                 }
@@ -81,12 +69,7 @@ impl Coordinator {
         };
         let gate = quorum.gate();
         quorum.finish();
-        KeyResult {
-            outcome,
-            gate,
-            stamp,
-            chosen: operation.chosen(),
-        }
+        KeyResult { outcome, gate, stamp, chosen: operation.chosen() }
     }
 }
 

@@ -37,10 +37,8 @@ pub(crate) async fn leaves_without_data(
     let (mut missing, mut after) = (LeafSet::default(), None);
     loop {
         let _permit = replica.disk_permit().await;
-        let (references, next) = replica
-            .block_store()
-            .local_references(partition, after, PAGE_REFERENCES, extent)
-            .await?;
+        let (references, next) =
+            replica.block_store().local_references(partition, after, PAGE_REFERENCES, extent).await?;
         let without_data = references.iter().filter(|local| local.bytes().is_none());
         missing.extend(without_data.map(|local| Leaf::of(&local.reference.block.0)));
         match next {
@@ -58,12 +56,7 @@ pub(crate) async fn detect_lost_blocks(
 ) -> Result<Vec<Partition>, BlockStoreError> {
     let (repairs, mut lost) = (coordinator.replica.repairs(), Vec::new());
     let mut partitions = coordinator.replica.partitions_of_blocks();
-    let is_due = |partition| {
-        !is_routine
-            || !repairs
-                .disk_scans
-                .is_valid(partition, coordinator.env.clock.monotonic())
-    };
+    let is_due = |partition| !is_routine || !repairs.disk_scans.is_valid(partition, coordinator.env.clock.monotonic());
     partitions.retain(|partition| is_due(*partition));
     let unlisted = match partitions.iter().any(|partition| repairs.copies.is_in_sync(*partition)) {
         true => coordinator.replica.digests().unlisted_leaves(&partitions).await?,
@@ -85,12 +78,7 @@ pub(crate) async fn detect_lost_blocks(
         if !is_in_sync {
             continue;
         }
-        let is_new = |leaves: LeafSet| {
-            leaves
-                .iter()
-                .filter(|leaf| !already_missing.has(*leaf))
-                .collect::<LeafSet>()
-        };
+        let is_new = |leaves: LeafSet| leaves.iter().filter(|leaf| !already_missing.has(*leaf)).collect::<LeafSet>();
         let extent = match unlisted.get(&partition) {
             Some(leaves) if leaves.is_empty() => continue,
             Some(leaves) => Extent::Leaves(*leaves),
@@ -118,11 +106,8 @@ async fn is_any_live(
 ) -> Result<bool, BlockStoreError> {
     let mut after = None;
     loop {
-        let (references, next) = coordinator
-            .replica
-            .block_store()
-            .local_references(partition, after, PAGE_REFERENCES, extent)
-            .await?;
+        let (references, next) =
+            coordinator.replica.block_store().local_references(partition, after, PAGE_REFERENCES, extent).await?;
         for local in references.iter().filter(|local| local.bytes().is_none()) {
             if is_live_reference(coordinator, &local.reference).await {
                 return Ok(true);
@@ -138,10 +123,7 @@ async fn is_any_live(
 /// Whether the owner row of a reference refers to its version. If so, the data was acknowledged, and is lost if no node
 /// has it.
 pub(crate) async fn is_live_reference(coordinator: &Coordinator, reference: &BlockReference) -> bool {
-    match coordinator
-        .read_row(&Target::of(reference.owner.clone()), Fetch::Metadata)
-        .await
-    {
+    match coordinator.read_row(&Target::of(reference.owner.clone()), Fetch::Metadata).await {
         Ok(found) => {
             found.live().is_some_and(|row| row.names(reference.version))
                 || (must_read_log::<NodeRules>(found.gate) && is_restored(coordinator, reference).await)
@@ -157,11 +139,7 @@ pub(crate) async fn is_live_reference(coordinator: &Coordinator, reference: &Blo
 /// Whether the connected owners of a block have a copy of it, or enough fragments.
 pub(super) async fn is_on_owners(coordinator: &Coordinator, block: BlockName) -> bool {
     let place = coordinator.place(&Placement::Block(block));
-    let owners = place
-        .sets
-        .members()
-        .into_iter()
-        .filter(|node| coordinator.is_connected(*node));
+    let owners = place.sets.members().into_iter().filter(|node| coordinator.is_connected(*node));
     let states = join_all(owners.map(|node| coordinator.inspect_block(node, &place, block))).await;
     let pieces = states.into_iter().flatten().map(|state| state.pieces);
     pieces.fold(Pieces::NONE, |all, pieces| all | pieces).decodes()

@@ -178,11 +178,7 @@ pub(crate) async fn is_unwritten(coordinator: &Coordinator, address: Address) ->
 
 #[boxed]
 async fn has_versions(coordinator: &Coordinator, key: &VersionedKey) -> Result<bool, ClusterError> {
-    let mut span = coordinator.span(
-        key.placement(),
-        key.versions(),
-        successor(&key.versions()).unwrap_or_default(),
-    );
+    let mut span = coordinator.span(key.placement(), key.versions(), successor(&key.versions()).unwrap_or_default());
     loop {
         let page = coordinator.list_unrepaired(&span, ReplyFilter::All).await?.page;
         let is_found = page.live().next().is_some();

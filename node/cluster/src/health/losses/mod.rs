@@ -123,9 +123,7 @@ pub(crate) struct PageHead {
 impl StatusServer<'_> {
     pub(in crate::health) fn missing_keys_page(&self, after: Option<&VersionedKey>) -> Message {
         let keys = LossRecords::of(self.replica.layouts()).missing_keys(after, PAGE_KEYS);
-        let head = PageHead {
-            missing_keys: keys.len(),
-        };
+        let head = PageHead { missing_keys: keys.len() };
         status_with_body(&head, encode(&keys))
     }
 }
@@ -136,8 +134,7 @@ impl Calls {
         let reply = if node == self.me {
             self.own_status().missing_keys_page(after.as_ref())
         } else {
-            self.send_once(node, encode_status(&Inquiry::MissingKeys(after)))
-                .await?
+            self.send_once(node, encode_status(&Inquiry::MissingKeys(after))).await?
         };
         decode_status::<PageHead>(&reply)?;
         decode(&reply.body).ok()
@@ -160,14 +157,7 @@ pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport 
     let corrupt = describe_rows(&rows, &names_of(coordinator, buckets).await);
     let corrupt_is_truncated = rows.len() > LOST_ROWS_MAX;
     if coordinator.recovery.now().forced == LayoutVersion::default() {
-        return LossReport {
-            versions,
-            blocks,
-            unreadable,
-            corrupt,
-            corrupt_is_truncated,
-            ..LossReport::default()
-        };
+        return LossReport { versions, blocks, unreadable, corrupt, corrupt_is_truncated, ..LossReport::default() };
     }
     let (damage, keys) = (coordinator.recovery.losses().damage(), recorded_keys(coordinator).await);
     let buckets = damage.iter().map(|damage| damage.bucket);
@@ -247,12 +237,7 @@ fn describe(bucket: Option<String>, damage: BucketDamage) -> AffectedBucket {
         to: keys.to.as_deref().map(text),
         has_surviving_replica: keys.has_surviving_replica,
     });
-    AffectedBucket {
-        bucket,
-        layout: damage.layout.0,
-        ranges: ranges.collect(),
-        affects_items: damage.affects_items,
-    }
+    AffectedBucket { bucket, layout: damage.layout.0, ranges: ranges.collect(), affects_items: damage.affects_items }
 }
 
 fn text(key: &[u8]) -> String {

@@ -165,12 +165,7 @@ async fn identify_object(coordinator: &Coordinator, row: &Address) -> Option<Los
         },
     };
     let key = String::from_utf8_lossy(&key).into_owned();
-    Some(LostObject {
-        bucket: coordinator.read_bucket_name(bucket).await,
-        key,
-        upload_id: None,
-        parts: Vec::new(),
-    })
+    Some(LostObject { bucket: coordinator.read_bucket_name(bucket).await, key, upload_id: None, parts: Vec::new() })
 }
 
 async fn read_row(coordinator: &Coordinator, address: Address) -> Option<Row> {

@@ -52,11 +52,7 @@ pub(crate) struct HoldersReply {
 impl StatusServer<'_> {
     pub(in crate::health) fn possible_holders_reply(&self) -> Message {
         let unavailable = self.replica.repairs().copies.unavailable();
-        let possible_holders = unavailable
-            .values()
-            .flat_map(|blocks| blocks.keys())
-            .cloned()
-            .collect_tree();
+        let possible_holders = unavailable.values().flat_map(|blocks| blocks.keys()).cloned().collect_tree();
         encode_status(&HoldersReply { possible_holders })
     }
 }
@@ -81,10 +77,7 @@ async fn holders_known_to(coordinator: &Coordinator, nodes: BTreeSet<NodeId>) ->
     let replies = join_all(nodes.into_iter().map(query)).await;
     let mut all: BTreeSet<PossibleHolders> = replies.into_iter().flatten().flatten().collect_tree();
     // The next attempt can be minutes away, but the blocks are readable as soon as their nodes have returned.
-    let nodes: BTreeSet<NodeId> = all
-        .iter()
-        .flat_map(|holders| holders.unreachable.clone())
-        .collect_tree();
+    let nodes: BTreeSet<NodeId> = all.iter().flat_map(|holders| holders.unreachable.clone()).collect_tree();
     let check = |node| async move { is_out_of_service(coordinator, node).await.then_some(node) };
     let absent = Vec::from_iter(join_all(nodes.into_iter().map(check)).await.into_iter().flatten());
     all.retain(|holders| !holders.failing.is_empty() || absent.iter().any(|node| holders.unreachable.contains(node)));
@@ -129,16 +122,9 @@ pub(super) async fn unreadable_objects(
         let mut disks = Vec::new();
         for node in holders.failing {
             let directories = needed_directories(coordinator, node).await.into_iter();
-            disks.extend(directories.map(|directory| NeededDisk {
-                node: name(node),
-                directory,
-            }));
+            disks.extend(directories.map(|directory| NeededDisk { node: name(node), directory }));
         }
-        groups.push(UnreadableObjects {
-            nodes: holders.unreachable.into_iter().map(name).collect(),
-            disks,
-            objects,
-        });
+        groups.push(UnreadableObjects { nodes: holders.unreachable.into_iter().map(name).collect(), disks, objects });
     }
     groups
 }
@@ -151,9 +137,5 @@ async fn needed_directories(coordinator: &Coordinator, node: NodeId) -> Vec<Opti
     let disks = conditions.flat_map(|condition| &condition.disks);
     let missing = disks.filter(|disk| disk.state == DiskState::Offline);
     let directories: Vec<_> = missing.map(|disk| Some(disk.directory.clone())).collect();
-    if directories.is_empty() {
-        vec![None]
-    } else {
-        directories
-    }
+    if directories.is_empty() { vec![None] } else { directories }
 }

@@ -113,9 +113,7 @@ impl Collector {
         // A permanent reference is copied only if it may prevent every quorum, because it keeps the block for good.
         let has_all_lists = place.sets.members().into_iter().all(|owner| !query.awaits(owner));
         let permanent = query.possibly_live().into_iter().find(is_permanent);
-        permanent
-            .filter(|_| has_all_lists)
-            .map_or(Evidence::Inconclusive, Evidence::Used)
+        permanent.filter(|_| has_all_lists).map_or(Evidence::Inconclusive, Evidence::Used)
     }
 
     async fn list_references(

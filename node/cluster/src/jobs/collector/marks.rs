@@ -85,9 +85,7 @@ impl Collector {
         grace_us: u64,
     ) -> Result<Vec<MarkedBlock>, BlockStoreError> {
         let by_partition = due.chunk_by(|first, second| first.partition == second.partition);
-        let comparisons: Vec<_> = by_partition
-            .map(|marks| self.owners(pass, marks[0].partition))
-            .collect();
+        let comparisons: Vec<_> = by_partition.map(|marks| self.owners(pass, marks[0].partition)).collect();
         let comparisons = stream::iter(comparisons).buffer_unordered(CONCURRENT_COMPARISONS);
         let owners: BTreeMap<Partition, Owners> = comparisons.collect().await;
         let decide = |marked: &MarkedBlock| self.decide(pass, &owners[&marked.partition], *marked, now_us, grace_us);
@@ -129,10 +127,7 @@ impl Collector {
         };
         // A mark with a future date has waited on the monotonic clock.
         let now_us = now_us.max(marked.mark.since_us.saturating_add(grace_us));
-        let outcome = self
-            .block_store()
-            .delete_unused(&permit, unused, now_us, grace_us)
-            .await?;
+        let outcome = self.block_store().delete_unused(&permit, unused, now_us, grace_us).await?;
         match outcome {
             DeleteOutcome::Done => self.state.lock().collected.blocks += 1,
             // The block may be stranded now, which completes its handover.
@@ -150,10 +145,7 @@ impl Collector {
         let _disk = self.disk_permit().await;
         let store = self.block_store();
         // The reference frees no space, so it must leave the reserve of a full disk to the deletions.
-        match store
-            .store_within(partition, reference, None, SpaceClass::Migration)
-            .await
-        {
+        match store.store_within(partition, reference, None, SpaceClass::Migration).await {
             Ok(_) => self.state.lock().has_handover_work = true,
             Err(error) => tracing::debug!(%error, "cannot store the reference of a marked block that is in use"),
         }

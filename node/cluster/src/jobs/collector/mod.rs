@@ -68,11 +68,7 @@ pub struct CollectionCounts {
 
 impl From<CollectionCounts> for Amount {
     fn from(collected: CollectionCounts) -> Self {
-        Amount {
-            rows: collected.rows.saturating_add(collected.references),
-            blocks: collected.blocks,
-            bytes: 0,
-        }
+        Amount { rows: collected.rows.saturating_add(collected.references), blocks: collected.blocks, bytes: 0 }
     }
 }
 
@@ -151,12 +147,7 @@ impl Collector {
                 }
             }
         };
-        join3(
-            rounds,
-            notices::deliver_forever(&coordinator),
-            usage_scan::run(&coordinator),
-        )
-        .await;
+        join3(rounds, notices::deliver_forever(&coordinator), usage_scan::run(&coordinator)).await;
     }
 
     /// Runs one round with a complete sweep. Returns the garbage that it removed, even if it ended early.

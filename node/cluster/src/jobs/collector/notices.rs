@@ -192,10 +192,7 @@ async fn deliver(coordinator: &Coordinator) -> Result<bool, CellsError> {
             deliveries.push(deliver_to(coordinator, node));
         }
     }
-    Ok(join_all(deliveries)
-        .await
-        .iter()
-        .all(|result| matches!(result, Ok(true))))
+    Ok(join_all(deliveries).await.iter().all(|result| matches!(result, Ok(true))))
 }
 
 /// Notices are discarded if the node has left the layout.
@@ -207,9 +204,7 @@ async fn deliver_to(coordinator: &Coordinator, node: NodeId) -> Result<bool, Cel
             return Ok(false);
         }
         cells.ready().await?;
-        cells
-            .rows
-            .apply_within(vec![(key.clone(), Change::Remove)], SpaceClass::Upkeep)?;
+        cells.rows.apply_within(vec![(key.clone(), Change::Remove)], SpaceClass::Upkeep)?;
         after = key;
         coordinator.env.clock.sleep(PAGE_DELAY).await;
     }

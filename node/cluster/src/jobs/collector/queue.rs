@@ -47,12 +47,7 @@ impl Candidate {
         let with_size = decode::<(CommonFields, Option<u64>)>(stored);
         let fields = with_size.or_else(|_| decode(stored).map(|common| (common, None)));
         let ((is_dropped, wait, blocks), bytes) = fields.unwrap_or_default();
-        Candidate {
-            is_dropped,
-            wait,
-            blocks,
-            bytes,
-        }
+        Candidate { is_dropped, wait, blocks, bytes }
     }
 }
 
@@ -121,11 +116,7 @@ impl Collector {
         let mut from = record_key(CANDIDATES, &[]);
         let end = end_of(&from);
         loop {
-            let page = self
-                .rows()
-                .scan(&from, &end, STEP_ROWS)
-                .map_err(CellsError::from)?
-                .value;
+            let page = self.rows().scan(&from, &end, STEP_ROWS).map_err(CellsError::from)?.value;
             let Some((last, _)) = page.last() else { return Ok(()) };
             from = end_of(last);
             let mut updates = Vec::new();
@@ -133,17 +124,12 @@ impl Collector {
                 let candidate = Candidate::decode(&value);
                 updates.extend(version_in(&key).map(|version| self.update(version, candidate, are_all_due)));
             }
-            let results: Vec<_> = stream::iter(updates)
-                .buffer_unordered(CONCURRENT_CHECKS)
-                .collect()
-                .await;
+            let results: Vec<_> = stream::iter(updates).buffer_unordered(CONCURRENT_CHECKS).collect().await;
             let mut batch = Batch::new();
             for result in results {
                 let (remaining, change) = result?;
                 batch.extend(change);
-                remaining
-                    .into_iter()
-                    .for_each(|candidate| self.count_waiting(candidate));
+                remaining.into_iter().for_each(|candidate| self.count_waiting(candidate));
             }
             self.apply(batch, SpaceClass::Upkeep).await?;
             self.throttle_removals(1 + self.take_steps()).await;
@@ -189,8 +175,7 @@ impl Collector {
         if let Some(bytes) = bytes {
             let check_us = wait.retry_us.max(self.deadline_clock_us());
             let grace_end_us = wait.grace_end_us.unwrap_or(check_us.saturating_add(self.grace_us()));
-            self.reclaimable
-                .add_bytes(wait.reason, grace_end_us.max(check_us), bytes);
+            self.reclaimable.add_bytes(wait.reason, grace_end_us.max(check_us), bytes);
         }
     }
 

@@ -75,10 +75,7 @@ impl Collector {
         version: VersionId,
         old: Candidate,
     ) -> Result<Option<Candidate>, BlockStoreError> {
-        let mut check = Check {
-            is_dropped: old.is_dropped,
-            ..Check::default()
-        };
+        let mut check = Check { is_dropped: old.is_dropped, ..Check::default() };
         let mut from = record_key(DEPENDENTS, &version.0);
         let end = end_of(&from);
         loop {
@@ -110,12 +107,7 @@ impl Collector {
             let sample_bytes: u64 = self.measure(&check.sample).await.values().sum();
             bytes = Some(sample_bytes.saturating_mul(check.block_count) / check.sample.len() as u64);
         }
-        Some(Candidate {
-            is_dropped: check.is_dropped,
-            wait,
-            blocks,
-            bytes,
-        })
+        Some(Candidate { is_dropped: check.is_dropped, wait, blocks, bytes })
     }
 
     /// Returns false if the version's other dependents in this table need no check.
@@ -127,8 +119,7 @@ impl Collector {
             Ok(Some(stored)) => stored,
             // The row has moved to another node or shard.
             Ok(None) => {
-                self.apply(vec![(dependent.index_key(), Change::Remove)], SpaceClass::Upkeep)
-                    .await?;
+                self.apply(vec![(dependent.index_key(), Change::Remove)], SpaceClass::Upkeep).await?;
                 return Ok(true);
             }
             // The repair of the row queues the version again.
@@ -157,10 +148,7 @@ impl Collector {
                 }
             }
             (Verdict::Dead(proofs), Stored::Reference(reference)) => {
-                if !self
-                    .drop_reference(dependent.partition, reference, proofs.last())
-                    .await?
-                {
+                if !self.drop_reference(dependent.partition, reference, proofs.last()).await? {
                     check.wait_for(Wait::default());
                 }
             }
@@ -168,11 +156,7 @@ impl Collector {
                 // If the local copy of the log is stale, the removal's guard fails.
                 Subject::Log(address, _) => {
                     let is_removed = match self.coordinator.permit(Job::Collector, Removal::Rows) {
-                        Some(permit) => {
-                            self.coordinator
-                                .collect_attempt_log(&permit, address, &row, proofs)
-                                .await
-                        }
+                        Some(permit) => self.coordinator.collect_attempt_log(&permit, address, &row, proofs).await,
                         None => false,
                     };
                     self.record_removal(is_removed, check);
@@ -222,20 +206,13 @@ impl Collector {
     fn load(&self, dependent: &Dependent) -> Result<Option<Stored>, CellsError> {
         let replica = &self.coordinator.replica;
         if dependent.table == REFERENCE {
-            return Ok(replica
-                .block_store()
-                .references()
-                .get(dependent)?
-                .map(Stored::Reference));
+            return Ok(replica.block_store().references().get(dependent)?.map(Stored::Reference));
         }
         let Some(epoch) = replica.epoch(dependent.partition) else {
             return Ok(None);
         };
         let cell = replica.cells().load(epoch, &dependent.key, Fetch::Metadata)?.value;
-        Ok(cell
-            .accepted
-            .filter(|row| row.content.live().is_some())
-            .map(Stored::Row))
+        Ok(cell.accepted.filter(|row| row.content.live().is_some()).map(Stored::Row))
     }
 
     /// Replaces a part, a page or an annotation of a dead version with a tombstone, if its grace period has ended.
@@ -265,21 +242,12 @@ impl Collector {
             // The part's blocks can be read only through the dead version, so their grace period started when it was
             // found dead.
             let since_us = now_us.saturating_sub(as_us(dead_for));
-            self.unreadable
-                .lock()
-                .await
-                .record((address.clone(), part.version), None, since_us);
+            self.unreadable.lock().await.record((address.clone(), part.version), None, since_us);
         }
         let [dead_ms, grace_ms] = [dead_for, grace].map(|time| time.as_millis() as u64);
         if !is_dependent_due::<NodeRules>(row, dead_ms, grace_ms) {
-            let retry_us = self
-                .deadline_clock_us()
-                .saturating_add(as_us(grace.saturating_sub(dead_for)));
-            check.wait_for(Wait {
-                reason: WaitReason::Grace,
-                retry_us,
-                grace_end_us: Some(retry_us),
-            });
+            let retry_us = self.deadline_clock_us().saturating_add(as_us(grace.saturating_sub(dead_for)));
+            check.wait_for(Wait { reason: WaitReason::Grace, retry_us, grace_end_us: Some(retry_us) });
             if let Some(part) = row.part() {
                 self.count_blocks(part.version, check).await?;
             }
@@ -317,18 +285,12 @@ impl Collector {
         let (Some(proof), Some(now_us)) = (proof, self.coordinator.replica.grace_start_us()) else {
             return Ok(false);
         };
-        let Some(permit) = self
-            .coordinator
-            .permit(Job::Collector, Removal::DeadReference(partition))
-        else {
+        let Some(permit) = self.coordinator.permit(Job::Collector, Removal::DeadReference(partition)) else {
             return Ok(false);
         };
         let (version, block) = ((reference.owner.clone(), reference.version), reference.block);
         let since_us = unreadable.block_since_us::<NodeRules>(&version, block, now_us);
-        let outcome = self
-            .block_store()
-            .drop_reference(&permit, partition, reference, proof.clone(), since_us)
-            .await?;
+        let outcome = self.block_store().drop_reference(&permit, partition, reference, proof.clone(), since_us).await?;
         unreadable.record_drop(block, since_us, outcome);
         self.state.lock().collected.references += u64::from(outcome != DropOutcome::Kept);
         Ok(true)

@@ -80,10 +80,7 @@ impl Collector {
         let progress = stored.ok().and_then(|stored| decode::<Progress>(&stored.value?).ok());
         let progress = progress.filter(|progress| matches!(start.checked_sub(progress.start), Some(0 | 1)));
         let is_outdated = progress.as_ref().is_some_and(|progress| progress.start != start);
-        self.sweep.progress = Progress {
-            start,
-            ..progress.unwrap_or_default()
-        };
+        self.sweep.progress = Progress { start, ..progress.unwrap_or_default() };
         if is_outdated {
             // A failure only causes another sweep after the next start.
             let _ = self.rows().apply_within(self.progress_batch(), SpaceClass::Upkeep);
@@ -136,10 +133,7 @@ impl Collector {
     /// Continues a sweep in progress for about this time.
     #[boxed]
     pub(super) async fn continue_sweep(&mut self, time: Duration) -> Result<(), BlockStoreError> {
-        let (clock, partitions) = (
-            self.coordinator.env.clock.clone(),
-            self.coordinator.replica.partitions_of_rows(),
-        );
+        let (clock, partitions) = (self.coordinator.env.clock.clone(), self.coordinator.replica.partitions_of_rows());
         let end = clock.monotonic().saturating_add(time);
         while let Some(cursor) = self.sweep.progress.next.clone() {
             let permit = self.disk_permit().await;
@@ -168,20 +162,11 @@ impl Collector {
         let (partition, from) = match cursor {
             Cursor::Rows(partition, from) => (partition, from),
             Cursor::References(from) => {
-                let page = replica
-                    .block_store()
-                    .references()
-                    .walk(from.map(Into::into), STEP_ROWS)?;
+                let page = replica.block_store().references().walk(from.map(Into::into), STEP_ROWS)?;
                 let found = page.found.into_iter().map(|(partition, reference)| {
-                    (
-                        Dependent::of_reference(partition, &reference),
-                        Stored::Reference(reference),
-                    )
+                    (Dependent::of_reference(partition, &reference), Stored::Reference(reference))
                 });
-                return Ok((
-                    found.collect(),
-                    page.next.map(|next| Cursor::References(Some(next.to_vec()))),
-                ));
+                return Ok((found.collect(), page.next.map(|next| Cursor::References(Some(next.to_vec())))));
             }
         };
         let table = TABLES.into_iter().find(|table| from.first() <= Some(table));
@@ -194,18 +179,14 @@ impl Collector {
         let range = replica.cells().scan_intact(epoch, &from, &end, STEP_ROWS, max_bytes)?;
         let found = (range.cells.into_iter())
             .filter_map(|(key, cell)| Some((Dependent::of_row(partition, &key, &cell)?, Stored::Row(cell.accepted?))));
-        Ok((
-            found.collect(),
-            Some(Cursor::Rows(partition, range.bound.unwrap_or(end))),
-        ))
+        Ok((found.collect(), Some(Cursor::Rows(partition, range.bound.unwrap_or(end)))))
     }
 
     async fn sweep_page(&mut self, page: Page) -> Result<(), CellsError> {
         // The index comes first, so that it covers every notice that follows the check.
         if !self.sweep.progress.is_indexed {
             let mut entries = Batch::new();
-            page.iter()
-                .for_each(|(dependent, _)| dependent.stage_entry(&mut entries));
+            page.iter().for_each(|(dependent, _)| dependent.stage_entry(&mut entries));
             entries.retain(|(key, _)| !self.rows().get(key).is_ok_and(|entry| entry.value.is_some()));
             match self.apply(entries, SpaceClass::New).await {
                 Err(error) if error.is_full() => self.sweep.progress.was_full = true,
@@ -225,10 +206,7 @@ impl Collector {
         for (index, (subject, dependents)) in by_subject.into_iter().enumerate() {
             if named.contains(&index) {
                 // The object may not use all parts. The check of a candidate reads its manifest once for all pages.
-                if let Some(part) = dependents
-                    .iter()
-                    .find(|dependent| dependent.table == PART && !is_outage)
-                {
+                if let Some(part) = dependents.iter().find(|dependent| dependent.table == PART && !is_outage) {
                     part.stage_addition(&mut batch);
                 }
             } else {
@@ -244,9 +222,7 @@ impl Collector {
                     self.sweep.progress.has_gaps = true;
                 }
                 Verdict::Dead(_) | Verdict::DeadUpload(_) | Verdict::Undecided(_) => {
-                    dependents
-                        .iter()
-                        .for_each(|dependent| dependent.stage_addition(&mut batch));
+                    dependents.iter().for_each(|dependent| dependent.stage_addition(&mut batch));
                 }
             }
         }
@@ -265,10 +241,7 @@ impl Collector {
                 let mut nodes = coordinator.place_of(place.partition, Spread::Majorities).sets.members();
                 nodes.retain(|node| !unreachable.contains(node));
                 let distance = |node: &NodeId| {
-                    (
-                        *node != coordinator.me(),
-                        coordinator.calls.round_trip_to(*node).unwrap_or(Duration::MAX),
-                    )
+                    (*node != coordinator.me(), coordinator.calls.round_trip_to(*node).unwrap_or(Duration::MAX))
                 };
                 if let Some(node) = nodes.into_iter().min_by_key(distance) {
                     let lookup = (version, place.partition, place.stored_key(&owner.key));

@@ -62,10 +62,7 @@ impl Collector {
             parts.is_sole = Some(is_sole_manifest::<NodeRules>(&parts.manifest, &stored));
         }
         // A forced layout can have reopened the upload since its row was read.
-        if !parts
-            .recovery
-            .proves_absence::<NodeRules>(self.coordinator.recovery.now())
-        {
+        if !parts.recovery.proves_absence::<NodeRules>(self.coordinator.recovery.now()) {
             return Err(ClusterError::NoQuorum);
         }
         Ok(parts.is_sole == Some(true))

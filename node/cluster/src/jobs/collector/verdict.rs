@@ -57,25 +57,17 @@ impl Subject {
                 let log = object.versioned_key().map(|key| key.attempt_log(version));
                 [object].into_iter().chain(log).map(|row| (row, version)).collect()
             }),
-            Subject::Log(address, row) => row
-                .content
-                .live()
-                .and_then(Row::attempt_log)
-                .map_or_else(Vec::new, |log| {
-                    let inquiries = log.inquiries::<NodeRules>(address).into_iter();
-                    inquiries.rev().map(|inquiry| (inquiry.row, log.object)).collect()
-                }),
+            Subject::Log(address, row) => row.content.live().and_then(Row::attempt_log).map_or_else(Vec::new, |log| {
+                let inquiries = log.inquiries::<NodeRules>(address).into_iter();
+                inquiries.rev().map(|inquiry| (inquiry.row, log.object)).collect()
+            }),
         }
     }
 }
 
 impl Verdict {
     fn waiting(reason: WaitReason, retry_us: u64) -> Self {
-        Verdict::Undecided(Wait {
-            reason,
-            retry_us,
-            grace_end_us: None,
-        })
+        Verdict::Undecided(Wait { reason, retry_us, grace_end_us: None })
     }
 
     fn unreached() -> Self {
@@ -88,10 +80,7 @@ impl Collector {
     pub(super) fn subject_of(&self, dependent: &Dependent, stored: &Stored) -> Option<Subject> {
         let accepted = match stored {
             Stored::Reference(reference) => {
-                return Some(Subject::Version(
-                    (reference.owner.clone(), reference.version),
-                    reference.until,
-                ));
+                return Some(Subject::Version((reference.owner.clone(), reference.version), reference.until));
             }
             Stored::Row(accepted) => accepted,
         };
@@ -112,10 +101,7 @@ impl Collector {
     pub(super) async fn verdict(&self, subject: &Subject, is_dropped: bool) -> Verdict {
         let is_named_locally = |(owner, version): &Version| {
             let place = self.coordinator.place_at(owner);
-            is_named(
-                &self.coordinator.replica,
-                &(*version, place.partition, place.stored_key(&owner.key)),
-            )
+            is_named(&self.coordinator.replica, &(*version, place.partition, place.stored_key(&owner.key)))
         };
         if !is_dropped && subject.owners().iter().any(is_named_locally) {
             return Verdict::Alive;
@@ -196,9 +182,7 @@ impl Collector {
         }
         self.state.lock().steps += 1;
         let (coordinator, waiting) = (&self.coordinator, Verdict::waiting(WaitReason::UploadTimeout, 0));
-        let found = coordinator
-            .read_row(&Target::of(version.0.clone()), Fetch::Metadata)
-            .await;
+        let found = coordinator.read_row(&Target::of(version.0.clone()), Fetch::Metadata).await;
         let Some(row) = found.ok().and_then(|found| found.accepted) else {
             return Some(self.dead_with_bucket_or(version, waiting).await);
         };
@@ -277,11 +261,7 @@ impl Collector {
         };
         let inquiries = log.inquiries::<NodeRules>(address);
         // The stamps of an attempt and of the log can be far in the future, and then do not indicate an age.
-        let start_us = |until: u64| {
-            [until, row.ballot.time]
-                .into_iter()
-                .find(|time| !coordinator.is_far_ahead(*time))
-        };
+        let start_us = |until: u64| [until, row.ballot.time].into_iter().find(|time| !coordinator.is_far_ahead(*time));
         let last_start_us = inquiries.iter().filter_map(|inquiry| start_us(inquiry.until)).max();
         let end_us = last_start_us.map(|time| time.saturating_add(coordinator.limits.request_deadline_ms * 1000));
         if let Some(end_us) = end_us.filter(|end_us| now_us <= passed_us(coordinator, *end_us)) {
@@ -323,18 +303,14 @@ fn passed_us(coordinator: &Coordinator, until_us: u64) -> u64 {
 /// written again.
 #[boxed]
 async fn read_replacement(coordinator: &Coordinator, version: &Version) -> Option<OpId> {
-    let found = coordinator
-        .read_row(&Target::of(version.0.clone()), Fetch::Metadata)
-        .await;
+    let found = coordinator.read_row(&Target::of(version.0.clone()), Fetch::Metadata).await;
     let row = found.ok()?.accepted?;
     (!row.content.live().is_some_and(|row| row.names(version.1))).then_some(row.op)
 }
 
 /// Whether the version that holds this reference is proven dead.
 pub async fn is_dead(coordinator: &Coordinator, reference: &BlockReference) -> bool {
-    let BlockReference {
-        owner, version, until, ..
-    } = reference;
+    let BlockReference { owner, version, until, .. } = reference;
     coordinator.due_us() > passed_us(coordinator, *until)
         && match coordinator.inquire_in_background(owner, *version, *until).await {
             Finding::Dead(_) => !may_be_lost_part(coordinator, owner, *until).await,

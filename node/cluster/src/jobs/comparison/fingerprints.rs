@@ -70,11 +70,7 @@ impl super::Comparison {
         let mut reports: BTreeMap<NodeId, FingerprintsByPartition> =
             join_all(queries).await.into_iter().flatten().collect_tree();
         reports.insert(coordinator.me(), own_fingerprints);
-        let difference = Difference {
-            doubtful: LeafSet::default(),
-            has_same_root: true,
-            scope: DigestScope::ALL_ROWS,
-        };
+        let difference = Difference { doubtful: LeafSet::default(), has_same_root: true, scope: DigestScope::ALL_ROWS };
         for Candidate { guard, place, started } in candidates {
             if self.replicas_agree(&place, &reports) && !guard.has_urgent_request() {
                 self.renew_ledger(&place, started, &difference).await;
@@ -103,10 +99,7 @@ impl super::Comparison {
         own_fingerprints: &FingerprintsByPartition,
     ) -> Option<(NodeId, FingerprintsByPartition)> {
         let partitions: Vec<Partition> = places.iter().map(|place| place.partition).collect();
-        let expected: Fingerprints = partitions
-            .iter()
-            .map(|partition| *own_fingerprints.get(partition)?)
-            .collect();
+        let expected: Fingerprints = partitions.iter().map(|partition| *own_fingerprints.get(partition)?).collect();
         let request = ChangesRequest::Fingerprints {
             view: places.first()?.view,
             newest: places.first()?.newest,
@@ -117,10 +110,7 @@ impl super::Comparison {
         self.coordinator.layouts().durable().await.ok()?;
         let calls = &self.coordinator.calls;
         let reply: Option<Fingerprints> = calls.query(node, CHANGES, &request, REPLY_TIMEOUT).await?;
-        Some((
-            node,
-            partitions.into_iter().zip(reply.unwrap_or(expected)).collect_tree(),
-        ))
+        Some((node, partitions.into_iter().zip(reply.unwrap_or(expected)).collect_tree()))
     }
 
     /// Whether a quorum has this node's fingerprint, and no replica has reported another one. K2V items are imported
@@ -129,10 +119,7 @@ impl super::Comparison {
         let reported = |node| Some((node, *reports.get(&node)?.get(&place.partition)?));
         let reported = place.sets.members().into_iter().filter_map(reported);
         let roots: Option<BTreeMap<NodeId, Digest>> = reported.map(|(node, root)| Some((node, root?))).collect();
-        let comparison = Comparison {
-            me: self.coordinator.me(),
-            sets: &place.sets,
-        };
+        let comparison = Comparison { me: self.coordinator.me(), sets: &place.sets };
         roots.is_some_and(|roots| {
             roots.values().min() == roots.values().max() && comparison.evaluate_roots(&roots, |_| true) == Roots::Alike
         })

@@ -166,13 +166,7 @@ impl Comparison {
     /// Checks the partitions of rows that become due during a long round. Copying blocks under a bandwidth limit can
     /// occupy all other checks for hours, and local reads depend on recent comparisons.
     async fn check_rows_until(&self, finished: &Notify, is_finished: &AtomicBool) {
-        while self
-            .coordinator
-            .env
-            .timeout(ROUND_DELAY, finished.notified())
-            .await
-            .is_err()
-        {
+        while self.coordinator.env.timeout(ROUND_DELAY, finished.notified()).await.is_err() {
             let row_partitions = self.coordinator.replica.partitions_of_rows();
             // Rows can become due faster than they are checked. These checks therefore stop when the round has
             // finished, or they would delay the next round, in which blocks are checked.
@@ -268,12 +262,7 @@ impl Comparison {
             tracing::debug!(?partition, %interrupted, "repair interrupted; it will be retried");
         }
         let cause = errors.iter().find_map(|error| error.lasting_cause(replica, partition));
-        schedule.record(
-            partition,
-            attempt,
-            cause.map(|cause| (cause, ())),
-            env.clock.monotonic(),
-        );
+        schedule.record(partition, attempt, cause.map(|cause| (cause, ())), env.clock.monotonic());
         let is_disk_full = errors.iter().any(Interrupted::is_full);
         self.repairs().copies.record_comparison(partition, is_disk_full);
         Some(match errors.is_empty() {

@@ -61,17 +61,11 @@ pub async fn import_block(
     let states: Vec<_> = states.into_iter().flatten().collect();
     if states.iter().all(|state| state.references.is_empty()) {
         let have_all_replied = states.len() == place.sets.members().len();
-        return have_all_replied
-            .then_some(Imported::NotNeeded)
-            .ok_or(BlockError::NoQuorum);
+        return have_all_replied.then_some(Imported::NotNeeded).ok_or(BlockError::NoQuorum);
     }
     let data = match copy {
         Some(data) => data,
-        None => match coordinator
-            .rebuild_block(&place, name, fragments)
-            .await
-            .map_err(BlockFailure::from)
-        {
+        None => match coordinator.rebuild_block(&place, name, fragments).await.map_err(BlockFailure::from) {
             Ok((block, _)) => block.into_data(),
             Err(failure) if failure.error == BlockError::Missing => return Ok(Imported::TooFewFragments),
             Err(failure) => return Err(failure.error),
@@ -79,16 +73,9 @@ pub async fn import_block(
     };
     let stores = owners.into_iter().map(|node| {
         let call = coordinator.call_share(node, &place, name, ShareRequest::Restore, data.clone());
-        coordinator
-            .calls
-            .transfer(node, Lane::Bulk, coordinator.block_timeout(), call)
+        coordinator.calls.transfer(node, Lane::Bulk, coordinator.block_timeout(), call)
     });
-    let replies: Vec<CallReply> = join_all(stores)
-        .await
-        .into_iter()
-        .flatten()
-        .map(|(reply, _)| reply)
-        .collect();
+    let replies: Vec<CallReply> = join_all(stores).await.into_iter().flatten().map(|(reply, _)| reply).collect();
     // One copy suffices, because the repair supplies the other owners from it.
     match (replies.contains(&CallReply::Stored), replies.contains(&CallReply::Full)) {
         (true, _) => Ok(Imported::Restored),

@@ -68,10 +68,7 @@ impl Conversion {
     /// Creates the conversion of the coordinator's node.
     pub fn new(coordinator: Arc<Coordinator>) -> Self {
         let partitions = Mutex::default();
-        Conversion {
-            coordinator,
-            partitions,
-        }
+        Conversion { coordinator, partitions }
     }
 
     /// Runs forever.
@@ -105,12 +102,7 @@ impl Conversion {
     }
 
     fn newest<T: Default>(&self, read: impl FnOnce(&Layout) -> T) -> T {
-        self.coordinator
-            .layouts()
-            .now()
-            .newest_layout()
-            .map(read)
-            .unwrap_or_default()
+        self.coordinator.layouts().now().newest_layout().map(read).unwrap_or_default()
     }
 
     fn update<T>(&self, partition: Partition, change: impl FnOnce(&mut Progress) -> T) -> T {
@@ -142,10 +134,7 @@ impl Conversion {
 
     #[boxed]
     async fn convert_forever<'a>(&'a self, settings: &'a Settings) {
-        let (mut runner, progress) = (
-            Runner::new(&self.coordinator),
-            self.coordinator.progress(Job::Conversion),
-        );
+        let (mut runner, progress) = (Runner::new(&self.coordinator), self.coordinator.progress(Job::Conversion));
         loop {
             let mut scanned = self.newest(|layout| Some((layout.version, settings.hash)));
             let mut partitions: Vec<Partition> = self.newest(|layout| layout.block_partitions().collect());
@@ -163,9 +152,7 @@ impl Conversion {
                 self.report(None).await;
                 partitions.sort_by_cached_key(|partition| !self.starts_first(*partition));
                 let convert = |partition| self.convert(partition, settings);
-                stream::iter(partitions)
-                    .for_each_concurrent(CONCURRENT_PARTITIONS, convert)
-                    .await;
+                stream::iter(partitions).for_each_concurrent(CONCURRENT_PARTITIONS, convert).await;
                 progress.end(None);
                 self.report(None).await;
             }
@@ -178,23 +165,14 @@ impl Conversion {
         let snapshot = self.coordinator.layouts().now();
         let Peer { me, knowledge } = &snapshot.peer;
         let share = knowledge.newest()?.share(*me, partition)?;
-        let unchanged = knowledge
-            .newest_first()
-            .take_while(|layout| layout.share(*me, partition) == Some(share));
-        let baseline = Baseline {
-            share_since: unchanged.last()?.version,
-            settings: settings.hash,
-        };
+        let unchanged = knowledge.newest_first().take_while(|layout| layout.share(*me, partition) == Some(share));
+        let baseline = Baseline { share_since: unchanged.last()?.version, settings: settings.hash };
         (share != Share::Copy || knowledge.possible_pieces(*me, partition) != Pieces::COPY).then_some(baseline)
     }
 
     /// Queues all blocks of a partition if its baseline has changed.
     async fn queue_if_outdated(&self, partition: Partition, settings: &Settings) -> Result<(), BlockStoreError> {
-        let (replica, store, queue) = (
-            &self.coordinator.replica,
-            self.block_store(),
-            self.block_store().conversions(),
-        );
+        let (replica, store, queue) = (&self.coordinator.replica, self.block_store(), self.block_store().conversions());
         if !self.partitions.lock().contains_key(&partition) {
             queue.count(partition).await?;
             let stored = queue.baseline(partition).await?;
@@ -222,13 +200,7 @@ impl Conversion {
         }
         queue.set_baseline(partition, baseline).await?;
         let is_size_stale = queue.length(partition) > 0;
-        self.update(partition, |progress| {
-            *progress = Progress {
-                baseline,
-                is_size_stale,
-                ..Progress::default()
-            }
-        });
+        self.update(partition, |progress| *progress = Progress { baseline, is_size_stale, ..Progress::default() });
         Ok(())
     }
 
@@ -270,11 +242,7 @@ impl Conversion {
                 }
                 return backoff.allows(&coordinator.attempt());
             }
-            let intervals = if self.starts_first(partition) {
-                0
-            } else {
-                FOLLOWER_INTERVALS
-            };
+            let intervals = if self.starts_first(partition) { 0 } else { FOLLOWER_INTERVALS };
             now >= *progress.due.get_or_insert(now + self.interval() * intervals)
         })
     }
@@ -285,11 +253,7 @@ impl Conversion {
 
     /// Visits the queue of a partition, and schedules the next visit.
     async fn convert(&self, partition: Partition, settings: &Settings) {
-        let visitor = Visitor {
-            coordinator: &self.coordinator,
-            settings,
-            place: self.place(partition),
-        };
+        let visitor = Visitor { coordinator: &self.coordinator, settings, place: self.place(partition) };
         let attempt = self.coordinator.attempt();
         let result = visitor.visit_queue().await;
         self.coordinator.progress(Job::Conversion).step();
@@ -332,11 +296,7 @@ impl Conversion {
 }
 
 fn offline_owner(coordinator: &Coordinator, place: &Place) -> Option<NodeId> {
-    place
-        .sets
-        .members()
-        .into_iter()
-        .find(|node| !coordinator.is_connected(*node))
+    place.sets.members().into_iter().find(|node| !coordinator.is_connected(*node))
 }
 
 fn local_failure(coordinator: &Coordinator, error: &BlockStoreError) -> ConversionPause {

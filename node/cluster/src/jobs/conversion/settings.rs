@@ -63,23 +63,10 @@ impl Settings {
 /// Notifies all connected nodes that the redundancy of a bucket has changed, so that they convert it without delay.
 #[boxed]
 pub async fn announce_redundancy_change(coordinator: &Coordinator) {
-    let (place, mut nodes) = (
-        coordinator.place(&Placement::System),
-        coordinator.calls.newest_members(),
-    );
+    let (place, mut nodes) = (coordinator.place(&Placement::System), coordinator.calls.newest_members());
     nodes.retain(|node| coordinator.is_connected(*node));
-    let notify = |node| {
-        coordinator.call_share(
-            node,
-            &place,
-            BlockName::default(),
-            ShareRequest::SettingsChanged,
-            Bytes::new(),
-        )
-    };
+    let notify =
+        |node| coordinator.call_share(node, &place, BlockName::default(), ShareRequest::SettingsChanged, Bytes::new());
     // A node that misses this finds the change at its next periodic read.
-    let _ = coordinator
-        .env
-        .timeout(ANNOUNCEMENT_TIMEOUT, join_all(nodes.into_iter().map(notify)))
-        .await;
+    let _ = coordinator.env.timeout(ANNOUNCEMENT_TIMEOUT, join_all(nodes.into_iter().map(notify))).await;
 }

@@ -97,18 +97,14 @@ impl Visitor<'_> {
         };
         let needed = share.needed(storage == Storage::Coded);
         let pieces = if storage == Storage::Unknown {
-            return Err(Deferral::Block(
-                offline_owner(coordinator, &self.place).map(ConversionPause::Offline),
-            ));
+            return Err(Deferral::Block(offline_owner(coordinator, &self.place).map(ConversionPause::Offline)));
         } else if storage == Storage::Deleted || state.pieces == needed.into() {
             state.pieces
         } else if needed == Share::Copy {
             self.return_to_copy(permit, name, state.pieces).await?
         } else if is_listable && is_convertible::<NodeRules>(layout, storage == Storage::Coded) {
             self.check_owners(layout, name, &state.references).await?;
-            self.convert(permit, name, &state.references)
-                .await
-                .map_err(Deferral::Partition)?;
+            self.convert(permit, name, &state.references).await.map_err(Deferral::Partition)?;
             needed.into()
         } else {
             state.pieces
@@ -125,10 +121,7 @@ impl Visitor<'_> {
             if store.is_full().await {
                 return Err(Deferral::Block(Some(ConversionPause::Full(coordinator.me()))));
             }
-            let _memory = coordinator
-                .scheduler
-                .reserve_sync_memory(coordinator.limits.block_bytes)
-                .await;
+            let _memory = coordinator.scheduler.reserve_sync_memory(coordinator.limits.block_bytes).await;
             let block = coordinator.rebuild_if_possible(&self.place, name, 0).await;
             let (block, _) = block.map_err(|shortfall| {
                 let offline = offline_owner(coordinator, &self.place).map(ConversionPause::Offline);
@@ -195,13 +188,7 @@ impl Visitor<'_> {
         }
         // Every owner has persisted its share before the first one deletes its copy, so any subset of the trims leaves
         // the block readable. Each owner rejects its trim if the view or its references have changed since.
-        let trim = Trim::new(
-            permit,
-            self.place.partition,
-            self.place.view,
-            listed.to_vec(),
-            self.settings.hash,
-        );
+        let trim = Trim::new(permit, self.place.partition, self.place.view, listed.to_vec(), self.settings.hash);
         let replies = self.request_all(name, ShareRequest::Trim(trim)).await;
         replies.into_iter().try_for_each(|(_, reply)| reply.map(drop))
     }

@@ -29,11 +29,7 @@ impl Handover {
         let replica = &self.coordinator.replica;
         let place = &self.coordinator.place_of(partition, Spread::Majorities);
         let snapshot = self.coordinator.layouts().now();
-        if !is_left(
-            &snapshot,
-            replica.block_store().cleared(),
-            Removal::HandedOverReference(partition, place.view),
-        ) {
+        if !is_left(&snapshot, replica.block_store().cleared(), Removal::HandedOverReference(partition, place.view)) {
             return Err(Interrupted::ViewChanged);
         }
         self.record_cleared(&snapshot, partition, None);
@@ -99,9 +95,7 @@ impl Handover {
             {
                 // The deletion checks the mark under the block's lock, so a reference that has arrived since keeps the data.
                 let _disk = replica.disk_permit().await;
-                store
-                    .delete_handed_over(&permit, MarkedBlock { partition, block, mark }, place.view)
-                    .await?;
+                store.delete_handed_over(&permit, MarkedBlock { partition, block, mark }, place.view).await?;
                 self.coordinator.progress(Job::Handover).add(Amount::block(0));
             }
         }

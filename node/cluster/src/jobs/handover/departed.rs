@@ -80,9 +80,7 @@ async fn hand_over_departed<'a>(
     for table in TABLES {
         let (mut from, to) = row_range(table, fence.shard, &departed);
         loop {
-            let keys = replica
-                .read(|| replica.cells().keys(epoch, &from, &to, BATCH_ROWS))
-                .await?;
+            let keys = replica.read(|| replica.cells().keys(epoch, &from, &to, BATCH_ROWS)).await?;
             let Some(last) = keys.last() else { break };
             from = [last, &[0][..]].concat();
             let subjects = keys.into_iter().map(Subject::Row).collect();
@@ -95,9 +93,7 @@ async fn hand_over_departed<'a>(
             };
             if !keys.is_empty() {
                 replica.cells().ready().await?;
-                replica
-                    .read(|| replica.shards().remove_departed(&permit, epoch, fence, &keys))
-                    .await?;
+                replica.read(|| replica.shards().remove_departed(&permit, epoch, fence, &keys)).await?;
             }
             coordinator.throttle_steps(1).await;
         }

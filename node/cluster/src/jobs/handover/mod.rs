@@ -65,11 +65,7 @@ impl Handover {
     pub(super) fn new(coordinator: Arc<Coordinator>) -> Self {
         let state = coordinator.replica.private.get();
         let rechecks = RetrySchedule::default();
-        Handover {
-            coordinator,
-            state,
-            rechecks,
-        }
+        Handover { coordinator, state, rechecks }
     }
 
     /// Leaves partitions whenever the knowledge of layouts changes or a recheck is due. Never returns.
@@ -81,11 +77,7 @@ impl Handover {
         let idle_delay = Duration::from_millis(coordinator.limits.repair_interval_ms);
         let wakeup = coordinator.replica.private.get::<Wakeup>();
         loop {
-            let delay = if self.try_to_leave().await {
-                idle_delay
-            } else {
-                retry_delay
-            };
+            let delay = if self.try_to_leave().await { idle_delay } else { retry_delay };
             let remaining = |waited: Duration| match self.rechecks.is_empty() {
                 true => delay.saturating_sub(waited),
                 false
@@ -127,9 +119,7 @@ impl Handover {
     fn offline_members(&self) -> BTreeSet<NodeId> {
         let snapshot = self.coordinator.layouts().now();
         let members = snapshot.members().map(|member| member.id);
-        members
-            .filter(|node| !self.coordinator.is_connected(*node))
-            .collect_tree()
+        members.filter(|node| !self.coordinator.is_connected(*node)).collect_tree()
     }
 
     /// Removes the rows and blocks that this node no longer needs to keep.
@@ -152,10 +142,7 @@ impl Handover {
                 // The garbage collector starts another round when it has decided about the marks.
                 report = self.report_on_marks(epoch.partition);
             } else if may_leave {
-                report = self
-                    .rechecks
-                    .last_failure(epoch)
-                    .unwrap_or_else(HandoverReport::checking);
+                report = self.rechecks.last_failure(epoch).unwrap_or_else(HandoverReport::checking);
                 due.push(epoch);
             } else if self.is_retained(&snapshot, epoch.partition) {
                 report.is_retained = true;
@@ -246,19 +233,13 @@ impl Handover {
             return Ok(Vec::new());
         };
         let mut epochs = Vec::new();
-        let mut from = PartitionEpoch {
-            partition: Partition(0),
-            entered: LayoutVersion(0),
-        };
+        let mut from = PartitionEpoch { partition: Partition(0), entered: LayoutVersion(0) };
         while let Some(epoch) = replica.read(|| replica.cells().next_epoch(from)).await? {
             let has_reentered = knowledge.entered(*me, epoch.partition) > Some(epoch.entered);
             if has_reentered || !newest.holds(*me, epoch.partition) {
                 epochs.push((epoch, None));
             }
-            from = PartitionEpoch {
-                entered: epoch.entered.next(),
-                ..epoch
-            };
+            from = PartitionEpoch { entered: epoch.entered.next(), ..epoch };
         }
         for partition in newest.block_partitions() {
             let has_left = knowledge.entered(*me, partition).is_some() && !newest.holds(*me, partition);
@@ -289,9 +270,7 @@ impl Handover {
 
     async fn block_records(&self, partition: Partition) -> Result<BlockRecords, CellsError> {
         let replica = &self.coordinator.replica;
-        replica
-            .read(|| replica.block_store().references().records(partition))
-            .await
+        replica.read(|| replica.block_store().references().records(partition)).await
     }
 
     fn may_leave(&self, snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {

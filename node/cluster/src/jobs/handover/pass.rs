@@ -24,11 +24,7 @@ pub(crate) struct Pass<'a> {
 
 impl<'a> Pass<'a> {
     pub(crate) fn new(coordinator: &'a Coordinator) -> Self {
-        Pass {
-            coordinator,
-            report: Mutex::default(),
-            failed: Mutex::default(),
-        }
+        Pass { coordinator, report: Mutex::default(), failed: Mutex::default() }
     }
 
     /// Why the pass has kept data, if it has.

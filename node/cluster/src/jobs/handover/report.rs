@@ -44,10 +44,7 @@ impl HandoverReport {
 
     /// The report about data that has not been checked.
     pub(super) fn checking() -> Self {
-        HandoverReport {
-            is_checking: true,
-            ..HandoverReport::default()
-        }
+        HandoverReport { is_checking: true, ..HandoverReport::default() }
     }
 
     pub(super) fn add(&mut self, other: &HandoverReport) {
@@ -94,10 +91,7 @@ impl HandoverState {
     /// The sum of all reports. It is not complete unless the epochs were listed under the `newest` layout.
     pub(super) fn report(&self, newest: LayoutVersion) -> HandoverReport {
         let reports = self.0.lock();
-        let mut total = HandoverReport {
-            is_checking: reports.layout != newest,
-            ..HandoverReport::default()
-        };
+        let mut total = HandoverReport { is_checking: reports.layout != newest, ..HandoverReport::default() };
         reports.epochs.values().for_each(|report| total.add(report));
         if total.is_checking && !reports.offline.is_empty() {
             total.is_checking = false;

@@ -36,9 +36,7 @@ struct Count {
 /// The size of the block files that this node keeps only because of a forced layout; `None` if there are none.
 pub fn retained_bytes(replica: &Replica) -> Option<u64> {
     let counts = replica.private.get::<RetainedBytes>().0.lock().clone();
-    let retained = counts
-        .iter()
-        .filter(|(partition, _)| replica.block_store().retains(**partition));
+    let retained = counts.iter().filter(|(partition, _)| replica.block_store().retains(**partition));
     let bytes: u64 = retained.map(|(_, count)| count.bytes).sum();
     (bytes > 0).then_some(bytes)
 }
@@ -56,9 +54,7 @@ fn retained_in(replica: &Replica, snapshot: &LayoutSnapshot) -> Vec<Partition> {
     }
     let cleared = replica.block_store().cleared();
     let partitions = knowledge.newest().into_iter().flat_map(Layout::block_partitions);
-    partitions
-        .filter(|partition| cleared.retains(&snapshot.peer, *partition))
-        .collect()
+    partitions.filter(|partition| cleared.retains(&snapshot.peer, *partition)).collect()
 }
 
 /// Durably ends the retention of blocks in all partitions of this node, and returns their size. They are then deleted

@@ -153,10 +153,7 @@ impl Pass<'_> {
                     self.report.lock().is_checking = true;
                     continue;
                 };
-                if row
-                    .bucket()
-                    .is_some_and(|bucket| contents_are_dead::<NodeRules>(&bucket.state))
-                {
+                if row.bucket().is_some_and(|bucket| contents_are_dead::<NodeRules>(&bucket.state)) {
                     removable.push(candidate.own);
                     continue;
                 }
@@ -258,14 +255,9 @@ impl Pass<'_> {
     async fn supply(&self, place: &Place, candidate: &Candidate, content: Bytes) {
         self.report.lock().needed += 1;
         for (owner, evidence) in &candidate.evidence {
-            if let Some(id) = candidate
-                .content(&candidate.subject)
-                .filter(|_| *evidence == Evidence::LacksContent)
-            {
+            if let Some(id) = candidate.content(&candidate.subject).filter(|_| *evidence == Evidence::LacksContent) {
                 let request = HandoverRequest::Restore(id);
-                self.coordinator
-                    .call_handover(*owner, place, request, content.clone())
-                    .await;
+                self.coordinator.call_handover(*owner, place, request, content.clone()).await;
             }
         }
     }

@@ -43,9 +43,7 @@ impl Handover {
                 }
                 cells.ready().await?;
                 cells.remove_handed_over(&self.permit_for(epoch)?, epoch, &removable)?;
-                self.coordinator
-                    .progress(Job::Handover)
-                    .add_rows(removable.len() as u64);
+                self.coordinator.progress(Job::Handover).add_rows(removable.len() as u64);
             }
         }
         // No request reaches an obsolete epoch, so it has gained no row since its page was checked. The fences and the
@@ -65,9 +63,7 @@ impl Handover {
         let permit = self.permit(Removal::Epoch(epoch))?;
         let snapshot = self.coordinator.layouts().now();
         let Peer { me, knowledge } = &snapshot.peer;
-        let is_owner = knowledge
-            .newest()
-            .is_some_and(|newest| newest.holds(*me, epoch.partition));
+        let is_owner = knowledge.newest().is_some_and(|newest| newest.holds(*me, epoch.partition));
         assert!(
             !permit.is_left(&snapshot, self.coordinator.replica.block_store().cleared())
                 || !is_owner

@@ -187,10 +187,8 @@ fn group_by_block(replies: &[(NodeId, Vec<PulledReference>)]) -> Vec<Vec<Pending
     for (node, references) in replies {
         for PulledReference { reference, data } in references {
             let entry = merged.entry((reference.block, reference.version));
-            let pending = entry.or_insert_with(|| PendingReference {
-                reference: reference.clone(),
-                holders: Vec::new(),
-            });
+            let pending =
+                entry.or_insert_with(|| PendingReference { reference: reference.clone(), holders: Vec::new() });
             if *data == Data::Verified {
                 pending.holders.push(*node);
             }

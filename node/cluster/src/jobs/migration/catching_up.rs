@@ -111,11 +111,7 @@ impl PartitionSync<'_, SuspectLeaves> {
         since_us: u64,
     ) -> Option<(RecentRows, Option<RowKey>)> {
         self.check_view().ok()?;
-        let pull = Call::Pull {
-            extent: Extent::Everything,
-            from,
-            limit: self.page_limit(),
-        };
+        let pull = Call::Pull { extent: Extent::Everything, from, limit: self.page_limit() };
         let abridgement = Abridgement::OlderRows { since_us };
         let pending = (self.coordinator).call_abridged(&self.place, node, Lane::Bulk, pull, Some(&abridgement));
         let transfer = (self.coordinator.calls).transfer(node, Lane::Bulk, self.step_timeout(), pending);
@@ -156,18 +152,10 @@ impl PartitionSync<'_, SuspectLeaves> {
             return None;
         }
         // This node's own reply comes first, so the read finds a difference, and writes the newest value back.
-        let fetch = if row.inline_bytes > 0 {
-            Fetch::Full
-        } else {
-            Fetch::Metadata
-        };
+        let fetch = if row.inline_bytes > 0 { Fetch::Full } else { Fetch::Metadata };
         let read = Box::pin(coordinator.read_stored(self.place.partition, &row.key, Spread::Majorities, fetch));
         self.within_window(read, Result::is_ok).await.ok()?;
-        let Some(value) = self
-            .local_value(&row.key)
-            .await
-            .filter(|value| Some(value) != before.as_ref())
-        else {
+        let Some(value) = self.local_value(&row.key).await.filter(|value| Some(value) != before.as_ref()) else {
             return Some(false);
         };
         let amount = Amount::row(&row.key, &value);

@@ -104,9 +104,8 @@ impl<S: Scope> PartitionSync<'_, S> {
         others.extend(self.retired_owners());
         let sources = coordinator.rank_sources(others, |_| true);
         let bytes = accepted.content.live().map_or(0, Row::inline_bytes);
-        let mut fetch = coordinator
-            .fetch_in_background(sources, bytes, |node| Box::pin(self.request_body(node, key)))
-            .await;
+        let mut fetch =
+            coordinator.fetch_in_background(sources, bytes, |node| Box::pin(self.request_body(node, key))).await;
         while let Some((source, fetched)) = fetch.next_reply().await {
             if let Some(fetched) = fetched
                 && fetched.ballot == accepted.ballot
@@ -114,10 +113,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 && fetched.content.is_whole()
             {
                 drop(fetch);
-                self.job
-                    .rate_limiter
-                    .record_read(coordinator, source, ReadKind::Row)
-                    .await;
+                self.job.rate_limiter.record_read(coordinator, source, ReadKind::Row).await;
                 return Some(fetched);
             }
         }

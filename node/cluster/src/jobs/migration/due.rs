@@ -6,10 +6,7 @@ use crate::layouts::LayoutSnapshot;
 
 /// The partitions that this node has to sync for the newest layout.
 pub(super) fn due(snapshot: &LayoutSnapshot) -> Vec<Partition> {
-    let partitions = snapshot
-        .newest_layout()
-        .into_iter()
-        .flat_map(|newest| newest.partitions());
+    let partitions = snapshot.newest_layout().into_iter().flat_map(|newest| newest.partitions());
     partitions.filter(|partition| is_due(snapshot, *partition)).collect()
 }
 

@@ -81,9 +81,7 @@ impl Migration {
         let retry_delay = Duration::from_millis(self.coordinator.limits.sync_retry_delay_ms);
         loop {
             let failures = self.open_all().await;
-            runner
-                .after(if failures == 0 { Duration::MAX } else { retry_delay })
-                .await;
+            runner.after(if failures == 0 { Duration::MAX } else { retry_delay }).await;
         }
     }
 
@@ -114,10 +112,7 @@ impl Migration {
     fn entering(&self) -> Vec<Partition> {
         let snapshot = self.coordinator.layouts().now();
         let (me, knowledge) = (snapshot.peer.me, &snapshot.peer.knowledge);
-        let partitions = knowledge
-            .newest()
-            .into_iter()
-            .flat_map(|newest| newest.row_partitions());
+        let partitions = knowledge.newest().into_iter().flat_map(|newest| newest.row_partitions());
         let is_entering = |partition: &Partition| {
             let view = knowledge.view(*partition);
             let mut active = knowledge.since(view.lo);

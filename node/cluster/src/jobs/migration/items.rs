@@ -77,20 +77,14 @@ impl<S: Scope> PartitionSync<'_, S> {
         rescue.remaining.retain(|node| *node != coordinator.me());
         let mut states = self.source_states(coordinator.responsive_peers(&self.place));
         while let Some((node, state)) = states.next().await {
-            rescue
-                .vectors
-                .extend(state.map(|state| (node, state.summary.vector().clone())));
+            rescue.vectors.extend(state.map(|state| (node, state.summary.vector().clone())));
         }
         let (items, mut first_waiting) = (coordinator.replica.items(), None);
         for (key, values) in lost {
             let copies = coordinator.item_copies(&self.place, &key).await;
             self.check_view()?;
             match rescue.decide::<_, NodeRules>(&values, &copies) {
-                Ok(values) => {
-                    items
-                        .adopt_values(context, &key, &values, SpaceClass::Migration)
-                        .await?
-                }
+                Ok(values) => items.adopt_values(context, &key, &values, SpaceClass::Migration).await?,
                 Err(silent) => first_waiting = first_waiting.or(Some((key, Vec::from_iter(silent)))),
             }
         }
@@ -129,10 +123,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             if !needs_sync && self.has_writes_of(&state).await {
                 continue;
             }
-            let id = replica
-                .items()
-                .start_item_sync(context, ReplicaSets::new(vec![vec![node]]))
-                .await?;
+            let id = replica.items().start_item_sync(context, ReplicaSets::new(vec![vec![node]])).await?;
             // A value that this source has lost stays missing here, and is copied from another source.
             let imported = self.import_items(id, node, state, &mut LostItems::new()).await;
             if !matches!(imported, Ok(true)) {
@@ -244,9 +235,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             let source = (node, &state.summary);
             let amount = items.import_deletions(context, source, &snapshot, &pulled).await?;
             self.record_copy_and_wait(amount).await;
-            self.coordinator
-                .pace_background(node, encode(&pulled).len() as u64)
-                .await;
+            self.coordinator.pace_background(node, encode(&pulled).len() as u64).await;
             next = pulled.page.bound;
         }
         Ok(())
@@ -270,10 +259,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     replica.items().import_summary(context, (id, node), state).await?
                 }
                 SyncStep::Send(id, Pull::Page(from)) => {
-                    let snapshot = replica
-                        .items()
-                        .snapshot_items(context, from.unwrap_or_default())
-                        .await?;
+                    let snapshot = replica.items().snapshot_items(context, from.unwrap_or_default()).await?;
                     let reply = self.request_items(node, ItemCall::Pull(snapshot.request())).await;
                     let Some(ItemReply::Pulled(pulled)) = reply else {
                         return Err(Interrupted::NoQuorum);
@@ -285,10 +271,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     }
                     let bytes = encode(&pulled).len() as u64;
                     replica.cells().ready().await?;
-                    let (step, amount) = replica
-                        .items()
-                        .import_page(context, (id, node), &snapshot, pulled)
-                        .await?;
+                    let (step, amount) = replica.items().import_page(context, (id, node), &snapshot, pulled).await?;
                     self.record_copy_and_wait(amount).await;
                     self.coordinator.pace_background(node, bytes).await;
                     step

@@ -134,9 +134,7 @@ impl Migration {
     #[boxed]
     pub(crate) async fn repair_items(&self, partition: Partition) -> Result<(), Interrupted> {
         let _lock = self.lock(partition).await;
-        self.prepare_sync(partition, SuspectLeaves(LeafSet::default()))?
-            .repair_items()
-            .await
+        self.prepare_sync(partition, SuspectLeaves(LeafSet::default()))?.repair_items().await
     }
 
     /// Runs forever, beside the handover. The gates and purge watermarks of all partitions are copied ahead of the rows, because clients
@@ -149,10 +147,8 @@ impl Migration {
     async fn keep_synced(&self) {
         let mut runner = Runner::new(&self.coordinator).woken_by(self.coordinator.layouts().changes());
         let limits = &self.coordinator.limits;
-        let (delay, idle) = (
-            Duration::from_millis(limits.sync_retry_delay_ms),
-            Duration::from_millis(limits.repair_interval_ms),
-        );
+        let (delay, idle) =
+            (Duration::from_millis(limits.sync_retry_delay_ms), Duration::from_millis(limits.repair_interval_ms));
         loop {
             let remaining = self.sync_due().await;
             runner.after(if remaining == 0 { idle } else { delay }).await;
@@ -196,20 +192,14 @@ impl Migration {
     pub async fn sync(&self, partition: Partition) -> bool {
         self.workers().enter(&self.coordinator.env, self.worker, partition);
         let result = match self.take_over(partition).await {
-            Ok(announcement) => self
-                .coordinator
-                .layouts()
-                .record_announcements(&[announcement])
-                .map_err(Interrupted::from),
+            Ok(announcement) => {
+                self.coordinator.layouts().record_announcements(&[announcement]).map_err(Interrupted::from)
+            }
             Err(interrupted) => Err(interrupted),
         };
         self.workers().leave(self.worker, partition);
         let is_full = result.as_ref().is_err_and(Interrupted::is_full);
-        self.coordinator
-            .replica
-            .repairs()
-            .copies
-            .record_sync(partition, is_full);
+        self.coordinator.replica.repairs().copies.record_sync(partition, is_full);
         match result {
             Ok(()) => {
                 // A sync that finds no difference pulls no references, and so does not replace this record.
@@ -233,11 +223,7 @@ impl Migration {
         loop {
             let attempt = self.coordinator.attempt();
             if let Err((explanation, is_full)) = self.failed_syncs.check(partition, &attempt) {
-                return Err(Interrupted::SetAside {
-                    explanation,
-                    is_full,
-                    cause: Cause::Unknown,
-                });
+                return Err(Interrupted::SetAside { explanation, is_full, cause: Cause::Unknown });
             }
             let result = self.try_to_take_over(partition).await;
             let describe = |error: &Interrupted| {
@@ -275,11 +261,7 @@ impl Migration {
             None => sync.run(checkpoint).await?,
             Some(compared) => match compared.on_raised() {
                 Some(synced) => synced.announcement(),
-                None => {
-                    sync.with_scope(RemainingLeaves(*compared.remaining_leaves()))
-                        .run(checkpoint)
-                        .await?
-                }
+                None => sync.with_scope(RemainingLeaves(*compared.remaining_leaves())).run(checkpoint).await?,
             },
         };
         items.map(|()| announcement)
@@ -298,26 +280,14 @@ impl Migration {
         if place.view != sources.view() {
             return Err(Interrupted::ViewChanged);
         }
-        Ok(PartitionSync {
-            coordinator: &self.coordinator,
-            job: self,
-            sources,
-            place,
-            scope,
-        })
+        Ok(PartitionSync { coordinator: &self.coordinator, job: self, sources, place, scope })
     }
 }
 
 impl<'a, S: Scope> PartitionSync<'a, S> {
     /// The same sync, under the same view, with another scope.
     fn with_scope<T>(self, scope: T) -> PartitionSync<'a, T> {
-        PartitionSync {
-            coordinator: self.coordinator,
-            job: self.job,
-            sources: self.sources,
-            place: self.place,
-            scope,
-        }
+        PartitionSync { coordinator: self.coordinator, job: self.job, sources: self.sources, place: self.place, scope }
     }
 
     /// Whether so many sources failed their latest request that some replica set has no majority left.

@@ -29,10 +29,7 @@ pub(super) struct RowWindow {
 
 impl Default for RowWindow {
     fn default() -> Self {
-        RowWindow {
-            slots: Semaphore::new(SIZE_INITIAL),
-            size: Mutex::new(SIZE_INITIAL),
-        }
+        RowWindow { slots: Semaphore::new(SIZE_INITIAL), size: Mutex::new(SIZE_INITIAL) }
     }
 }
 

@@ -145,11 +145,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                     if std::mem::replace(&mut has_pulled, true) && pass.set_aside.is_empty() {
                         self.save_checkpoint(Checkpoint::Rows(Box::new(Sync::clone(&protocol))));
                     }
-                    let pull = Call::Pull {
-                        extent,
-                        from,
-                        limit: self.page_limit(),
-                    };
+                    let pull = Call::Pull { extent, from, limit: self.page_limit() };
                     self.pull_own_page(&mut pass, &pull).await;
                     self.pull_from_all(&mut pass, round, &pull, self.step_timeout());
                     SyncStep::Wait
@@ -159,9 +155,8 @@ impl<S: Scope> PartitionSync<'_, S> {
                     protocol.on(SyncInput::Raised)
                 }
                 SyncStep::Copy(rows) => {
-                    let uncopied = self
-                        .copy_all(rows, pass.set_aside.is_full || self.is_repair_without_space())
-                        .await?;
+                    let uncopied =
+                        self.copy_all(rows, pass.set_aside.is_full || self.is_repair_without_space()).await?;
                     pass.without_space = uncopied.without_space;
                     protocol.on(SyncInput::Copied(uncopied.blocked))
                 }
@@ -279,9 +274,7 @@ impl<S: Scope> PartitionSync<'_, S> {
                 for (source, page) in &pages {
                     pass.record_page(page, *source != self.coordinator.me());
                 }
-                let mut steps = pages
-                    .into_iter()
-                    .map(|(node, page)| protocol.on(SyncInput::Pulled(round, node, page)));
+                let mut steps = pages.into_iter().map(|(node, page)| protocol.on(SyncInput::Pulled(round, node, page)));
                 steps.find(|step| *step != SyncStep::Wait).unwrap_or(SyncStep::Wait)
             }
             CallReply::Row { reply, .. } => {
@@ -307,12 +300,7 @@ impl<S: Scope> PartitionSync<'_, S> {
     pub(crate) async fn raise(&self, watermark: Stamp) -> Result<(), Interrupted> {
         Box::pin(self.open(self.step_timeout())).await?;
         let context = self.place.sync_context();
-        Ok(self
-            .coordinator
-            .replica
-            .rows()
-            .raise_watermark(context, watermark)
-            .await?)
+        Ok(self.coordinator.replica.rows().raise_watermark(context, watermark).await?)
     }
 
     pub(super) fn page_limit(&self) -> u32 {

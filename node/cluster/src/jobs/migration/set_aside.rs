@@ -31,11 +31,7 @@ impl Obstacle {
         if *reply == CallReply::Full {
             return Some(Obstacle::Full);
         }
-        let obstacle = if body == CORRUPT_ROW {
-            Obstacle::Corrupt
-        } else {
-            Obstacle::Failing
-        };
+        let obstacle = if body == CORRUPT_ROW { Obstacle::Corrupt } else { Obstacle::Failing };
         (*reply == CallReply::Failed).then_some(obstacle)
     }
 

@@ -193,8 +193,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             Routed::Here(shard) => shard,
             Routed::Handled => return Ok(Some(protocol.on(SyncInput::Rerouted))),
             Routed::Failed(obstacle) => {
-                pass.obstacles
-                    .extend(obstacle.map(|obstacle| (self.coordinator.me(), obstacle)));
+                pass.obstacles.extend(obstacle.map(|obstacle| (self.coordinator.me(), obstacle)));
                 return Ok(Some(protocol.on(SyncInput::SetAside)));
             }
         };
@@ -214,19 +213,13 @@ impl<S: Scope> PartitionSync<'_, S> {
             return false;
         }
         // The coordinator turns to a quorum that rejects its proposal as full. The next pass checks the result.
-        let (place, key) = self
-            .coordinator
-            .place_stored(self.place.partition, key, Spread::Majorities);
+        let (place, key) = self.coordinator.place_stored(self.place.partition, key, Spread::Majorities);
         let outcome = self.coordinator.settle(place, &key, above, Contention::Expected).await;
         matches!(outcome, SettleOutcome::Settled(_))
     }
 
     fn settle_at_all(&self, pass: &mut Pass, key: &RowKey, round_request: &RoundRequest<Row>) {
-        let RoundRequest {
-            round,
-            audience,
-            request,
-        } = round_request;
+        let RoundRequest { round, audience, request } = round_request;
         let nodes = match *audience {
             Audience::All | Audience::Several(_) => self.sources.settle_nodes(),
             Audience::One(node) => vec![node],

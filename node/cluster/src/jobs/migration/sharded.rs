@@ -77,10 +77,7 @@ impl<S: Scope> PartitionSync<'_, S> {
         }
         loop {
             let place = coordinator.place_key(bucket, &object, Spread::Majorities);
-            let chosen = match coordinator
-                .settle(place.for_sync(), &row, above, Contention::Expected)
-                .await
-            {
+            let chosen = match coordinator.settle(place.for_sync(), &row, above, Contention::Expected).await {
                 SettleOutcome::Settled(chosen) => chosen,
                 SettleOutcome::NoQuorum if self.has_no_quorum() => return Err(Interrupted::NoQuorum),
                 SettleOutcome::NoQuorum => return Ok(Routed::Failed(None)),

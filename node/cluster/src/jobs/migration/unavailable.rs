@@ -52,9 +52,7 @@ impl UnavailableBlock {
         }
         if !holders.failing.is_empty() {
             let nodes = names(coordinator, &Vec::from_iter(holders.failing));
-            steps.push(format!(
-                "{nodes} may have the block but cannot read it, so check the disks there"
-            ));
+            steps.push(format!("{nodes} may have the block but cannot read it, so check the disks there"));
         }
         steps.push("`trellis repair lost` lists the affected objects and the next step".to_owned());
         format!("no reachable node has a block of {object}{more}: {}", steps.join("; "))

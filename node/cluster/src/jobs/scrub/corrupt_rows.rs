@@ -55,9 +55,7 @@ pub(super) async fn run(coordinator: &Coordinator) {
             }
             runner.record(unrepaired > 0);
         }
-        runner
-            .after(INTERVAL + INTERVAL_PER_ROW * u32::try_from(unrepaired).unwrap_or(u32::MAX))
-            .await;
+        runner.after(INTERVAL + INTERVAL_PER_ROW * u32::try_from(unrepaired).unwrap_or(u32::MAX)).await;
     }
 }
 
@@ -90,27 +88,15 @@ pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
     let mut lost = LostRows::new();
     let partition_of_key = |physical_key: &Bytes| {
         let is_item_row = physical_key.first().is_some_and(|table| ITEM_TABLES.contains(table));
-        Some(
-            epoch_of(physical_key)
-                .filter(|_| is_item_row || register_of(physical_key).is_some())?
-                .partition,
-        )
+        Some(epoch_of(physical_key).filter(|_| is_item_row || register_of(physical_key).is_some())?.partition)
     };
     loop {
         // A store that cannot be read has failed, and reports that itself.
-        let Ok(keys) = coordinator
-            .replica
-            .row_repair()
-            .corrupt_keys(after.as_deref(), PAGE_KEYS)
-        else {
+        let Ok(keys) = coordinator.replica.row_repair().corrupt_keys(after.as_deref(), PAGE_KEYS) else {
             return 0;
         };
         let mut remaining = Vec::new();
-        coordinator
-            .replica
-            .repairs()
-            .corrupt
-            .extend(keys.iter().filter_map(partition_of_key));
+        coordinator.replica.repairs().corrupt.extend(keys.iter().filter_map(partition_of_key));
         let mut audited = BTreeSet::new();
         for key in &keys {
             items::repair_row(coordinator, key, &mut audited).await;
@@ -179,33 +165,21 @@ async fn repair(coordinator: &Coordinator, physical_key: &[u8]) -> Result<Corrup
         && (replica.read(|| restore_locally(epoch, key)).await?
             || restore_body(coordinator, &place, epoch, key).await?);
     if replica.is_sole_replica(epoch.partition) {
-        replica
-            .read(|| replica.versions().restore_version(epoch, key, above))
-            .await?;
-        replica
-            .read(|| replica.versions().reset_current_row(epoch, key, above))
-            .await?;
+        replica.read(|| replica.versions().restore_version(epoch, key, above)).await?;
+        replica.read(|| replica.versions().reset_current_row(epoch, key, above)).await?;
     }
     // A sole replica leaves the row to a salvage, unless the operator has accepted its loss by forcing a layout.
     let accepts_loss = || (coordinator.layouts().now().peer.knowledge).accepts_loss_in(epoch.partition);
     if !is_restored && (place.sets.members().len() > 1 || accepts_loss()) {
         update_fence(coordinator, &place, key).await;
-        let head = if let Corrupt::Body(_, _, head) = &corruption {
-            Some(head.clone())
-        } else {
-            None
-        };
+        let head = if let Corrupt::Body(_, _, head) = &corruption { Some(head.clone()) } else { None };
         if lost_rows::resolve(coordinator, epoch, key, head, above).await? {
             let (place, key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
-            let outcome = coordinator
-                .settle(place.clone(), &key, above, Contention::Expected)
-                .await;
+            let outcome = coordinator.settle(place.clone(), &key, above, Contention::Expected).await;
             if outcome == SettleOutcome::Gated
                 && let Some(permit) = coordinator.permit(Job::Scrub, Removal::Rows)
             {
-                coordinator
-                    .discard_if_bucket_deleted(&permit, &place, &key, above)
-                    .await;
+                coordinator.discard_if_bucket_deleted(&permit, &place, &key, above).await;
             }
         }
     }
@@ -227,11 +201,7 @@ async fn update_fence(coordinator: &Coordinator, place: &Place, key: &RowKey) {
     let others = place.sets.members().into_iter();
     for node in others.filter(|node| *node != me && !absent.contains_key(node) && coordinator.is_connected(*node)) {
         if let Some(fence) = coordinator.fetch_stored(place, node, &fence_key, timeout).await
-            && let Err(error) = (coordinator
-                .replica
-                .rows()
-                .copy(place.sync_context(), &fence_key, &fence))
-            .await
+            && let Err(error) = (coordinator.replica.rows().copy(place.sync_context(), &fence_key, &fence)).await
         {
             tracing::debug!(%error, "cannot store the fence of a corrupt row; it will be retried");
         }
@@ -253,17 +223,12 @@ async fn restore_body(
     let replica = &coordinator.replica;
     for node in others {
         if let Some(offered) = coordinator.fetch_stored(place, node, key, timeout).await
-            && replica
-                .read(|| replica.row_repair().restore_body(epoch, key, &offered))
-                .await?
+            && replica.read(|| replica.row_repair().restore_body(epoch, key, &offered)).await?
         {
             return Ok(true);
         }
     }
-    let head = replica
-        .read(|| replica.cells().load(epoch, key, Fetch::Metadata))
-        .await?
-        .value;
+    let head = replica.read(|| replica.cells().load(epoch, key, Fetch::Metadata)).await?.value;
     let Some(digest) = head.accepted.and_then(|head| head.content.live()?.body_digest()) else {
         return Ok(false);
     };

@@ -52,12 +52,7 @@ pub(super) async fn restore<'a>(
         let copy = coordinator.fetch_stored(&place, node, row, timeout).await;
         newest = derived::newest::<_, NodeRules>(newest, copy);
     }
-    let restore = || {
-        coordinator
-            .replica
-            .row_repair()
-            .restore_derived(epoch, row, newest.clone())
-    };
+    let restore = || coordinator.replica.row_repair().restore_derived(epoch, row, newest.clone());
     coordinator.replica.read(restore).await
 }
 

@@ -28,11 +28,7 @@ pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Re
     let (mut has_corruption, mut is_first) = (false, true);
     loop {
         let permit = coordinator.replica.disk_permit().await;
-        let step = coordinator
-            .replica
-            .items()
-            .audit_items(context(coordinator, partition), is_first)
-            .await?;
+        let step = coordinator.replica.items().audit_items(context(coordinator, partition), is_first).await?;
         drop(permit);
         has_corruption |= step.found_damage || !step.incomplete.is_empty();
         for key in &step.incomplete {
@@ -53,10 +49,7 @@ pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Re
 /// were audited since the row was listed.
 pub(super) async fn repair_row(coordinator: &Coordinator, physical_key: &[u8], audited: &mut BTreeSet<Partition>) {
     let replica = &coordinator.replica;
-    let table = physical_key
-        .first()
-        .copied()
-        .filter(|table| ITEM_TABLES.contains(table));
+    let table = physical_key.first().copied().filter(|table| ITEM_TABLES.contains(table));
     let epoch = epoch_of(physical_key).filter(|epoch| replica.epoch(epoch.partition) == Some(*epoch));
     let (Some(table), Some(epoch)) = (table, epoch) else {
         return;
@@ -64,12 +57,7 @@ pub(super) async fn repair_row(coordinator: &Coordinator, physical_key: &[u8], a
     let partition = epoch.partition;
     let repaired = match (table, split_value_key(physical_key)) {
         (ITEM_VALUES, Some((key, dot))) => restore_value(coordinator, partition, &key.to_vec(), dot).await,
-        (ITEM_VECTORS, _) => {
-            replica
-                .items()
-                .restore_vector(context(coordinator, partition), physical_key)
-                .await
-        }
+        (ITEM_VECTORS, _) => replica.items().restore_vector(context(coordinator, partition), physical_key).await,
         _ if audited.insert(partition) => audit(coordinator, partition).await.map(drop),
         _ => Ok(()),
     };
@@ -86,9 +74,7 @@ async fn restore_values(coordinator: &Coordinator, partition: Partition, key: &R
         return Ok(false);
     };
     let (items, values) = (coordinator.replica.items(), siblings.values().to_vec());
-    items
-        .restore_values(context(coordinator, partition), key, values)
-        .await?;
+    items.restore_values(context(coordinator, partition), key, values).await?;
     Ok(true)
 }
 
@@ -116,18 +102,13 @@ async fn restore_value(
 /// these values is offline.
 #[boxed]
 async fn rebuild_item(coordinator: &Coordinator, partition: Partition, key: &RowKey) -> Result<bool, ReplicaError> {
-    let (items, place) = (
-        coordinator.replica.items(),
-        coordinator.place_of(partition, Spread::Majorities),
-    );
+    let (items, place) = (coordinator.replica.items(), coordinator.place_of(partition, Spread::Majorities));
     let lost = items.unreadable_values(place.sync_context(), key).await?;
     if lost.is_empty() {
         return Ok(true);
     }
     let replies = coordinator.survey_item(&place, key).await.into_iter();
-    let replies = replies
-        .map(|(node, values)| (node, values.unwrap_or_default()))
-        .collect();
+    let replies = replies.map(|(node, values)| (node, values.unwrap_or_default())).collect();
     let remaining = coordinator.remaining_members(&place);
     let Some(values) = rebuilt_values::<_, NodeRules>(coordinator.me(), lost, remaining, replies) else {
         return Ok(false);

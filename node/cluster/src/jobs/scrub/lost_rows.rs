@@ -32,12 +32,7 @@ pub(super) async fn resolve(
     let replica = &coordinator.replica;
     let (place, logical_key) = coordinator.place_stored(epoch.partition, key, Spread::Majorities);
     let query = |request| coordinator.survey_row(&place, &logical_key, request);
-    let mut replies = query(Request::Read(if head.is_some() {
-        Fetch::Full
-    } else {
-        Fetch::Metadata
-    }))
-    .await;
+    let mut replies = query(Request::Read(if head.is_some() { Fetch::Full } else { Fetch::Metadata })).await;
     let vote = |node| match replies.get(&node) {
         Some(Holding::Intact(_)) => Vote::Yes,
         Some(Holding::Bodiless(_) | Holding::Corrupt) | None => Vote::No,
@@ -52,12 +47,7 @@ pub(super) async fn resolve(
     }
     let decide = |replies: &Replies, rule: &dyn Fn(Survey<'_, Row>) -> Option<Loss>| {
         let (sets, remaining) = (&place.sets, &coordinator.remaining_members(&place));
-        rule(Survey {
-            sets,
-            remaining,
-            replies,
-        })
-        .filter(|_| coordinator.changed_place(&place).is_none())
+        rule(Survey { sets, remaining, replies }).filter(|_| coordinator.changed_place(&place).is_none())
     };
     if let Some(head) = &head {
         for (node, reply) in query(Request::Read(Fetch::Metadata)).await {
@@ -66,10 +56,7 @@ pub(super) async fn resolve(
             }
         }
         let is_lost = decide(&replies, &|survey| survey.loss_of_body::<NodeRules>(head)).is_some();
-        return Ok(is_lost
-            && replica
-                .read(|| replica.row_repair().give_up_body(epoch, key, head))
-                .await?);
+        return Ok(is_lost && replica.read(|| replica.row_repair().give_up_body(epoch, key, head)).await?);
     }
     let is_forced = (coordinator.layouts().now().peer.knowledge).accepts_loss_in(epoch.partition);
     let row = VersionedKey::of_row(key, 0).map(|(_, row)| row);
@@ -78,11 +65,8 @@ pub(super) async fn resolve(
     let stamp = coordinator.stamp(above);
     let (ballot, purpose) = (coordinator.stamp(stamp), Purpose::Settle);
     let value = placeholder(key, stamp, replica.dates().creation_us / 1000);
-    let loss_of_head = |replies: &Replies| {
-        decide(replies, &|survey| {
-            survey.loss_of_head::<NodeRules>(value.is_some(), may_revert)
-        })
-    };
+    let loss_of_head =
+        |replies: &Replies| decide(replies, &|survey| survey.loss_of_head::<NodeRules>(value.is_some(), may_revert));
     // Promises preempt writers, so they are requested only if the reads indicate a loss.
     if loss_of_head(&replies).is_none() {
         return Ok(false);
@@ -91,18 +75,12 @@ pub(super) async fn resolve(
     let Some(loss) = loss_of_head(&promises::<_, NodeRules>(&replies, prepares)) else {
         return Ok(false);
     };
-    replica
-        .read(|| replica.versions().reset_current_row(epoch, key, above))
-        .await?;
+    replica.read(|| replica.versions().reset_current_row(epoch, key, above)).await?;
     if loss == Loss::Row {
         // No replica has a value that the copy in the current row could outvote.
-        replica
-            .read(|| replica.versions().restore_version(epoch, key, above))
-            .await?;
+        replica.read(|| replica.versions().restore_version(epoch, key, above)).await?;
     }
     let value = value.filter(|_| loss == Loss::Row);
-    replica
-        .read(|| replica.row_repair().give_up_head(epoch, key, value.clone(), ballot))
-        .await?;
+    replica.read(|| replica.row_repair().give_up_head(epoch, key, value.clone(), ballot)).await?;
     Ok(true)
 }

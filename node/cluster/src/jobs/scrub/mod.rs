@@ -212,29 +212,12 @@ impl Scrub {
         let replica = &self.coordinator.replica;
         let env = &self.coordinator.env;
         let (log, point) = ScrubLog::load(replica);
-        let new_pass = PassProgress {
-            began_us: env.clock.wall_us(),
-            after: None,
-            read_failures: 0,
-        };
+        let new_pass = PassProgress { began_us: env.clock.wall_us(), after: None, read_failures: 0 };
         let (progress, point) = match log.pass.filter(|_| speed == Speed::Throttled) {
-            Some(progress) => (
-                PassProgress {
-                    after: None,
-                    ..progress
-                },
-                point,
-            ),
+            Some(progress) => (PassProgress { after: None, ..progress }, point),
             None => (new_pass, ResumePoint::default()),
         };
-        let mut pass = Pass {
-            speed,
-            log,
-            progress,
-            point,
-            saved_at: env.clock.monotonic(),
-            read_bytes: 0,
-        };
+        let mut pass = Pass { speed, log, progress, point, saved_at: env.clock.monotonic(), read_bytes: 0 };
         self.progress().begin(0);
         self.report_progress(&pass, 0);
         if !pass.point.is_log_finished {
@@ -340,21 +323,13 @@ impl Scrub {
     /// Reports the progress, given the bytes of the commit log that remain. The size of the blocks is read again each
     /// time, because after a start it is known only for the partitions that have been compared.
     fn report_progress(&self, pass: &Pass, log_bytes: u64) {
-        let (sizes, partitions) = (
-            self.repairs().copies.all_sizes(),
-            self.coordinator.replica.partitions_of_blocks(),
-        );
+        let (sizes, partitions) = (self.repairs().copies.all_sizes(), self.coordinator.replica.partitions_of_blocks());
         let counts = partitions.iter().filter_map(|partition| sizes.get(partition));
-        let counted = counts
-            .clone()
-            .fold(Amount::default(), |sum, count| sum.plus(count.amount));
+        let counted = counts.clone().fold(Amount::default(), |sum, count| sum.plus(count.amount));
         let blocks = counted.blocks.saturating_mul(partitions.len() as u64) / counts.count().max(1) as u64;
         let remaining_blocks = blocks.saturating_sub(pass.point.blocks_done);
         let block_bytes = remaining_blocks.saturating_mul(counted.bytes / counted.blocks.max(1));
-        let estimate = Estimate {
-            done_bytes: pass.read_bytes,
-            remaining_bytes: log_bytes.saturating_add(block_bytes),
-        };
+        let estimate = Estimate { done_bytes: pass.read_bytes, remaining_bytes: log_bytes.saturating_add(block_bytes) };
         let steps_done = pass.point.blocks_done;
         self.progress().set(steps_done, steps_done + remaining_blocks, estimate);
     }
@@ -364,10 +339,8 @@ impl Scrub {
         match detect_lost_blocks(&self.coordinator, speed == Speed::Throttled).await {
             Ok(lost) if lost.is_empty() => {}
             Ok(lost) => {
-                let message = format!(
-                    "blocks are missing in {} partitions; they will be copied from other replicas",
-                    lost.len()
-                );
+                let message =
+                    format!("blocks are missing in {} partitions; they will be copied from other replicas", lost.len());
                 tracing::error!("{message}");
                 self.progress().failed(&message);
             }
@@ -383,9 +356,7 @@ impl Scrub {
     async fn verify_block(&self, block_store: &BlockStore, name: BlockName) -> Option<usize> {
         let read_bytes = match block_store.scrub(name).await {
             Ok(data) => Some(data.map_or(0, |data| data.len())),
-            Err(BlocksError::Damaged {
-                kept: quarantine_path, ..
-            }) => {
+            Err(BlocksError::Damaged { kept: quarantine_path, .. }) => {
                 tracing::error!(
                     %name,
                     kept = %quarantine_path.display(),
@@ -430,10 +401,7 @@ impl Scrub {
 
     /// Sleeps until the rate limit covers a read of `bytes` that began at the monotonic time `started`.
     async fn throttle(&self, speed: Speed, bytes: u64, started: Duration) {
-        let (clock, bytes_per_s) = (
-            &self.coordinator.env.clock,
-            self.coordinator.limits.scrub_bytes_per_s.max(1),
-        );
+        let (clock, bytes_per_s) = (&self.coordinator.env.clock, self.coordinator.limits.scrub_bytes_per_s.max(1));
         let busy_time = Duration::from_micros(1_000_000_u64.saturating_mul(bytes) / bytes_per_s);
         let delay = (started + busy_time / self.coordinator.throttle.speedup()).saturating_sub(clock.monotonic());
         if speed == Speed::Throttled && !delay.is_zero() {

@@ -64,17 +64,12 @@ async fn collect_ranges(
             ranges.push(next..end);
             coordinator.throttle_steps(1).await;
         }
-        let permit = &coordinator
-            .permit(Job::TombstoneGc, Removal::Rows)
-            .ok_or(ClusterError::NoQuorum)?;
+        let permit = &coordinator.permit(Job::TombstoneGc, Removal::Rows).ok_or(ClusterError::NoQuorum)?;
         for keys in page.gated.chunk_by(|a, b| bucket_in(a) == bucket_in(b)) {
             let row = coordinator.read_live(Address::bucket(bucket_in(&keys[0]))).await?;
             if let Some(bucket) = row.as_ref().and_then(Row::bucket) {
                 // A closed gate can reopen, so only the bucket's row, read from a quorum, shows that its items are dead.
-                replica
-                    .items()
-                    .discard_items(permit, context, keys, &bucket.state)
-                    .await?;
+                replica.items().discard_items(permit, context, keys, &bucket.state).await?;
             }
         }
         deleted.extend(page.deleted);

@@ -133,10 +133,7 @@ impl TombstoneGc {
         let partitions = self.coordinator.replica.partitions_of_rows();
         progress.begin(partitions.len() as u64);
         let mut blocked_count = 0_u64;
-        for partition in partitions
-            .into_iter()
-            .take_while(|_| may_run(&*coordinator, Job::TombstoneGc))
-        {
+        for partition in partitions.into_iter().take_while(|_| may_run(&*coordinator, Job::TombstoneGc)) {
             match self.collect(partition).await {
                 Ok(Progress::Finished) => {}
                 Ok(Progress::Blocked) => blocked_count += 1,
@@ -346,19 +343,13 @@ impl TombstoneGc {
         let newest = snapshot.newest_layout();
         let mut others = newest.map_or_else(Vec::new, |newest| newest.replicas(place.partition));
         others.retain(|node| *node != me);
-        let replies = self
-            .coordinator
-            .purge_tombstones(&permit, place, &others, &purgeable)
-            .await;
+        let replies = self.coordinator.purge_tombstones(&permit, place, &others, &purgeable).await;
         // This node's tombstones go last, because they make it repeat the purge if another replica has missed it.
         let has_confirmed = |node: &NodeId| matches!(replies.get(node), Some(CallReply::Forgotten(_)));
         if !others.iter().all(has_confirmed) {
             return Progress::Blocked;
         }
-        let mut replies = self
-            .coordinator
-            .purge_tombstones(&permit, place, &[me], &purgeable)
-            .await;
+        let mut replies = self.coordinator.purge_tombstones(&permit, place, &[me], &purgeable).await;
         match replies.remove(&me) {
             Some(CallReply::Forgotten(count)) => {
                 self.counts.tombstones += u64::from(count);
@@ -373,19 +364,14 @@ impl TombstoneGc {
         let requests = nodes.iter().map(|node| (*node, call.clone()));
         let timeout = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
         let coordinator = &self.coordinator;
-        coordinator
-            .poll(place, Lane::Bulk, requests, timeout, Some, |_| false)
-            .await
+        coordinator.poll(place, Lane::Bulk, requests, timeout, Some, |_| false).await
     }
 
     /// Copies a tombstone to the replicas that are missing it, unless the row has a newer value.
     async fn replicate(&mut self, place: &Place, key: &RowKey) {
         self.coordinator.throttle_steps(1).await;
         self.attempted_rows += 1;
-        let result = self
-            .coordinator
-            .read_stored(place.partition, key, Spread::AllReplicas, Fetch::Metadata)
-            .await;
+        let result = self.coordinator.read_stored(place.partition, key, Spread::AllReplicas, Fetch::Metadata).await;
         self.counts.brought += u64::from(result.is_ok());
     }
 

@@ -80,9 +80,7 @@ fn has_clean_audit(coordinator: &Coordinator) -> bool {
 }
 
 fn have_all_connected(coordinator: &Coordinator) -> bool {
-    scan::row_replicas(coordinator)
-        .into_iter()
-        .all(|node| coordinator.is_connected(node))
+    scan::row_replicas(coordinator).into_iter().all(|node| coordinator.is_connected(node))
 }
 
 /// Makes one attempt, and records its progress.
@@ -161,11 +159,7 @@ async fn decide_files(
         return Outcome::Failed;
     }
     if !may_remove_files::<NodeRules>(started.forced, coordinator.recovery.usage_scan().cleaned) {
-        return if has_restored_all {
-            Outcome::Cleaned
-        } else {
-            Outcome::Restored
-        };
+        return if has_restored_all { Outcome::Cleaned } else { Outcome::Restored };
     }
     let (store, mut removed) = (coordinator.replica.block_store(), 0_u64);
     let is_proven = is_audited && has_restored_all && evidence.proves_unused::<NodeRules>();
@@ -184,10 +178,7 @@ async fn decide_files(
     for file in removable {
         let removal = Removal::UnreferencedFile(partition_of(file));
         let _disk = coordinator.replica.disk_permit().await;
-        let is_decided = match coordinator
-            .permit(Job::UsageScan, removal)
-            .filter(|_| is_proven && is_valid())
-        {
+        let is_decided = match coordinator.permit(Job::UsageScan, removal).filter(|_| is_proven && is_valid()) {
             Some(permit) => (store.remove_unreferenced(&permit, *file).await)
                 .map(|is_removed| removed += u64::from(is_removed))
                 .is_ok(),
@@ -200,10 +191,7 @@ async fn decide_files(
     }
     if removed > 0 {
         tracing::info!(removed, "removed block files that no object uses");
-        coordinator.progress(Job::UsageScan).add(Amount {
-            blocks: removed,
-            ..Amount::default()
-        });
+        coordinator.progress(Job::UsageScan).add(Amount { blocks: removed, ..Amount::default() });
     }
     outcome
 }

@@ -102,10 +102,7 @@ impl<'a> Scan<'a> {
     #[boxed]
     async fn scan_partition(&self, partition: Partition) -> (ReplicaSets, BTreeSet<NodeId>) {
         loop {
-            let (place, mut scanned) = (
-                self.coordinator.place_of(partition, Spread::Majorities),
-                BTreeSet::new(),
-            );
+            let (place, mut scanned) = (self.coordinator.place_of(partition, Spread::Majorities), BTreeSet::new());
             // The replicas have the same uses, so only the first one causes work.
             for node in self.coordinator.nearest_first(place.sets.members()) {
                 scanned.extend(self.scan_replica(&place, node).await.map(|()| node));
@@ -120,8 +117,7 @@ impl<'a> Scan<'a> {
         let mut next = Some(RowKey::new());
         while let Some(from) = next {
             let page = self.request_page(place, node, from).await?;
-            self.has_unreadable_row
-                .fetch_or(page.has_unreadable_row, Ordering::Relaxed);
+            self.has_unreadable_row.fetch_or(page.has_unreadable_row, Ordering::Relaxed);
             for usage in &page.uses {
                 for block in &usage.blocks {
                     if let Err(error) = self.check(usage, *block).await {
@@ -180,17 +176,10 @@ impl<'a> Scan<'a> {
             return Ok(());
         }
         self.coordinator.throttle_steps(1).await;
-        let reference = self
-            .coordinator
-            .restore_reference_of_owners(reference, block.length)
-            .await;
+        let reference = self.coordinator.restore_reference_of_owners(reference, block.length).await;
         // Deletions wait for the references of known blocks, so those may use the whole reserve. A file without a record is
         // safe until it is proven unused.
-        let class = if was_unreferenced {
-            SpaceClass::Migration
-        } else {
-            SpaceClass::Upkeep
-        };
+        let class = if was_unreferenced { SpaceClass::Migration } else { SpaceClass::Upkeep };
         match store.store_within(place.partition, reference, None, class).await {
             Err(error) if error.is_full() && was_unreferenced => {
                 self.has_unrestored_file.store(true, Ordering::Relaxed)

@@ -47,21 +47,14 @@ pub(crate) fn decode_recall(reply: &Message) -> Option<(Option<Position>, Standi
 /// The refusal that an earlier incarnation has recorded, if any.
 pub(super) fn recorded_refusal(logs: &PeerLogs) -> Refusal {
     let older_copy = || logs.history.get().rejection().map(Refusal::recorded_older_copy);
-    logs.duplicate_commit()
-        .map(Refusal::recorded_duplicate)
-        .or_else(older_copy)
-        .unwrap_or_default()
+    logs.duplicate_commit().map(Refusal::recorded_duplicate).or_else(older_copy).unwrap_or_default()
 }
 
 impl PeerTrust {
     /// Records a start in the node's history, and creates its trust state. `start_counter` is how often the row store
     /// has been opened. Blocks until the history is durable.
     pub fn new(env: Env, initial_state: IncarnationState, start_counter: u64, limits: &Limits) -> Arc<Self> {
-        let start = Start {
-            nonce: env.random_u64() as u32,
-            number: start_counter,
-            opened_at: initial_state.opened_at,
-        };
+        let start = Start { nonce: env.random_u64() as u32, number: start_counter, opened_at: initial_state.opened_at };
         initial_state.peer_logs.lock().history.update(|history| {
             history.record_start::<NodeRules>(start);
             true
@@ -111,10 +104,7 @@ impl PeerTrust {
     pub(crate) fn standing(&self) -> Standing {
         let adoption = self.peer_logs().reports.adoption();
         let is_older_copy = self.refusal_cause() == Some(Cause::OlderCopy);
-        Standing {
-            adoption,
-            is_older_copy,
-        }
+        Standing { adoption, is_older_copy }
     }
 
     /// Applies an adoption once: forgets the peers' positions, and that this directory was rejected.
@@ -188,10 +178,7 @@ impl PeerTrust {
         };
         {
             let reports = &mut self.peer_logs().reports;
-            reports.record_adoption(adoption_at_rejection::<NodeRules>(
-                reports.adoption(),
-                standing.adoption,
-            )?);
+            reports.record_adoption(adoption_at_rejection::<NodeRules>(reports.adoption(), standing.adoption)?);
         }
         if missing.incarnation == last.incarnation {
             // This process was rolled back. The acceptance that it remembers is no sign of a second process.

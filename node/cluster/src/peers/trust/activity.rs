@@ -51,9 +51,7 @@ impl PeerTrust {
     pub(super) fn was_active_since(&self, greeted_at: Duration, commits: u64, interval: Duration) -> bool {
         self.observe_clock();
         if self.activity.commits.swap(commits, Ordering::Relaxed) != commits
-            || self
-                .last_served
-                .was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic())
+            || self.last_served.was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic())
             || self.clock.dates().trust != Trust::Confirmed
         {
             self.record_activity();

@@ -22,10 +22,7 @@ impl TrustState {
 
     /// The latest position that the peer can have received from this process.
     pub(super) fn last_report(&self, peer: PeerId) -> Position {
-        Position {
-            incarnation: self.incarnation,
-            commits: self.reported.get(&peer).copied().unwrap_or(self.opened_at),
-        }
+        Position { incarnation: self.incarnation, commits: self.reported.get(&peer).copied().unwrap_or(self.opened_at) }
     }
 }
 
@@ -71,18 +68,10 @@ impl PeerTrust {
     pub(super) fn record_report(&self, peer: PeerId, commits: u64) -> Greeting {
         let last = self.state().last_report(peer);
         let is_sealed = self.peer_logs().reports.may_be_sealed(peer, last.incarnation);
-        let commits = if is_sealed {
-            last.commits
-        } else {
-            commits.max(last.commits)
-        };
+        let commits = if is_sealed { last.commits } else { commits.max(last.commits) };
         let mut state = self.state();
         state.reported.insert(peer, commits);
-        Greeting {
-            life: state.incarnation,
-            opened_at: state.opened_at,
-            commits,
-        }
+        Greeting { life: state.incarnation, opened_at: state.opened_at, commits }
     }
 
     /// The state that a snapshot of a simulated node's memory contains.

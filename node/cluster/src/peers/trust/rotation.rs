@@ -67,18 +67,12 @@ impl PeerTrust {
         interval: Duration,
     ) {
         // A process has only one network.
-        let _ = self.greeter.set(Greeter {
-            network: Arc::downgrade(network),
-            commits,
-            interval,
-        });
+        let _ = self.greeter.set(Greeter { network: Arc::downgrade(network), commits, interval });
         let peers = self.state().others.clone();
         self.add_peers(peers);
         if self.peer_logs().is_persistent() {
             let (logs, env) = (Arc::downgrade(&self.peer_logs), self.env.clone());
-            self.env
-                .spawner
-                .spawn("remember", Box::pin(persist_periodically(logs, env, interval)));
+            self.env.spawner.spawn("remember", Box::pin(persist_periodically(logs, env, interval)));
         }
     }
 
@@ -137,10 +131,7 @@ impl Schedule {
         if !is_large(peers) {
             return if self.failures == 0 { self.interval } else { RETRY_DELAY };
         }
-        let until_next_slot = until_tick(
-            now + self.interval * self.position,
-            self.interval * rotation_rounds(peers),
-        );
+        let until_next_slot = until_tick(now + self.interval * self.position, self.interval * rotation_rounds(peers));
         match self.failures.checked_sub(1) {
             Some(retries) if !is_accepted => until_next_slot.min(RETRY_DELAY * (1 << retries.min(16))),
             Some(_) | None => until_next_slot,
@@ -157,11 +148,7 @@ pub fn idle_interval(interval: Duration, peers: usize) -> Duration {
 /// Greets one peer periodically. The task keeps neither the node nor its network alive.
 #[boxed]
 async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, position: u32, prompts: Arc<Prompts>) {
-    let mut schedule = Schedule {
-        interval: greeter.interval,
-        position,
-        failures: 0,
-    };
+    let mut schedule = Schedule { interval: greeter.interval, position, failures: 0 };
     // The start of the last successful greeting.
     let (mut greeted_at, mut is_prompted) = (Duration::ZERO, true);
     while let (Some(trust), Some(network)) = (trust.upgrade(), greeter.network.upgrade()) {
@@ -179,11 +166,7 @@ async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, posi
             || network.round_trip(peer).is_none();
         if !is_due {
             drop(network);
-        } else if trust
-            .check_and_greet(network, peer, Report { commits, is_active })
-            .await
-            .is_some()
-        {
+        } else if trust.check_and_greet(network, peer, Report { commits, is_active }).await.is_some() {
             (greeted_at, schedule.failures) = (now, 0);
         } else {
             trust.seal_last_report(peer, commits);

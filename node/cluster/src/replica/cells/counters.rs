@@ -64,12 +64,7 @@ impl UsageCounters {
             (None, None, _) => return UsageCounters::default(),
         };
         let [a, b, c, d, e, f, g, h, ..] = accepted.op.0;
-        UsageCounters {
-            objects,
-            bytes,
-            uploads,
-            written_by: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
-        }
+        UsageCounters { objects, bytes, uploads, written_by: u64::from_le_bytes([a, b, c, d, e, f, g, h]) }
     }
 
     pub fn plus(self, other: Self) -> Self {
@@ -167,12 +162,7 @@ impl Cells {
         let read = || {
             let mut rows = self.lock(epoch.partition);
             let counters = rows.counted(epoch).ok()??.counters.iter();
-            Some(
-                counters
-                    .filter(|(_, usage)| usage.uploads > 0)
-                    .map(|(id, _)| *id)
-                    .collect(),
-            )
+            Some(counters.filter(|(_, usage)| usage.uploads > 0).map(|(id, _)| *id).collect())
         };
         reader::read(self.rows.as_ref(), read).await
     }
@@ -234,10 +224,7 @@ impl Writer<'_> {
         let old_counters = match self.counted(epoch)? {
             Some(counted) if counted.counters == recounted => return Ok(()),
             Some(counted) => {
-                tracing::warn!(
-                    partition = epoch.partition.0,
-                    "bucket usage counters differ from a recount"
-                );
+                tracing::warn!(partition = epoch.partition.0, "bucket usage counters differ from a recount");
                 std::mem::take(&mut counted.counters)
             }
             None => BucketCounters::default(),
@@ -246,20 +233,14 @@ impl Writer<'_> {
         self.state.counted.remove(&epoch);
         let removals = old_counters.keys().filter(|bucket| !recounted.contains_key(bucket));
         let removals = removals.map(|bucket| counters_change(epoch, *bucket, UsageCounters::default()));
-        let updates = recounted
-            .iter()
-            .map(|(bucket, usage)| counters_change(epoch, *bucket, *usage));
+        let updates = recounted.iter().map(|(bucket, usage)| counters_change(epoch, *bucket, *usage));
         // The mark that declares the counters complete is written last, because until then the other rows are ignored.
         let rows: Batch = removals.chain(updates).chain([completeness_mark(epoch)]).collect();
         let mut written_at = Position::default();
         for rows in rows.chunks(BATCH_ROWS) {
             written_at = self.cells.rows.apply_within(rows.to_vec(), SpaceClass::Upkeep)?;
         }
-        let counted = EpochCounters {
-            counters: recounted,
-            is_marked: true,
-            written_at,
-        };
+        let counted = EpochCounters { counters: recounted, is_marked: true, written_at };
         self.state.counted.insert(epoch, Some(Box::new(counted)));
         Ok(())
     }
@@ -273,10 +254,7 @@ impl Writer<'_> {
     ) -> Result<Option<Versioned<Vec<UsageCounters>>>, CellsError> {
         let counted = self.counted(epoch)?;
         Ok(counted.map(|counted| Versioned {
-            value: buckets
-                .iter()
-                .map(|bucket| counted.counters.get(bucket).copied().unwrap_or_default())
-                .collect(),
+            value: buckets.iter().map(|bucket| counted.counters.get(bucket).copied().unwrap_or_default()).collect(),
             written_at: counted.written_at,
         }))
     }

@@ -48,9 +48,7 @@ impl Cells {
         epoch: PartitionEpoch,
         limit: usize,
     ) -> impl Iterator<Item = Result<Vec<Bytes>, CellsError>> {
-        let tables = ITEM_TABLES
-            .into_iter()
-            .chain([TALLIES, DISAGREEMENTS, HEADS, INLINE_BODIES, WATERMARKS]);
+        let tables = ITEM_TABLES.into_iter().chain([TALLIES, DISAGREEMENTS, HEADS, INLINE_BODIES, WATERMARKS]);
         tables.map(move |table| {
             let start = physical(table, epoch, &[]);
             Ok(self.rows.keys(&start, &end_of(&start), limit)?.value)

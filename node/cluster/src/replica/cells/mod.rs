@@ -109,10 +109,7 @@ impl Cells {
         let stored = self.rows.get(&physical(HEADS, epoch, key))?;
         let written_at = stored.written_at;
         let Some(head) = stored.value else {
-            return Ok(Versioned {
-                value: Cell::default(),
-                written_at,
-            });
+            return Ok(Versioned { value: Cell::default(), written_at });
         };
         let mut cell: Cell<Row> = decode(&head)?;
         if fetch == Fetch::Full && has_separate_body(&cell) {
@@ -121,10 +118,7 @@ impl Cells {
                 row.attach(Blob::from(&body[..]));
             }
         }
-        Ok(Versioned {
-            value: cell,
-            written_at,
-        })
+        Ok(Versioned { value: cell, written_at })
     }
 
     fn load_body(&self, body_key: &[u8], cell: &Cell<Row>) -> Result<Bytes, CellsError> {
@@ -142,10 +136,7 @@ impl Cells {
     /// The purge watermark of the epoch; `None` if it was never raised.
     pub fn watermark(&self, epoch: PartitionEpoch) -> Result<Versioned<Option<Stamp>>, CellsError> {
         let stored = self.rows.get(&physical(WATERMARKS, epoch, &[]))?;
-        Ok(Versioned {
-            value: stored.value.as_deref().map(decode).transpose()?,
-            written_at: stored.written_at,
-        })
+        Ok(Versioned { value: stored.value.as_deref().map(decode).transpose()?, written_at: stored.written_at })
     }
 
     /// Reads the heads of a range from one snapshot: at most `limit` rows and about `max_bytes` bytes, but at least one
@@ -216,10 +207,7 @@ impl Cells {
                 bytes += key.len() + V::bytes(&cell, &value);
                 let is_full = counted == limit || cells.len() == max_rows;
                 if is_full || (bytes > max_bytes && !cells.is_empty()) {
-                    let value = Range {
-                        cells,
-                        bound: Some(key),
-                    };
+                    let value = Range { cells, bound: Some(key) };
                     return Ok(Versioned { value, written_at });
                 }
                 counted += usize::from(V::counts_toward_limit(&cell));
@@ -283,7 +271,5 @@ pub(super) fn loss_marker(cell: &Cell<Row>) -> Bytes {
 
 /// Whether the row has an inline body that is stored under a separate key.
 pub(super) fn has_separate_body(cell: &Cell<Row>) -> bool {
-    cell.accepted
-        .as_ref()
-        .is_some_and(|accepted| !accepted.content.is_whole())
+    cell.accepted.as_ref().is_some_and(|accepted| !accepted.content.is_whole())
 }

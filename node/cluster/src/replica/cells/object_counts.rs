@@ -70,11 +70,7 @@ impl RowCounts {
         };
         let object = i64::from(row.object().is_some());
         match key.first() {
-            Some(&CURRENT) => RowCounts {
-                current_rows: 1,
-                current_row_objects: object,
-                ..RowCounts::default()
-            },
+            Some(&CURRENT) => RowCounts { current_rows: 1, current_row_objects: object, ..RowCounts::default() },
             Some(&table @ (NULL | STAMPED)) if row.version().is_none_or(|version| version.is_live()) => RowCounts {
                 null_objects: if table == NULL { object } else { 0 },
                 versions: object,
@@ -133,10 +129,7 @@ impl BucketRowCounts {
 
     /// Records that the null version with this key has become shadowed (1) or is no longer shadowed (-1).
     pub(super) fn change_shadowed(&mut self, key: &[u8], shadowed_null_objects: i64) {
-        let difference = RowCounts {
-            shadowed_null_objects,
-            ..RowCounts::default()
-        };
+        let difference = RowCounts { shadowed_null_objects, ..RowCounts::default() };
         self.add(key, difference);
     }
 

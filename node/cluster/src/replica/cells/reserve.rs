@@ -44,15 +44,8 @@ pub(in crate::replica) fn space_class(
     if !is_numerous || is_stored {
         return SpaceClass::Upkeep;
     }
-    let precedes_data = matches!(
-        operation,
-        Operation::Row(Request::Prepare {
-            purpose: Purpose::Propose,
-            ..
-        })
-    ) || changes
-        .iter()
-        .any(|change| live(&change.after).and_then(Row::upload).is_some());
+    let precedes_data = matches!(operation, Operation::Row(Request::Prepare { purpose: Purpose::Propose, .. }))
+        || changes.iter().any(|change| live(&change.after).and_then(Row::upload).is_some());
     // The garbage collector proposes entries of attempt logs.
     let is_attempt_log = key.is_some_and(|key| key.starts_with(b"l"));
     match precedes_data && !is_attempt_log && !is_migrated() {

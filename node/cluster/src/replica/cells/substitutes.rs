@@ -14,10 +14,7 @@ use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, end_of, 
 /// Stands for a corrupt row in a page of a sync. Its open promise makes a sync of any release settle the row, from which
 /// this replica abstains.
 pub(in crate::replica) fn unsettled_row() -> Cell<Row> {
-    Cell {
-        promised: Stamp::new(1, 0),
-        accepted: None,
-    }
+    Cell { promised: Stamp::new(1, 0), accepted: None }
 }
 
 /// Stands for a corrupt row in a digest. It matches no intact row, and no absent one.

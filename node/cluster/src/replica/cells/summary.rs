@@ -165,10 +165,7 @@ pub fn map_accepted<V, W>(accepted: Accepted<V>, replace: impl FnOnce(V) -> Opti
 /// Decodes the algorithm and the kind of a summary's checksum.
 pub fn checksum_of(summary: &Summary) -> Option<(Algorithm, ChecksumKind)> {
     let (algorithm, kind) = summary.checksum?;
-    Some((
-        *Algorithm::ALL.get(usize::from(algorithm))?,
-        *KINDS.get(usize::from(kind))?,
-    ))
+    Some((*Algorithm::ALL.get(usize::from(algorithm))?, *KINDS.get(usize::from(kind))?))
 }
 
 /// The prefix of a stored [`Row`] that a listing needs. Decoding stops there, so later fields need not be declared.
@@ -231,10 +228,7 @@ impl<'a, H> StoredRow<'a, H> {
     fn object(self) -> Option<StoredObject<'a, H>> {
         let (StoredRow::Object(object)
         | StoredRow::Extended(StoredBase::Object(object))
-        | StoredRow::Version(StoredVersion {
-            body: Body::Object(object),
-            ..
-        })) = self
+        | StoredRow::Version(StoredVersion { body: Body::Object(object), .. })) = self
         else {
             return None;
         };
@@ -250,10 +244,7 @@ impl<'a> Headers<'a> {
             let kind = KINDS.iter().zip(0..).find(|(kind, _)| kind.name() == value);
             self.kind = kind.map_or(0, |(_, number)| number);
         } else if name.starts_with(CHECKSUM_PREFIX) {
-            let algorithm = Algorithm::ALL
-                .iter()
-                .zip(0..)
-                .find(|(candidate, _)| candidate.header() == name);
+            let algorithm = Algorithm::ALL.iter().zip(0..).find(|(candidate, _)| candidate.header() == name);
             let algorithm = algorithm.map(|(_, number)| number);
             self.algorithm = self.algorithm.into_iter().chain(algorithm).min();
         }

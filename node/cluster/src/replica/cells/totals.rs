@@ -123,8 +123,7 @@ impl Total {
             self.since_us = since_us;
             let recent = self.tombstones.split_off(&since_us);
             let old = std::mem::replace(&mut self.tombstones, recent);
-            old.values()
-                .for_each(|tombstones| self.old_tombstones.add_all(tombstones));
+            old.values().for_each(|tombstones| self.old_tombstones.add_all(tombstones));
         }
     }
 
@@ -206,10 +205,7 @@ impl EpochTotals {
         since_us: u64,
     ) -> ScanProgress {
         let Range { cells, bound } = page.value;
-        let bound = Versioned {
-            value: bound,
-            written_at: page.written_at,
-        };
+        let bound = Versioned { value: bound, written_at: page.written_at };
         let add = |total: &mut Total| {
             for (key, cell) in &cells {
                 total.change(key, &Cell::default(), cell);
@@ -218,18 +214,14 @@ impl EpochTotals {
                 total.row_counts.change_shadowed(key, 1);
             }
         };
-        self.0
-            .add_step(bound, || Total::empty(periods, since_us), add, Total::has_same_rows)
+        self.0.add_step(bound, || Total::empty(periods, since_us), add, Total::has_same_rows)
     }
 
     /// The digest and size that the node `me` reports, with the log position that must be durable first. `None` until
     /// the first scan has finished.
     pub fn sum(&self, scope: DigestScope, me: NodeId) -> Option<Versioned<RowSum>> {
         let total = self.0.total()?;
-        Some(Versioned {
-            value: total.value.reported(scope, me),
-            written_at: total.written_at,
-        })
+        Some(Versioned { value: total.value.reported(scope, me), written_at: total.written_at })
     }
 
     /// The usage counters of the buckets; `None` until the first scan has finished.

@@ -116,16 +116,10 @@ impl<'a> Writer<'a> {
             self.stage(epoch, key, before, after, &mut batch)?;
         }
         batch.extend(mark.map(|Mark { key, disagrees }| {
-            let change = if disagrees {
-                Change::Put(encode(&()))
-            } else {
-                Change::Remove
-            };
+            let change = if disagrees { Change::Put(encode(&())) } else { Change::Remove };
             (physical(DISAGREEMENTS, epoch, &mark_of(key)), change)
         }));
-        let rows = changes
-            .iter()
-            .map(|change| (&change.key[..], &change.before, &change.after));
+        let rows = changes.iter().map(|change| (&change.key[..], &change.before, &change.after));
         self.commit(epoch, &rows.collect::<Vec<_>>(), batch, space_class)
     }
 
@@ -145,10 +139,7 @@ impl<'a> Writer<'a> {
         let same_value = before.ballot() == after.ballot();
         match body {
             Some(body) if !same_value && !self.has_body_of(epoch, key, before, after)? => {
-                batch.push((
-                    physical(INLINE_BODIES, epoch, key),
-                    Change::Put(Bytes::copy_from_slice(&body)),
-                ));
+                batch.push((physical(INLINE_BODIES, epoch, key), Change::Put(Bytes::copy_from_slice(&body))));
             }
             // The new value comes without its body, because that has been declared lost. The body of an earlier value
             // must not take its place.
@@ -196,10 +187,7 @@ impl<'a> Writer<'a> {
         space_class: SpaceClass,
     ) -> Result<Position, CellsError> {
         let shadow_changes = self.shadow_changes(epoch, rows)?;
-        let newest = rows
-            .iter()
-            .map(|(_, _, after)| *after)
-            .max_by_key(|after| after.promised);
+        let newest = rows.iter().map(|(_, _, after)| *after).max_by_key(|after| after.promised);
         let ceiling = match newest {
             Some(newest) => self.raise_ceiling(epoch.partition, newest, &mut batch)?,
             None => None,
@@ -232,8 +220,7 @@ impl<'a> Writer<'a> {
         let Some(totals) = self.state.totals.get(&epoch) else {
             return Ok(ShadowChanges::new());
         };
-        self.cells
-            .shadow_changes(epoch, rows, |key| totals.may_have_counterpart(key))
+        self.cells.shadow_changes(epoch, rows, |key| totals.may_have_counterpart(key))
     }
 
     fn update_shadowed(&mut self, epoch: PartitionEpoch, changes: &ShadowChanges, position: Position) {
@@ -281,10 +268,8 @@ impl<'a> Writer<'a> {
             }
             removed.push((key, before));
         }
-        let transitions: Vec<RowTransition<'_>> = removed
-            .iter()
-            .map(|(key, before)| (&key[..], before, &absent))
-            .collect();
+        let transitions: Vec<RowTransition<'_>> =
+            removed.iter().map(|(key, before)| (&key[..], before, &absent)).collect();
         let shadow_changes = self.shadow_changes(epoch, &transitions)?;
         for (key, before) in &removed {
             self.stage_counters(epoch, key, before, &absent, &mut changes)?;
@@ -370,12 +355,8 @@ impl<'a> Writer<'a> {
         let _ = self.counters(epoch, &[]);
         cold::check()?;
         let totals = self.state.totals.entry(epoch).or_default();
-        let rows = cells.scan_substituting(
-            epoch,
-            (totals.next(), None),
-            (SCAN_STEP_ROWS, usize::MAX),
-            &unmatched_row(),
-        )?;
+        let rows =
+            cells.scan_substituting(epoch, (totals.next(), None), (SCAN_STEP_ROWS, usize::MAX), &unmatched_row())?;
         let shadowed = cells.shadowed_among(epoch, &rows.value.cells, |key| totals.may_have_counterpart(key))?;
         let progress = totals.add_step(rows, &shadowed, periods, periods.kept_since(now_us));
         if let Some(recounted) = totals.counters().filter(|_| progress != ScanProgress::More) {

@@ -118,11 +118,7 @@ impl ItemReplica<'_> {
             let mut rows = writer.tables.rows_of(key)?;
             writer.tables.load_values(key, &mut rows, |_| true)?;
             let mut unrecoverable = Vec::new();
-            for dot in rows
-                .values
-                .keys()
-                .filter(|dot| values.iter().all(|value| value.dot != **dot))
-            {
+            for dot in rows.values.keys().filter(|dot| values.iter().all(|value| value.dot != **dot)) {
                 if writer.tables.value(key, *dot)?.is_none() {
                     unrecoverable.push(*dot);
                 }
@@ -201,9 +197,7 @@ impl ItemWriter<'_> {
             // same digest. That replica would skip the pages of a sync, which report the loss, and assume that the
             // value was replaced.
             if !loaded.rows.lost().is_empty() {
-                sums.row_digest = sums
-                    .row_digest
-                    .wrapping_add(digest(&[key, &encode(&loaded.rows.lost())]));
+                sums.row_digest = sums.row_digest.wrapping_add(digest(&[key, &encode(&loaded.rows.lost())]));
             }
             for (table, prefix, contribution) in sums.shares(key) {
                 self.state.audit.add(table, prefix, contribution);
@@ -256,13 +250,7 @@ impl ItemWriter<'_> {
         item.entries.retain(|dot, _| !dots.contains(dot));
         let (put, delete) = (BTreeMap::new(), dots.to_vec());
         let items = vec![(key.clone(), ItemChange { item, put, delete })];
-        self.commit(
-            &causal::Batch {
-                items,
-                ..Default::default()
-            },
-            SpaceClass::Upkeep,
-        )
+        self.commit(&causal::Batch { items, ..Default::default() }, SpaceClass::Upkeep)
     }
 
     /// Offers the lost values of an item to this replica itself.

@@ -31,10 +31,9 @@ impl ItemReplica<'_> {
             Ok(Versioned { value, written_at })
         });
         match evidence.await {
-            Err(error) if error.is_corrupt() => Ok(Versioned {
-                value: Evidence::LacksMetadata,
-                written_at: Position::default(),
-            }),
+            Err(error) if error.is_corrupt() => {
+                Ok(Versioned { value: Evidence::LacksMetadata, written_at: Position::default() })
+            }
             evidence => evidence,
         }
     }

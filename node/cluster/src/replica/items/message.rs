@@ -108,10 +108,7 @@ pub(crate) enum ItemReply {
 
 /// The reply of a replica without items to the request for its summary. The simulator substitutes it for a real one.
 pub fn empty_summary_reply() -> Message {
-    let head = encode(&CallReply::Items {
-        gate: Gate::Open,
-        is_rejected: false,
-    });
+    let head = encode(&CallReply::Items { gate: Gate::Open, is_rejected: false });
     let body = encode(&ItemReply::Summary(SourceState::default()));
     Message { head, body }
 }
@@ -130,22 +127,12 @@ pub(crate) struct ItemResponse {
 impl ItemResponse {
     pub(crate) fn served(call_reply: CallReply, reply: ItemReply) -> Self {
         let (reply, fault) = (Some(reply), None);
-        ItemResponse {
-            is_corrupt: false,
-            call_reply,
-            reply,
-            fault,
-        }
+        ItemResponse { is_corrupt: false, call_reply, reply, fault }
     }
 
     pub(crate) fn rejected((call_reply, body): ReplyWithBody) -> Self {
         let (reply, fault) = (None, StorageFault::decode(&body));
-        ItemResponse {
-            is_corrupt: body == CORRUPT_ROW,
-            call_reply,
-            reply,
-            fault,
-        }
+        ItemResponse { is_corrupt: body == CORRUPT_ROW, call_reply, reply, fault }
     }
 
     pub(crate) fn failed() -> Self {

@@ -65,11 +65,7 @@ pub(super) struct Items {
 
 impl Items {
     pub(super) fn new() -> Self {
-        Items {
-            partitions: PartitionLocks::new(),
-            watches: Watches::default(),
-            change_logs: ChangeLogs::default(),
-        }
+        Items { partitions: PartitionLocks::new(), watches: Watches::default(), change_logs: ChangeLogs::default() }
     }
 }
 
@@ -82,21 +78,13 @@ struct Served {
 
 impl Served {
     fn new(reply: ItemReply, gate: &Versioned<GateState>, written_at: Position) -> Self {
-        Served {
-            reply,
-            gate: gate.value.gate,
-            written_at: written_at.max(gate.written_at),
-        }
+        Served { reply, gate: gate.value.gate, written_at: written_at.max(gate.written_at) }
     }
 
     /// A response that concerns no particular bucket.
     fn ungated(reply: ItemReply, written_at: Position) -> Self {
         let gate = Gate::Open;
-        Served {
-            reply,
-            gate,
-            written_at,
-        }
+        Served { reply, gate, written_at }
     }
 }
 
@@ -219,16 +207,9 @@ impl ItemReplica<'_> {
 
     /// The number and size of the live items in one partition.
     pub(super) fn item_amount(&self, partition: Partition) -> Amount {
-        let total = self
-            .replica
-            .epoch(partition)
-            .and_then(|epoch| self.tables(epoch).total().ok());
+        let total = self.replica.epoch(partition).and_then(|epoch| self.tables(epoch).total().ok());
         let counts = total.unwrap_or_default().totals.counts;
-        Amount {
-            rows: counts.entries,
-            blocks: 0,
-            bytes: counts.bytes,
-        }
+        Amount { rows: counts.entries, blocks: 0, bytes: counts.bytes }
     }
 
     fn read_item(&self, context: RequestContext, key: &[u8], request: &Request<Blob>) -> Result<Served, ReplicaError> {
@@ -251,10 +232,7 @@ impl ItemReplica<'_> {
         watch: Option<WatchId>,
     ) -> Result<Served, ReplicaError> {
         self.writing_items(context, |writer| {
-            let (me, gate) = (
-                self.replica.layouts.now().peer.me,
-                self.item_gate(writer.tables, bucket_in(key))?,
-            );
+            let (me, gate) = (self.replica.layouts.now().peer.me, self.item_gate(writer.tables, bucket_in(key))?);
             let mut rows = writer.tables.rows_of(key)?;
             (writer.tables).load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
             cold::check()?;
@@ -329,8 +307,7 @@ impl ItemReplica<'_> {
     }
 
     fn item_gate(&self, tables: Tables<'_>, bucket: BucketId) -> Result<Versioned<GateState>, CellsError> {
-        self.replica
-            .gate(tables.epoch, Some(&Address::item_gate(bucket, 0).key))
+        self.replica.gate(tables.epoch, Some(&Address::item_gate(bucket, 0).key))
     }
 
     fn tables(&self, epoch: PartitionEpoch) -> Tables<'_> {

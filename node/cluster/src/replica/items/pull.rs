@@ -54,10 +54,7 @@ impl Snapshot {
 impl ItemReplica<'_> {
     pub(super) fn summarize_items(&self, context: RequestContext) -> Result<Served, ReplicaError> {
         self.writing_items(context, |writer| {
-            Ok(Served::ungated(
-                ItemReply::Summary(writer.source_state()?),
-                writer.state.written_at,
-            ))
+            Ok(Served::ungated(ItemReply::Summary(writer.source_state()?), writer.state.written_at))
         })
     }
 
@@ -67,9 +64,8 @@ impl ItemReplica<'_> {
         request: &PullRequest,
         limit: usize,
     ) -> Result<Served, ReplicaError> {
-        let mut pulled = self.reading_items(context, |tables| {
-            export(tables, request, limit, self.replica.limits.scan_max_bytes)
-        })?;
+        let mut pulled =
+            self.reading_items(context, |tables| export(tables, request, limit, self.replica.limits.scan_max_bytes))?;
         self.writing_items(context, |writer| {
             writer.state.pulled_at = Some(self.replica.env.clock.monotonic());
             pulled.page.generation = writer.state.replica.generation();
@@ -83,10 +79,8 @@ impl ItemReplica<'_> {
         context: RequestContext,
         source: &SourceState,
     ) -> Result<bool, ReplicaError> {
-        self.update_items(context, |writer| {
-            Ok(writer.state.replica.vector().contains_all(source.summary.vector()))
-        })
-        .await
+        self.update_items(context, |writer| Ok(writer.state.replica.vector().contains_all(source.summary.vector())))
+            .await
     }
 
     /// The writes that this replica has received; `None` if its items must be compared regardless.
@@ -107,10 +101,7 @@ impl ItemReplica<'_> {
         context: RequestContext,
         needs_sync: bool,
     ) -> Result<bool, ReplicaError> {
-        self.update_items(context, |writer| {
-            Ok(std::mem::replace(&mut writer.state.needs_sync, needs_sync))
-        })
-        .await
+        self.update_items(context, |writer| Ok(std::mem::replace(&mut writer.state.needs_sync, needs_sync))).await
     }
 
     /// Starts a sync from a quorum of `sets`, and returns the ID of its summaries.
@@ -119,8 +110,7 @@ impl ItemReplica<'_> {
         context: RequestContext,
         sets: ReplicaSets,
     ) -> Result<u64, ReplicaError> {
-        self.update_items(context, |writer| Ok(writer.state.replica.start_sync(sets.clone())))
-            .await
+        self.update_items(context, |writer| Ok(writer.state.replica.start_sync(sets.clone()))).await
     }
 
     /// Handles a source's summary.
@@ -137,11 +127,7 @@ impl ItemReplica<'_> {
             let is_blank = source.digest == 0 && source.summary.vector().is_empty();
             let is_me = from == self.replica.layouts.now().peer.me;
             let has_differences = !is_me && !is_blank && source.digest != own_state.digest;
-            let summary = if is_me {
-                own_state.summary
-            } else {
-                source.summary.clone()
-            };
+            let summary = if is_me { own_state.summary } else { source.summary.clone() };
             let page = summary.page_without_differences();
             let before = writer.state.replica.clone();
             let step = match writer.state.replica.on_summary(id, from, summary) {
@@ -219,9 +205,7 @@ impl ItemReplica<'_> {
     ) -> Result<Amount, ReplicaError> {
         self.update_items(context, |writer| {
             let loaded = writer.tables.page(&snapshot.from, page.bound.as_deref(), PAGE_ITEMS)?;
-            let mut own_items = (loaded.value.items.into_iter())
-                .map(|(key, loaded)| (key, loaded.rows))
-                .collect();
+            let mut own_items = (loaded.value.items.into_iter()).map(|(key, loaded)| (key, loaded.rows)).collect();
             let is_omitted = |key: &RowKey| {
                 let digest = snapshot.page.items.get(key).and_then(LoadedItem::digest);
                 digest.is_some_and(|digest| omitted.binary_search(&digest).is_ok())
@@ -242,8 +226,7 @@ impl ItemReplica<'_> {
 
     /// The writes that this replica has received.
     pub(crate) async fn received_writes(&self, context: RequestContext) -> Result<VersionVector, ReplicaError> {
-        self.update_items(context, |writer| Ok(writer.state.replica.vector().clone()))
-            .await
+        self.update_items(context, |writer| Ok(writer.state.replica.vector().clone())).await
     }
 
     /// Stores values that were [read from single replicas](trellis_spec::causal::rescue).
@@ -275,10 +258,7 @@ impl ItemReplica<'_> {
 
 impl ItemWriter<'_> {
     fn source_state(&self) -> Result<SourceState, CellsError> {
-        Ok(SourceState {
-            summary: self.state.replica.summary(),
-            digest: self.tables.total()?.row_digest,
-        })
+        Ok(SourceState { summary: self.state.replica.summary(), digest: self.tables.total()?.row_digest })
     }
 
     /// `for_content` is the class of space for new values, or `None` if the page only deletes from stored items.
@@ -308,14 +288,10 @@ impl ItemWriter<'_> {
             batch.received = Default::default();
         }
         let contents = batch.items.iter().flat_map(|(_, change)| change.put.values().flatten());
-        let amount = Amount {
-            rows: batch.items.len() as u64,
-            blocks: 0,
-            bytes: contents.map(|bytes| bytes.len() as u64).sum(),
-        };
+        let amount =
+            Amount { rows: batch.items.len() as u64, blocks: 0, bytes: contents.map(|bytes| bytes.len() as u64).sum() };
         let class = for_content.map_or(SpaceClass::Upkeep, |class| space_class(&batch, class));
-        self.commit_staged(&batch, staged, class)
-            .inspect_err(|_| self.state.replica.abandon_sync())?;
+        self.commit_staged(&batch, staged, class).inspect_err(|_| self.state.replica.abandon_sync())?;
         // A sync passes no gate, so these items may belong to a deleted bucket.
         for (key, _) in &batch.items {
             self.tombstones.record(self.tables.epoch.partition, key, Some(0));
@@ -332,17 +308,10 @@ fn export(
     max_bytes: usize,
 ) -> Result<PulledItems, CellsError> {
     let LoadedPage { items, next } = tables.page(&request.from, request.to.as_deref(), limit)?.value;
-    let mut page = SourcePage {
-        rows: BTreeMap::new(),
-        bound: next.or_else(|| request.to.clone()),
-        generation: 0,
-    };
+    let mut page = SourcePage { rows: BTreeMap::new(), bound: next.or_else(|| request.to.clone()), generation: 0 };
     let (mut omitted, mut bytes) = (Vec::new(), 0);
     for (key, mut loaded) in items {
-        if let Some(digest) = loaded
-            .digest()
-            .filter(|digest| request.digests.binary_search(digest).is_ok())
-        {
+        if let Some(digest) = loaded.digest().filter(|digest| request.digests.binary_search(digest).is_ok()) {
             omitted.push(digest);
             continue;
         }

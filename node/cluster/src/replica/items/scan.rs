@@ -40,12 +40,8 @@ impl ItemReplica<'_> {
                 let keys = (writer.change_logs).keys_since((writer.tables.epoch, &vector), since, range, limit + 1);
                 let Some(mut keys) = keys else { return Ok(None) };
                 let next = keys.split_off(limit.min(keys.len())).pop();
-                let rows = Versioned {
-                    value: writer.tables.item_rows(&keys)?,
-                    written_at: vector_at,
-                };
-                self.page_of(writer.tables, request, vector.clone(), rows, next)
-                    .map(Some)
+                let rows = Versioned { value: writer.tables.item_rows(&keys)?, written_at: vector_at };
+                self.page_of(writer.tables, request, vector.clone(), rows, next).map(Some)
             })?;
             if let Some(served) = from_log {
                 return Ok(served);
@@ -94,11 +90,7 @@ impl ItemReplica<'_> {
                 break;
             }
             if is_included {
-                let values = item.entries.into_iter().map(|(dot, entry)| Value {
-                    dot,
-                    entry,
-                    bytes: None,
-                });
+                let values = item.entries.into_iter().map(|(dot, entry)| Value { dot, entry, bytes: None });
                 items.push((key, values.collect()));
             }
         }
@@ -106,10 +98,7 @@ impl ItemReplica<'_> {
             items.sort_by(|(a, _), (b, _)| a.cmp(b));
             tables.load_contents(&mut items, since.is_none_or(|since| *since == Marker::default()))?;
         }
-        let items = items
-            .into_iter()
-            .map(|(key, values)| (range.directed(&key), values))
-            .collect();
+        let items = items.into_iter().map(|(key, values)| (range.directed(&key), values)).collect();
         let reply = ItemReply::Scanned(Scanned { vector, items, bound });
         let gate = self.item_gate(tables, bucket_in(&range.parent))?;
         Ok(Served::new(reply, &gate, rows.written_at))
@@ -148,10 +137,7 @@ impl ItemReplica<'_> {
             let served = Served::new(reply, &gate, writer.state.written_at);
             Ok((served, marker.covers(writer.state.replica.vector())))
         };
-        let (mut watching, is_covered) = self
-            .replica
-            .serve_read(|| self.writing_items(context, register))
-            .await?;
+        let (mut watching, is_covered) = self.replica.serve_read(|| self.writing_items(context, register)).await?;
         if is_covered {
             return Ok(watching);
         }
@@ -163,10 +149,7 @@ impl ItemReplica<'_> {
         };
         loop {
             let scan = |limit| self.scan_items(context, &request, limit);
-            let served = self
-                .replica
-                .serve_page(self.replica.pull_limit(request.limit), scan)
-                .await?;
+            let served = self.replica.serve_page(self.replica.pull_limit(request.limit), scan).await?;
             watching.written_at = watching.written_at.max(served.written_at);
             let ItemReply::Scanned(Scanned { mut items, bound, .. }) = served.reply else {
                 return Ok(watching);

@@ -44,10 +44,7 @@ impl Sums {
     /// The rows to which an item contributes these sums: their table, their key and the contribution.
     pub(super) fn shares(self, item: &[u8]) -> [(u8, &[u8], Sums); 2] {
         let live_sums = Sums { row_digest: 0, ..self };
-        [
-            (PARTITION_KEY_SUMS, partition_prefix_of(item), live_sums),
-            (BUCKET_ITEM_SUMS, bucket_prefix_of(item), self),
-        ]
+        [(PARTITION_KEY_SUMS, partition_prefix_of(item), live_sums), (BUCKET_ITEM_SUMS, bucket_prefix_of(item), self)]
     }
 
     pub(super) fn plus(self, other: Sums) -> Self {
@@ -67,10 +64,7 @@ impl Sums {
             bytes: operation(a.bytes, b.bytes),
         };
         let digest = operation(self.totals.digest, other.totals.digest);
-        Sums {
-            totals: Totals { counts, digest },
-            row_digest: operation(self.row_digest, other.row_digest),
-        }
+        Sums { totals: Totals { counts, digest }, row_digest: operation(self.row_digest, other.row_digest) }
     }
 }
 

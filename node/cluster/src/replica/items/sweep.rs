@@ -69,10 +69,7 @@ impl ItemReplica<'_> {
                     false => deletions_ms.max(),
                 };
                 if deleted_ms.is_some() {
-                    self.replica
-                        .cells
-                        .item_tombstones
-                        .record(tables.epoch.partition, &key, deleted_ms);
+                    self.replica.cells.item_tombstones.record(tables.epoch.partition, &key, deleted_ms);
                 }
                 if gate.is_closed() {
                     page.gated.push(key.clone());
@@ -85,10 +82,7 @@ impl ItemReplica<'_> {
             }
             Ok((page, with_early_dots))
         };
-        let (page, with_early_dots) = self
-            .replica
-            .read(|| self.reading_items(context, find_candidates))
-            .await?;
+        let (page, with_early_dots) = self.replica.read(|| self.reading_items(context, find_candidates)).await?;
         for key in with_early_dots {
             self.replica.read(|| self.prune_item(context, &key)).await?;
         }
@@ -126,13 +120,7 @@ impl ItemReplica<'_> {
                 let (item, put) = Default::default();
                 let items = vec![(key.clone(), ItemChange { item, put, delete })];
                 writer.tracer.record(|| ReplicaEvent::Discarded(key.clone(), *state));
-                writer.commit(
-                    &Batch {
-                        items,
-                        ..Batch::default()
-                    },
-                    SpaceClass::Upkeep,
-                )
+                writer.commit(&Batch { items, ..Batch::default() }, SpaceClass::Upkeep)
             })
             .await?;
         }

@@ -187,26 +187,17 @@ impl Tables<'_> {
         }
         let (start, end) = self.bounds(ITEM_VALUES, from, page.next.as_deref().or(to));
         let values = self.rows.keys(&start, &end, PAGE_VALUES_MAX)?;
-        for (key, dot) in values
-            .value
-            .iter()
-            .filter_map(|physical_key| split_value_key(physical_key))
-        {
+        for (key, dot) in values.value.iter().filter_map(|physical_key| split_value_key(physical_key)) {
             let loaded = page.items.entry(key.to_vec()).or_default();
             loaded.rows.values.insert(dot, ValueRow::Present);
         }
-        if let Some((last, _)) = values
-            .value
-            .get(PAGE_VALUES_MAX - 1)
-            .and_then(|physical_key| split_value_key(physical_key))
+        if let Some((last, _)) =
+            values.value.get(PAGE_VALUES_MAX - 1).and_then(|physical_key| split_value_key(physical_key))
         {
             page.items.split_off(last);
             page.next = Some(last.to_vec());
         }
-        Ok(Versioned {
-            value: page,
-            written_at: written_at.max(values.written_at),
-        })
+        Ok(Versioned { value: page, written_at: written_at.max(values.written_at) })
     }
 
     /// Reads the first `limit` rows of a range, in its direction, with their logical keys.
@@ -238,18 +229,13 @@ impl Tables<'_> {
         let mut scanned = Vec::new();
         if let (Some((first, _)), Some((last, _)), true) = (items.first(), items.last(), is_dense) {
             let (start, end) = (self.key(ITEM_VALUES, first), end_of(&self.key(ITEM_VALUES, last)));
-            scanned = self
-                .rows
-                .scan(&start, &end, items.iter().map(|(_, values)| values.len()).sum())?
-                .value;
+            scanned = self.rows.scan(&start, &end, items.iter().map(|(_, values)| values.len()).sum())?.value;
         }
         let mut scanned = scanned.into_iter();
         for (key, values) in items {
             for value in values {
                 // A missing or additional row shifts the scan, and the remaining values are looked up.
-                let row = scanned
-                    .next()
-                    .filter(|(stored, _)| split_value_key(stored) == Some((&key[..], value.dot)));
+                let row = scanned.next().filter(|(stored, _)| split_value_key(stored) == Some((&key[..], value.dot)));
                 let stored: Option<StoredValue> = match row {
                     Some((_, row)) => decode(&row).ok(),
                     None => self.value(key, value.dot)?,

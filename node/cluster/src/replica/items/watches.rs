@@ -235,11 +235,7 @@ impl ItemReplica<'_> {
                 wakeup.notified().await;
             }
         };
-        let _ = self
-            .replica
-            .env
-            .timeout(Duration::from_millis(listen.wait_ms), waiting)
-            .await;
+        let _ = self.replica.env.timeout(Duration::from_millis(listen.wait_ms), waiting).await;
         fired()
     }
 }

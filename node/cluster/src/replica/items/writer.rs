@@ -131,9 +131,7 @@ impl ItemWriter<'_> {
         for ((key, ItemChange { item, .. }), delta) in batch.items.iter().zip(deltas) {
             let deletions = item.entries.values().filter(|entry| entry.length.is_none());
             // Early dots are pruned regardless of their age.
-            let times_ms = deletions
-                .map(|entry| entry.time_ms)
-                .chain((!item.early.is_empty()).then_some(0));
+            let times_ms = deletions.map(|entry| entry.time_ms).chain((!item.early.is_empty()).then_some(0));
             self.tombstones.record(self.tables.epoch.partition, key, times_ms.min());
             self.state.audit.record(key, delta);
             self.watches.fire(key);
@@ -146,10 +144,7 @@ impl ItemWriter<'_> {
         let (replica, tables) = (&self.state.replica, self.tables);
         let runs = replica.vector().runs().iter();
         let mut changes: Batch = runs.map(|run| put_run(tables, run)).collect();
-        changes.push((
-            tables.key(ITEM_VECTORS, &[]),
-            Change::Put(encode(&replica.generation())),
-        ));
+        changes.push((tables.key(ITEM_VECTORS, &[]), Change::Put(encode(&replica.generation()))));
         self.apply_in_chunks(&changes)
     }
 
@@ -195,10 +190,8 @@ impl ItemWriter<'_> {
             (Some(content), _) => **content,
             (None, Some(None) | None) => 0,
         };
-        let after = StoredItem {
-            item: change.item.clone(),
-            contents: change.item.entries.keys().map(content).collect(),
-        };
+        let after =
+            StoredItem { item: change.item.clone(), contents: change.item.entries.keys().map(content).collect() };
         for (dot, entry) in &change.item.entries {
             let Some(bytes) = change.put.get(dot) else { continue };
             let value_key = self.tables.value_key(key, *dot);

@@ -105,15 +105,11 @@ impl Digests<'_> {
         };
         let (block_store, clock) = (self.replica.block_store(), &self.replica.env.clock);
         let share = SAMPLES / self.replica.partitions_of_blocks().len().max(1);
-        let count = share
-            .min((references / REFERENCES_PER_SAMPLE) as usize)
-            .clamp(1, STEP_REFERENCES);
+        let count = share.min((references / REFERENCES_PER_SAMPLE) as usize).clamp(1, STEP_REFERENCES);
         let _lock = self.replica.scan_locks.step.lock().await;
         let _permit = self.replica.disk_permit().await;
         let started = clock.monotonic();
-        let (mut sample, _) = block_store
-            .local_references(partition, None, count, &Extent::Everything)
-            .await?;
+        let (mut sample, _) = block_store.local_references(partition, None, count, &Extent::Everything).await?;
         progress.cost += clock.monotonic().saturating_sub(started);
         sample.dedup_by_key(|local| local.reference.block);
         let sizes: Vec<u64> = sample.iter().filter_map(|local| local.bytes()).collect();

@@ -57,10 +57,7 @@ pub(crate) enum Corrupt {
 /// The register that a key of the row store belongs to.
 pub(crate) fn register_of(physical_key: &[u8]) -> Option<(PartitionEpoch, &[u8])> {
     let is_register = matches!(physical_key.first(), Some(&(HEADS | INLINE_BODIES)));
-    Some((
-        epoch_of(physical_key).filter(|_| is_register)?,
-        &physical_key[PREFIX_BYTES..],
-    ))
+    Some((epoch_of(physical_key).filter(|_| is_register)?, &physical_key[PREFIX_BYTES..]))
 }
 
 /// Whether a value has an inline body that does not match its digest.
@@ -116,12 +113,7 @@ impl Writer<'_> {
         now_us: u64,
     ) -> Result<Stamp, CellsError> {
         let ceiling = self.ceiling(epoch.partition)?.max(Stamp::new(now_us, 0));
-        Ok(*self
-            .state
-            .ceilings
-            .frozen
-            .entry((epoch, key.to_vec()))
-            .or_insert(ceiling))
+        Ok(*self.state.ceilings.frozen.entry((epoch, key.to_vec())).or_insert(ceiling))
     }
 
     /// Raises the ceiling of a corrupt row, and that of its partition, which applies after a restart.
@@ -189,10 +181,7 @@ impl RowRepair<'_> {
         };
         if matches!(state, Corrupt::Resolved) {
             let unlisted = (corrupt_key(physical_key), Change::Remove);
-            self.replica
-                .cells
-                .rows
-                .apply_within(vec![unlisted], SpaceClass::Upkeep)?;
+            self.replica.cells.rows.apply_within(vec![unlisted], SpaceClass::Upkeep)?;
         }
         Ok(state)
     }
@@ -305,23 +294,14 @@ impl RowRepair<'_> {
     /// same applies to the copy of a version in the current row. `accepted` is the value of the row `key`.
     pub(in crate::replica) fn verify_body(&self, partition: Partition, key: &[u8], accepted: &Accepted<Row>) {
         let is_data = matches!(key.first(), Some(b'a' | b'o' | b'p' | b'v'));
-        let Some((epoch, row)) = self
-            .replica
-            .epoch(partition)
-            .zip(accepted.content.live())
-            .filter(|_| is_data)
-        else {
+        let Some((epoch, row)) = self.replica.epoch(partition).zip(accepted.content.live()).filter(|_| is_data) else {
             return;
         };
         let altered_copy = row_with_copy(key, row).filter(|copy| {
             let copy = self.replica.cells.load(epoch, copy, Fetch::Full);
             copy.is_ok_and(|copy| copy.value.accepted.as_ref().is_some_and(is_altered))
         });
-        for altered in is_altered(accepted)
-            .then_some(key)
-            .into_iter()
-            .chain(altered_copy.as_deref())
-        {
+        for altered in is_altered(accepted).then_some(key).into_iter().chain(altered_copy.as_deref()) {
             tracing::error!(key = %altered.escape_ascii(), "an inline body does not match its digest; check the memory and the disk");
             let listed = corrupt_key(&physical(INLINE_BODIES, epoch, altered));
             // If this write fails, the next read lists the body as corrupt.
@@ -368,11 +348,6 @@ impl RowRepair<'_> {
     ) -> Result<(), CellsError> {
         let body = Change::Put(Bytes::copy_from_slice(body));
         let batch = vec![(physical(INLINE_BODIES, epoch, key), body)];
-        Ok(self
-            .replica
-            .cells
-            .rows
-            .apply_within(batch, SpaceClass::Upkeep)
-            .map(drop)?)
+        Ok(self.replica.cells.rows.apply_within(batch, SpaceClass::Upkeep).map(drop)?)
     }
 }

@@ -28,12 +28,7 @@ impl RowReplica<'_> {
         request: Request,
     ) -> Result<CallReply, ReplicaError> {
         match request {
-            Request::Read {
-                key,
-                gate,
-                fetch,
-                max_stale_ms,
-            } => {
+            Request::Read { key, gate, fetch, max_stale_ms } => {
                 let request = StepRequest {
                     context,
                     header,
@@ -55,11 +50,7 @@ impl RowReplica<'_> {
                 let confirm = || {
                     let mut rows = self.replica.cells.lock(context.partition);
                     let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-                    rows.state
-                        .ledgers
-                        .entry(epoch)
-                        .or_default()
-                        .confirm(key.clone(), ballot);
+                    rows.state.ledgers.entry(epoch).or_default().confirm(key.clone(), ballot);
                     Ok(CallReply::Local(Response::Confirmed))
                 };
                 self.replica.serve_read(confirm).await
@@ -85,10 +76,7 @@ impl RowReplica<'_> {
     /// Whether this replica has purged a tombstone of the partition since its comparison started.
     pub(crate) fn has_purged_during_comparison(&self, partition: Partition) -> bool {
         let rows = self.replica.cells.lock(partition);
-        let ledger = self
-            .replica
-            .epoch(partition)
-            .and_then(|epoch| rows.state.ledgers.get(&epoch));
+        let ledger = self.replica.epoch(partition).and_then(|epoch| rows.state.ledgers.get(&epoch));
         ledger.is_some_and(|ledger| ledger.has_purged_during_comparison())
     }
 

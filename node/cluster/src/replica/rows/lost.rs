@@ -31,10 +31,7 @@ pub(crate) fn unknown_object(now_ms: u64) -> Object {
         size: 1,
         etag: "0".repeat(32),
         headers: BTreeMap::new(),
-        body: Body::Inline(Inline {
-            digest: BlockName::default(),
-            bytes: None,
-        }),
+        body: Body::Inline(Inline { digest: BlockName::default(), bytes: None }),
     }
 }
 
@@ -43,11 +40,7 @@ pub(crate) fn placeholder(key: &[u8], ballot: Stamp, now_ms: u64) -> Option<Acce
     let (_, RowId::Version(id)) = VersionedKey::of_row(key, 0)? else {
         return None;
     };
-    let version = Version {
-        id,
-        stamp: id.stamp().unwrap_or_default(),
-        ..Version::legacy(unknown_object(now_ms))
-    };
+    let version = Version { id, stamp: id.stamp().unwrap_or_default(), ..Version::legacy(unknown_object(now_ms)) };
     Some(unconditional(ballot, PLACEHOLDER, Content::Value(row_of(version))))
 }
 
@@ -90,10 +83,7 @@ impl RowRepair<'_> {
         if !is_undeclared || cell.accepted.as_ref() != Some(head) {
             return Ok(false);
         }
-        let entry = (
-            corrupt_key(&physical(INLINE_BODIES, epoch, key)),
-            Change::Put(loss_marker(&cell)),
-        );
+        let entry = (corrupt_key(&physical(INLINE_BODIES, epoch, key)), Change::Put(loss_marker(&cell)));
         cells.rows.apply_within(vec![entry], SpaceClass::Upkeep)?;
         log_loss(key);
         Ok(true)

@@ -61,9 +61,7 @@ impl RowReplica<'_> {
         // Clients name the gate when they read an object. A read without it is a repair, or follows a body's failed
         // authentication, so the stored body is verified.
         if let (None, Request::Read(Fetch::Full), CallReply::Row { reply, .. }) = (gate, request, &call_reply)
-            && let Reply::Row {
-                accepted: Some(accepted),
-            } = reply
+            && let Reply::Row { accepted: Some(accepted) } = reply
         {
             let verify = || self.replica.row_repair().verify_body(context.partition, key, accepted);
             self.replica.read(verify).await;

@@ -75,12 +75,7 @@ impl RowReplica<'_> {
         if let Some(page_recorder) = &page_recorder
             && pulled.rows.iter().all(|(_, cell)| *cell != unsettled_row())
         {
-            let page = Page {
-                from: &first,
-                limit,
-                cells: &pulled.rows,
-                bound: pulled.bound.as_ref(),
-            };
+            let page = Page { from: &first, limit, cells: &pulled.rows, bound: pulled.bound.as_ref() };
             let (extent, watermark) = (*extent, pulled.watermark);
             let step = page_recorder.read(admitted, fencing_input, &page, PageOf::Pull { extent, watermark });
             step.into_iter().for_each(|step| page_recorder.record(step));

@@ -42,21 +42,10 @@ impl PageRecorder<'_> {
         page: &Page<'_, V>,
         page_kind: PageOf,
     ) -> Option<PageStep> {
-        let reading = Reading {
-            durable: self.durable,
-            admitted,
-            shown: fencing_input,
-        };
+        let reading = Reading { durable: self.durable, admitted, shown: fencing_input };
         let is_short = page.cells.len() <= RECORDED_ROWS_MAX;
         is_short.then(|| {
-            PageStep::from_cells(
-                reading,
-                page.from.clone(),
-                page.limit,
-                page.cells,
-                page.bound.cloned(),
-                page_kind,
-            )
+            PageStep::from_cells(reading, page.from.clone(), page.limit, page.cells, page.bound.cloned(), page_kind)
         })
     }
 
@@ -69,10 +58,7 @@ impl PageRecorder<'_> {
 impl RowReplica<'_> {
     /// Prepares to record a page, if tracing is enabled and its sample includes `sample_key`.
     pub(super) fn page_recorder(&self, sample_key: &[u8]) -> Option<PageRecorder<'_>> {
-        let recorder = self
-            .replica
-            .recorder()
-            .filter(|recorder| recorder.is_traced(sample_key))?;
+        let recorder = self.replica.recorder().filter(|recorder| recorder.is_traced(sample_key))?;
         let durable = recorder.durable_so_far();
         Some(PageRecorder { recorder, durable })
     }
@@ -80,16 +66,10 @@ impl RowReplica<'_> {
     /// The local rows of a range, durable or not. For diagnostics only: no protocol may depend on them.
     pub fn scan_local(&self, partition: Partition, from: &[u8], to: &[u8], limit: usize) -> Result<Range, CellsError> {
         let Some(epoch) = self.replica.epoch(partition) else {
-            return Ok(Range {
-                cells: Vec::new(),
-                bound: None,
-            });
+            return Ok(Range { cells: Vec::new(), bound: None });
         };
         let limit = self.replica.limits.scan_max_rows.min(limit);
-        let range = self
-            .replica
-            .cells
-            .scan(epoch, from, Some(to), limit, self.replica.limits.scan_max_bytes)?;
+        let range = self.replica.cells.scan(epoch, from, Some(to), limit, self.replica.limits.scan_max_bytes)?;
         Ok(range.value)
     }
 
@@ -161,10 +141,6 @@ impl RowReplica<'_> {
             page_recorder.record(step);
         }
         self.replica.durable(range.written_at.max(gate.written_at)).await?;
-        Ok(V::into_reply(Scanned {
-            rows,
-            bound: range.value.bound,
-            gate: gate.value,
-        }))
+        Ok(V::into_reply(Scanned { rows, bound: range.value.bound, gate: gate.value }))
     }
 }

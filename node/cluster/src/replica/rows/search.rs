@@ -162,12 +162,7 @@ impl RowReplica<'_> {
                 table.truncate(table.partition_point(|(key, _)| key < bound));
             }
         }
-        Ok(Batch {
-            rows,
-            marks,
-            bound,
-            written_at,
-        })
+        Ok(Batch { rows, marks, bound, written_at })
     }
 }
 
@@ -220,10 +215,7 @@ impl Scan {
             self.chunk.matches += 1;
             self.chunk.bytes += key.len() + head.etag.len() + header_bytes.sum::<usize>() + ENTRY_BYTES;
             let cell: Cell<Row> = decode(stored)?;
-            let object = cell
-                .accepted
-                .as_ref()
-                .and_then(|accepted| accepted.content.live()?.object());
+            let object = cell.accepted.as_ref().and_then(|accepted| accepted.content.live()?.object());
             matched = Some((key.to_vec(), hit(object.ok_or(DecodeError::NoObject)?)));
         }
         self.chunker.add(key, accepted, matched);
@@ -233,10 +225,7 @@ impl Scan {
 
 /// An object as a search returns it.
 pub fn hit(object: &Object) -> Hit {
-    Hit {
-        summary: summarize(object),
-        headers: object.headers.clone(),
-    }
+    Hit { summary: summarize(object), headers: object.headers.clone() }
 }
 
 impl Attributes for Candidate<'_> {

@@ -112,10 +112,7 @@ impl RowReplica<'_> {
     /// The key at which a local scan can continue after dead rows, which is `to` at the end of the range. It passes the
     /// cached runs, and reads at most one step of rows.
     pub async fn skip_dead_rows(&self, epoch: PartitionEpoch, from: RowKey, to: &RowKey) -> Result<RowKey, CellsError> {
-        let mut skipped = CachedRun {
-            end: from,
-            ..CachedRun::default()
-        };
+        let mut skipped = CachedRun { end: from, ..CachedRun::default() };
         let skip = || {
             let mut rows = self.replica.cells.lock(epoch.partition);
             rows.skip_tombstones(epoch, &mut skipped, to, u64::MAX).map(|_| ())
@@ -134,10 +131,7 @@ impl RowReplica<'_> {
     ) -> Result<CallReply, ReplicaError> {
         let epoch = PartitionEpoch::of(&self.replica.serve_read(|| self.replica.admit(context)).await?);
         let first = from.clone();
-        let mut skipped = CachedRun {
-            end: from,
-            ..CachedRun::default()
-        };
+        let mut skipped = CachedRun { end: from, ..CachedRun::default() };
         let until = loop {
             let skip = || {
                 let mut rows = self.replica.cells.lock(context.partition);

@@ -72,10 +72,8 @@ impl RowReplica<'_> {
     }
 
     pub(crate) async fn report_usage(&self, request: &UsageRequest, with_counts: bool) -> UsageReply {
-        let mut reply = UsageReply {
-            reports: UsageReports::with_capacity(request.partitions.len()),
-            ..UsageReply::default()
-        };
+        let mut reply =
+            UsageReply { reports: UsageReports::with_capacity(request.partitions.len()), ..UsageReply::default() };
         for (partition, view, buckets) in &request.partitions {
             let context = RequestContext::of_reader(*partition, *view, request.newest);
             let usage = self.usage_in(context, buckets, with_counts, &mut reply.versions).await;
@@ -118,10 +116,7 @@ impl RowReplica<'_> {
             let mut rows = self.replica.cells.lock(context.partition);
             let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
             let object_counts: Option<Vec<ObjectCounts>> = match with_counts {
-                true => buckets
-                    .iter()
-                    .map(|bucket| rows.object_counts(epoch, *bucket))
-                    .collect(),
+                true => buckets.iter().map(|bucket| rows.object_counts(epoch, *bucket)).collect(),
                 false => None,
             };
             (epoch, rows.counters(epoch, buckets)?, object_counts)
@@ -146,10 +141,7 @@ impl RowReplica<'_> {
             }
             counters.written_at = counters.written_at.max(items.written_at);
         }
-        let usage = PartitionUsage {
-            counters: counters.value,
-            counts: object_counts,
-        };
+        let usage = PartitionUsage { counters: counters.value, counts: object_counts };
         Ok(Some((usage, counters.written_at)))
     }
 }

@@ -45,10 +45,7 @@ impl ActivePulls {
     /// Registers a sync that starts to pull.
     pub(crate) fn begin(&self, partition: Partition) -> PullGuard {
         *self.0.lock().entry(partition).or_default() += 1;
-        PullGuard {
-            partition,
-            counts: self.0.clone(),
-        }
+        PullGuard { partition, counts: self.0.clone() }
     }
 
     pub(crate) fn includes(&self, partition: Partition) -> bool {
@@ -84,10 +81,7 @@ impl RowReplica<'_> {
     /// partition, so its gates and fences must already be durable.
     pub(crate) async fn raise_watermark(&self, context: RequestContext, watermark: Stamp) -> Result<(), ReplicaError> {
         self.replica.cells().ready().await?;
-        let position = self
-            .replica
-            .read(|| self.raise_watermark_locked(context, watermark))
-            .await?;
+        let position = self.replica.read(|| self.raise_watermark_locked(context, watermark)).await?;
         self.replica.durable(position).await
     }
 
@@ -95,10 +89,8 @@ impl RowReplica<'_> {
         let mut rows = self.replica.cells().lock(context.partition);
         let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
         let own_watermark = self.replica.cells().watermark(epoch)?;
-        let is_higher = own_watermark
-            .value
-            .is_none_or(|own_watermark| own_watermark < watermark)
-            && watermark > Stamp::ZERO;
+        let is_higher =
+            own_watermark.value.is_none_or(|own_watermark| own_watermark < watermark) && watermark > Stamp::ZERO;
         if is_higher || !self.replica.is_open(&self.replica.layouts().now(), epoch)? {
             let position = rows.raise(epoch, watermark)?;
             self.record_raised(epoch, watermark, position);
@@ -212,12 +204,7 @@ impl RowReplica<'_> {
     /// The context in which this node may purge tombstones that were reported under this view; `None` if it may not.
     fn purge_context(&self, context: RequestContext) -> Option<PurgeContext> {
         // With a skewed clock, this node would misjudge the age of tombstones.
-        if self
-            .replica
-            .peer_trust()
-            .and_then(PeerTrust::clock_differs_us)
-            .is_some()
-        {
+        if self.replica.peer_trust().and_then(PeerTrust::clock_differs_us).is_some() {
             return None;
         }
         let snapshot = self.replica.layouts().now();
@@ -227,11 +214,7 @@ impl RowReplica<'_> {
             known_at: snapshot.written_at.0,
             syncs: self.replica.active_pulls.of(context.partition),
         };
-        let activity = SyncActivity::of(
-            purge_context.syncs,
-            snapshot.synced(context.partition, me),
-            snapshot.newest(),
-        );
+        let activity = SyncActivity::of(purge_context.syncs, snapshot.synced(context.partition, me), snapshot.newest());
         may_purge::<NodeRules>(knowledge, me, context.partition, context.view, activity).then_some(purge_context)
     }
 

@@ -59,14 +59,9 @@ impl ShardReplica<'_> {
                 Response::Rows(self.fetch_full_rows(epoch, &keys).await?)
             }
             (Request::Size(shard), _) => Response::Size(self.table_sizes(context, shard).await?.values().sum()),
-            (
-                Request::Cut {
-                    shard,
-                    keys,
-                    upper_permille,
-                },
-                _,
-            ) => Response::Cut(self.find_cut(context, shard, &keys, upper_permille).await?),
+            (Request::Cut { shard, keys, upper_permille }, _) => {
+                Response::Cut(self.find_cut(context, shard, &keys, upper_permille).await?)
+            }
             (Request::Wake, _) => {
                 self.replica.shards.requested_moves.changed();
                 Response::Awake
@@ -138,11 +133,7 @@ impl ShardReplica<'_> {
     ) -> Result<Vec<Option<Accepted<Row>>>, ReplicaError> {
         let (mut rows, mut bytes, mut written_at) = (Vec::new(), 0, Position::default());
         for key in keys {
-            let accepted = match self
-                .replica
-                .read(|| self.replica.cells.load(epoch, key, Fetch::Full))
-                .await
-            {
+            let accepted = match self.replica.read(|| self.replica.cells.load(epoch, key, Fetch::Full)).await {
                 Err(error) if error.is_corrupt() => None,
                 loaded => {
                     let loaded = loaded?;

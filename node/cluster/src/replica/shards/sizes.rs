@@ -53,13 +53,7 @@ impl ShardReplica<'_> {
     /// The size of each shard in a partition. It is empty until the partition has been read after the start.
     pub(crate) fn shard_sizes(&self, epoch: PartitionEpoch) -> BTreeMap<ShardId, u64> {
         let mut shards = BTreeMap::new();
-        for ((shard, _), size) in self
-            .replica
-            .cells
-            .lock(epoch.partition)
-            .sizes(epoch)
-            .unwrap_or_default()
-        {
+        for ((shard, _), size) in self.replica.cells.lock(epoch.partition).sizes(epoch).unwrap_or_default() {
             *shards.entry(shard).or_default() += size;
         }
         shards
@@ -99,11 +93,7 @@ impl ShardReplica<'_> {
         let mut profile = Profile::new(size / CANDIDATES);
         loop {
             let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-            let page = self
-                .replica
-                .cells
-                .scan(epoch, &from, Some(&to), STEP_ROWS, usize::MAX)?
-                .value;
+            let page = self.replica.cells.scan(epoch, &from, Some(&to), STEP_ROWS, usize::MAX)?.value;
             for (row, cell) in &page.cells {
                 profile.add(object_key_of(row), row_size(row, cell.accepted.as_ref()), cell.ballot());
             }
@@ -133,10 +123,7 @@ pub struct Profile {
 
 impl Profile {
     pub fn new(spacing: u64) -> Self {
-        Profile {
-            spacing,
-            ..Profile::default()
-        }
+        Profile { spacing, ..Profile::default() }
     }
 
     /// Adds the next row.
@@ -161,10 +148,6 @@ impl Profile {
         let candidates = self.candidates.into_iter().map(|(key, below)| (key, permille(below)));
         let (key, upper_permille) = candidates.min_by_key(|(_, upper)| upper.abs_diff(upper_permille))?;
         let tail = separator(&self.previous?, &self.last?);
-        Some(Cut {
-            key,
-            upper_permille,
-            tail: (total - self.newest.1 <= total / TAIL_DIVISOR).then_some(tail),
-        })
+        Some(Cut { key, upper_permille, tail: (total - self.newest.1 <= total / TAIL_DIVISOR).then_some(tail) })
     }
 }

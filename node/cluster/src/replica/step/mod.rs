@@ -108,10 +108,8 @@ impl Replica {
             gate_key,
             operation: Operation::Row(row_request),
         };
-        let Some(Ok(ControlFlow::Break(Versioned {
-            value: Reply::Row(reply, gate),
-            written_at,
-        }))) = cold::Attempts::default().run(|| self.transact(&request))
+        let Some(Ok(ControlFlow::Break(Versioned { value: Reply::Row(reply, gate), written_at }))) =
+            cold::Attempts::default().run(|| self.transact(&request))
         else {
             return None;
         };
@@ -184,14 +182,9 @@ impl Replica {
             target: request.location.target(),
             operation: request.operation,
         };
-        let (epoch, keys) = (
-            epoch_under(&step_request.fencing),
-            Keys::new(request.location, request.gate_key),
-        );
+        let (epoch, keys) = (epoch_under(&step_request.fencing), Keys::new(request.location, request.gate_key));
         let mut stored = StoredKey::new(self, &snapshot, epoch, &keys, lock);
-        let recorder = self
-            .recorder()
-            .filter(|recorder| recorder.records_step(&keys.row(RowRef::Target)));
+        let recorder = self.recorder().filter(|recorder| recorder.records_step(&keys.row(RowRef::Target)));
         let mut store = RecordingStore::new(&mut stored, recorder.is_some());
         let outcome = replica::serve::<_, NodeRules>(&mut store, &step_request);
         cold::check().map_err(CellsError::from)?;
@@ -255,15 +248,9 @@ impl Replica {
         let newest = new_rows.clone().map(|after| after.promised).max();
         let mut values = new_rows.filter_map(|after| after.accepted.as_ref()?.content.live());
         let has_fence = values.any(|row| row.fence().is_some());
-        let mark = mark.map(|disagrees| Mark {
-            key: keys.versioned(),
-            disagrees,
-        });
-        let keyed = |Change { row, before, after }: Change<Row>| RowChange {
-            key: keys.row(row).into_owned(),
-            before,
-            after,
-        };
+        let mark = mark.map(|disagrees| Mark { key: keys.versioned(), disagrees });
+        let keyed =
+            |Change { row, before, after }: Change<Row>| RowChange { key: keys.row(row).into_owned(), before, after };
         let position = match (changes, mark) {
             (Changes::Row(Change { row, before, after }), None) => {
                 writer.replace(epoch, &keys.row(row), &before, after, space_class)?

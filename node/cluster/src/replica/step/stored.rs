@@ -68,21 +68,14 @@ impl Location<'_> {
     pub(super) fn target(self) -> Target {
         match self {
             Location::Row(key) => Target::of_row(key),
-            Location::Key(key) => Target {
-                shard: Some(key.bucket),
-                row: Some(RowId::Current),
-            },
+            Location::Key(key) => Target { shard: Some(key.bucket), row: Some(RowId::Current) },
         }
     }
 }
 
 impl<'a> Keys<'a> {
     pub(super) fn new(location: Location<'a>, gate: Option<&'a [u8]>) -> Self {
-        Keys {
-            location,
-            gate,
-            decoded: OnceCell::new(),
-        }
+        Keys { location, gate, decoded: OnceCell::new() }
     }
 
     pub(super) fn row(&self, row: RowRef) -> Cow<'a, [u8]> {
@@ -253,10 +246,7 @@ impl Store for StoredKey<'_> {
                 return Ok(Some(found));
             }
             let Some(bound) = page.bound else { break };
-            (from, limit) = (
-                self.keys.versioned().version(VersionId::Stamped(bound)).key,
-                SEARCH_ROWS[1],
-            );
+            (from, limit) = (self.keys.versioned().version(VersionId::Stamped(bound)).key, SEARCH_ROWS[1]);
         }
         if below.is_none() {
             self.no_version_above = Some(above);
@@ -266,11 +256,7 @@ impl Store for StoredKey<'_> {
 
     fn window(&mut self, window: Window) -> Loaded<VersionPage<Row>> {
         let to = successor(&self.keys.versioned().versions()).expect("a table tag is below 0xff");
-        let page = self.scan_versions(
-            &self.first_row(window.below),
-            &to,
-            self.replica.pull_limit(window.limit),
-        );
+        let page = self.scan_versions(&self.first_row(window.below), &to, self.replica.pull_limit(window.limit));
         self.track(page)
     }
 

@@ -38,9 +38,7 @@ pub(super) fn map_snapshot<P, Q>(snapshot: Snapshot<P>, convert: impl Fn(P) -> Q
     let versions = snapshot.versions.into_iter();
     Snapshot {
         current: snapshot.current.and_then(map),
-        versions: versions
-            .filter_map(|(id, accepted)| Some((id, map(accepted)?)))
-            .collect(),
+        versions: versions.filter_map(|(id, accepted)| Some((id, map(accepted)?))).collect(),
         agrees: snapshot.agrees,
         bound: snapshot.bound,
     }

@@ -31,10 +31,7 @@ pub(crate) fn row_with_copy(row: &[u8], head: &Row) -> Option<RowKey> {
 }
 
 fn cell_under(ballot: Stamp, content: Content<Row>) -> Cell<Row> {
-    Cell {
-        promised: ballot,
-        accepted: Some(unconditional(ballot, OpId::default(), content)),
-    }
+    Cell { promised: ballot, accepted: Some(unconditional(ballot, OpId::default(), content)) }
 }
 
 impl VersionReplica<'_> {
@@ -48,21 +45,10 @@ impl VersionReplica<'_> {
         if !self.has_lost_head(epoch, row) || self.has_lost_head(epoch, &current) {
             return Ok(());
         }
-        let mark = self
-            .replica
-            .cells
-            .rows
-            .get(&physical(DISAGREEMENTS, epoch, &mark_of(&key)));
+        let mark = self.replica.cells.rows.get(&physical(DISAGREEMENTS, epoch, &mark_of(&key)));
         let agreed = mark.is_ok_and(|mark| mark.value.is_none());
-        let current_value = self
-            .replica
-            .cells
-            .load(epoch, &current, Fetch::Metadata)?
-            .value
-            .accepted;
-        let copy = current_value
-            .as_ref()
-            .and_then(|current_value| version_of(current_value.content.live()?.clone()));
+        let current_value = self.replica.cells.load(epoch, &current, Fetch::Metadata)?.value.accepted;
+        let copy = current_value.as_ref().and_then(|current_value| version_of(current_value.content.live()?.clone()));
         let Some(version) = copy.and_then(|copy| derived::version::<_, NodeRules>(id, copy, agreed)) else {
             return Ok(());
         };

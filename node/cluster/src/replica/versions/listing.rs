@@ -55,9 +55,7 @@ impl VersionReplica<'_> {
         let limit = self.replica.pull_limit(range.limit);
         let (marks, nulls, currents) = self.replica.serve_page(limit, read_page).await?;
         let written_at = [gate.written_at, marks.written_at, nulls.written_at, currents.written_at];
-        self.replica
-            .durable(written_at.into_iter().max().unwrap_or_default())
-            .await?;
+        self.replica.durable(written_at.into_iter().max().unwrap_or_default()).await?;
 
         let object_key = |mut row: RowKey| row.split_off(TABLE_PREFIX_BYTES);
         let (disagreeing, marks_bound) = marks.value;
@@ -106,10 +104,7 @@ impl VersionReplica<'_> {
         below: Option<Stamp>,
     ) -> Result<Versioned<VersionsPage<Object>>, CellsError> {
         let limit = self.replica.pull_limit(range.limit);
-        let page = self
-            .replica
-            .read(|| self.read_versions(epoch, range, below, limit))
-            .await?;
+        let page = self.replica.read(|| self.read_versions(epoch, range, below, limit)).await?;
         match page.value.keys.iter().any(|(_, snapshot)| snapshot.has_stand_in()) {
             true => Err(RowsError::Corrupt.into()),
             false => Ok(page),
@@ -123,11 +118,7 @@ impl VersionReplica<'_> {
         below: Option<Stamp>,
         limit: usize,
     ) -> Result<Versioned<VersionsPage<Object>>, CellsError> {
-        let key_named = |key: RowKey| VersionedKey {
-            bucket: range.bucket,
-            shard: range.shard,
-            key,
-        };
+        let key_named = |key: RowKey| VersionedKey { bucket: range.bucket, shard: range.shard, key };
         let decode = |row: &[u8]| VersionedKey::of_row(row, range.shard).ok_or(DecodeError::NoObject);
         // Each key's snapshot must show its rows at one instant.
         let _shared = self.replica.cells.lock_shared(epoch.partition);
@@ -169,10 +160,7 @@ impl VersionReplica<'_> {
         let mut snapshots = Vec::with_capacity(keys.len());
         for (key, rows) in keys {
             let below = below.filter(|_| key == range.from);
-            let cut = cut
-                .as_ref()
-                .filter(|(cut, _)| *cut == key)
-                .and_then(|(_, stamp)| *stamp);
+            let cut = cut.as_ref().filter(|(cut, _)| *cut == key).and_then(|(_, stamp)| *stamp);
             let mut snapshot = rows.snapshot::<NodeRules>(Window { below, limit: u32::MAX }, cut);
             if below.is_some() || cut.is_some() {
                 // Agreement can depend on rows outside the page.

@@ -76,12 +76,7 @@ impl VersionReplica<'_> {
         let Some(adopted) = adopted.filter(|_| range.gate.gate.is_versioned()) else {
             return Ok((epoch, stored));
         };
-        Box::pin(
-            self.replica
-                .rows()
-                .copy(context.without_fence(), &gate_key, &gate_row(adopted)),
-        )
-        .await?;
+        Box::pin(self.replica.rows().copy(context.without_fence(), &gate_key, &gate_row(adopted))).await?;
         self.replica.serve_read(read_gate).await
     }
 

@@ -50,10 +50,7 @@ impl Fixture {
     /// Opens a queue for two events.
     fn open(&self) -> Arc<Queue> {
         let config = WebhookConfig::parse(&format!("{NAME}=http://{}/", self.listener.local_addr().unwrap())).unwrap();
-        let env = Env {
-            clock: self.clock.clone(),
-            ..Env::real()
-        };
+        let env = Env { clock: self.clock.clone(), ..Env::real() };
         open_in(&env, &self.disk, &WebhookConfig { queue_max: 2, ..config })
     }
 

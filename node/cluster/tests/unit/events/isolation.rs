@@ -52,12 +52,7 @@ impl Receiver {
                 spawn(async move { drop(serving.await) });
             }
         });
-        Receiver {
-            config: WebhookConfig { queue_max, ..config },
-            accepted,
-            failed,
-            is_fixed,
-        }
+        Receiver { config: WebhookConfig { queue_max, ..config }, accepted, failed, is_fixed }
     }
 
     async fn next(&mut self) -> String {
@@ -74,15 +69,8 @@ impl Receiver {
 async fn change_in(queue: &Arc<Queue>, bucket: &str, key: &str, time: u64) {
     let mut change = change(key);
     change.event.bucket = bucket.to_owned();
-    let recipient = Recipient {
-        target: NAME.to_owned(),
-        rule: "rule".to_owned(),
-    };
-    queue
-        .record_intent(change, vec![recipient])
-        .await
-        .unwrap()
-        .report_committed(Stamp::new(time, 1));
+    let recipient = Recipient { target: NAME.to_owned(), rule: "rule".to_owned() };
+    queue.record_intent(change, vec![recipient]).await.unwrap().report_committed(Stamp::new(time, 1));
 }
 
 fn queued(queue: &Queue) -> Vec<(String, u64)> {
@@ -106,10 +94,7 @@ async fn rejected_events_do_not_block_other_buckets_and_are_not_lost() {
     change_in(&queue, "healthy", "second", STUCK + 1).await;
     assert_eq!(receiver.next().await, "healthy/second");
     let status = queue.status().remove(0);
-    assert_eq!(
-        (status.failing_bucket.as_deref(), status.failing_buckets),
-        (Some("stuck"), 1)
-    );
+    assert_eq!((status.failing_bucket.as_deref(), status.failing_buckets), (Some("stuck"), 1));
     assert!(status.problem.unwrap().contains("400"));
 
     receiver.is_fixed.store(true, Ordering::Relaxed);

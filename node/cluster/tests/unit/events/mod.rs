@@ -91,14 +91,10 @@ async fn serve(listener: TcpListener, rejections: usize, received: UnboundedSend
                 let authorization = request.headers()[AUTHORIZATION].to_str().unwrap().to_owned();
                 let body = request.into_body().collect().await.unwrap().to_bytes();
                 let is_rejected = rejections
-                    .try_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| {
-                        remaining.checked_sub(1)
-                    })
+                    .try_update(Ordering::Relaxed, Ordering::Relaxed, |remaining| remaining.checked_sub(1))
                     .is_ok();
                 if !is_rejected {
-                    received
-                        .send((authorization, serde_json::from_slice(&body).unwrap()))
-                        .unwrap();
+                    received.send((authorization, serde_json::from_slice(&body).unwrap())).unwrap();
                 }
                 let mut response = Response::new(Empty::<Bytes>::new());
                 if is_rejected {
@@ -115,13 +111,7 @@ async fn serve(listener: TcpListener, rejections: usize, received: UnboundedSend
 fn webhook(url: String, temp_dir: &std::path::Path, queue_max: u64) -> WebhookConfig {
     let file = temp_dir.join("token");
     trellis_env::secret_file::write(&file, b"secret\n").unwrap();
-    WebhookConfig {
-        name: NAME.to_owned(),
-        url,
-        authorization_file: Some(file),
-        ca_file: None,
-        queue_max,
-    }
+    WebhookConfig { name: NAME.to_owned(), url, authorization_file: Some(file), ca_file: None, queue_max }
 }
 
 fn open(disk: &MemoryDisk, webhook: &WebhookConfig) -> Arc<Queue> {
@@ -129,10 +119,7 @@ fn open(disk: &MemoryDisk, webhook: &WebhookConfig) -> Arc<Queue> {
 }
 
 fn open_in(env: &Env, disk: &MemoryDisk, webhook: &WebhookConfig) -> Arc<Queue> {
-    let flush = Flush::After {
-        least: Duration::ZERO,
-        most: Duration::from_millis(1),
-    };
+    let flush = Flush::After { least: Duration::ZERO, most: Duration::from_millis(1) };
     let (rows, _) = MemoryRows::open(disk, Env::real(), flush).unwrap();
     trellis_cluster::events::open(env, Arc::new(rows), std::slice::from_ref(webhook)).unwrap()
 }
@@ -158,10 +145,7 @@ fn change(key: &str) -> Change {
 }
 
 async fn record_change(queue: &Arc<Queue>, key: &str, time: u64) {
-    let recipient = Recipient {
-        target: NAME.to_owned(),
-        rule: "rule".to_owned(),
-    };
+    let recipient = Recipient { target: NAME.to_owned(), rule: "rule".to_owned() };
     let guard = queue.record_intent(change(key), vec![recipient]).await.unwrap();
     guard.report_committed(Stamp::new(time, 1));
 }
@@ -186,10 +170,7 @@ async fn unavailable_webhook_later_receives_all_events_in_order() {
     for time in 0..EVENTS {
         record_change(&queue, &format!("key {}", time % 7), time).await;
     }
-    assert_eq!(
-        (queue.status()[0].waiting, queue.status()[0].waiting_since_ms),
-        (EVENTS, Some(1_000))
-    );
+    assert_eq!((queue.status()[0].waiting, queue.status()[0].waiting_since_ms), (EVENTS, Some(1_000)));
     drop(queue);
 
     let queue = open(&disk, &webhook);
@@ -221,15 +202,9 @@ async fn changes_of_a_key_are_delivered_in_order_across_nodes() {
     let webhook = webhook(url, temp_dir.path(), 1_000);
     let queues = [(); 3].map(|()| Some(open(&MemoryDisk::new(), &webhook)));
     let queue = |index: u64| queues[index as usize].as_ref().unwrap();
-    let recipient = || Recipient {
-        target: NAME.to_owned(),
-        rule: "rule".to_owned(),
-    };
+    let recipient = || Recipient { target: NAME.to_owned(), rule: "rule".to_owned() };
     // The outcome of the first change is still unknown, while all later changes have been made.
-    let first = queue(0)
-        .record_intent(change("key 0"), vec![recipient()])
-        .await
-        .unwrap();
+    let first = queue(0).record_intent(change("key 0"), vec![recipient()]).await.unwrap();
     for time in 1..EVENTS {
         record_change(queue(time * 7 % 3), &format!("key {}", time % 5), time).await;
     }
@@ -239,19 +214,12 @@ async fn changes_of_a_key_are_delivered_in_order_across_nodes() {
     let mut last = BTreeMap::new();
     let mut check_order = |(key, sequencer): (String, String)| {
         let previous = last.insert(key.clone(), sequencer.clone());
-        assert!(
-            previous.as_ref() < Some(&sequencer),
-            "{key}: {previous:?}, then {sequencer}"
-        );
+        assert!(previous.as_ref() < Some(&sequencer), "{key}: {previous:?}, then {sequencer}");
         key
     };
     let others = EVENTS - EVENTS / 5;
     for _ in 0..others {
-        assert_ne!(
-            check_order(next(&mut received).await),
-            "key+0",
-            "an older change may still come"
-        );
+        assert_ne!(check_order(next(&mut received).await), "key+0", "an older change may still come");
     }
     first.report_committed(Stamp::new(0, 1));
     for _ in others..EVENTS {
@@ -274,19 +242,10 @@ async fn full_queue_discards_and_counts_new_events() {
 async fn change_without_an_outcome_stays_unresolved_across_a_restart() {
     let (temp_dir, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
     let webhook = webhook("http://127.0.0.1:1/".to_owned(), temp_dir.path(), 10);
-    let recipient = || {
-        vec![Recipient {
-            target: NAME.to_owned(),
-            rule: "rule".to_owned(),
-        }]
-    };
+    let recipient = || vec![Recipient { target: NAME.to_owned(), rule: "rule".to_owned() }];
     let queue = open(&disk, &webhook);
     drop(queue.record_intent(change("abandoned"), recipient()).await.unwrap());
-    queue
-        .record_intent(change("refused"), recipient())
-        .await
-        .unwrap()
-        .report_aborted();
+    queue.record_intent(change("refused"), recipient()).await.unwrap().report_aborted();
     let in_progress = queue.record_intent(change("in progress"), recipient()).await.unwrap();
     let keys = |queue: &Queue| -> Vec<String> {
         let unresolved = queue.take_unresolved().into_iter();

@@ -3,18 +3,12 @@
 use super::*;
 
 fn name(node: u8) -> NodeName {
-    NodeName {
-        key: PeerId([node; 32]),
-        disk: [node; 16],
-    }
+    NodeName { key: PeerId([node; 32]), disk: [node; 16] }
 }
 
 fn hint(node: u8, address: &str) -> Hint {
     let address = address.to_owned();
-    Hint {
-        name: name(node),
-        address,
-    }
+    Hint { name: name(node), address }
 }
 
 fn book(node: u8, stored: StoredContacts, addresses: &[&str]) -> AddressBook {
@@ -29,26 +23,16 @@ fn gossip(from: &AddressBook, to: &mut AddressBook) {
 
 #[test]
 fn moved_node_supersedes_its_old_entry_even_without_its_file() {
-    let (mut book1, book2) = (
-        book(1, StoredContacts::default(), &["one:1"]),
-        book(2, StoredContacts::default(), &["two:2"]),
-    );
+    let (mut book1, book2) =
+        (book(1, StoredContacts::default(), &["one:1"]), book(2, StoredContacts::default(), &["two:2"]));
     gossip(&book2, &mut book1);
-    assert_eq!(
-        book1.known_peers()[&name(2).key].1,
-        ["two:2", "two:1"],
-        "advertised addresses precede configured ones"
-    );
+    assert_eq!(book1.known_peers()[&name(2).key].1, ["two:2", "two:1"], "advertised addresses precede configured ones");
     let unmoved = book(2, book2.to_stored(), &["two:2"]);
     assert_eq!(unmoved.own_contact().number, 1);
     let mut moved = book(2, book2.to_stored(), &["two:3"]);
     gossip(&moved, &mut book1);
     gossip(&book2, &mut book1);
-    assert_eq!(
-        book1.known_peers()[&name(2).key].1,
-        ["two:3", "two:1"],
-        "the newer entry wins"
-    );
+    assert_eq!(book1.known_peers()[&name(2).key].1, ["two:3", "two:1"], "the newer entry wins");
     moved = book(2, StoredContacts::default(), &["two:4"]);
     gossip(&book1, &mut moved);
     gossip(&moved, &mut book1);
@@ -61,10 +45,8 @@ fn moved_node_supersedes_its_old_entry_even_without_its_file() {
 #[test]
 fn duplicate_node_is_detected_but_moved_node_is_not() {
     let mut peer = book(2, StoredContacts::default(), &["two:1"]);
-    let (mut book1, mut copy) = (
-        book(1, StoredContacts::default(), &["one:1"]),
-        book(1, StoredContacts::default(), &["elsewhere:1"]),
-    );
+    let (mut book1, mut copy) =
+        (book(1, StoredContacts::default(), &["one:1"]), book(1, StoredContacts::default(), &["elsewhere:1"]));
     gossip(&book1, &mut peer);
     gossip(&peer, &mut copy);
     gossip(&copy, &mut peer);
@@ -84,29 +66,14 @@ fn duplicate_node_is_detected_but_moved_node_is_not() {
 fn node_without_an_address_adopts_and_persists_the_observed_one() {
     let mut book1 = book(1, StoredContacts::default(), &[]);
     book1.record_observed_address(IpAddr::from([127, 0, 0, 1]), 3901);
-    assert_eq!(
-        book1.own_contact().addresses,
-        ["127.0.0.1:3901"],
-        "peers may be on the same machine"
-    );
+    assert_eq!(book1.own_contact().addresses, ["127.0.0.1:3901"], "peers may be on the same machine");
     book1.record_observed_address(IpAddr::from([192, 0, 2, 7]), 3901);
     book1.record_observed_address(IpAddr::from([192, 0, 2, 8]), 3901);
-    assert_eq!(
-        book1.own_contact().addresses,
-        ["192.0.2.8:3901"],
-        "the node was renumbered"
-    );
+    assert_eq!(book1.own_contact().addresses, ["192.0.2.8:3901"], "the node was renumbered");
     let restarted = book(1, book1.to_stored(), &[]);
-    assert_eq!(
-        (restarted.own_contact(), restarted.revision()),
-        (book1.own_contact(), 1)
-    );
+    assert_eq!((restarted.own_contact(), restarted.revision()), (book1.own_contact(), 1));
     book1.record_observed_address(IpAddr::from([192, 0, 2, 8]), 3911);
-    assert_eq!(
-        book1.own_contact().addresses,
-        ["192.0.2.8:3911"],
-        "the port has changed"
-    );
+    assert_eq!(book1.own_contact().addresses, ["192.0.2.8:3911"], "the port has changed");
 }
 
 #[test]
@@ -132,11 +99,7 @@ fn observed_addresses_follow_the_configured_one_with_its_port_and_one_of_each_ki
 fn own_and_malformed_addresses_are_rejected() {
     let mut book1 = book(1, StoredContacts::default(), &["one:1"]);
     for address in ["two", "two:0", ":1", "two:x", "two three:1", "two:70000"] {
-        assert_eq!(
-            book1.introduce(hint(3, address)),
-            Err(IntroduceError::Address),
-            "{address}"
-        );
+        assert_eq!(book1.introduce(hint(3, address)), Err(IntroduceError::Address), "{address}");
     }
     assert_eq!(book1.introduce(hint(1, "one:1")), Err(IntroduceError::Self_));
     book1.introduce(hint(3, "[2001:db8::3]:1")).unwrap();
@@ -159,17 +122,10 @@ fn unneeded_absent_node_expires_despite_gossip() {
         book(3, StoredContacts::default(), &["three:1"]),
         book(4, StoredContacts::default(), &["four:1"]),
     );
-    [&book2, &book3, &book4]
-        .iter()
-        .for_each(|other| gossip(other, &mut book1));
+    [&book2, &book3, &book4].iter().for_each(|other| gossip(other, &mut book1));
     book1.introduce(hint(4, "four:2")).unwrap();
-    let listed_nodes = |book1: &AddressBook| {
-        book1
-            .contacts()
-            .iter()
-            .map(|contact| contact.name.disk[0])
-            .collect::<Vec<_>>()
-    };
+    let listed_nodes =
+        |book1: &AddressBook| book1.contacts().iter().map(|contact| contact.name.disk[0]).collect::<Vec<_>>();
     let is_needed = |peer| peer == name(3).key;
     book1.expire_unseen(is_needed, Duration::ZERO);
     let just_before_expiry = UNSEEN_MAX - Duration::from_secs(1);
@@ -181,29 +137,20 @@ fn unneeded_absent_node_expires_despite_gossip() {
     assert_eq!(listed_nodes(&book1), [1, 2, 3]);
     assert!(book1.revision() > revision && !book1.known_peers().contains_key(&name(4).key));
     gossip(&book4, &mut book1);
-    assert_eq!(
-        listed_nodes(&book1),
-        [1, 2, 3],
-        "gossip does not restore an expired entry"
-    );
+    assert_eq!(listed_nodes(&book1), [1, 2, 3], "gossip does not restore an expired entry");
     book1.record_seen(name(4).key, UNSEEN_MAX);
     gossip(&book4, &mut book1);
     assert_eq!(listed_nodes(&book1), [1, 2, 3, 4], "direct contact restores the node");
     book1.expire_unseen(|_| false, UNSEEN_MAX + UNSEEN_MAX);
     assert_eq!(listed_nodes(&book1), [1]);
-    assert!(
-        book1.known_peers().contains_key(&name(2).key),
-        "a configured node stays known"
-    );
+    assert!(book1.known_peers().contains_key(&name(2).key), "a configured node stays known");
 }
 
 #[test]
 fn forgotten_node_stays_forgotten_until_it_runs_again() {
     let mut book1 = book(1, StoredContacts::default(), &["one:1"]);
-    let (mut book2, book3) = (
-        book(2, StoredContacts::default(), &["two:1"]),
-        book(3, StoredContacts::default(), &["three:1"]),
-    );
+    let (mut book2, book3) =
+        (book(2, StoredContacts::default(), &["two:1"]), book(3, StoredContacts::default(), &["three:1"]));
     let mut lagging = book(4, StoredContacts::default(), &["four:1"]);
     for other in [&book2, &book3] {
         gossip(other, &mut book1);
@@ -229,11 +176,7 @@ fn forgotten_node_stays_forgotten_until_it_runs_again() {
     assert_eq!(book1.tombstoned().collect::<Vec<_>>(), [name(2)]);
 
     book1.introduce(hint(2, "two:3")).unwrap();
-    assert_eq!(
-        book1.known_peers()[&name(2).key].1,
-        ["two:3"],
-        "a new introduction applies"
-    );
+    assert_eq!(book1.known_peers()[&name(2).key].1, ["two:3"], "a new introduction applies");
     assert_eq!(book1.add_tombstone(name(2)), Ok(true), "it can be forgotten again");
     assert!(!knows_node2(&book1));
 
@@ -252,13 +195,7 @@ fn number_of_contacts_is_bounded() {
     for number in 0..=CONTACTS_MAX as u64 {
         let mut key = [0xff; 32];
         key[..8].copy_from_slice(&number.to_le_bytes());
-        book1.merge(Contact {
-            name: NodeName {
-                key: PeerId(key),
-                disk: [0; 16],
-            },
-            ..book1.own_contact().clone()
-        });
+        book1.merge(Contact { name: NodeName { key: PeerId(key), disk: [0; 16] }, ..book1.own_contact().clone() });
     }
     assert_eq!(book1.contacts().len(), 1 + CONTACTS_MAX);
 }

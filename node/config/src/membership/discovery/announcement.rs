@@ -78,10 +78,7 @@ pub struct Announcer {
 
 impl Announcer {
     pub fn new(invitations: Arc<Invitations>, membership: Arc<Membership>) -> Arc<Self> {
-        Arc::new(Announcer {
-            invitations,
-            membership,
-        })
+        Arc::new(Announcer { invitations, membership })
     }
 
     /// Adds this node's shared settings to the JSON object at `pointer` in a reply, if it has one and they fit.
@@ -92,11 +89,7 @@ impl Announcer {
         };
         object.insert("settings".to_owned(), json!(self.membership.shared_settings()));
         let extended = json.to_string();
-        if extended.len() <= REPLY_MAX_BYTES {
-            extended.into()
-        } else {
-            reply
-        }
+        if extended.len() <= REPLY_MAX_BYTES { extended.into() } else { reply }
     }
 }
 

@@ -69,26 +69,20 @@ fn classify(own: &Announcement, address: &String, reply: &Reply) -> Result<Peer,
     let peer = reply.as_ref().map_err(String::clone)?;
     // A stale DNS record can lead to any node that has taken over the IP address, even one of another cluster.
     if !peer.addresses.contains(address) {
-        return Err(format!(
-            "the node that replied advertises a different address ({})",
-            peer.addresses.join(", ")
-        ));
+        return Err(format!("the node that replied advertises a different address ({})", peer.addresses.join(", ")));
     }
     match (&peer.state, &own.state) {
         (State::Member { initial_layout }, _) => {
             let layout = stored_layout::parse(initial_layout).ok_or("its initial layout is invalid")?;
-            let hint = Hint {
-                name: peer.id,
-                address: address.clone(),
-            };
+            let hint = Hint { name: peer.id, address: address.clone() };
             Ok(Peer::Member(hint, layout))
         }
         (State::Joining, _) => Err("it only joins an existing cluster".to_owned()),
-        (State::New(peer_offer), State::New(own_offer)) if peer_offer.plan != own_offer.plan => Err(
-            "it was started with different peers, replication factor, zone redundancy or partitions; restart the \
+        (State::New(peer_offer), State::New(own_offer)) if peer_offer.plan != own_offer.plan => {
+            Err("it was started with different peers, replication factor, zone redundancy or partitions; restart the \
              node that has outdated settings"
-                .to_owned(),
-        ),
+                .to_owned())
+        }
         (State::New(offer), _) => Ok(Peer::New(LayoutNode {
             id: peer.id,
             zone: offer.zone.clone(),

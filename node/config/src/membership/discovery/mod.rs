@@ -88,12 +88,8 @@ impl Discovery<'_> {
             true => State::Joining,
             false => State::New(self.offer.clone()),
         };
-        let own = Announcement {
-            id: self.directory.name(),
-            addresses: vec![self.address.clone()],
-            state,
-            settings: None,
-        };
+        let own =
+            Announcement { id: self.directory.name(), addresses: vec![self.address.clone()], state, settings: None };
         let callers = RefCell::default();
         // Announcing and searching run in one task, so no announcement is sent once a layout has been chosen.
         let (layout, members) = tokio::select! {

@@ -12,32 +12,17 @@ fn peers() -> Vec<String> {
 
 /// A new node at the address with this index. `disk` distinguishes a node from its replacement.
 fn new_node(index: u8, disk: u8) -> Announcement {
-    let plan = Plan {
-        peers: peers(),
-        replication_factor: 3,
-        zone_redundancy: Redundancy::default(),
-        partitions: 8,
-    };
+    let plan = Plan { peers: peers(), replication_factor: 3, zone_redundancy: Redundancy::default(), partitions: 8 };
     Announcement {
-        id: NodeName {
-            key: PeerId([index + 10 * disk; 32]),
-            disk: [disk; 16],
-        },
+        id: NodeName { key: PeerId([index + 10 * disk; 32]), disk: [disk; 16] },
         addresses: vec![format!("node-{index}:3901")],
-        state: State::New(Offer {
-            zone: format!("zone-{index}"),
-            capacity_bytes: 1 << 30,
-            plan,
-        }),
+        state: State::New(Offer { zone: format!("zone-{index}"), capacity_bytes: 1 << 30, plan }),
         settings: None,
     }
 }
 
 fn with_state(index: u8, state: State) -> Announcement {
-    Announcement {
-        state,
-        ..new_node(index, 0)
-    }
+    Announcement { state, ..new_node(index, 0) }
 }
 
 fn member(index: u8, layout: &InitialLayout) -> Announcement {
@@ -112,10 +97,7 @@ fn join_only_node_never_creates_a_cluster() {
 fn reply_from_another_address_is_ignored() {
     for unexpected_peer in [new_node(1, 1), member(7, &created_layout(0))] {
         let reason = wait_reason(Ok(new_node(1, 1)), Ok(unexpected_peer));
-        assert!(
-            reason.contains("node-2:3901: the node that replied advertises"),
-            "{reason}"
-        );
+        assert!(reason.contains("node-2:3901: the node that replied advertises"), "{reason}");
     }
 }
 
@@ -138,10 +120,6 @@ fn members_of_two_clusters_are_not_joined() {
 fn members_may_differ_in_the_addresses_of_their_layout() {
     let (own, mut moved) = (new_node(0, 1), created_layout(0));
     moved.nodes[1].address = "elsewhere:3901".to_owned();
-    let replies = [
-        Ok(own.clone()),
-        Ok(member(1, &created_layout(0))),
-        Ok(member(2, &moved)),
-    ];
+    let replies = [Ok(own.clone()), Ok(member(1, &created_layout(0))), Ok(member(2, &moved))];
     assert!(matches!(decide(&own, &peers(), &replies), Decision::Adopt { members, .. } if members.len() == 2));
 }

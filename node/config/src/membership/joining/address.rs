@@ -48,9 +48,7 @@ fn addresses(table: &str) -> Vec<Ipv4Addr> {
         let address: Ipv4Addr = address.trim().strip_prefix("|-- ")?.parse().ok()?;
         kind.trim().starts_with("/32 host LOCAL").then_some(address)
     });
-    local
-        .filter(|address| !address.is_loopback() && !address.is_link_local())
-        .collect()
+    local.filter(|address| !address.is_loopback() && !address.is_link_local()).collect()
 }
 
 #[cfg(test)]
@@ -78,9 +76,7 @@ Local:
         let local =
             "00000000000000000000000000000001 01 80 10 80 lo\nfe800000000000000000000000000001 02 40 20 80 eth0\n";
         assert!(!lists_global_scope(local));
-        assert!(lists_global_scope(
-            "20010db8000000000000000000000007 02 40 00 80 eth0\n"
-        ));
+        assert!(lists_global_scope("20010db8000000000000000000000007 02 40 00 80 eth0\n"));
     }
 
     #[test]
@@ -91,14 +87,8 @@ eth0\t00000000\t0101A8C0\t0003\t0\t0\t0\t00000000\t0\t0\t0
 docker0\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
 eth0\t0001A8C0\t00000000\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0
 ";
-        assert_eq!(
-            most_likely_address(routes, FIB_TRIE),
-            Some(Ipv4Addr::new(192, 168, 1, 5))
-        );
+        assert_eq!(most_likely_address(routes, FIB_TRIE), Some(Ipv4Addr::new(192, 168, 1, 5)));
         assert_eq!(most_likely_address("", FIB_TRIE), Some(Ipv4Addr::new(172, 17, 0, 1)));
-        assert_eq!(
-            most_likely_address("", "Local:\n |-- 127.0.0.1\n /32 host LOCAL\n"),
-            None
-        );
+        assert_eq!(most_likely_address("", "Local:\n |-- 127.0.0.1\n /32 host LOCAL\n"), None);
     }
 }

@@ -42,10 +42,7 @@ fn words(text: &str) -> Vec<String> {
     let plain = text.replace(|character| DECORATION.contains(character), "");
     let mut words: Vec<String> = plain.split_whitespace().map(str::to_owned).collect();
     // An invitation starts with hexadecimal digits, so this is not a part of it.
-    let start = words
-        .iter()
-        .take_while(|word| !word.contains('@'))
-        .position(|word| word == "join");
+    let start = words.iter().take_while(|word| !word.contains('@')).position(|word| word == "join");
     words.split_off(start.map_or(0, |start| start + 1))
 }
 
@@ -69,21 +66,12 @@ impl FromStr for Invitation {
 
     fn from_str(text: &str) -> Result<Self, NotAnInvitation> {
         let joined: String = words(text).into_iter().take_while(|word| !is_option(word)).collect();
-        let parts = joined
-            .trim_end_matches(['.', ','])
-            .split_once('@')
-            .and_then(|(proof, address)| {
-                let (secret, host) = proof.split_once('.')?;
-                Some((unhex(secret)?, host.parse().ok()?, address))
-            });
-        let (secret, host, address) = parts
-            .filter(|(.., address)| is_address(address))
-            .ok_or(NotAnInvitation)?;
-        Ok(Invitation {
-            secret,
-            host,
-            address: address.to_owned(),
-        })
+        let parts = joined.trim_end_matches(['.', ',']).split_once('@').and_then(|(proof, address)| {
+            let (secret, host) = proof.split_once('.')?;
+            Some((unhex(secret)?, host.parse().ok()?, address))
+        });
+        let (secret, host, address) = parts.filter(|(.., address)| is_address(address)).ok_or(NotAnInvitation)?;
+        Ok(Invitation { secret, host, address: address.to_owned() })
     }
 }
 

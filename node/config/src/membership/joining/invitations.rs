@@ -66,18 +66,8 @@ impl Invitations {
     ) -> Arc<Self> {
         // An unreadable file admits no machine, and the next invitation overwrites it.
         let issued = std::fs::read_to_string(data.join(FILE)).ok();
-        let issued = issued
-            .and_then(|text| serde_json::from_str(&text).ok())
-            .unwrap_or_default();
-        Arc::new(Invitations {
-            env,
-            data,
-            name,
-            keychain,
-            region,
-            layouts,
-            issued: Mutex::new(issued),
-        })
+        let issued = issued.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default();
+        Arc::new(Invitations { env, data, name, keychain, region, layouts, issued: Mutex::new(issued) })
     }
 
     /// The current cluster secret, and its generation.
@@ -107,11 +97,7 @@ impl Invitations {
             generation: self.cluster_secret().1,
         });
         self.write(&issued)?;
-        Ok(Invitation {
-            secret,
-            host: self.name.key,
-            address,
-        })
+        Ok(Invitation { secret, host: self.name.key, address })
     }
 
     /// The cluster's initial layout, as a configuration file has it. It is unavailable while a node first starts.
@@ -128,9 +114,8 @@ impl Invitations {
         }
         let secret = trellis_s3api::object::unhex::<16>(&secret).unwrap_or_default();
         let (digest, now_ms) = (digest(&secret), self.now_ms());
-        let initial_layout = self
-            .initial_layout()
-            .ok_or_else(|| "the inviting node is still starting; retry in a moment".to_owned())?;
+        let initial_layout =
+            self.initial_layout().ok_or_else(|| "the inviting node is still starting; retry in a moment".to_owned())?;
         let mut issued = self.issued.lock();
         // The comparison is of digests, so its timing reveals nothing about the secret.
         let invitation = issued.iter_mut().find(|issued| issued.digest == digest);
@@ -156,11 +141,7 @@ impl Invitations {
             tracing::warn!(%error, "failed to record the use of an invitation");
             "the inviting node failed to record the new node; see its log for the cause".to_owned()
         })?;
-        let mut entry = Entry::new(
-            format!("node {}", newcomer.id),
-            Via::Peer,
-            "join by invitation".to_owned(),
-        );
+        let mut entry = Entry::new(format!("node {}", newcomer.id), Via::Peer, "join by invitation".to_owned());
         entry.details = serde_json::json!({ "zone": newcomer.zone_name(), "machines_left": left });
         entry.log();
         Ok(Welcome {

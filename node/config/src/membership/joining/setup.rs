@@ -147,10 +147,7 @@ impl Installation {
         options: &SetupOptions,
         node: &Newcomer,
     ) -> Result<Option<ClusterSecret>, ConfigError> {
-        let node = Newcomer {
-            zone: "zone".to_owned(),
-            ..node.clone()
-        };
+        let node = Newcomer { zone: "zone".to_owned(), ..node.clone() };
         let layout = one_node_layout(&node, &self.links.to_string(), partitions::DEFAULT);
         let text = self.config_text(options, "", ANY_REGION, false, &layout);
         let config = Config::parse_with(Some(&text), &self.config, &options.variables)?;
@@ -212,18 +209,14 @@ impl OtherListeners {
         let others = [("metrics", self.metrics), ("website", self.website), ("k2v", self.k2v)];
         let others = others.map(|(table, address)| (table, address.map(|address| address.to_string())));
         let all = [("admin", admin)].into_iter().chain(others);
-        all.filter_map(|(table, address)| Some(format!("\n[{table}]\nlisten = \"{}\"\n", address?)))
-            .collect()
+        all.filter_map(|(table, address)| Some(format!("\n[{table}]\nlisten = \"{}\"\n", address?))).collect()
     }
 }
 
 fn create_parent_directory(config: &Path) -> Result<(), SetupError> {
     let dir = config.parent().filter(|dir| !dir.as_os_str().is_empty());
     let dir = dir.unwrap_or(Path::new("."));
-    create_dirs(dir).map_err(|source| SetupError::Directory {
-        directory: dir.to_owned(),
-        source,
-    })
+    create_dirs(dir).map_err(|source| SetupError::Directory { directory: dir.to_owned(), source })
 }
 
 /// Writes the files of a new one-node cluster, which other nodes will reach at `address`.
@@ -275,11 +268,7 @@ fn one_node_layout(node: &Newcomer, address: &str, partitions: u32) -> String {
         }],
     };
     let layout = to_toml(&layout);
-    layout
-        .lines()
-        .filter(|line| !line.starts_with('#'))
-        .map(|line| format!("{line}\n"))
-        .collect()
+    layout.lines().filter(|line| !line.starts_with('#')).map(|line| format!("{line}\n")).collect()
 }
 
 /// Writes the files of a node that joins a cluster. `provided` is the result of [`Installation::check_variables`].

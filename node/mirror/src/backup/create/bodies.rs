@@ -63,10 +63,7 @@ struct Index {
 
 impl Body {
     pub(super) fn of(version: &StoredVersion) -> Body {
-        Body {
-            extents: version.body.clone(),
-            sha256: version.sha256.clone(),
-        }
+        Body { extents: version.body.clone(), sha256: version.sha256.clone() }
     }
 }
 
@@ -77,9 +74,7 @@ fn content_etag(version: &StoredVersion) -> Option<&str> {
 }
 
 fn part_count(etag: &str) -> u32 {
-    etag.rsplit_once('-')
-        .and_then(|(_, count)| count.parse().ok())
-        .unwrap_or(0)
+    etag.rsplit_once('-').and_then(|(_, count)| count.parse().ok()).unwrap_or(0)
 }
 
 /// The properties by which the body of a stored version can be found.
@@ -100,10 +95,7 @@ impl Bodies {
         let segments = records.flat_map(|record| &record.segments);
         let objects = segments.filter(|segment| segment.label.kind == StoredVersion::KIND && segment.label.bytes > 0);
         let distinct = BTreeMap::from_iter(objects.map(|segment| (segment.name(), segment.without_packs())));
-        Bodies {
-            segments: distinct.into_values().collect(),
-            index: OnceCell::new(),
-        }
+        Bodies { segments: distinct.into_values().collect(), index: OnceCell::new() }
     }
 
     /// A body with the size and the ETag of a listed version.
@@ -136,10 +128,7 @@ impl Bodies {
     /// A failure only makes the run copy more.
     async fn find(&self, signatures: RangeInclusive<Signature>, run: &Run, session: &Session) -> Page {
         let report = |error: Error| session.note(&format!("Moved objects may have been copied again: {error}"));
-        let index = self
-            .index
-            .get_or_init(|| async { self.build(run).await.map_err(report).ok().flatten() })
-            .await;
+        let index = self.index.get_or_init(|| async { self.build(run).await.map_err(report).ok().flatten() }).await;
         let Some(index) = index else {
             return Page::new();
         };
@@ -170,10 +159,7 @@ impl Bodies {
         }
 
         let mut sorted = sorter.finish()?;
-        let mut index = Index {
-            file: tempfile::tempfile().map_err(file_error)?,
-            pages: Vec::new(),
-        };
+        let mut index = Index { file: tempfile::tempfile().map_err(file_error)?, pages: Vec::new() };
         let mut page = Page::new();
         while let Some((signature, _)) = sorted.peek().cloned()
             && let Some(body) = sorted.pop()?

@@ -93,10 +93,7 @@ impl<L: Listing> Window<L> {
             if self.lookahead.is_none() {
                 self.lookahead = self.listing.next_group().await?;
             }
-            let Some(group) = self
-                .lookahead
-                .take_if(|group| end.is_none_or(|end| group[0].position() < *end))
-            else {
+            let Some(group) = self.lookahead.take_if(|group| end.is_none_or(|end| group[0].position() < *end)) else {
                 return Ok(groups);
             };
             let is_last = is_enough(&group);
@@ -138,9 +135,7 @@ impl<'a> Catalogue<'a> {
         let mut base = BTreeMap::<_, VecDeque<_>>::new();
         for range in ranges(&previous.unwrap_or_default().segments) {
             let label = &range[0].label;
-            base.entry((label.bucket.clone(), label.kind.clone()))
-                .or_default()
-                .push_back(range.to_vec());
+            base.entry((label.bucket.clone(), label.kind.clone())).or_default().push_back(range.to_vec());
         }
         Catalogue {
             backup,
@@ -335,13 +330,7 @@ impl<'a> Catalogue<'a> {
         let (objects, bytes) = totals(self.segments.iter().filter(|segment| is_stored(&segment.label.bucket)));
         let buckets = details.buckets.keys().filter(|name| is_stored(name)).count() as u64;
         let snapshot = Snapshot {
-            summary: Summary {
-                buckets,
-                objects,
-                bytes,
-                failures,
-                ..self.summary
-            },
+            summary: Summary { buckets, objects, bytes, failures, ..self.summary },
             details: serde_json::json!(details),
             segments: self.segments,
         };
@@ -364,10 +353,7 @@ async fn read_base<R: Record>(backup: &Backup, range: &[Segment]) -> Result<Grou
             Err(error) => return Err(Error::Unavailable(error.to_string())),
         };
         for record in records {
-            groups
-                .entry(record.position())
-                .or_insert_with(|| Vec::with_capacity(1))
-                .push(record);
+            groups.entry(record.position()).or_insert_with(|| Vec::with_capacity(1)).push(record);
         }
     }
     Ok(groups)
@@ -376,9 +362,7 @@ async fn read_base<R: Record>(backup: &Backup, range: &[Segment]) -> Result<Grou
 /// The number of records, and the size of their content.
 fn totals<'a>(segments: impl IntoIterator<Item = &'a Segment>) -> (u64, u64) {
     let labels = segments.into_iter().map(|segment| &segment.label);
-    labels.fold((0, 0), |(count, bytes), label| {
-        (count + label.objects, bytes + label.bytes)
-    })
+    labels.fold((0, 0), |(count, bytes), label| (count + label.objects, bytes + label.bytes))
 }
 
 /// `None` if a listing cannot show that these records are unchanged.

@@ -23,11 +23,9 @@ impl Verifier {
             (_, Some(md5)) => (Algorithm::Md5, md5.to_vec(), &[][..]),
             _ if parts.is_empty() => return None,
             (Some(checksum), None) => (checksum.value.algorithm(), checksum.value.to_bytes(), parts),
-            (None, None) if has_standard_etags && attributes.encryption == Encryption::None => (
-                Algorithm::Md5,
-                unhex::<16>(attributes.etag.split_once('-')?.0)?.to_vec(),
-                parts,
-            ),
+            (None, None) if has_standard_etags && attributes.encryption == Encryption::None => {
+                (Algorithm::Md5, unhex::<16>(attributes.etag.split_once('-')?.0)?.to_vec(), parts)
+            }
             (None, None) => return None,
         };
         Some(Verifier {
@@ -43,8 +41,7 @@ impl Verifier {
             let (end_of_part, rest) = bytes.split_at(remaining as usize);
             self.hasher.update(end_of_part);
             let next = self.hasher.algorithm().hasher();
-            self.part_digests
-                .extend(std::mem::replace(&mut self.hasher, next).finish().to_bytes());
+            self.part_digests.extend(std::mem::replace(&mut self.hasher, next).finish().to_bytes());
             bytes = rest;
         }
         if let Some(remaining) = self.parts.last_mut() {

@@ -62,19 +62,12 @@ impl<'a> Items<'a> {
             (cursor.start, cursor.limit) = next_page;
         }
         let cause = read_until_corruption(&mut cursor).await?;
-        let item = |sort_key, values, error| StoredItem {
-            partition: self.partition.clone(),
-            sort_key,
-            values,
-            error,
-        };
+        let item = |sort_key, values, error| StoredItem { partition: self.partition.clone(), sort_key, values, error };
         let live = cursor.items.into_iter().filter(Item::is_live);
         self.page = live.map(|live| item(live.sk, live.v, None)).collect();
         self.next_page = cursor.has_more.then_some((cursor.start, cursor.limit));
         if let Some(sort_key) = cursor.end.filter(|_| !cursor.has_more) {
-            self.client
-                .session
-                .fail(self.bucket, Some(&self.partition), cause.clone());
+            self.client.session.fail(self.bucket, Some(&self.partition), cause.clone());
             self.next_page = Some((Some(successor(&sort_key)), cursor.limit));
             self.page.push_back(item(sort_key, BTreeSet::new(), Some(cause)));
         }

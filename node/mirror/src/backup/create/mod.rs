@@ -141,19 +141,13 @@ impl Backup {
                     session.fail(&name, None, error.to_string());
                     advice::note_denial(s3, &name, &error);
                     catalogue.keep_base(&name);
-                    StoredBucket {
-                        error: Some(error.to_string()),
-                        ..StoredBucket::default()
-                    }
+                    StoredBucket { error: Some(error.to_string()), ..StoredBucket::default() }
                 }
             };
             if source.paused_buckets.contains(&name) {
                 stored.settings.remove("lifecycle");
             }
-            let losses = self
-                .unaccepted_losses()
-                .into_iter()
-                .filter(|loss| !earlier_losses.contains(loss));
+            let losses = self.unaccepted_losses().into_iter().filter(|loss| !earlier_losses.contains(loss));
             stored.omissions = losses.map(|(loss, _)| loss.name().to_owned()).collect();
             session.count(|counts| counts.buckets += u64::from(stored.error.is_none()));
             details.buckets.insert(name, stored);
@@ -165,12 +159,7 @@ impl Backup {
     /// The losses of the run so far, each with its count.
     fn unaccepted_losses(&self) -> Vec<(Loss, u64)> {
         let report = self.session.report();
-        report
-            .losses
-            .iter()
-            .filter(|loss| !loss.accepted)
-            .map(|loss| (loss.name, loss.count))
-            .collect()
+        report.losses.iter().filter(|loss| !loss.accepted).map(|loss| (loss.name, loss.count)).collect()
     }
 
     async fn select_buckets(&self, source: &Source, client: &Client) -> Result<Vec<String>> {
@@ -219,21 +208,10 @@ impl Backup {
         if listing.has_version_ids && !bucket.is_versioned() {
             bucket.versioning = Versioning::Enabled;
             let body = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>".to_owned();
-            stored.settings.insert(
-                VERSIONING.query.to_owned(),
-                Document {
-                    body,
-                    ..Document::default()
-                },
-            );
+            stored.settings.insert(VERSIONING.query.to_owned(), Document { body, ..Document::default() });
         }
         if bucket.is_minio() && listing.count > 0 {
-            session.lose(
-                Loss::UnlistedKeys,
-                name,
-                None,
-                "a snapshot contains only the listed keys".to_owned(),
-            );
+            session.lose(Loss::UnlistedKeys, name, None, "a snapshot contains only the listed keys".to_owned());
         }
         let (has_items, may_have_k2v) = (bucket.has_items, bucket.may_have_k2v());
 
@@ -246,20 +224,16 @@ impl Backup {
         if let Some(client) = k2v {
             catalogue.merge(name, Items::new(client, name)).await?;
         } else if has_items.unwrap_or(may_have_k2v) {
-            let detail = format!(
-                "the bucket may have items, but the profile {} has no k2v_endpoint_url",
-                s3.profile.name
-            );
+            let detail =
+                format!("the bucket may have items, but the profile {} has no k2v_endpoint_url", s3.profile.name);
             session.lose(Loss::K2v, name, None, detail);
         }
         Ok(Some(stored))
     }
 
     async fn read_settings(&self, bucket: &Bucket) -> Result<StoredBucket> {
-        let mut stored = StoredBucket {
-            content_addressing: bucket.content_addressing.clone(),
-            ..StoredBucket::default()
-        };
+        let mut stored =
+            StoredBucket { content_addressing: bucket.content_addressing.clone(), ..StoredBucket::default() };
         for setting in COPIED.into_iter().chain([VERSIONING, PUBLIC_ACCESS_BLOCK, BUCKET_ACL]) {
             let reading = if setting.query == POLICY.query {
                 let (reading, key_ids) = bucket.read_policy().await?;

@@ -67,13 +67,8 @@ impl Objects {
         bodies: Arc<Bodies>,
         omits_repositories: bool,
     ) -> Result<Objects> {
-        let ownership = stored
-            .settings
-            .get("ownershipControls")
-            .map(|document| document.body.as_str());
-        let context = [bucket.owner.as_deref(), ownership]
-            .map(Option::unwrap_or_default)
-            .concat();
+        let ownership = stored.settings.get("ownershipControls").map(|document| document.body.as_str());
+        let context = [bucket.owner.as_deref(), ownership].map(Option::unwrap_or_default).concat();
         let reader = Reader {
             session: Arc::clone(&bucket.client.session),
             bucket,
@@ -112,10 +107,7 @@ impl Listing for Objects {
         base: Vec<StoredVersion>,
         partial: PartialGroups<StoredVersion>,
     ) -> Boxed<'static, Result<Vec<StoredVersion>>> {
-        spawn(
-            &self.reader.session.env,
-            Box::pin(Arc::clone(&self.reader).read_key(listed, base, partial)),
-        )
+        spawn(&self.reader.session.env, Box::pin(Arc::clone(&self.reader).read_key(listed, base, partial)))
     }
 
     fn count_unchanged(&self, records: u64) {
@@ -224,23 +216,12 @@ impl Reader {
         is_strict: bool,
     ) -> Result<StoredVersion> {
         let (bucket, entry, mut stored) = (&self.bucket, listed.entry(), listed.clone());
-        let version = Version {
-            key: &listed.key,
-            entry: &entry,
-        };
-        let (method, bytes) = if previous.is_some() {
-            (Method::HEAD, 0)
-        } else {
-            (Method::GET, listed.size)
-        };
+        let version = Version { key: &listed.key, entry: &entry };
+        let (method, bytes) = if previous.is_some() { (Method::HEAD, 0) } else { (Method::GET, listed.size) };
         let _permit = self.session.stream_permit(bytes).await;
         let mut writer = self.run.body(bytes).await;
         let Some((attributes, download)) = bucket.open_version(method, version).await? else {
-            self.lose(
-                Loss::CustomerKeys,
-                version.key,
-                "not copied: no SSE-C key matches".to_owned(),
-            );
+            self.lose(Loss::CustomerKeys, version.key, "not copied: no SSE-C key matches".to_owned());
             return Ok(unreadable(listed, "no SSE-C key matched".to_owned()));
         };
         stored.headers = select_headers(&download.headers, &ATTRIBUTE_HEADERS);
@@ -267,14 +248,9 @@ impl Reader {
             stored.sha256.clone_from(&previous.sha256);
         } else {
             let verifier = Verifier::new(&attributes, &stored.parts, bucket.is_trellis() || bucket.is_amazon());
-            if !self
-                .download(version, &attributes, download, &mut writer, verifier)
-                .await?
-            {
+            if !self.download(version, &attributes, download, &mut writer, verifier).await? {
                 if is_strict || !self.session.options.accepts(Loss::Integrity) {
-                    return Err(Error::Corrupt(
-                        "the content does not match its checksum or ETag".to_owned(),
-                    ));
+                    return Err(Error::Corrupt("the content does not match its checksum or ETag".to_owned()));
                 }
                 self.lose(Loss::Integrity, version.key, "copied as it was read".to_owned());
             }
@@ -327,9 +303,7 @@ impl Reader {
     }
 
     async fn reopen(&self, version: Version<'_>, attributes: &Attributes, offset: u64) -> Result<Download> {
-        let call = self
-            .bucket
-            .call_content(Method::GET, version, attributes.encryption.customer_key());
+        let call = self.bucket.call_content(Method::GET, version, attributes.encryption.customer_key());
         let call = call.header("range", format!("bytes={offset}-"));
         let download = self.bucket.client.open(&call).await.map_err(Error::or_changed)?;
         let is_rest = header(&download.headers, "etag").map(bare_etag) == Some(attributes.etag.as_str())
@@ -371,11 +345,9 @@ impl Reader {
                 Reading::Present(..) if loss == Loss::Annotations => {
                     stored.annotations = self.read_annotations(version, &reading, previous).await?
                 }
-                Reading::Present(reply, _) => drop(
-                    stored
-                        .documents
-                        .insert(subresource.query.to_owned(), Document::of(reply)),
-                ),
+                Reading::Present(reply, _) => {
+                    drop(stored.documents.insert(subresource.query.to_owned(), Document::of(reply)))
+                }
                 Reading::Denied(error) => {
                     self.lose(loss, version.key, error.clone());
                     stored.token = None;
@@ -417,11 +389,7 @@ impl Reader {
 
     async fn check_permissions(&self, version: Version<'_>) -> Result<bool> {
         let mut has_all = true;
-        for (subresource, loss) in [
-            (TAGGING, Loss::Tags),
-            (RETENTION, Loss::Locks),
-            (LEGAL_HOLD, Loss::Locks),
-        ] {
+        for (subresource, loss) in [(TAGGING, Loss::Tags), (RETENTION, Loss::Locks), (LEGAL_HOLD, Loss::Locks)] {
             if (loss == Loss::Tags || self.bucket.has_lock != Some(false))
                 && let Reading::Denied(error) = self.bucket.read(subresource, Some(version)).await?
             {
@@ -438,9 +406,5 @@ impl Reader {
 }
 
 fn unreadable(listed: &StoredVersion, error: String) -> StoredVersion {
-    StoredVersion {
-        token: None,
-        error: Some(error),
-        ..listed.clone()
-    }
+    StoredVersion { token: None, error: Some(error), ..listed.clone() }
 }

@@ -35,8 +35,7 @@ fn hints(version: &StoredVersion) -> impl Iterator<Item = (u64, Hint)> + use<> {
 impl KnownVersions {
     pub(super) fn extend(&mut self, versions: Vec<StoredVersion>) {
         for version in versions.into_iter().filter(|version| version.error.is_none()) {
-            self.bodies
-                .extend(hints(&version).map(|hint| (hint, Body::of(&version))));
+            self.bodies.extend(hints(&version).map(|hint| (hint, Body::of(&version))));
             self.by_id.insert(version.version.clone(), version);
         }
     }
@@ -58,11 +57,7 @@ impl KnownVersions {
             None => {
                 let hinted = hints(listed).find_map(|hint| self.bodies.get(&hint)).cloned();
                 let body = Box::pin(find_body(listed, hinted, others, bucket, run)).await?;
-                StoredVersion {
-                    body: body.extents,
-                    sha256: body.sha256,
-                    ..StoredVersion::default()
-                }
+                StoredVersion { body: body.extents, sha256: body.sha256, ..StoredVersion::default() }
             }
         };
         let annotations = found.annotations.values_mut().map(|annotation| &mut annotation.body);
@@ -93,10 +88,7 @@ async fn find_body(
         return None;
     }
     let _permit = session.stream_permit(listed.size).await;
-    let version = Version {
-        key: &listed.key,
-        entry: &listed.entry(),
-    };
+    let version = Version { key: &listed.key, entry: &listed.entry() };
     let sha256 = hex(&bucket.hash(version).await.ok()??);
     let Some(mut body) = candidate else {
         return others.with_hash(listed.size, sha256, run, session).await;

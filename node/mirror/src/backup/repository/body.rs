@@ -46,8 +46,7 @@ impl BodyWriter {
         self.hash.update(bytes);
         while !bytes.is_empty() {
             if self.buffer.is_empty() {
-                self.buffer
-                    .reserve_exact(stored_bytes(self.remaining.min(PACK_MAX_BYTES as u64) as usize));
+                self.buffer.reserve_exact(stored_bytes(self.remaining.min(PACK_MAX_BYTES as u64) as usize));
             }
             let (head, rest) = bytes.split_at(bytes.len().min(PACK_MAX_BYTES - self.buffer.len()));
             self.buffer.extend_from_slice(head);
@@ -75,8 +74,7 @@ impl BodyWriter {
     async fn store(&mut self) -> Result<()> {
         self.run.wait_for_capacity().await?;
         self.remaining = self.remaining.saturating_sub(self.buffer.len() as u64);
-        self.extents
-            .push(self.run.append(std::mem::take(&mut self.buffer), Age::New));
+        self.extents.push(self.run.append(std::mem::take(&mut self.buffer), Age::New));
         Ok(())
     }
 }

@@ -106,11 +106,7 @@ impl CheckReport {
 
 impl Problem {
     pub(super) fn new(detail: String, snapshot: Option<RunId>) -> Problem {
-        Problem {
-            detail,
-            snapshots: snapshot.into_iter().collect(),
-            buckets: BTreeSet::new(),
-        }
+        Problem { detail, snapshots: snapshot.into_iter().collect(), buckets: BTreeSet::new() }
     }
 }
 

@@ -68,11 +68,9 @@ impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Address::Directory(path) => write!(f, "{}", path.display()),
-            Address::Bucket {
-                profile,
-                bucket,
-                prefix,
-            } => f.write_str(format!("{profile}/{bucket}/{prefix}").trim_end_matches('/')),
+            Address::Bucket { profile, bucket, prefix } => {
+                f.write_str(format!("{profile}/{bucket}/{prefix}").trim_end_matches('/'))
+            }
         }
     }
 }
@@ -122,11 +120,7 @@ impl Destination {
             })),
         };
         let (session, address) = (Arc::clone(session), Arc::new(address.clone()));
-        Ok(Destination {
-            session,
-            address,
-            backend,
-        })
+        Ok(Destination { session, address, backend })
     }
 
     pub(super) fn contains(&self, file: &Path) -> bool {

@@ -73,11 +73,7 @@ fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 impl Directory {
     pub(super) fn new(root: &Path) -> Directory {
-        Directory {
-            root: root.to_owned(),
-            header: OnceLock::new(),
-            creation: Mutex::default(),
-        }
+        Directory { root: root.to_owned(), header: OnceLock::new(), creation: Mutex::default() }
     }
 
     /// Creates the directory but not its parent, which may be on a disk that is not mounted.
@@ -87,12 +83,8 @@ impl Directory {
 
     /// Whether a file, which need not exist, is inside the directory.
     pub(super) fn contains(&self, file: &Path) -> bool {
-        let parent = std::path::absolute(file)
-            .ok()
-            .and_then(|file| file.parent()?.canonicalize().ok());
-        parent
-            .zip(self.root.canonicalize().ok())
-            .is_some_and(|(parent, root)| parent.starts_with(root))
+        let parent = std::path::absolute(file).ok().and_then(|file| file.parent()?.canonicalize().ok());
+        parent.zip(self.root.canonicalize().ok()).is_some_and(|(parent, root)| parent.starts_with(root))
     }
 
     fn require_presence(&self) -> Result<()> {
@@ -113,10 +105,7 @@ impl Directory {
         let known = [
             (ErrorKind::StorageFull, FULL_ADVICE),
             (ErrorKind::QuotaExceeded, FULL_ADVICE),
-            (
-                ErrorKind::PermissionDenied,
-                "give the repository to the user that runs the backup, with `chown -R`",
-            ),
+            (ErrorKind::PermissionDenied, "give the repository to the user that runs the backup, with `chown -R`"),
             (ErrorKind::NotADirectory, "specify the directory of the repository"),
             (
                 ErrorKind::ReadOnlyFilesystem,
@@ -138,10 +127,7 @@ impl Directory {
         let (path, temporary) = (self.root.join(name), self.root.join(format!("{name}{TEMPORARY}")));
         let write = || -> io::Result<()> {
             let root = fs::metadata(&self.root)?;
-            let owner = Owner {
-                user: Some(root.uid()),
-                group: Some(root.gid()),
-            };
+            let owner = Owner { user: Some(root.uid()), group: Some(root.gid()) };
             let creation = self.creation.lock();
             for (end, _) in name.match_indices('/') {
                 create_directory(&self.root.join(&name[..end]), owner)?;
@@ -188,8 +174,7 @@ impl Directory {
 
     pub(super) fn list(&self, area: &str) -> Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
-        self.walk(area, &mut files)
-            .map_err(|cause| self.error("list", area, &cause))?;
+        self.walk(area, &mut files).map_err(|cause| self.error("list", area, &cause))?;
         self.require_presence().map(|()| files)
     }
 
@@ -208,9 +193,7 @@ impl Directory {
 
     pub(super) fn delete(&self, name: &str) -> Result<()> {
         self.require_presence()?;
-        let (path, error) = (self.root.join(name), |cause: io::Error| {
-            self.error("delete", name, &cause)
-        });
+        let (path, error) = (self.root.join(name), |cause: io::Error| self.error("delete", name, &cause));
         if_found(fs::remove_file(&path)).map_err(error)?;
         if name.starts_with(RECORDS) {
             // A power failure must not bring back a snapshot whose files have been deleted.

@@ -33,8 +33,6 @@ impl Endings {
 impl Repository {
     pub(super) async fn endings(&self) -> Result<Endings> {
         let files = self.destination.list(RECORDS).await?;
-        Ok(Endings(
-            files.iter().filter_map(|(name, _)| parse_ending(name)).collect(),
-        ))
+        Ok(Endings(files.iter().filter_map(|(name, _)| parse_ending(name)).collect()))
     }
 }

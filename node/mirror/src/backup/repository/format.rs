@@ -112,10 +112,7 @@ impl Segment {
         for &Extent(pack, offset, length) in extents {
             add_pack(&mut usages, PackUse(pack, length, offset.saturating_add(length)));
         }
-        let packs = usages
-            .iter()
-            .map(|(pack, usage)| PackUse(*pack, usage.bytes, usage.end))
-            .collect();
+        let packs = usages.iter().map(|(pack, usage)| PackUse(*pack, usage.bytes, usage.end)).collect();
         Segment { label, file, packs }
     }
 
@@ -163,19 +160,14 @@ pub(super) fn encode<T: Serialize>(values: &[T]) -> Result<Vec<u8>> {
     }
     let compressed = zstd::bulk::compress(&lines, COMPRESSION_LEVEL).map_err(|cause| failure(cause.to_string()))?;
     if lines.len() >= DECOMPRESSED_MAX_BYTES || super::key::stored_bytes(compressed.len()) > FILE_MAX_BYTES {
-        return Err(failure(
-            "a file would be too large; back up large buckets to separate repositories".to_owned(),
-        ));
+        return Err(failure("a file would be too large; back up large buckets to separate repositories".to_owned()));
     }
     Ok(compressed)
 }
 
 pub(super) fn decode<T: DeserializeOwned>(compressed: &[u8]) -> Option<Vec<T>> {
     let (decoder, mut lines) = (zstd::Decoder::with_buffer(compressed).ok()?, Vec::new());
-    let size = decoder
-        .take(DECOMPRESSED_MAX_BYTES as u64)
-        .read_to_end(&mut lines)
-        .ok()?;
+    let size = decoder.take(DECOMPRESSED_MAX_BYTES as u64).read_to_end(&mut lines).ok()?;
     parse_lines(&lines).filter(|_| size < DECOMPRESSED_MAX_BYTES)
 }
 

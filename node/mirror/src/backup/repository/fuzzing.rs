@@ -14,12 +14,7 @@ use crate::backup::entry::{Details, Record, StoredItem, StoredVersion, header_ma
 /// compression, which would reject nearly every mutation.
 pub fn fuzz(data: &[u8]) {
     let (text, key) = (String::from_utf8_lossy(data), Key([7; 32]));
-    let _ = (
-        Key::parse(&text),
-        FileId::from_name(&text),
-        parse_record(&text),
-        parse_temporary(&text),
-    );
+    let _ = (Key::parse(&text), FileId::from_name(&text), parse_record(&text), parse_temporary(&text));
     let _ = (parse_lines::<Header>(data), decode::<Snapshot>(data));
     if let Ok(address) = Address::parse(&text) {
         assert_eq!(Address::parse(&address.to_string()), Ok(address));
@@ -40,10 +35,7 @@ pub fn fuzz(data: &[u8]) {
     }
     for extents in parse_lines::<Vec<Extent>>(data).unwrap_or_default() {
         let size: u64 = extents.iter().map(Extent::length).sum();
-        let located: usize = locate(&extents, size / 3..size)
-            .iter()
-            .map(|(_, range)| range.len())
-            .sum();
+        let located: usize = locate(&extents, size / 3..size).iter().map(|(_, range)| range.len()).sum();
         assert_eq!(located as u64, size - size / 3);
     }
 }

@@ -85,9 +85,7 @@ impl Repository {
             let files = inventory.areas.entry(area).or_default();
             for (name, size) in self.destination.list(area).await? {
                 files.extend(FileId::from_name(&name).map(|file| (file, size)));
-                inventory
-                    .temporary
-                    .extend(parse_temporary(&name).map(|run| (run, name, size)));
+                inventory.temporary.extend(parse_temporary(&name).map(|run| (run, name, size)));
             }
         }
         Ok(inventory)

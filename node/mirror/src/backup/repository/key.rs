@@ -107,10 +107,7 @@ impl Key {
         let decrypt = |index: usize| {
             let mut chunk = stored.split_to(stored.len().min(STORED_CHUNK_BYTES));
             let (nonce, rest) = chunk.split_first_chunk_mut::<NONCE_LEN>()?;
-            let (nonce, aad) = (
-                Nonce::assume_unique_for_key(*nonce),
-                Aad::from((index as u64).to_be_bytes()),
-            );
+            let (nonce, aad) = (Nonce::assume_unique_for_key(*nonce), Aad::from((index as u64).to_be_bytes()));
             let size = cipher.open_in_place(nonce, aad, rest).ok()?.len();
             Some(chunk.freeze().slice(NONCE_LEN..NONCE_LEN + size))
         };
@@ -119,10 +116,7 @@ impl Key {
 
     /// The chunks of an entire file; `None` if it is corrupt or truncated.
     pub(super) fn decrypt(&self, name: &str, stored: Bytes) -> Option<Vec<Bytes>> {
-        let chunks: Vec<Bytes> = self
-            .decrypt_chunks(name, 0, stored)
-            .into_iter()
-            .collect::<Option<_>>()?;
+        let chunks: Vec<Bytes> = self.decrypt_chunks(name, 0, stored).into_iter().collect::<Option<_>>()?;
         (chunks.last()?.len() < CHUNK_BYTES).then_some(chunks)
     }
 }

@@ -173,9 +173,7 @@ impl Repository {
 
     fn busy(&self) -> Error {
         let address = &self.destination.address;
-        Error::Other(format!(
-            "another backup or prune is changing {address}; run the command again later"
-        ))
+        Error::Other(format!("another backup or prune is changing {address}; run the command again later"))
     }
 
     /// Lists the records until two listings agree, because one listing is not atomic.
@@ -194,10 +192,7 @@ impl Repository {
 
     async fn record(&self, record: Record) -> Result<Snapshot> {
         let name = record_name(record);
-        self.documents(&name)
-            .await?
-            .pop()
-            .ok_or_else(|| self.destination.damage(&name, "empty"))
+        self.documents(&name).await?.pop().ok_or_else(|| self.destination.damage(&name, "empty"))
     }
 
     /// A record or its damage; `None` if another command has removed it since it was listed.
@@ -209,24 +204,17 @@ impl Repository {
 
     async fn documents<T: DeserializeOwned>(&self, name: &str) -> Result<Vec<T>> {
         let documents = format::decode(&self.read(name).await?.concat());
-        documents.ok_or_else(|| {
-            self.destination
-                .damage(name, "not in a format that this version can read")
-        })
+        documents.ok_or_else(|| self.destination.damage(name, "not in a format that this version can read"))
     }
 
     async fn read(&self, name: &str) -> Result<Vec<Bytes>> {
         let stored = self.destination.get(name, None).await?;
         let stored = stored.ok_or_else(|| self.destination.damage(name, "missing"))?;
-        self.key
-            .decrypt(name, stored)
-            .ok_or_else(|| self.destination.damage(name, "corrupt"))
+        self.key.decrypt(name, stored).ok_or_else(|| self.destination.damage(name, "corrupt"))
     }
 
     async fn write(&self, name: &str, plaintext: Vec<u8>) -> Result<()> {
-        self.destination
-            .put(name, self.key.encrypt(self.env(), name, plaintext))
-            .await
+        self.destination.put(name, self.key.encrypt(self.env(), name, plaintext)).await
     }
 
     async fn write_record(&self, record: Record, content: &Snapshot) -> Result<()> {

@@ -47,10 +47,7 @@ pub(super) enum Ending {
 impl RunId {
     fn parse(text: &str) -> Option<RunId> {
         let (sequence, nonce) = text.split_once('-')?;
-        Some(RunId {
-            sequence: sequence.parse().ok()?,
-            nonce: u32::from_str_radix(nonce, 16).ok()?,
-        })
+        Some(RunId { sequence: sequence.parse().ok()?, nonce: u32::from_str_radix(nonce, 16).ok()? })
     }
 }
 
@@ -61,12 +58,7 @@ impl FileId {
     }
 
     pub(super) fn name(self, area: &str) -> String {
-        format!(
-            "{area}/{}-{}/{}",
-            self.run,
-            self.number / DIRECTORY_MAX_FILES,
-            self.number
-        )
+        format!("{area}/{}-{}/{}", self.run, self.number / DIRECTORY_MAX_FILES, self.number)
     }
 
     pub(super) fn from_name(name: &str) -> Option<FileId> {
@@ -114,9 +106,7 @@ pub(super) fn parse_ending(name: &str) -> Option<(RunId, Ending)> {
 /// The prefix of the repository that an object would belong to, if its key ends like the name of a repository's file.
 pub(crate) fn repository_prefix(key: &str) -> Option<&str> {
     let is_file = |name: &str| {
-        let is_data = [PACKS, CATALOGUE, RETIRED]
-            .iter()
-            .any(|area| name.split('/').next() == Some(area));
+        let is_data = [PACKS, CATALOGUE, RETIRED].iter().any(|area| name.split('/').next() == Some(area));
         (is_data && FileId::from_name(name).is_some()) || parse_record(name).is_some() || parse_ending(name).is_some()
     };
     // A name has at most three components.
@@ -163,9 +153,7 @@ impl TryFrom<String> for FileId {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<FileId, Self::Error> {
-        let file = text
-            .split_once('/')
-            .and_then(|(run, number)| FileId::parse(run, number));
+        let file = text.split_once('/').and_then(|(run, number)| FileId::parse(run, number));
         file.ok_or("invalid file ID")
     }
 }

@@ -36,11 +36,7 @@ impl Repository {
         let records = destination.list(RECORDS).await?;
         let has_records = records.iter().any(|(name, _)| parse_record(name).is_some());
         let exists = has_records || destination.get(HEADER, None).await?.is_some();
-        let mut report = InitReport {
-            created: !exists,
-            key_created: key.is_none(),
-            notes: Vec::new(),
-        };
+        let mut report = InitReport { created: !exists, key_created: key.is_none(), notes: Vec::new() };
         let key = match key {
             Some(key) => key,
             None if exists => {
@@ -53,11 +49,7 @@ impl Repository {
         };
         if !exists || !Repository::open(destination.clone(), key.clone()).await?.has_header {
             let id = hex(&env.random_id());
-            let header = Header {
-                format: FORMAT,
-                key_check: key.check(&id),
-                id,
-            };
+            let header = Header { format: FORMAT, key_check: key.check(&id), id };
             let text = serde_json::to_string(&header).expect("a header is valid JSON") + "\n";
             destination.put(HEADER, text.into()).await?;
         }
@@ -75,16 +67,9 @@ impl Repository {
                 "{address} has the backup format {format}, but this version reads only format {FORMAT}; upgrade trellis"
             )));
         }
-        let has_header = header
-            .as_ref()
-            .is_some_and(|header| header.key_check == key.check(&header.id));
-        let repository = Repository {
-            destination,
-            key,
-            has_header,
-            cache: Arc::default(),
-            unmarked_damage: Arc::default(),
-        };
+        let has_header = header.as_ref().is_some_and(|header| header.key_check == key.check(&header.id));
+        let repository =
+            Repository { destination, key, has_header, cache: Arc::default(), unmarked_damage: Arc::default() };
         if !has_header {
             let roots = repository.records().await?.roots();
             let mut is_key_valid = false;

@@ -80,9 +80,8 @@ impl Prefix {
     /// Adds the next step to an error. The result is no rejection, so callers cannot mistake it for one by the source.
     fn explain(&self, error: Error) -> Error {
         let region = error.rejection().and_then(|rejection| rejection.region.as_ref());
-        let text = error
-            .rejection()
-            .map(|rejection| format!("{} {}", rejection.code, rejection.message).to_lowercase());
+        let text =
+            error.rejection().map(|rejection| format!("{} {}", rejection.code, rejection.message).to_lowercase());
         // Backblaze B2 calls its quota a cap.
         let is_full =
             error.has_status(&[507]) || text.is_some_and(|text| text.contains("quota") || text.contains("storage cap"));
@@ -97,10 +96,7 @@ impl Prefix {
         } else {
             String::new()
         };
-        let message = format!(
-            "cannot use the repository in the bucket {}: {error}{advice}",
-            self.bucket
-        );
+        let message = format!("cannot use the repository in the bucket {}: {error}{advice}", self.bucket);
         match is_full {
             true => Error::Full(message),
             false => Error::Other(message),
@@ -141,12 +137,8 @@ impl Prefix {
     }
 
     pub(super) async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<Bytes>> {
-        let call = self
-            .call("GetObject", Method::GET, name)
-            .response_max_bytes(FILE_MAX_BYTES);
-        let header = range
-            .clone()
-            .map(|range| ("range", format!("bytes={}-{}", range.start, range.end - 1)));
+        let call = self.call("GetObject", Method::GET, name).response_max_bytes(FILE_MAX_BYTES);
+        let header = range.clone().map(|range| ("range", format!("bytes={}-{}", range.start, range.end - 1)));
         let error = match (self.send(call.headers(header)).await, range) {
             // A proxy may ignore the range.
             (Ok(reply), Some(range)) if reply.header("content-range").is_none() => {
@@ -161,9 +153,7 @@ impl Prefix {
         // A store that has lost the data of one file still serves the others.
         let probe = self.call("GetObject", Method::GET, HEADER);
         if matches!(error, Error::Unavailable(_) | Error::TooLarge(_)) && self.client.send_once(&probe).await.is_ok() {
-            return Err(Error::Corrupt(format!(
-                "{name} in the repository is unreadable: {error}"
-            )));
+            return Err(Error::Corrupt(format!("{name} in the repository is unreadable: {error}")));
         }
         Err(self.explain(error))
     }
@@ -173,9 +163,7 @@ impl Prefix {
         let call = call.query("prefix", &format!("{}{area}/", self.prefix));
         let (mut files, mut token) = (Vec::new(), None::<String>);
         loop {
-            let reply = self
-                .send(call.clone().optional("continuation-token", token.as_deref()))
-                .await;
+            let reply = self.send(call.clone().optional("continuation-token", token.as_deref())).await;
             let reply = reply.map_err(|error| self.explain(error))?;
             let page = reply.xml(&["ListBucketResult"])?;
             for object in page.all("Contents") {
@@ -186,9 +174,7 @@ impl Prefix {
             if page.get("IsTruncated") != Some("true") {
                 return Ok(files);
             }
-            let next = page
-                .get("NextContinuationToken")
-                .filter(|next| Some(*next) != token.as_deref());
+            let next = page.get("NextContinuationToken").filter(|next| Some(*next) != token.as_deref());
             token = Some(next.ok_or_else(|| reply.malformed())?.to_owned());
         }
     }
@@ -226,10 +212,7 @@ mod tests {
             ("<Filter><Prefix>backup/catalogue/</Prefix></Filter>", false),
             ("<Filter><Tag><Key>old</Key><Value/></Tag></Filter>", false),
             ("<Filter><ObjectSizeLessThan>9</ObjectSizeLessThan></Filter>", false),
-            (
-                "<Filter><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan></Filter>",
-                false,
-            ),
+            ("<Filter><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan></Filter>", false),
         ] {
             assert_eq!(frees(filter, days), expected, "{filter}");
         }

@@ -49,8 +49,7 @@ pub struct PruneReport {
 
 impl PruneReport {
     fn add_problem(&mut self, problem: String) {
-        self.problems
-            .extend((self.problems.len() < PROBLEMS_MAX).then_some(problem));
+        self.problems.extend((self.problems.len() < PROBLEMS_MAX).then_some(problem));
     }
 }
 
@@ -171,14 +170,11 @@ impl Repository {
             if let Err(error) = self.retire_damaged(damaged, &inventory).await {
                 report.add_problem(format!("the damaged files could not be marked: {error}"));
             }
-            match self
-                .plan_compaction(&current, &inventory, &endings, report.bytes, is_full)
-                .await
-            {
+            match self.plan_compaction(&current, &inventory, &endings, report.bytes, is_full).await {
                 Ok(note) => report.notes.extend(note),
-                Err(error) => report.notes.push(format!(
-                    "the marks of mostly unused packs could not be updated: {error}"
-                )),
+                Err(error) => {
+                    report.notes.push(format!("the marks of mostly unused packs could not be updated: {error}"))
+                }
             }
         }
         report.notes.extend(self.destination.versioning_note().await);
@@ -189,9 +185,7 @@ impl Repository {
                 }
                 _ => "enlarge the destination, or keep fewer snapshots with --keep-daily and --keep-monthly",
             };
-            report
-                .notes
-                .push(format!("if the next backup also runs out of space, {advice}"));
+            report.notes.push(format!("if the next backup also runs out of space, {advice}"));
         }
         Ok(report)
     }
@@ -253,14 +247,10 @@ impl Repository {
         report: &mut PruneReport,
     ) -> Result<()> {
         for run in records.superseded() {
-            if let Err(error) = self
-                .destination
-                .put(&record_name((run, Kind::Cancellation)), Bytes::new())
-                .await
-            {
-                report.notes.push(format!(
-                    "the files of the interrupted backup {run} are kept until the next prune: {error}"
-                ));
+            if let Err(error) = self.destination.put(&record_name((run, Kind::Cancellation)), Bytes::new()).await {
+                report
+                    .notes
+                    .push(format!("the files of the interrupted backup {run} are kept until the next prune: {error}"));
             }
         }
         // This listing follows the cancellations, so a run's records become obsolete only if its cancellation exists.
@@ -271,11 +261,7 @@ impl Repository {
         obsolete.extend(report.removed.iter().map(|snapshot| (snapshot.id, Kind::Snapshot)));
         let mut undeletable = BTreeSet::new();
         for record @ (run, kind) in obsolete {
-            assert_ne!(
-                kind,
-                Kind::Cancellation,
-                "a cancelled backup may still write its snapshot"
-            );
+            assert_ne!(kind, Kind::Cancellation, "a cancelled backup may still write its snapshot");
             // A record that stays is still a root, and so keeps its files.
             if !undeletable.contains(&run)
                 && let Err(error) = self.destination.delete(&record_name(record)).await
@@ -285,9 +271,7 @@ impl Repository {
                 undeletable.insert(run);
             }
         }
-        let remaining = report
-            .removed
-            .extract_if(.., |snapshot| undeletable.contains(&snapshot.id));
+        let remaining = report.removed.extract_if(.., |snapshot| undeletable.contains(&snapshot.id));
         report.kept.extend(remaining);
         report.kept.sort_by_key(|snapshot| snapshot.id);
         Ok(())
@@ -369,18 +353,13 @@ fn garbage(
     endings: &Endings,
 ) -> Vec<(String, u64)> {
     let has_failed = |run| {
-        endings.contains(run)
-            || !records
-                .select(|other, kind| (other, kind) == (run, Kind::Cancellation))
-                .is_empty()
+        endings.contains(run) || !records.select(|other, kind| (other, kind) == (run, Kind::Cancellation)).is_empty()
     };
     // Without any snapshot, the files of other runs may be all that is left of lost snapshots.
     let is_garbage = |run, is_used| records.is_garbage(run, is_used) && (newest.is_some() || has_failed(run));
     let mut garbage = Vec::new();
     for (area, files) in &inventory.areas {
-        let unused = files
-            .iter()
-            .filter(|(file, _)| is_garbage(file.run, roots.may_use(**file)));
+        let unused = files.iter().filter(|(file, _)| is_garbage(file.run, roots.may_use(**file)));
         garbage.extend(unused.map(|(file, size)| (file.name(area), *size)));
     }
     for (run, name, size) in &inventory.temporary {

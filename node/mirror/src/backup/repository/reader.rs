@@ -101,11 +101,7 @@ pub(super) fn locate(extents: &[Extent], range: Range<u64>) -> VecDeque<(FileId,
 
 impl Repository {
     pub(crate) fn body(&self, extents: &[Extent], range: Range<u64>) -> BodyReader {
-        BodyReader {
-            repository: self.clone(),
-            remaining: locate(extents, range),
-            fetched: VecDeque::new(),
-        }
+        BodyReader { repository: self.clone(), remaining: locate(extents, range), fetched: VecDeque::new() }
     }
 
     /// Downloads a body whose entry has no hash, and returns its SHA-256 in hexadecimal.

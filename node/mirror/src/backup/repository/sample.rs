@@ -23,9 +23,7 @@ pub(super) enum Sample {
 impl Repository {
     /// Removes the packs that are not to be read. Retired packs remain, so that known corruption is reported again.
     pub(super) fn keep_random(&self, usages: &mut Usages, inventory: &Inventory, percent: u8) {
-        let packs = usages
-            .iter()
-            .filter(|(file, usage)| usage.is_pack && !inventory.is_retired(**file));
+        let packs = usages.iter().filter(|(file, usage)| usage.is_pack && !inventory.is_retired(**file));
         let mut packs: Vec<FileId> = packs.map(|(file, _)| *file).collect();
         packs.sort_by_cached_key(|_| self.env().random_u64());
         for pack in packs.iter().skip((packs.len() * usize::from(percent)).div_ceil(100)) {
@@ -48,9 +46,7 @@ impl Repository {
 
 /// The files that exist, in order, with their sizes.
 fn sizes(usages: &Usages, inventory: &Inventory) -> impl Iterator<Item = (FileId, u64)> {
-    usages
-        .iter()
-        .filter_map(|(file, usage)| Some((*file, inventory.size(usage.area(), *file)?)))
+    usages.iter().filter_map(|(file, usage)| Some((*file, inventory.size(usage.area(), *file)?)))
 }
 
 /// The files that the run with this sequence number reads first, and a note if the limit has excluded any.
@@ -119,13 +115,7 @@ mod tests {
 
     #[test]
     fn consecutive_runs_read_each_file_once_within_the_limit() {
-        let file = |index: u32| FileId {
-            run: RunId {
-                sequence: index / 60,
-                nonce: 0,
-            },
-            number: index % 60,
-        };
+        let file = |index: u32| FileId { run: RunId { sequence: index / 60, nonce: 0 }, number: index % 60 };
         let files = Vec::from_iter((0..180).map(file));
         for (max_bytes, runs, count) in [(u64::MAX, 30, 6), (25, 90, 2)] {
             let mut read = Vec::new();

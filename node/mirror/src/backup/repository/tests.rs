@@ -31,13 +31,7 @@ impl Fixture {
     }
 
     fn destination(&self) -> Destination {
-        Destination::new(
-            &Env::real(),
-            &Address::Directory(self.path("")),
-            None,
-            Options::default(),
-        )
-        .unwrap()
+        Destination::new(&Env::real(), &Address::Directory(self.path("")), None, Options::default()).unwrap()
     }
 
     async fn init(&self, key: &str) -> Result<InitReport> {
@@ -62,10 +56,7 @@ async fn store(run: &Run, size: usize) -> Segment {
 }
 
 fn snapshot(segments: &[Segment]) -> Snapshot {
-    Snapshot {
-        segments: segments.to_vec(),
-        ..Snapshot::default()
-    }
+    Snapshot { segments: segments.to_vec(), ..Snapshot::default() }
 }
 
 async fn start(repository: &Repository) -> Run {
@@ -83,10 +74,7 @@ async fn back_up(repository: &Repository, sizes: &[usize]) -> Vec<Segment> {
 
 async fn load(repository: &Repository, segment: &Segment, range: std::ops::Range<usize>) -> Result<Vec<u8>> {
     let extents: Vec<Extent> = repository.entries(segment).await?;
-    let (mut reader, mut body) = (
-        repository.body(&extents, range.start as u64..range.end as u64),
-        Vec::new(),
-    );
+    let (mut reader, mut body) = (repository.body(&extents, range.start as u64..range.end as u64), Vec::new());
     while let Some(chunk) = reader.chunk().await? {
         body.extend_from_slice(&chunk);
     }
@@ -120,12 +108,7 @@ fn key_file_is_read_as_users_save_it() {
     let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert_eq!(read(&utf16).unwrap(), [0xab; 32]);
     let base64 = base64_simd::STANDARD.encode_to_string([0xab; 32]);
-    for text in [
-        windows,
-        base64,
-        format!("# USB disk\n\"{digits}\""),
-        "ABAB-abab\u{a0}\n".repeat(8),
-    ] {
+    for text in [windows, base64, format!("# USB disk\n\"{digits}\""), "ABAB-abab\u{a0}\n".repeat(8)] {
         assert_eq!(read(text.as_bytes()).unwrap(), [0xab; 32], "{text}");
     }
     for text in [&digits[1..], &digits[32..], "a password"] {
@@ -164,10 +147,7 @@ fn retention_follows_the_order_of_runs_and_keeps_complete_snapshots() {
     assert_eq!(kept_with(1, 0, &[(1, 0), (2, 0), (3, 0), (4, 1)], &[2]), [1, 2, 3]);
     // One pack can damage all complete snapshots.
     assert_eq!(kept_with(1, 0, &[(1, 0), (2, 0), (3, 1)], &[0, 1]), [1, 2]);
-    assert_eq!(
-        kept(2, 2, &[(1, 0), (2, 0), (40, 0), (41, 0), (50, 0), (50, 0)]),
-        [1, 3, 5]
-    );
+    assert_eq!(kept(2, 2, &[(1, 0), (2, 0), (40, 0), (41, 0), (50, 0), (50, 0)]), [1, 3, 5]);
     assert_eq!(kept(2, 0, &[(1, 0), (1, 0), (1, 0)]), [0, 2]);
     assert_eq!(kept(2, 0, &[(1, 0), (1, 0), (2, 0)]), [1, 2]);
     assert_eq!(kept(1, 2, &[(1, 0), (2, 0), (3, 0)]), [0, 2]);
@@ -178,15 +158,7 @@ fn retention_follows_the_order_of_runs_and_keeps_complete_snapshots() {
 #[tokio::test]
 async fn ranges_are_read_across_chunks_and_packs() {
     let (_fixture, repository) = Fixture::new().await;
-    let sizes = [
-        0,
-        CHUNK_BYTES,
-        1,
-        3 * CHUNK_BYTES,
-        3 << 20,
-        3 << 20,
-        PACK_MAX_BYTES + (3 << 20),
-    ];
+    let sizes = [0, CHUNK_BYTES, 1, 3 * CHUNK_BYTES, 3 << 20, 3 << 20, PACK_MAX_BYTES + (3 << 20)];
     for (segment, size) in back_up(&repository, &sizes).await.iter().zip(sizes) {
         for range in [0..size, size / 3..size - size / 7] {
             assert!(load(&repository, segment, range.clone()).await.unwrap() == content(size)[range]);
@@ -219,18 +191,12 @@ async fn corruption_affects_only_its_chunk_and_no_backup_after_a_check() {
     back_up(&repository, &[1]).await;
     let segments = back_up(&repository, &[CHUNK_BYTES, 10]).await;
     corrupt(fixture.pack(&segments[0]));
-    assert!(matches!(
-        load(&repository, &segments[0], 0..10).await,
-        Err(Error::Corrupt(_))
-    ));
+    assert!(matches!(load(&repository, &segments[0], 0..10).await, Err(Error::Corrupt(_))));
     assert_eq!(load(&repository, &segments[1], 0..10).await.unwrap(), content(10));
     assert!(problems(&repository, 0).await.is_empty());
     assert!(start(&repository).await.can_reuse(&segments[0]));
     for percent in [100, 0] {
-        assert_eq!(
-            problems(&repository, percent).await[0].snapshots,
-            BTreeSet::from([segments[0].file.run])
-        );
+        assert_eq!(problems(&repository, percent).await[0].snapshots, BTreeSet::from([segments[0].file.run]));
     }
     assert!(!start(&repository).await.can_reuse(&segments[0]));
     assert!(repository.prune(NEWEST, false).await.unwrap().removed.is_empty());
@@ -264,10 +230,7 @@ async fn corrupt_snapshot_keeps_the_files_that_it_may_use_and_stops_nothing() {
     let later = back_up(&repository, &[3]).await;
     back_up(&repository, &[4]).await;
     let report = repository.prune(NEWEST, false).await.unwrap();
-    assert!(
-        report.problems.is_empty() && report.notes[0].contains(".snapshot is corrupt"),
-        "{report:#?}"
-    );
+    assert!(report.problems.is_empty() && report.notes[0].contains(".snapshot is corrupt"), "{report:#?}");
     assert_eq!(report.removed.len(), 2);
     assert!(!fixture.pack(&later[0]).exists());
     // Such a file cannot be marked, so only the result of the earlier checks shows whether its damage is new.
@@ -310,10 +273,7 @@ async fn check_fails_without_a_snapshot_unless_it_precedes_a_backup() {
     let (_fixture, repository) = Fixture::new().await;
     let report = repository.check(100).await.unwrap();
     assert!(report.damage().unwrap().starts_with("nothing can be restored") && !report.newest_is_whole);
-    assert_eq!(
-        repository.check_due(u64::MAX, Damage::None).await.unwrap().damage(),
-        None
-    );
+    assert_eq!(repository.check_due(u64::MAX, Damage::None).await.unwrap().damage(), None);
 }
 
 #[tokio::test]
@@ -350,15 +310,9 @@ async fn full_disk_leaves_no_snapshot_and_the_checkpoint_survives_a_prune() {
     let run = start(&repository).await;
     let saved = [store(&run, 2).await];
     run.checkpoint(&snapshot(&saved)).await.unwrap();
-    let next = FileId {
-        number: 2,
-        ..saved[0].file
-    };
+    let next = FileId { number: 2, ..saved[0].file };
     std::os::unix::fs::symlink("/dev/full", fixture.path(&next.name(PACKS)).with_extension("tmp")).unwrap();
-    assert_fails(
-        run.finish(snapshot(&[store(&run, 3).await])).await,
-        "trellis backup prune",
-    );
+    assert_fails(run.finish(snapshot(&[store(&run, 3).await])).await, "trellis backup prune");
     assert_eq!(repository.prune(NEWEST, false).await.unwrap().files, 0);
     let (resumed, bases) = repository.start().await.unwrap();
     resumed.finish(bases.checkpoint.unwrap()).await.unwrap();
@@ -370,10 +324,7 @@ async fn full_disk_leaves_no_snapshot_and_the_checkpoint_survives_a_prune() {
 async fn files_of_ended_runs_are_freed_only_if_the_destination_is_full() {
     let (fixture, repository) = Fixture::new().await;
     let stopped = start(&repository).await;
-    stopped
-        .checkpoint(&snapshot(&[store(&stopped, 1).await]))
-        .await
-        .unwrap();
+    stopped.checkpoint(&snapshot(&[store(&stopped, 1).await])).await.unwrap();
     stopped.end().await;
     assert_eq!(repository.prune(NEWEST, false).await.unwrap().files, 0);
 
@@ -382,10 +333,7 @@ async fn files_of_ended_runs_are_freed_only_if_the_destination_is_full() {
     let name = names::ending_name(RunId { sequence: 3, nonce: 0 }, names::Ending::Full);
     fs::write(fixture.path(&name), "").unwrap();
     let report = repository.prune(NEWEST, false).await.unwrap();
-    assert!(
-        report.notes.iter().any(|note| note.contains(".cancelled")),
-        "{report:#?}"
-    );
+    assert!(report.notes.iter().any(|note| note.contains(".cancelled")), "{report:#?}");
     // The start record of the second run reserves the files of the first.
     assert_eq!(report.files, 0);
     killed.end().await;
@@ -396,11 +344,7 @@ async fn files_of_ended_runs_are_freed_only_if_the_destination_is_full() {
 async fn prune_keeps_the_base_of_a_running_backup_and_cancels_a_superseded_one() {
     let (fixture, repository) = Fixture::new().await;
     let base = back_up(&repository, &[1]).await;
-    let runs = [
-        start(&repository).await,
-        start(&repository).await,
-        start(&repository).await,
-    ];
+    let runs = [start(&repository).await, start(&repository).await, start(&repository).await];
     runs[1].finish(snapshot(&[])).await.unwrap();
     assert_eq!(repository.prune(NEWEST, false).await.unwrap().removed.len(), 1);
     assert_fails(runs[0].finish(snapshot(&base)).await, "cancelled");
@@ -421,11 +365,7 @@ async fn mostly_unused_pack_is_not_reused() {
     let (_fixture, repository) = Fixture::new().await;
     let segments = back_up(&repository, &[10, 1 << 20]).await;
     for (count, is_reused) in [(2, true), (1, false)] {
-        start(&repository)
-            .await
-            .finish(snapshot(&segments[..count]))
-            .await
-            .unwrap();
+        start(&repository).await.finish(snapshot(&segments[..count])).await.unwrap();
         repository.prune(NEWEST, false).await.unwrap();
         assert_eq!(start(&repository).await.can_reuse(&segments[0]), is_reused);
     }
@@ -441,10 +381,7 @@ async fn rewrite_by_an_earlier_release_is_pruned_whether_it_finished_or_not() {
         fs::write(fixture.path(&full), "1000").unwrap();
         let rewrite = start(&repository).await;
         let copy = [store(&rewrite, 10).await];
-        let start_record = Snapshot {
-            details: serde_json::json!({"is_repack": true}),
-            ..snapshot(&original)
-        };
+        let start_record = Snapshot { details: serde_json::json!({"is_repack": true}), ..snapshot(&original) };
         if is_finished {
             rewrite.finish(snapshot(&copy)).await.unwrap();
         } else {
@@ -452,23 +389,13 @@ async fn rewrite_by_an_earlier_release_is_pruned_whether_it_finished_or_not() {
             fs::remove_file(fixture.path(&record_name((copy[0].file.run, Kind::Checkpoint(1))))).unwrap();
         }
         // Even a finished rewrite could be killed before it deleted this record.
-        repository
-            .write_record((copy[0].file.run, Kind::Start), &start_record)
-            .await
-            .unwrap();
+        repository.write_record((copy[0].file.run, Kind::Start), &start_record).await.unwrap();
 
         let repository = fixture.open().await.unwrap();
-        let (kept, unused) = if is_finished {
-            (&copy[0], &original[0])
-        } else {
-            (&original[0], &copy[0])
-        };
+        let (kept, unused) = if is_finished { (&copy[0], &original[0]) } else { (&original[0], &copy[0]) };
         let report = repository.prune(NEWEST, false).await.unwrap();
         assert!(report.problems.is_empty(), "{report:#?}");
-        assert_eq!(
-            Vec::from_iter(report.kept.iter().map(|summary| summary.id)),
-            [kept.file.run]
-        );
+        assert_eq!(Vec::from_iter(report.kept.iter().map(|summary| summary.id)), [kept.file.run]);
         // Like any run that may be active, an unfinished one keeps its files until a later one has a snapshot.
         assert_eq!(fixture.pack(unused).exists(), !is_finished);
         let (run, bases) = repository.start().await.unwrap();

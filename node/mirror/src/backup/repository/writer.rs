@@ -102,25 +102,16 @@ impl Repository {
     async fn try_start(&self) -> Result<Option<(Run, Bases)>> {
         let records = self.records().await?;
         let id = RunId {
-            sequence: self
-                .next_sequence(&records, &self.inventory(&[CATALOGUE]).await?)
-                .await?,
+            sequence: self.next_sequence(&records, &self.inventory(&[CATALOGUE]).await?).await?,
             nonce: self.env().random_u64() as u32,
         };
-        let mut candidates: Vec<_> = records
-            .snapshots()
-            .into_iter()
-            .map(|run| (run, Kind::Snapshot))
-            .collect();
+        let mut candidates: Vec<_> = records.snapshots().into_iter().map(|run| (run, Kind::Snapshot)).collect();
         candidates.extend(records.checkpoint());
         let (mut bases, mut used, mut start) = (Bases::default(), Vec::new(), Snapshot::default());
         while let Some(record) = candidates.pop().filter(|_| bases.snapshot.is_none()) {
             match self.listed_record(record).await? {
                 None => return Ok(None),
-                Some(Err(detail)) => self
-                    .destination
-                    .session
-                    .note(&format!("{detail}; run `trellis backup check`")),
+                Some(Err(detail)) => self.destination.session.note(&format!("{detail}; run `trellis backup check`")),
                 Some(Ok(base)) => {
                     used.push(record);
                     start.segments.extend_from_slice(&base.segments);
@@ -152,10 +143,7 @@ impl Repository {
         let state = State {
             repository: self.clone(),
             id,
-            reserved: usages
-                .into_iter()
-                .map(|(file, usage)| (file, is_fit(file, usage)))
-                .collect(),
+            reserved: usages.into_iter().map(|(file, usage)| (file, is_fit(file, usage))).collect(),
             next_file: AtomicU32::new(0),
             checkpoints: AtomicU32::new(0),
             first_unpublished: AtomicU32::new(0),
@@ -238,8 +226,7 @@ impl Run {
         snapshot.summary.id = self.0.id;
         snapshot.summary.added_bytes = self.0.uploads.borrow().bytes;
         self.publish(Kind::Snapshot, &snapshot).await?;
-        self.discard(Kind::Checkpoint(self.0.checkpoints.load(Ordering::Relaxed)))
-            .await;
+        self.discard(Kind::Checkpoint(self.0.checkpoints.load(Ordering::Relaxed))).await;
         self.discard(Kind::Start).await;
         Ok(snapshot.summary)
     }
@@ -266,18 +253,11 @@ impl Run {
                 break;
             }
         }
-        let _ = destination
-            .put(&ending_name(state.id, Ending::Full), Bytes::new())
-            .await;
+        let _ = destination.put(&ending_name(state.id, Ending::Full), Bytes::new()).await;
     }
 
     async fn publish(&self, kind: Kind, content: &Snapshot) -> Result<()> {
-        let State {
-            repository,
-            id,
-            reserved,
-            ..
-        } = &*self.0;
+        let State { repository, id, reserved, .. } = &*self.0;
         let is_protected = |file: FileId| file.run == *id || reserved.contains_key(&file);
         assert!(
             content.segments.iter().all(|segment| segment.files().all(is_protected)),
@@ -294,45 +274,27 @@ impl Run {
         // These are set first, because a write that fails can have taken effect.
         let file_count = self.0.next_file.load(Ordering::Relaxed);
         self.0.first_unpublished.store(file_count, Ordering::Relaxed);
-        self.0
-            .may_have_snapshot
-            .store(kind == Kind::Snapshot, Ordering::Relaxed);
+        self.0.may_have_snapshot.store(kind == Kind::Snapshot, Ordering::Relaxed);
         let result = repository.write_record((*id, kind), content).await;
         if let Err(Error::Full(_)) = result {
             self.0.may_have_snapshot.store(false, Ordering::Relaxed);
             self.0.uploads.send_modify(|uploads| uploads.is_full = true);
         }
         result?;
-        repository
-            .records()
-            .await?
-            .confirms((*id, kind))
-            .then_some(())
-            .ok_or_else(cancelled)
+        repository.records().await?.confirms((*id, kind)).then_some(()).ok_or_else(cancelled)
     }
 
     /// Deletes a record that is no longer needed. If the access key may not delete, a prune does it later. The record
     /// that replaces it must have been published, because a prune could otherwise find neither and delete their files.
     async fn discard(&self, kind: Kind) {
-        assert!(
-            matches!(kind, Kind::Start | Kind::Checkpoint(_)),
-            "only a prune deletes a snapshot"
-        );
+        assert!(matches!(kind, Kind::Start | Kind::Checkpoint(_)), "only a prune deletes a snapshot");
         if kind != Kind::Checkpoint(0) {
-            let _ = self
-                .0
-                .repository
-                .destination
-                .delete(&record_name((self.0.id, kind)))
-                .await;
+            let _ = self.0.repository.destination.delete(&record_name((self.0.id, kind))).await;
         }
     }
 
     fn new_file(&self) -> FileId {
-        FileId {
-            run: self.0.id,
-            number: self.0.next_file.fetch_add(1, Ordering::Relaxed),
-        }
+        FileId { run: self.0.id, number: self.0.next_file.fetch_add(1, Ordering::Relaxed) }
     }
 
     /// Adds at most a pack's size of data to a pack.
@@ -384,8 +346,7 @@ impl Run {
             }
             self.0.uploads.borrow().in_flight.clone()
         };
-        self.wait_until(move |uploads| uploads.in_flight.is_disjoint(&pending))
-            .await
+        self.wait_until(move |uploads| uploads.in_flight.is_disjoint(&pending)).await
     }
 
     pub(super) async fn wait_for_capacity(&self) -> Result<()> {

@@ -103,20 +103,14 @@ impl Paths {
 
 /// Whether a name is a valid file name that cannot be the substitute of another one.
 fn is_plain(name: &str) -> bool {
-    let has_hash = name
-        .rsplit_once('~')
-        .is_some_and(|(_, hash)| unhex::<HASH_BYTES>(hash).is_some());
+    let has_hash = name.rsplit_once('~').is_some_and(|(_, hash)| unhex::<HASH_BYTES>(hash).is_some());
     !matches!(name, "" | "." | "..") && name.len() <= NAME_MAX_BYTES && !name.contains('\0') && !has_hash
 }
 
 fn substitute(name: &str, is_directory: bool) -> String {
     let identity = format!("{name}{}", if is_directory { "/" } else { "" });
     let hash = Checksum::of(Algorithm::Sha256, identity.as_bytes()).to_bytes();
-    let start: String = name
-        .chars()
-        .filter(|character| *character != '\0')
-        .take(SUBSTITUTE_MAX_CHARS)
-        .collect();
+    let start: String = name.chars().filter(|character| *character != '\0').take(SUBSTITUTE_MAX_CHARS).collect();
     format!("{start}~{}", hex(&hash[..HASH_BYTES]))
 }
 
@@ -137,8 +131,7 @@ impl File {
             && let Err(error) = self.write().await
             && !self.context.session.stop.is_cancelled()
         {
-            self.context
-                .report_version(&self.bucket, &self.version, &error.to_string());
+            self.context.report_version(&self.bucket, &self.version, &error.to_string());
         }
         Ok(())
     }
@@ -172,18 +165,13 @@ impl File {
             let mut reader = self.context.repository.body(&version.body, 0..version.size);
             loop {
                 match reader.chunk().await {
-                    Ok(Some(bytes)) => file
-                        .as_file_mut()
-                        .write_all(&bytes)
-                        .map_err(|error| self.error(&error))?,
+                    Ok(Some(bytes)) => file.as_file_mut().write_all(&bytes).map_err(|error| self.error(&error))?,
                     Ok(None) => break,
                     Err(error @ Error::Corrupt(_)) => return self.context.require_snapshot().await.and(Err(error)),
                     Err(error) => return Err(self.context.halt(&error)),
                 }
             }
-            file.as_file()
-                .set_modified(files::modification_time(version))
-                .map_err(|error| self.error(&error))?;
+            file.as_file().set_modified(files::modification_time(version)).map_err(|error| self.error(&error))?;
             let result = if session.options.overwrite {
                 file.persist(&path).map(drop).map_err(io::Error::from)
             } else {
@@ -213,24 +201,16 @@ impl File {
                 });
             }
         }
-        (!self.is_directory)
-            .then(|| NamedTempFile::with_prefix_in(".trellis-restore-", &directory))
-            .transpose()
+        (!self.is_directory).then(|| NamedTempFile::with_prefix_in(".trellis-restore-", &directory)).transpose()
     }
 
     /// Converts an error, and ends the run if the error concerns the entire disk.
     fn error(&self, cause: &io::Error) -> Error {
         let message = format!("cannot write {:?}: {cause}", self.root.join(&self.path));
-        let is_general = [
-            ErrorKind::StorageFull,
-            ErrorKind::QuotaExceeded,
-            ErrorKind::ReadOnlyFilesystem,
-        ]
-        .contains(&cause.kind());
+        let is_general =
+            [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::ReadOnlyFilesystem].contains(&cause.kind());
         match is_general || !self.root.is_dir() {
-            true => self.context.halt(&Error::Other(format!(
-                "{message}; check the disk, and run the command again"
-            ))),
+            true => self.context.halt(&Error::Other(format!("{message}; check the disk, and run the command again"))),
             false => Error::Other(message),
         }
     }

@@ -30,11 +30,7 @@ impl Restore {
         rules: &Element,
         keeps_times: bool,
     ) -> Result<BTreeSet<usize>> {
-        let calendar = Calendar {
-            now_ms: job.session.now_ms(),
-            day_ms: job.destination.day_ms,
-            keeps_times,
-        };
+        let calendar = Calendar { now_ms: job.session.now_ms(), day_ms: job.destination.day_ms, keeps_times };
         let mut due = BTreeSet::new();
         let mut open = Vec::new();
         for (index, rule) in rules.all("Rule").enumerate().filter(|(_, rule)| may_delete(rule)) {
@@ -75,9 +71,7 @@ fn may_delete(rule: &Element) -> bool {
 
 /// Whether a rule is due to delete or hide one of the versions of a key, which are ordered oldest first.
 fn deletes_any(lifecycle: &Lifecycle, history: &[StoredVersion], calendar: Calendar) -> bool {
-    let mut position = Position::Current {
-        is_only_version: history.len() == 1,
-    };
+    let mut position = Position::Current { is_only_version: history.len() == 1 };
     // A delete marker gets the time of its restore, unless a version follows it.
     let mut time = Timestamp::from_ms(calendar.now_ms);
     let mut noncurrent = 0;
@@ -102,10 +96,7 @@ fn deletes_any(lifecycle: &Lifecycle, history: &[StoredVersion], calendar: Calen
             }
             noncurrent += usize::from(matches!(position, Position::Noncurrent { .. }));
         }
-        position = Position::Noncurrent {
-            since: time,
-            newer_noncurrent: noncurrent,
-        };
+        position = Position::Noncurrent { since: time, newer_noncurrent: noncurrent };
     }
     false
 }
@@ -117,10 +108,7 @@ fn tags_of(version: &StoredVersion) -> Tags {
         key: element.get("Key").unwrap_or_default().to_owned(),
         value: element.get("Value").unwrap_or_default().to_owned(),
     };
-    root.iter()
-        .flat_map(|root| root.list("TagSet", "Tag"))
-        .map(tag)
-        .collect()
+    root.iter().flat_map(|root| root.list("TagSet", "Tag")).map(tag).collect()
 }
 
 /// The rules, of which those with these indices are disabled.
@@ -135,13 +123,8 @@ pub(super) fn disable(rules: &Element, indices: &BTreeSet<usize>) -> Element {
 
 /// The quoted IDs of the rules with these indices.
 pub(super) fn names(rules: &Element, indices: &BTreeSet<usize>) -> Vec<String> {
-    let selected = rules
-        .all("Rule")
-        .enumerate()
-        .filter(|(index, _)| indices.contains(index));
-    selected
-        .map(|(_, rule)| format!("{:?}", rule.get("ID").unwrap_or_default()))
-        .collect()
+    let selected = rules.all("Rule").enumerate().filter(|(index, _)| indices.contains(index));
+    selected.map(|(_, rule)| format!("{:?}", rule.get("ID").unwrap_or_default())).collect()
 }
 
 #[cfg(test)]
@@ -159,16 +142,8 @@ mod tests {
                 modified_ms: day * 10,
                 ..StoredVersion::default()
             };
-            let calendar = Calendar {
-                now_ms: 1000,
-                day_ms: 10,
-                keeps_times,
-            };
-            deletes_any(
-                &lifecycle,
-                &[version(1, false), version(successor_day, is_marker)],
-                calendar,
-            )
+            let calendar = Calendar { now_ms: 1000, day_ms: 10, keeps_times };
+            deletes_any(&lifecycle, &[version(1, false), version(successor_day, is_marker)], calendar)
         };
         assert!(is_due(2, false, true));
         assert!(!is_due(99, false, true) && !is_due(2, true, true) && !is_due(2, false, false));

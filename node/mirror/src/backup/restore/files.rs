@@ -23,9 +23,7 @@ static RENAME: Mutex<()> = Mutex::new(());
 /// The time of the original file if rclone has recorded it, and otherwise that of the object.
 pub(super) fn modification_time(version: &StoredVersion) -> SystemTime {
     let recorded = version.headers.get("x-amz-meta-mtime");
-    recorded
-        .and_then(|text| parse_time(text))
-        .unwrap_or_else(|| upload_time(version))
+    recorded.and_then(|text| parse_time(text)).unwrap_or_else(|| upload_time(version))
 }
 
 fn upload_time(version: &StoredVersion) -> SystemTime {

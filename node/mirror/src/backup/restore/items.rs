@@ -18,12 +18,7 @@ use crate::report::Phase;
 impl Restore {
     pub(super) async fn write_items(&self, job: &Job, client: Option<&Client>) -> Result<()> {
         let ranges = self.ranges::<StoredItem>(&job.source.name);
-        let total: u64 = ranges
-            .iter()
-            .copied()
-            .flatten()
-            .map(|segment| segment.label.objects)
-            .sum();
+        let total: u64 = ranges.iter().copied().flatten().map(|segment| segment.label.objects).sum();
         let Some(client) = client else {
             if total > 0 {
                 let detail =
@@ -38,14 +33,10 @@ impl Restore {
             for item in items.extract_if(.., |item| item.error.is_some()) {
                 let cause = item.error.unwrap_or_default();
                 let detail = format!("the backup could not read a K2V item: {cause}");
-                self.context
-                    .report_missing(&job.source.name, Some(&item.partition), detail);
+                self.context.report_missing(&job.source.name, Some(&item.partition), detail);
             }
             let writes = stream::iter(items).map(|item| write_item(job, client, item));
-            writes
-                .buffer_unordered(job.options().concurrency as usize)
-                .try_collect::<()>()
-                .await?;
+            writes.buffer_unordered(job.options().concurrency as usize).try_collect::<()>().await?;
         }
         Ok(())
     }
@@ -61,21 +52,14 @@ async fn write_item(job: &Job, client: &Client, item: StoredItem) -> Result<()> 
     if values.as_ref() == Some(&item.values) {
         return Ok(());
     }
-    let has_other_value = values
-        .as_ref()
-        .is_none_or(|values| values.difference(&item.values).any(Option::is_some));
+    let has_other_value = values.as_ref().is_none_or(|values| values.difference(&item.values).any(Option::is_some));
     if !job.options().overwrites() && has_other_value {
         let state = if values.is_some() { "" } else { "unreadable " };
         let subject = format!("{state}K2V item with the sort key {:?}", item.sort_key);
         job.conflict(Some(&item.partition), &subject);
         return Ok(());
     }
-    let write = |v| Write {
-        pk: item.partition.clone(),
-        sk: item.sort_key.clone(),
-        ct: token.clone(),
-        v,
-    };
+    let write = |v| Write { pk: item.partition.clone(), sk: item.sort_key.clone(), ct: token.clone(), v };
     let writes: Vec<Write> = item.values.into_iter().map(write).collect();
     job.write_items(client, &[writes]).await
 }

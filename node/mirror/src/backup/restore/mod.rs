@@ -90,22 +90,15 @@ impl Backup {
             }
         }
         if scope.bucket.is_none() && !details.excluded.is_empty() {
-            self.note(&format!(
-                "The backup excluded these buckets: {}.",
-                details.excluded.join(", ")
-            ));
+            self.note(&format!("The backup excluded these buckets: {}.", details.excluded.join(", ")));
         }
         if snapshot.summary.failures > 0 {
             self.note("The snapshot is incomplete. An earlier one may have the missing data; choose it with --at.");
         }
         self.session.report().buckets = details.buckets.keys().cloned().collect();
         *self.session.preview.lock() = Some(log);
-        let context = Context {
-            session: Arc::clone(&self.session),
-            repository: self.repository.clone(),
-            snapshot: id,
-            log,
-        };
+        let context =
+            Context { session: Arc::clone(&self.session), repository: self.repository.clone(), snapshot: id, log };
         Ok(Restore {
             summary: snapshot.summary,
             new_ids: BTreeMap::new(),
@@ -138,20 +131,14 @@ impl Restore {
     /// Whether the restore of a bucket also covers the setting with this query parameter, or its absence.
     pub fn covers_setting(&self, bucket: &str, setting: &str) -> bool {
         let stored = self.details.buckets.get(bucket).filter(|stored| stored.error.is_none());
-        stored.is_some_and(|stored| {
-            stored
-                .settings
-                .get(setting)
-                .is_none_or(|document| !document.body.is_empty())
-        })
+        stored.is_some_and(|stored| stored.settings.get(setting).is_none_or(|document| !document.body.is_empty()))
     }
 
     /// The buckets that can be restored. Reports those that the backup missed, entirely or in part.
     fn buckets(&self) -> Vec<(&String, &StoredBucket)> {
         for (name, bucket) in &self.details.buckets {
             if let Some(error) = &bucket.error {
-                self.context
-                    .report_missing(name, None, format!("the backup could not read this bucket: {error}"));
+                self.context.report_missing(name, None, format!("the backup could not read this bucket: {error}"));
             } else if !bucket.omissions.is_empty() && self.scope.prefix.is_empty() {
                 self.context.session.fail(
                     name,
@@ -160,11 +147,7 @@ impl Restore {
                 );
             }
         }
-        self.details
-            .buckets
-            .iter()
-            .filter(|(_, bucket)| bucket.error.is_none())
-            .collect()
+        self.details.buckets.iter().filter(|(_, bucket)| bucket.error.is_none()).collect()
     }
 
     /// Reports the result of a bucket.
@@ -255,16 +238,12 @@ impl Context {
 }
 
 fn describe_range(label: &Label) -> String {
-    let Label {
-        objects, first, last, ..
-    } = label;
+    let Label { objects, first, last, .. } = label;
     if label.kind != StoredItem::KIND {
         return format!("{objects} versions with keys from {first:?} to {last:?}");
     }
     let [first, last] = [first, last].map(|position| {
-        let bytes = (0..position.len())
-            .step_by(2)
-            .map_while(|index| unhex::<1>(position.get(index..index + 2)?));
+        let bytes = (0..position.len()).step_by(2).map_while(|index| unhex::<1>(position.get(index..index + 2)?));
         String::from_utf8_lossy(&bytes.flatten().collect::<Vec<u8>>()).into_owned()
     });
     format!("{objects} K2V items with partition keys from {first:?} to {last:?}")

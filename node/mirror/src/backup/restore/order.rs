@@ -86,9 +86,7 @@ impl Restore {
                 return Ok(None);
             };
             let versions = serde_json::from_str(&json).map_err(|cause| {
-                Error::Other(format!(
-                    "a temporary file is corrupt: {cause}; check the disk of TMPDIR"
-                ))
+                Error::Other(format!("a temporary file is corrupt: {cause}; check the disk of TMPDIR"))
             })?;
             Ok(Some(spawn(&session.env, start(versions, value))))
         };
@@ -155,9 +153,7 @@ impl Restore {
             (true, false) => "the bucket is empty in this snapshot".to_owned(),
             (false, true) => format!("all objects at or below {prefix:?} were deleted before this snapshot"),
             (false, false) => {
-                return Err(Error::Other(format!(
-                    "the snapshot has no key at or below {prefix:?}; {advice}"
-                )));
+                return Err(Error::Other(format!("the snapshot has no key at or below {prefix:?}; {advice}")));
             }
         };
         // The restore continues, so that a store still receives the bucket, its noncurrent versions and its delete markers.

@@ -26,9 +26,10 @@ impl Restore {
             RecordedBucket {
                 name: name.clone(),
                 owner: owner.map(current_id),
-                content_addressing: bucket.content_addressing.as_deref().map(|value| ContentAddressing {
-                    allow_delete: value == "allow-delete",
-                }),
+                content_addressing: bucket
+                    .content_addressing
+                    .as_deref()
+                    .map(|value| ContentAddressing { allow_delete: value == "allow-delete" }),
             }
         });
         recorded.collect()

@@ -52,9 +52,7 @@ impl Policy {
             restore.new_ids.iter().fold(text.to_owned(), replace)
         };
         let parse = |text: &str| {
-            serde_json::from_str::<Value>(text.trim_start_matches(BYTE_ORDER_MARK))
-                .ok()
-                .filter(Value::is_object)
+            serde_json::from_str::<Value>(text.trim_start_matches(BYTE_ORDER_MARK)).ok().filter(Value::is_object)
         };
         let entry = restore.exported_policies.get(&destination.name);
         let exported_text = entry.and_then(Option::as_deref);
@@ -66,17 +64,12 @@ impl Policy {
                 original => original,
             },
             // Backups of 0.3.0 and earlier overlooked a policy that begins with the mark.
-            None => exported_text
-                .filter(|text| text.starts_with(BYTE_ORDER_MARK))
-                .and_then(parse),
+            None => exported_text.filter(|text| text.starts_with(BYTE_ORDER_MARK)).and_then(parse),
         };
 
         let mut wanted = original.clone();
         let mut key_names = KeyNames(stored.key_ids.clone());
-        if let Some(original) = original
-            .as_ref()
-            .filter(|_| stored.key_ids.is_empty() && entry.is_some())
-        {
+        if let Some(original) = original.as_ref().filter(|_| stored.key_ids.is_empty() && entry.is_some()) {
             // The export omits deleted keys. It precedes the snapshot, so the policy can also have changed in between.
             let deleted = absent_names(original, exported.as_ref());
             if !deleted.is_empty() && principals::remove(original.clone(), &deleted) == exported {
@@ -113,16 +106,9 @@ impl Policy {
         };
         let has_current_ids = !key_ids.is_empty();
         let key_names = KeyNames(key_ids);
-        let existing = serde_json::from_slice(&reply.body)
-            .ok()
-            .map(|policy| key_names.resolve(policy));
-        let current = Policy {
-            wanted: existing.clone(),
-            original: None,
-            original_text: None,
-            key_names,
-            has_current_ids,
-        };
+        let existing = serde_json::from_slice(&reply.body).ok().map(|policy| key_names.resolve(policy));
+        let current =
+            Policy { wanted: existing.clone(), original: None, original_text: None, key_names, has_current_ids };
         if !current.has_denials() || !current.unresolved_names().is_empty() {
             return Ok(false);
         }
@@ -165,9 +151,7 @@ impl Policy {
         };
         let text = original_text.unwrap_or_else(|| principals::replace(policy, names).to_string());
         let document = ResolvedPolicy::new(text, self.key_names.expected_ids());
-        destination
-            .put(POLICY, None, document.to_bytes())
-            .header(INSPECT, "true")
+        destination.put(POLICY, None, document.to_bytes()).header(INSPECT, "true")
     }
 
     pub(super) fn has_denials(&self) -> bool {
@@ -211,10 +195,7 @@ impl Policy {
         let present = denials(existing.as_ref());
         let is_present = |policy: &Option<Value>| {
             let absent = policy.as_ref().map(|policy| absent_names(policy, existing.as_ref()));
-            let forms = [
-                policy.clone(),
-                without(policy.clone(), &absent.unwrap_or_default(), &self.key_names),
-            ];
+            let forms = [policy.clone(), without(policy.clone(), &absent.unwrap_or_default(), &self.key_names)];
             (forms.iter()).any(|form| denials(form.as_ref()).iter().all(|denial| present.contains(denial)))
         };
         let exempting = interim(self.wanted.as_ref(), None, &job.destination.client.profile.access_key);
@@ -298,9 +279,7 @@ impl Policy {
         let mut unknown = BTreeSet::new();
         loop {
             let has_name = |id: &String| names.as_ref().is_some_and(|names| names.contains_key(id));
-            let invalid_ids = all_names
-                .keys()
-                .filter(|id| ids.contains(*id) && !principals::is_valid(id));
+            let invalid_ids = all_names.keys().filter(|id| ids.contains(*id) && !principals::is_valid(id));
             unknown.extend(invalid_ids.filter(|id| !has_name(id)).cloned());
             let remaining = without(policy.clone(), &unknown, &self.key_names);
             if remaining == existing || session.options.dry_run {
@@ -336,9 +315,7 @@ impl Policy {
         // The other ones are in the denials of a later policy, which the final one does not have.
         let wanted_ids = self.wanted.as_ref().map(principals::names).unwrap_or_default();
         for id in &unknown & &wanted_ids {
-            let key = all_names
-                .get(&id)
-                .map_or(format!("{id:?}"), |name| format!("{name:?} with the ID {id}"));
+            let key = all_names.get(&id).map_or(format!("{id:?}"), |name| format!("{name:?} with the ID {id}"));
             let note = format!(
                 "The snapshot's key or role {key} does not exist, so the policy of {bucket} has no grant or exemption for it. \
                  A Deny applies to any key with that name or ID."

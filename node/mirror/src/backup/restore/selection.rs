@@ -80,10 +80,7 @@ mod tests {
                 ..SnapshotList::default()
             };
             let (id, note) = choose(&list, &Selector::Time(at_s), 100_000).ok()?;
-            Some((
-                list.snapshots.iter().position(|summary| summary.id == id)?,
-                note.is_some(),
-            ))
+            Some((list.snapshots.iter().position(|summary| summary.id == id)?, note.is_some()))
         };
         assert_eq!(chosen(&[50, 1, 2, 60], 55), Some((0, true)));
         assert_eq!(chosen(&[50, 1, 2, 60], 60), Some((3, false)));

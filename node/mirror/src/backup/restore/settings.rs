@@ -39,12 +39,7 @@ impl Restore {
     async fn execute(&self, target: &mut Target, step: Step, journal: &Journal) -> Result<bool> {
         let job = &target.job;
         let name = &job.destination.name;
-        let policy = || {
-            target
-                .policy
-                .as_ref()
-                .expect("the plan has a policy only if the snapshot does")
-        };
+        let policy = || target.policy.as_ref().expect("the plan has a policy only if the snapshot does");
         match step {
             Step::ReportVersioning => job.conflict(None, VERSIONING.query),
             Step::RecordSuspension => journal.insert(Mark::Suspension(name)),

@@ -112,16 +112,10 @@ mod tests {
         let later = json!({"Statement": [statement("Allow", "eve"), statement("Deny", "anna")]});
         let first = interim(Some(&wanted), Some(&later), "restore").unwrap();
         let exemption = json!({"StringNotEquals": {"aws:userid": ["restore"]}});
-        let conditions: Vec<Value> = statements(&first)
-            .iter()
-            .map(|found| found["Condition"].clone())
-            .collect();
+        let conditions: Vec<Value> = statements(&first).iter().map(|found| found["Condition"].clone()).collect();
         assert_eq!(conditions, [Value::Null, exemption.clone(), exemption]);
         assert_eq!(interim(Some(&wanted), Some(&first), "restore"), Some(first));
-        assert_eq!(
-            interim(None, Some(&json!({"Statement": statement("Allow", "eve")})), "restore"),
-            None
-        );
+        assert_eq!(interim(None, Some(&json!({"Statement": statement("Allow", "eve")})), "restore"), None);
     }
 
     #[test]
@@ -131,9 +125,6 @@ mod tests {
             {"Effect": "Deny", "Principal": "*", "Condition": {"StringEquals": {"aws:username": ["anna", "old"]}}},
         ]});
         let key_names = KeyNames([("anna".to_owned(), "old".to_owned())].into());
-        assert_eq!(
-            without(Some(policy), &["old".to_owned()].into(), &key_names),
-            Some(expected)
-        );
+        assert_eq!(without(Some(policy), &["old".to_owned()].into(), &key_names), Some(expected));
     }
 }

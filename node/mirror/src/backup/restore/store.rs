@@ -60,9 +60,7 @@ impl Restore {
     /// Restores into a store. Returns whether the store has all intact objects, so that rules and quotas may take effect.
     pub async fn write_store(&self, profile: &Profile, journal: &Journal) -> bool {
         let result = Box::pin(self.write_buckets(profile, journal)).await;
-        result
-            .inspect_err(|error| self.context.session.halt(error.to_string()))
-            .unwrap_or(false)
+        result.inspect_err(|error| self.context.session.halt(error.to_string())).unwrap_or(false)
     }
 
     async fn write_buckets(&self, profile: &Profile, journal: &Journal) -> Result<bool> {
@@ -130,22 +128,14 @@ impl Restore {
             }
             Some(_) | None => None,
         };
-        let view = Arc::new(View {
-            context: self.context.clone(),
-            bucket: Mutex::new(bucket),
-            keys: Mutex::default(),
-        });
+        let view = Arc::new(View { context: self.context.clone(), bucket: Mutex::new(bucket), keys: Mutex::default() });
         let mut source = store.s3.clone();
         let snapshot = Arc::clone(&view);
         source.snapshot = Some(Arc::new(move |call: &Call| snapshot.respond(call)));
         source.profile.name = "the snapshot".to_owned();
         let source = Bucket::open(&source, name).await?;
         if destination.versioning == Versioning::Unknown {
-            destination.versioning = if source.is_versioned() {
-                Versioning::Enabled
-            } else {
-                Versioning::Off
-            };
+            destination.versioning = if source.is_versioned() { Versioning::Enabled } else { Versioning::Off };
         }
         let mut job = Job::new(source, destination, store.keeps_times);
         job.reads_copies = !is_created;
@@ -197,8 +187,7 @@ impl Restore {
         let job = &target.job;
         let work = async {
             let keys = self.sort_keys(&job.destination.name, |_| ()).await?;
-            self.run_keys(keys, |versions, ()| Box::pin(Arc::clone(&target).write_key(versions)))
-                .await?;
+            self.run_keys(keys, |versions, ()| Box::pin(Arc::clone(&target).write_key(versions))).await?;
             if job.gaps.load(Ordering::Relaxed) == 0 && self.scope.prefix.is_empty() {
                 job.abort_labelled_uploads().await?;
             }
@@ -224,16 +213,11 @@ impl Target {
         if let Some(document) = version.documents.get_mut("acl")
             && let Some(mut acl) = Element::parse(document.body.as_bytes())
             && let Some(owner) = acl.children.iter_mut().find(|child| child.name == "Owner")
-            && owner
-                .get("ID")
-                .zip(self.owner.as_deref())
-                .is_some_and(|(id, bucket_owner)| id != bucket_owner)
+            && owner.get("ID").zip(self.owner.as_deref()).is_some_and(|(id, bucket_owner)| id != bucket_owner)
         {
             owner.set("ID", "another owner");
             document.body = acl.to_document();
-            self.job
-                .session
-                .note("Restored objects do not keep their owners, but those keep their grants.");
+            self.job.session.note("Restored objects do not keep their owners, but those keep their grants.");
         }
     }
 
@@ -255,12 +239,7 @@ impl Target {
             let history = Arc::new(History::new(std::mem::take(&mut versions)));
             self.view.keys.lock().insert(key.clone(), Arc::clone(&history));
             let result = job
-                .mirror_key(KeyVersions {
-                    key: key.clone(),
-                    source,
-                    destination: Vec::new(),
-                    is_nested: false,
-                })
+                .mirror_key(KeyVersions { key: key.clone(), source, destination: Vec::new(), is_nested: false })
                 .await;
             self.view.keys.lock().remove(&key);
             if let Some((Content { index, annotation }, cause)) = history.damage.get() {

@@ -76,10 +76,9 @@ impl Backup {
                 Some(_) if list.damaged.contains(other) => {
                     format!(", which is damaged; add {switch}, or --at {other} to try the damaged one again")
                 }
-                Some(summary) => format!(
-                    " of {}; add --at {other} to continue it, or {switch}",
-                    format_time(summary.time_ms)
-                ),
+                Some(summary) => {
+                    format!(" of {}; add --at {other} to continue it, or {switch}", format_time(summary.time_ms))
+                }
                 None => format!(
                     ", which was pruned, is unreadable, or is on another disk; choose another one from `trellis backup \
                      snapshots`, or add {switch}"
@@ -89,11 +88,7 @@ impl Backup {
                 "nothing was restored, because an unfinished run of this restore used the snapshot {other}{choices}"
             )));
         }
-        Ok(Unfinished {
-            journal,
-            earlier,
-            current,
-        })
+        Ok(Unfinished { journal, earlier, current })
     }
 }
 
@@ -107,10 +102,7 @@ impl Unfinished {
     pub fn end(self, backup: &Backup, has_failed: bool) {
         let report = backup.report();
         // A conflict leaves nothing missing, and is the lasting result of a restore that does not overwrite.
-        let has_gaps = report
-            .losses
-            .iter()
-            .any(|loss| !loss.accepted && loss.name != Loss::Conflicts);
+        let has_gaps = report.losses.iter().any(|loss| !loss.accepted && loss.name != Loss::Conflicts);
         if !has_failed && !has_gaps && report.failure_count == 0 {
             return self.journal.close();
         }

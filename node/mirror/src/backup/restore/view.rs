@@ -57,16 +57,8 @@ struct Body {
 
 impl History {
     pub(super) fn new(versions: Vec<StoredVersion>) -> History {
-        let indices = versions
-            .iter()
-            .map(|version| version.version.clone())
-            .zip(0..)
-            .collect();
-        History {
-            versions,
-            indices,
-            damage: OnceLock::new(),
-        }
+        let indices = versions.iter().map(|version| version.version.clone()).zip(0..).collect();
+        History { versions, indices, damage: OnceLock::new() }
     }
 }
 
@@ -104,32 +96,21 @@ impl View {
                 }
                 "ListObjectVersions" => self.xml("ListVersionsResult", self.list(call).unwrap_or_default()),
                 _ if self.is_unknown_restriction(call) => {
-                    return Err(rejection(
-                        call,
-                        403,
-                        "AccessDenied",
-                        "the backup's key was not allowed to read it",
-                    ));
+                    return Err(rejection(call, 403, "AccessDenied", "the backup's key was not allowed to read it"));
                 }
                 _ => self.document(call, &self.bucket.lock().settings),
             });
         }
         let history = self.keys.lock().get(&call.key).cloned().ok_or(Error::Changed)?;
         let id = parameter(call, "versionId");
-        let index = *history
-            .indices
-            .get(id.as_deref().unwrap_or(NULL_VERSION))
-            .ok_or(Error::Changed)?;
+        let index = *history.indices.get(id.as_deref().unwrap_or(NULL_VERSION)).ok_or(Error::Changed)?;
         let version = &history.versions[index];
         let annotation = parameter(call, "annotationName");
         let body = |extents: &[Extent], range: Range<u64>| Body {
             context: self.context.clone(),
             reader: self.context.repository.body(extents, range),
             history: Arc::clone(&history),
-            content: Content {
-                index,
-                annotation: annotation.clone(),
-            },
+            content: Content { index, annotation: annotation.clone() },
         };
         Ok(match call.operation {
             "HeadObject" => self.response(&object_headers(call, version)?.0, String::new(), None),
@@ -138,19 +119,14 @@ impl View {
                 self.response(&headers, String::new(), Some(body(&version.body, range)))
             }
             "GetObjectAnnotation" => {
-                let stored = annotation
-                    .as_ref()
-                    .and_then(|name| version.annotations.get(name))
-                    .ok_or(Error::Changed)?;
+                let stored =
+                    annotation.as_ref().and_then(|name| version.annotations.get(name)).ok_or(Error::Changed)?;
                 let size: u64 = stored.body.iter().map(|extent| extent.length()).sum();
                 self.response(&Headers::new(), String::new(), Some(body(&stored.body, 0..size)))
             }
             "ListObjectAnnotations" => {
                 let entries = version.annotations.iter().map(annotation_element).collect();
-                self.xml(
-                    "ListObjectAnnotationsResult",
-                    vec![Element::group("Annotations", entries)],
-                )
+                self.xml("ListObjectAnnotationsResult", vec![Element::group("Annotations", entries)])
             }
             _ => self.document(call, &version.documents),
         })
@@ -160,12 +136,7 @@ impl View {
     /// absence could publish objects.
     fn is_unknown_restriction(&self, call: &Call) -> bool {
         let bucket = self.bucket.lock();
-        let is_unknown = |query| {
-            bucket
-                .settings
-                .get(query)
-                .is_some_and(|document| document.body.is_empty())
-        };
+        let is_unknown = |query| bucket.settings.get(query).is_some_and(|document| document.body.is_empty());
         [POLICY.query, PUBLIC_ACCESS_BLOCK.query]
             .into_iter()
             .any(|query| parameter(call, query).is_some() && is_unknown(query))
@@ -179,9 +150,7 @@ impl View {
             None => history.versions.len(),
         };
         // A page with both versions and delete markers might be reordered by their times.
-        let run = history.versions[..end]
-            .chunk_by(|a, b| a.etag.is_some() == b.etag.is_some())
-            .next_back()?;
+        let run = history.versions[..end].chunk_by(|a, b| a.etag.is_some() == b.etag.is_some()).next_back()?;
         let page = &run[run.len().saturating_sub(PAGE_ENTRIES)..];
         let mut elements: Vec<Element> = page.iter().rev().map(version_element).collect();
         elements.push(Element::value("IsTruncated", (page.len() < end).to_string()));
@@ -226,40 +195,19 @@ fn parameter(call: &Call, name: &str) -> Option<String> {
 fn object_headers(call: &Call, version: &StoredVersion) -> Result<(Headers, Range<u64>)> {
     // The stored content does not need the SSE-C key, but the copy must be encrypted with the same key.
     if version.headers.get(CUSTOMER_KEY_MD5).map(String::as_str) != header(&call.headers, CUSTOMER_KEY_MD5) {
-        return Err(rejection(
-            call,
-            400,
-            "InvalidRequest",
-            "the object has another SSE-C key",
-        ));
+        return Err(rejection(call, 400, "InvalidRequest", "the object has another SSE-C key"));
     }
     let range = requested_range(call, version).unwrap_or(0..version.size);
-    let properties = [
-        (HAS_ACL, version.documents.contains_key("acl")),
-        (HAS_ANNOTATIONS, !version.annotations.is_empty()),
-    ];
+    let properties =
+        [(HAS_ACL, version.documents.contains_key("acl")), (HAS_ANNOTATIONS, !version.annotations.is_empty())];
     let mut headers = version.headers.clone();
     for (name, value) in [
         ("etag", version.etag.as_deref().unwrap_or_default().to_owned()),
-        (
-            "last-modified",
-            httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(version.modified_ms)),
-        ),
+        ("last-modified", httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(version.modified_ms))),
         ("content-length", (range.end - range.start).to_string()),
-        (
-            "content-range",
-            format!("bytes {}-{}/{}", range.start, range.end.saturating_sub(1), version.size),
-        ),
-        (
-            "x-amz-tagging-count",
-            u8::from(version.documents.contains_key("tagging")).to_string(),
-        ),
-        (
-            INSPECT,
-            properties
-                .map(|(name, is_present)| if is_present { name } else { NONE })
-                .join(","),
-        ),
+        ("content-range", format!("bytes {}-{}/{}", range.start, range.end.saturating_sub(1), version.size)),
+        ("x-amz-tagging-count", u8::from(version.documents.contains_key("tagging")).to_string()),
+        (INSPECT, properties.map(|(name, is_present)| if is_present { name } else { NONE }).join(",")),
     ] {
         headers.entry(name.to_owned()).or_insert(value);
     }
@@ -272,9 +220,7 @@ fn requested_range(call: &Call, version: &StoredVersion) -> Option<Range<u64>> {
         let start: u64 = earlier.iter().sum();
         return Some(start..start + size);
     }
-    let (first, last) = header(&call.headers, "range")?
-        .strip_prefix("bytes=")?
-        .split_once('-')?;
+    let (first, last) = header(&call.headers, "range")?.strip_prefix("bytes=")?.split_once('-')?;
     Some(first.parse().ok()?..last.parse::<u64>().ok()? + 1)
 }
 
@@ -286,22 +232,12 @@ fn version_element(version: &StoredVersion) -> Element {
         Element::value("Size", version.size.to_string()),
         Element::value("LastModified", format_time(version.modified_ms)),
     ];
-    Element::group(
-        if version.etag.is_some() {
-            "Version"
-        } else {
-            "DeleteMarker"
-        },
-        fields,
-    )
+    Element::group(if version.etag.is_some() { "Version" } else { "DeleteMarker" }, fields)
 }
 
 fn annotation_element((name, annotation): (&String, &Annotation)) -> Element {
     Element::group(
         "AnnotationEntry",
-        vec![
-            Element::value("AnnotationName", name),
-            Element::value("ETag", &annotation.etag),
-        ],
+        vec![Element::value("AnnotationName", name), Element::value("ETag", &annotation.etag)],
     )
 }

@@ -47,12 +47,7 @@ impl BlockDir {
         }
         let checksums = self.checksums.get(name)?;
         let file = self.files.open_cached(&self.path(name, Form::Raw))?;
-        let block = CachedBlock {
-            file,
-            checksums,
-            length,
-            buffers: self.buffers.clone(),
-        };
+        let block = CachedBlock { file, checksums, length, buffers: self.buffers.clone() };
         if !block.contains(within) {
             return None;
         }
@@ -103,11 +98,7 @@ impl Buffers {
         if bytes.len() < length {
             bytes.resize(length, 0);
         }
-        Buffer {
-            bytes,
-            length,
-            pool: self.clone(),
-        }
+        Buffer { bytes, length, pool: self.clone() }
     }
 
     fn free(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
@@ -162,11 +153,7 @@ mod tests {
         fs::write(dir.path(block.name(), Form::Raw), &corrupt).unwrap();
         assert_eq!(cached_block.read(199_000..201_000), None);
         assert_eq!(cached_block.read(0..100_000), Some(data.slice(0..100_000)));
-        assert_eq!(
-            earlier_read,
-            Some(data.slice(200_000..200_010)),
-            "a buffer is not reused while it is referenced"
-        );
+        assert_eq!(earlier_read, Some(data.slice(200_000..200_010)), "a buffer is not reused while it is referenced");
         dir.remove(block.name()).unwrap();
         assert!(cached(0..1).is_none());
     }

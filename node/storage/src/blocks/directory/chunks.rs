@@ -117,10 +117,7 @@ impl BlockDir {
             return Ok(None);
         };
         let first_chunk = within.start / CHUNK_BYTES;
-        let needed_bytes = within
-            .end
-            .min(BLOCK_MAX_BYTES)
-            .saturating_sub(first_chunk * CHUNK_BYTES);
+        let needed_bytes = within.end.min(BLOCK_MAX_BYTES).saturating_sub(first_chunk * CHUNK_BYTES);
         let aligned_bytes = needed_bytes.next_multiple_of(CHUNK_BYTES);
         let from = first_chunk * CHUNK_BYTES;
         let data = match form {

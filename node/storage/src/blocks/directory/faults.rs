@@ -48,9 +48,7 @@ impl BlockDir {
             }
             self.files.create_dir(&incoming)?;
             let names = self.files.list(&incoming)?;
-            names
-                .iter()
-                .try_for_each(|name| remove_leftover(self.files.as_ref(), &incoming.join(name)))
+            names.iter().try_for_each(|name| remove_leftover(self.files.as_ref(), &incoming.join(name)))
         };
         clean().map_err(|error| self.handle_write_error(error))?;
         self.sync(&self.dir)?;
@@ -125,10 +123,7 @@ impl BlockDir {
     }
 
     pub(super) fn full_error(&self) -> BlocksError {
-        BlocksError::Full {
-            directory: self.dir.clone(),
-            min_free_bytes: self.min_free_bytes,
-        }
+        BlocksError::Full { directory: self.dir.clone(), min_free_bytes: self.min_free_bytes }
     }
 
     fn describe(&self, cause: &dyn std::error::Error) -> String {

@@ -103,10 +103,7 @@ impl InodeOrder {
     }
 
     fn list_again(&mut self) {
-        *self = InodeOrder {
-            has_file_failed: self.has_file_failed,
-            ..InodeOrder::after(self.last, self.run_entries)
-        };
+        *self = InodeOrder { has_file_failed: self.has_file_failed, ..InodeOrder::after(self.last, self.run_entries) };
     }
 
     /// Lists the next subdirectories. One that cannot be read is skipped, and its error is returned.
@@ -173,10 +170,7 @@ impl InodeOrder {
             end += chunk.len() as u64;
         }
         self.unsorted.clear();
-        self.runs.push(Run {
-            loaded: Vec::new(),
-            stored: start..end,
-        });
+        self.runs.push(Run { loaded: Vec::new(), stored: start..end });
         Ok(())
     }
 
@@ -236,10 +230,7 @@ fn decode_chunk(chunk: &[u8]) -> Option<Vec<Entry>> {
     }
     let decode = |entry: &[u8]| {
         let (inode, name) = entry.split_first_chunk()?;
-        Some(Entry {
-            inode: u64::from_le_bytes(*inode),
-            name: BlockName(name.try_into().ok()?),
-        })
+        Some(Entry { inode: u64::from_le_bytes(*inode), name: BlockName(name.try_into().ok()?) })
     };
     entries.chunks(ENTRY_BYTES).map(decode).collect()
 }

@@ -42,10 +42,7 @@ impl BlockDir {
         self.sync(parent(&quarantined))?;
         self.sync(parent(&path))?;
         tracing::error!(%name, kept = %quarantined.display(), "corrupt block found on disk");
-        Err(BlocksError::Damaged {
-            name,
-            kept: quarantined,
-        })
+        Err(BlocksError::Damaged { name, kept: quarantined })
     }
 }
 

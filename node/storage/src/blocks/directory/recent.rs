@@ -58,10 +58,7 @@ mod tests {
         assert!(bypasses(UNREAD_MAX));
         assert!(!recent.record_write(name(UNREAD_MAX + 1), FILE_MIN_BYTES - 1));
         recent.record_read(name(0));
-        assert!(
-            bypasses(UNREAD_MAX + 2),
-            "reading an old block does not reset the count"
-        );
+        assert!(bypasses(UNREAD_MAX + 2), "reading an old block does not reset the count");
         recent.record_read(name(UNREAD_MAX));
         assert!(!(1000..1000 + UNREAD_MAX).any(bypasses));
         recent.record_read(name(1000));

@@ -39,13 +39,11 @@ impl BlockDir {
             return Err(self.full_error());
         }
         self.may_lack_dirs.store(false, Ordering::Relaxed);
-        self.create_dirs(&flag)
-            .map_err(|error| self.handle_write_error(error))?;
+        self.create_dirs(&flag).map_err(|error| self.handle_write_error(error))?;
         self.sync(parent(&flag))?;
         self.sync(&self.dir)?;
         // If a power failure undoes the removal, the directories are merely synced again.
-        self.remove_if_exists(&flag)
-            .map_err(|error| self.handle_write_error(error))
+        self.remove_if_exists(&flag).map_err(|error| self.handle_write_error(error))
     }
 
     /// Creates the directory of `flag`, the flag itself, and then the sixteen subdirectories.

@@ -124,8 +124,7 @@ impl ClusterStore {
         attachments: &Attachments,
     ) -> Result<(), IdentityError> {
         attachments.check_documents(previous)?;
-        self.require_added(POLICIES, &previous.policies, &attachments.policies)
-            .await?;
+        self.require_added(POLICIES, &previous.policies, &attachments.policies).await?;
         self.require_added(GROUPS, &previous.groups, &attachments.groups).await
     }
 

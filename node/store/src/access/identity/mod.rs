@@ -98,8 +98,7 @@ impl ClusterStore {
         check_name("policy", name)?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let policy = IdentityPolicy::parse(text).map_err(|error| IdentityError::Invalid(error.0))?;
-        self.replace_entry(POLICIES, name, Some(Blob::from(text.as_bytes())))
-            .await?;
+        self.replace_entry(POLICIES, name, Some(Blob::from(text.as_bytes()))).await?;
         Ok(policy.warnings().to_vec())
     }
 
@@ -111,9 +110,7 @@ impl ClusterStore {
         keys.retain(|(_, attachments)| attachments.policies.contains(name));
         groups.retain(|(_, group)| group.policies.contains(name));
         let keys = keys.iter().map(|(id, _)| format!("--key {id}"));
-        let users: Vec<String> = keys
-            .chain(groups.iter().map(|(group, _)| format!("--group {group}")))
-            .collect();
+        let users: Vec<String> = keys.chain(groups.iter().map(|(group, _)| format!("--group {group}"))).collect();
         if let Some(first) = users.first() {
             return Err(IdentityError::Conflict(format!(
                 "the policy {name} is still attached ({} in total); detach it first, such as with `trellis policy detach \
@@ -148,15 +145,12 @@ impl ClusterStore {
         check_name("group", name)?;
         for _ in 0..ATTEMPTS_MAX {
             let stored = entries::get(&self.coordinator, GROUPS, name).await?;
-            let current = stored
-                .as_ref()
-                .map(|entry| serde_json::from_slice::<Group>(&entry.text));
+            let current = stored.as_ref().map(|entry| serde_json::from_slice::<Group>(&entry.text));
             let current = current.transpose().map_err(|_| {
                 IdentityError::Conflict(format!("a newer version wrote the group {name}; upgrade this node"))
             })?;
             let group = change(current.clone())?;
-            self.require_added(POLICIES, &current.unwrap_or_default().policies, &group.policies)
-                .await?;
+            self.require_added(POLICIES, &current.unwrap_or_default().policies, &group.policies).await?;
             let json = serde_json::to_vec(&group).expect("all of its keys are strings");
             let (expected_op, text) = (stored.map(|entry| entry.written_by), Some(Blob::from(&json[..])));
             let result = entries::swap(&self.coordinator, GROUPS, name, expected_op, text).await;
@@ -186,9 +180,7 @@ impl ClusterStore {
 
     async fn replace_entry(&self, kind: &str, name: &str, text: Option<Blob>) -> Result<(), IdentityError> {
         for _ in 0..ATTEMPTS_MAX {
-            let expected_op = entries::get(&self.coordinator, kind, name)
-                .await?
-                .map(|entry| entry.written_by);
+            let expected_op = entries::get(&self.coordinator, kind, name).await?.map(|entry| entry.written_by);
             let result = entries::swap(&self.coordinator, kind, name, expected_op, text.clone()).await;
             // The caches are cleared even after a failure, because the change may have taken effect.
             self.access_keys.evict_policies();

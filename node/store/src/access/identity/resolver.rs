@@ -37,10 +37,8 @@ impl ClusterStore {
             entries::list(&self.coordinator, POLICIES),
             entries::list(&self.coordinator, GROUPS)
         )?;
-        let catalogue = Catalogue::from([
-            (POLICIES, BTreeMap::from_iter(policies)),
-            (GROUPS, BTreeMap::from_iter(groups)),
-        ]);
+        let catalogue =
+            Catalogue::from([(POLICIES, BTreeMap::from_iter(policies)), (GROUPS, BTreeMap::from_iter(groups))]);
         let by_id: BTreeMap<&String, &KeyRow> = rows.iter().map(|row| (&row.key.id, row)).collect();
         let (resolver, mut identities) = (&self.access_keys.resolver, BTreeMap::new());
         for row in &rows {
@@ -105,10 +103,7 @@ impl Resolver {
         let mut groups: Vec<String> = attachments.groups.iter().cloned().collect();
         let mut policies = match attachments.is_empty() {
             true => Vec::new(),
-            false => {
-                self.read_policies(attachments.policies.clone(), &groups, catalogue)
-                    .await?
-            }
+            false => self.read_policies(attachments.policies.clone(), &groups, catalogue).await?,
         };
         for (name, text) in &attachments.inline {
             policies.push(self.attached(format!("the inline policy \"{name}\""), Some(text.as_bytes())));
@@ -178,10 +173,7 @@ impl Resolver {
     #[boxed]
     async fn look_up_group(&self, name: &str) -> Result<Arc<[Attached]>, StoreError> {
         let groups = [name.to_owned()];
-        let (policies, reading) = self
-            .groups
-            .read(self.read_policies(BTreeSet::new(), &groups, None))
-            .await?;
+        let (policies, reading) = self.groups.read(self.read_policies(BTreeSet::new(), &groups, None)).await?;
         let policies: Arc<[Attached]> = policies.into();
         self.groups.insert(name.to_owned(), Arc::clone(&policies), reading);
         Ok(policies)
@@ -229,10 +221,7 @@ impl Resolver {
         }
         let mut texts = Vec::with_capacity(names.len());
         for chunk in names.chunks(CONCURRENT_READS) {
-            let reads: Vec<_> = chunk
-                .iter()
-                .map(|name| entries::get(&self.coordinator, kind, name))
-                .collect();
+            let reads: Vec<_> = chunk.iter().map(|name| entries::get(&self.coordinator, kind, name)).collect();
             let found = try_join_all(reads).await?;
             texts.extend(found.into_iter().map(|entry| entry.map(|entry| entry.text)));
         }

@@ -58,11 +58,7 @@ impl ClusterStore {
         let keys = &self.access_keys;
         let role = (data, attachments);
         let id = match id {
-            None => {
-                keys.create_row(name, rights, Provenance::default(), Some(role))
-                    .await?
-                    .id
-            }
+            None => keys.create_row(name, rights, Provenance::default(), Some(role)).await?.id,
             Some(id) if keys.import_role_row(&id, name, rights, role).await? == ImportOutcome::Created => id,
             Some(id) => {
                 let problem = format!("cannot have the ID {}, which has been used before", id.as_str());
@@ -76,9 +72,7 @@ impl ClusterStore {
             return Ok(role);
         }
         keys.delete_key(id.as_str()).await?;
-        Err(conflict(
-            "was being created concurrently; check with `trellis role list`, and retry",
-        ))
+        Err(conflict("was being created concurrently; check with `trellis role list`, and retry"))
     }
 
     /// All roles, read from a quorum and ordered by name.

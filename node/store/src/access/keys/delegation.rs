@@ -50,31 +50,18 @@ impl Provenance {
 
     /// An independent key with a name in the global namespace.
     pub fn global(created_by: Option<String>, bucket: Option<&BucketInfo>) -> Self {
-        let to_home_bucket = |bucket: &BucketInfo| HomeBucket {
-            id: bucket.id.0,
-            name: bucket.name.to_string(),
-        };
-        Provenance {
-            created_by,
-            bucket: bucket.map(to_home_bucket),
-            ..Provenance::default()
-        }
+        let to_home_bucket = |bucket: &BucketInfo| HomeBucket { id: bucket.id.0, name: bucket.name.to_string() };
+        Provenance { created_by, bucket: bucket.map(to_home_bucket), ..Provenance::default() }
     }
 
     /// An independent key with a name in the namespace of `bucket`.
     pub fn namespaced(created_by: Option<String>, bucket: &BucketInfo) -> Self {
-        Provenance {
-            is_namespaced: true,
-            ..Provenance::global(created_by, Some(bucket))
-        }
+        Provenance { is_namespaced: true, ..Provenance::global(created_by, Some(bucket)) }
     }
 
     /// A child of the key `parent`, which owns `bucket`.
     pub fn child(parent: &str, bucket: &BucketInfo) -> Self {
-        Provenance {
-            parent: Some(parent.to_owned()),
-            ..Provenance::namespaced(Some(parent.to_owned()), bucket)
-        }
+        Provenance { parent: Some(parent.to_owned()), ..Provenance::namespaced(Some(parent.to_owned()), bucket) }
     }
 }
 
@@ -228,10 +215,8 @@ impl AccessKeys {
             true => self.buckets.all_buckets().await?,
             false => Vec::new(),
         };
-        let owners: BTreeMap<BucketId, &str> = buckets
-            .iter()
-            .map(|bucket| (bucket.id, bucket.owner.as_str()))
-            .collect();
+        let owners: BTreeMap<BucketId, &str> =
+            buckets.iter().map(|bucket| (bucket.id, bucket.owner.as_str())).collect();
         let by_id: BTreeMap<&str, &KeyRow> = rows.iter().map(|row| (row.key.id.as_str(), row)).collect();
         let effective = |row: &KeyRow| {
             let mut effective = Some(row.clone()).filter(|row| !row.is_unreadable())?;

@@ -106,11 +106,7 @@ impl KeyRow {
         let since_ms = self.disabled().map_or(now_ms, |disabled| disabled.since_ms);
         let expires_ms = self.configured_expiry();
         match cause {
-            Some(cause) => self.store_disabled(Disabled {
-                since_ms,
-                expires_ms,
-                cause,
-            }),
+            Some(cause) => self.store_disabled(Disabled { since_ms, expires_ms, cause }),
             None => {
                 self.fields.remove(&DISABLED);
                 self.expires_ms = expires_ms;

@@ -28,9 +28,7 @@ impl AccessKeys {
         if self.is_key_id_used(&new_key.id).await? {
             return Ok(ImportOutcome::Known);
         }
-        let generation = self
-            .import_generation(new_key.id.as_str(), &new_key.secret, arrival)
-            .await?;
+        let generation = self.import_generation(new_key.id.as_str(), &new_key.secret, arrival).await?;
         self.reject_rotated(new_key.id.as_str(), &new_key.secret).await?;
         let parent = provenance.parent.clone();
         let row = self.new_row(name, (new_key, generation), rights, provenance);
@@ -53,10 +51,7 @@ impl AccessKeys {
             return Ok(ImportOutcome::Known);
         }
         // With a new secret, no session of the original role is valid.
-        let new_key = NewKey {
-            id: id.clone(),
-            secret: self.fresh_secret(),
-        };
+        let new_key = NewKey { id: id.clone(), secret: self.fresh_secret() };
         let generation = self.wrapping.keychain().generation();
         let row = KeyRow {
             role: Some(data),
@@ -68,14 +63,8 @@ impl AccessKeys {
 
     async fn write_if_absent(&self, id: &AccessKey, row: KeyRow) -> Result<ImportOutcome, KeyError> {
         let target = Target::of(Address::access_key(id.as_str()));
-        let swap = Swap {
-            guard: Guard::Absent,
-            content: Content::Value(row.write()),
-        };
-        let swap_result = self
-            .coordinator
-            .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
-            .await;
+        let swap = Swap { guard: Guard::Absent, content: Content::Value(row.write()) };
+        let swap_result = self.coordinator.swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX).await;
         Ok(match swap_result.map_err(write_failed)? {
             Swapped::Written(_) => ImportOutcome::Created,
             Swapped::Refused(_) => ImportOutcome::Known,
@@ -114,8 +103,7 @@ impl AccessKeys {
         let generation = self.import_generation(id, secret, arrival).await?;
         let wrapped = (self.wrapping).wrap_in(generation, &*self.coordinator.env.random, id, &secret.0);
         let replace = |row: &mut KeyRow| row.key.wrapped_secret = wrapped;
-        self.change_key_for(Cause::Import(secret), id, replace, KeyError::Store)
-            .await
+        self.change_key_for(Cause::Import(secret), id, replace, KeyError::Store).await
     }
 }
 
@@ -142,10 +130,7 @@ impl ClusterStore {
             let secret = self.access_keys.wrapping.unwrap(&id, &row.key.wrapped_secret);
             let error = || StoreError::Internal(format!("the secret of access key {id} cannot be decrypted"));
             let secret = Secret(secret.ok_or_else(error)?);
-            Ok(NewKey {
-                id: AccessKey(id),
-                secret,
-            })
+            Ok(NewKey { id: AccessKey(id), secret })
         };
         let rows = self.access_keys.key_rows().await?;
         rows.into_iter().filter(|row| row.role.is_none()).map(decrypt).collect()

@@ -30,10 +30,9 @@ impl AccessKeys {
     #[boxed]
     pub(crate) async fn find_session_parent(&self, id: &AccessKey) -> Result<Option<Signer>, StoreError> {
         let cached = self.cached_key(id).await?;
-        Ok(cached.filter(|cached| self.is_unexpired(cached)).map(|cached| Signer {
-            credential: cached.credential,
-            identity: Some(cached.identity),
-        }))
+        Ok(cached
+            .filter(|cached| self.is_unexpired(cached))
+            .map(|cached| Signer { credential: cached.credential, identity: Some(cached.identity) }))
     }
 
     /// Makes this node read all policies and groups again.
@@ -51,8 +50,7 @@ impl AccessKeys {
             Lookup::Fresh(cached) => Ok(Some(cached)),
             Lookup::NeedsRefresh(cached) => {
                 let (this, key) = (self.clone(), key.clone());
-                self.coordinator
-                    .spawn_refresh("key-renewal", async move { this.look_up_key(&key).await.map(drop) });
+                self.coordinator.spawn_refresh("key-renewal", async move { this.look_up_key(&key).await.map(drop) });
                 Ok(Some(cached))
             }
             Lookup::Miss => Box::pin(self.look_up_key(key)).await,
@@ -79,20 +77,13 @@ impl AccessKeys {
         let namespace = effective.provenance.namespace().map(|bucket| BucketId(bucket.id));
         let row = effective.key;
         let Some(secret) = self.wrapping.unwrap(&row.id, &row.wrapped_secret) else {
-            return Err(StoreError::Internal(format!(
-                "the secret of access key {} cannot be decrypted",
-                row.id
-            )));
+            return Err(StoreError::Internal(format!("the secret of access key {} cannot be decrypted", row.id)));
         };
         let bucket_creation = match row.rights {
             rows::KeyRights::CreateBuckets => BucketCreation::Allowed,
             rows::KeyRights::None => BucketCreation::Denied,
         };
-        let credential = Credential {
-            secret: Secret(secret),
-            bucket_creation,
-            rate,
-        };
+        let credential = Credential { secret: Secret(secret), bucket_creation, rate };
         let cached = CachedKey {
             credential,
             expires_ms,

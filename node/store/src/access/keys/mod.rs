@@ -57,10 +57,7 @@ pub struct KeyRights {
 
 impl Default for KeyRights {
     fn default() -> Self {
-        KeyRights {
-            creates_buckets: true,
-            operator: false,
-        }
+        KeyRights { creates_buckets: true, operator: false }
     }
 }
 
@@ -197,27 +194,15 @@ impl AccessKeys {
         let prefix = if role.is_some() { "TR" } else { "TK" };
         let mut random = [0; 9];
         self.coordinator.env.random.fill(&mut random);
-        let new_key = NewKey {
-            id: AccessKey(format!("{prefix}{}", hex(&random).to_uppercase())),
-            secret: self.fresh_secret(),
-        };
+        let new_key =
+            NewKey { id: AccessKey(format!("{prefix}{}", hex(&random).to_uppercase())), secret: self.fresh_secret() };
         let target = Target::of(Address::access_key(new_key.id.as_str()));
         let generation = self.wrapping.keychain().generation();
         let row = self.new_row(name, (&new_key, generation), rights, provenance);
         let (role, attachments) = role.unzip();
         let attachments = attachments.unwrap_or_default();
-        let content = Content::Value(
-            KeyRow {
-                role,
-                attachments,
-                ..row
-            }
-            .write(),
-        );
-        let result = self
-            .coordinator
-            .write_once(&target, self.coordinator.fresh_op(), content, u64::MAX)
-            .await;
+        let content = Content::Value(KeyRow { role, attachments, ..row }.write());
+        let result = self.coordinator.write_once(&target, self.coordinator.fresh_op(), content, u64::MAX).await;
         let id = new_key.id.0.clone();
         result
             .map(|_| new_key)
@@ -273,10 +258,8 @@ impl AccessKeys {
     /// Reads an access key, bypassing the cache; `None` unless the key can sign requests.
     pub async fn key_uncached(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
         let row = self.effective_key(key.as_str()).await?;
-        let valid_key = row.filter(|row| {
-            row.expires_ms
-                .is_none_or(|expires_ms| self.coordinator.now_ms() < expires_ms)
-        });
+        let valid_key =
+            row.filter(|row| row.expires_ms.is_none_or(|expires_ms| self.coordinator.now_ms() < expires_ms));
         Ok(valid_key.map(summary))
     }
 
@@ -324,14 +307,8 @@ impl AccessKeys {
         if row.key.wrapped_secret != previous.key.wrapped_secret {
             self.prepare_replacement(&previous, cause).await?;
         }
-        let swap = Swap {
-            guard: Guard::WrittenBy(op),
-            content: Content::Value(row.clone().write()),
-        };
-        let swap_result = self
-            .coordinator
-            .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)
-            .await;
+        let swap = Swap { guard: Guard::WrittenBy(op), content: Content::Value(row.clone().write()) };
+        let swap_result = self.coordinator.swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX).await;
         // Evict the key even after a failure, because the swap may have taken effect.
         self.credentials.evict_key(id);
         match swap_result.map_err(|error| change_failed(error, unknown_outcome))? {
@@ -361,10 +338,7 @@ impl AccessKeys {
         if let Some(row) = &row {
             self.retire_secret(row).await?;
         }
-        let swap = Swap {
-            guard: Guard::WrittenBy(op),
-            content: Content::Tombstone,
-        };
+        let swap = Swap { guard: Guard::WrittenBy(op), content: Content::Tombstone };
         let swap_result = self
             .coordinator
             .swap_row(&target, self.coordinator.fresh_op(), swap, u64::MAX)

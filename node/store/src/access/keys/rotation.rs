@@ -76,14 +76,7 @@ impl AccessKeys {
         };
         let name = self.rotation_entry(&secret);
         // The condition fails only if the entry exists already.
-        entries::swap(
-            &self.coordinator,
-            ROTATED_SECRETS,
-            &name,
-            None,
-            Some(Blob::from(&[][..])),
-        )
-        .await?;
+        entries::swap(&self.coordinator, ROTATED_SECRETS, &name, None, Some(Blob::from(&[][..]))).await?;
         Ok(())
     }
 

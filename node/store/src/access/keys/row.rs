@@ -78,10 +78,7 @@ impl KeyRow {
         let hidden: Option<Row> = identity_payload(row).and_then(|payload| decode(payload).ok());
         let row = hidden.as_ref().unwrap_or(row);
         let key = row.access_key()?.clone();
-        let mut fields = row
-            .extended()
-            .map(|extended| extended.fields.clone())
-            .unwrap_or_default();
+        let mut fields = row.extended().map(|extended| extended.fields.clone()).unwrap_or_default();
         let is_operator = fields.remove(&OPERATOR).is_some();
         let expiry = fields.remove(&EXPIRY);
         let rate = fields.remove(&RATE);
@@ -114,9 +111,7 @@ impl KeyRow {
 
     /// Whether a field that may restrict the key cannot be parsed, so that the key must be rejected.
     pub(crate) fn is_unreadable(&self) -> bool {
-        [PROVENANCE, ATTACHMENTS, ROLE]
-            .iter()
-            .any(|field| self.fields.contains_key(field))
+        [PROVENANCE, ATTACHMENTS, ROLE].iter().any(|field| self.fields.contains_key(field))
     }
 
     /// Whether other keys can inherit the policies of this one.
@@ -152,18 +147,10 @@ impl KeyRow {
         if fields.is_empty() {
             return Row::AccessKey(self.key);
         }
-        let is_hidden = [ATTACHMENTS, ROLE, HIDDEN]
-            .iter()
-            .any(|field| fields.contains_key(field));
-        let row = Row::Extended(Extended {
-            base: Base::AccessKey(self.key),
-            document: None,
-            fields,
-        });
+        let is_hidden = [ATTACHMENTS, ROLE, HIDDEN].iter().any(|field| fields.contains_key(field));
+        let row = Row::Extended(Extended { base: Base::AccessKey(self.key), document: None, fields });
         match is_hidden {
-            true => Row::Entry(Entry {
-                text: identity_text(&encode(&row)),
-            }),
+            true => Row::Entry(Entry { text: identity_text(&encode(&row)) }),
             false => row,
         }
     }

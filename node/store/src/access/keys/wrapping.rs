@@ -63,10 +63,7 @@ impl DerivedKeys {
         let (nonce, sealed) = wrapped.split_at_checked(NONCE_LEN)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).ok()?;
         let mut sealed = sealed.to_vec();
-        let secret = self
-            .secrets
-            .open_in_place(nonce, Aad::from(id.as_bytes()), &mut sealed)
-            .ok()?;
+        let secret = self.secrets.open_in_place(nonce, Aad::from(id.as_bytes()), &mut sealed).ok()?;
         String::from_utf8(secret.to_vec()).ok()
     }
 }
@@ -88,10 +85,7 @@ impl SecretWrapping {
 
     /// Derives the keys from all secrets of a keychain, including those that it switches to later.
     pub fn with_keychain(keychain: Arc<Keychain>) -> Self {
-        SecretWrapping {
-            generations: RwLock::new(derive_all(&keychain)),
-            keychain,
-        }
+        SecretWrapping { generations: RwLock::new(derive_all(&keychain)), keychain }
     }
 
     pub(crate) fn keychain(&self) -> &Arc<Keychain> {
@@ -126,13 +120,11 @@ impl SecretWrapping {
         let mut nonce = [0; NONCE_LEN];
         random.fill(&mut nonce);
         let mut sealed = secret.as_bytes().to_vec();
-        let result = self.generations()[generation as usize]
-            .secrets
-            .seal_in_place_append_tag(
-                Nonce::assume_unique_for_key(nonce),
-                Aad::from(id.as_bytes()),
-                &mut sealed,
-            );
+        let result = self.generations()[generation as usize].secrets.seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            Aad::from(id.as_bytes()),
+            &mut sealed,
+        );
         result.expect("a secret is far below the limit of the cipher");
         Blob::from(&[&nonce[..], &sealed].concat()[..])
     }

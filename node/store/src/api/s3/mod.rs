@@ -129,11 +129,7 @@ impl ObjectStore for ClusterStore {
         put: PutObject,
         body: Body,
     ) -> Result<Written, StoreError> {
-        let cause = if put.is_form {
-            ChangeCause::Post
-        } else {
-            ChangeCause::Put
-        };
+        let cause = if put.is_form { ChangeCause::Post } else { ChangeCause::Put };
         let upload = self.objects.upload(Writer { origin, cause }, bucket, key, put, body);
         upload.await
     }
@@ -145,11 +141,7 @@ impl ObjectStore for ClusterStore {
         };
         let parts = PartList::of(get.needs_parts);
         let observed = match (object.id, get.guarantee) {
-            (None, Some(guarantee)) => {
-                self.objects
-                    .open_with(object.bucket, object.key, guarantee, parts)
-                    .await
-            }
+            (None, Some(guarantee)) => self.objects.open_with(object.bucket, object.key, guarantee, parts).await,
             (None, None) if get.is_copy_source => Observed::linearizable(self.objects.open_source(object).await),
             (None, None) | (Some(_), _) => Observed::linearizable(self.objects.open(object, parts).await),
         };
@@ -164,10 +156,7 @@ impl ObjectStore for ClusterStore {
         let parts = PartList::of(head.needs_parts);
         let result = match (object.id, head.guarantee) {
             (None, Some(guarantee)) => {
-                return self
-                    .objects
-                    .head_with(object, head.customer_key, guarantee, parts)
-                    .await;
+                return self.objects.head_with(object, head.customer_key, guarantee, parts).await;
             }
             (None, None) if !head.needs_checksums && !head.needs_parts => self.objects.head(object).await,
             (None, None) | (Some(_), _) => self.objects.head_with_key(object, head.customer_key, parts).await,
@@ -239,9 +228,7 @@ impl ObjectStore for ClusterStore {
         bypass: Bypass,
     ) -> Result<(), StoreError> {
         let object = ObjectRef::parse(object)?;
-        self.objects
-            .remove_annotation(origin, object, name, &condition, bypass)
-            .await
+        self.objects.remove_annotation(origin, object, name, &condition, bypass).await
     }
 
     async fn delete_object(
@@ -327,14 +314,8 @@ impl ObjectStore for ClusterStore {
         key: &ObjectKey,
         complete: CompleteUpload,
     ) -> Result<Written, StoreError> {
-        let request = Request {
-            origin,
-            completion: &complete.completion,
-            customer: complete.customer_key.as_ref(),
-        };
-        self.uploads
-            .complete(bucket, key, &complete.upload, request, &complete.condition)
-            .await
+        let request = Request { origin, completion: &complete.completion, customer: complete.customer_key.as_ref() };
+        self.uploads.complete(bucket, key, &complete.upload, request, &complete.condition).await
     }
 
     async fn abort_upload(
@@ -356,9 +337,7 @@ impl ObjectStore for ClusterStore {
         limit: usize,
         customer_key: Option<&CustomerKey>,
     ) -> Result<PartPage, StoreError> {
-        self.uploads
-            .parts_page(bucket, key, upload, after, limit, customer_key)
-            .await
+        self.uploads.parts_page(bucket, key, upload, after, limit, customer_key).await
     }
 
     async fn scan(&self, bucket: &BucketInfo, scan: Scan) -> Result<ObjectPage, StoreError> {

@@ -90,10 +90,9 @@ impl Segment {
                 let end = within.start + max_bytes;
                 rest = Some(Segment {
                     data: SegmentData::BlockRange(*block, end..within.end),
-                    position: segment.position.map(|position| StreamPosition {
-                        offset: position.offset + u64::from(max_bytes),
-                        ..position
-                    }),
+                    position: segment
+                        .position
+                        .map(|position| StreamPosition { offset: position.offset + u64::from(max_bytes), ..position }),
                 });
                 within.end = end;
             }
@@ -145,10 +144,7 @@ fn read_segments(
     let range_count = length.div_ceil(range_bytes as u64);
     let (segments, chunk_bytes) = match range_count {
         0 | 1 => (segments, CHUNK_BYTES),
-        _ => (
-            load_metadata_ahead(coordinator.clone(), segments),
-            LARGE_BODY_CHUNK_BYTES,
-        ),
+        _ => (load_metadata_ahead(coordinator.clone(), segments), LARGE_BODY_CHUNK_BYTES),
     };
     let fetches = segments
         .map_ok(move |segment| stream::iter(segment.split(range_bytes, is_reserved).map(Ok::<_, StoreError>)))
@@ -247,11 +243,7 @@ const LARGE_BODY_CHUNK_BYTES: u32 = 512 << 10;
 /// yield.
 pub fn should_yield(emitted_bytes: &mut usize, next_bytes: usize, chunk_bytes: u32) -> bool {
     let yields = *emitted_bytes >= chunk_bytes as usize;
-    *emitted_bytes = if yields {
-        next_bytes
-    } else {
-        *emitted_bytes + next_bytes
-    };
+    *emitted_bytes = if yields { next_bytes } else { *emitted_bytes + next_bytes };
     yields
 }
 
@@ -325,10 +317,7 @@ fn assign_positions(segments: Segments, stream: Stream, mut offset: u64) -> Segm
     Box::pin(segments.map_ok(move |Segment { data, position }| {
         let current = StreamPosition { stream, offset };
         offset += data.length();
-        Segment {
-            data,
-            position: position.or(Some(current)),
-        }
+        Segment { data, position: position.or(Some(current)) }
     }))
 }
 
@@ -351,9 +340,7 @@ pub(super) fn stored_segments(
 fn segments(coordinator: Arc<Coordinator>, reads: PageReads, body: Body, range: Range<u64>) -> Segments {
     match body {
         _ if range.is_empty() => Box::pin(stream::empty()),
-        Body::Inline(inline) => Box::pin(stream::iter([Ok(
-            SegmentData::Inline(slice_inline(&inline, &range)).into()
-        )])),
+        Body::Inline(inline) => Box::pin(stream::iter([Ok(SegmentData::Inline(slice_inline(&inline, &range)).into())])),
         Body::Blocks(blocks) => {
             let lengths = blocks.into_iter().map(|block| (u64::from(block.length), block));
             Box::pin(stream::iter(overlapping(lengths, range).map(|(block, within)| {
@@ -405,11 +392,7 @@ fn part_segments(
         async move {
             let (body, stream) = load_part(&coordinator, reads, part).await?;
             let start = within.start;
-            Ok::<_, StoreError>(assign_positions(
-                segments(coordinator, reads, body, within),
-                stream,
-                start,
-            ))
+            Ok::<_, StoreError>(assign_positions(segments(coordinator, reads, body, within), stream, start))
         }
     });
     Box::pin(part_streams.buffered(PARTS_AHEAD).try_flatten())
@@ -424,9 +407,7 @@ pub(crate) async fn load_page(
     match load_row(coordinator, reads, address).await? {
         Some(Row::Page(page)) => Ok(page.listed),
         Some(Row::Manifest(manifest)) => Ok(manifest),
-        Some(_) | None => Err(StoreError::Internal(
-            "a page of the object's manifest is missing".to_owned(),
-        )),
+        Some(_) | None => Err(StoreError::Internal("a page of the object's manifest is missing".to_owned())),
     }
 }
 
@@ -434,9 +415,7 @@ async fn load_part(coordinator: &Coordinator, reads: PageReads, part: PartRef) -
     let address = (reads == PageReads::Verified).then(|| part.part.clone());
     let row = load_row(coordinator, reads, part.part).await?;
     let Some(part) = row.as_ref().and_then(Row::part) else {
-        return Err(StoreError::Internal(
-            "a part of the multipart object is missing".to_owned(),
-        ));
+        return Err(StoreError::Internal("a part of the multipart object is missing".to_owned()));
     };
     let (mut body, stream) = (part.body.clone(), Stream::Part(part.version.0));
     if let Some(address) = address {

@@ -59,12 +59,7 @@ pub(crate) struct BlockOwner {
 impl BlockOwner {
     /// This owner's reference to a block.
     pub(super) fn reference(&self, block: BlockName) -> BlockReference {
-        BlockReference {
-            block,
-            owner: self.row.clone(),
-            version: self.version,
-            until: self.until_us,
-        }
+        BlockReference { block, owner: self.row.clone(), version: self.version, until: self.until_us }
     }
 }
 
@@ -86,19 +81,13 @@ pub(crate) async fn ingest(
     let large_blocks = reserve_large_blocks(coordinator, &incoming);
     let (block_bytes, window) = match large_blocks {
         Some(_) => (limits.block_bytes, limits.upload_window_blocks.div_ceil(2)),
-        None => (
-            limits.small_block_bytes(),
-            limits.upload_window_blocks * coordinator.chain_targets(),
-        ),
+        None => (limits.small_block_bytes(), limits.upload_window_blocks * coordinator.chain_targets()),
     };
     let mut block = incoming.block(block_bytes).await?;
     let inline_max_bytes = incoming.stored_size(limits.inline_max_bytes as u64);
     if block.len() < block_bytes && block.len() as u64 <= inline_max_bytes {
         let digests = incoming.end().await?;
-        let body = Body::Inline(Inline {
-            digest: BlockName::of(&block),
-            bytes: Some(Blob::from(&block[..])),
-        });
+        let body = Body::Inline(Inline { digest: BlockName::of(&block), bytes: Some(Blob::from(&block[..])) });
         return Ok(StoredBody { body, digests });
     }
     // On a chained route, replicas behind slow links fetch each block from another replica. That takes an additional
@@ -111,19 +100,12 @@ pub(crate) async fn ingest(
     let mut upload = BlockUpload::new(coordinator.clone(), owner.clone(), route, window);
     while !block.is_empty() {
         let is_widened = large_blocks.is_some() && coordinator.has_spare_block_memory(block.len());
-        upload.window = if is_widened {
-            window * SPARE_WINDOW_FACTOR
-        } else {
-            window
-        };
+        upload.window = if is_widened { window * SPARE_WINDOW_FACTOR } else { window };
         let is_batched = window >= HASH_BATCH_BLOCKS && !coordinator.uplink.is_slow();
         // An SDK sends several parts at once. Each has only two blocks, so only the other parts can fill its batch.
         let has_companions = large_blocks.is_some() && coordinator.large_block_bytes() > 2 * limits.block_bytes;
-        let urgency = if is_batched && (has_companions || !incoming.is_exhausted()) {
-            Urgency::WithOthers
-        } else {
-            Urgency::Now
-        };
+        let urgency =
+            if is_batched && (has_companions || !incoming.is_exhausted()) { Urgency::WithOthers } else { Urgency::Now };
         upload.push(block, urgency).await?;
         block = incoming.block(block_bytes).await?;
     }
@@ -142,9 +124,7 @@ fn reserve_large_blocks<'a>(
     incoming: &Incoming,
 ) -> Option<(SemaphorePermit<'a>, budget::BufferMemory)> {
     let limits = &coordinator.limits;
-    let size = incoming
-        .declared_size()
-        .map_or(u64::MAX, |size| incoming.stored_size(size));
+    let size = incoming.declared_size().map_or(u64::MAX, |size| incoming.stored_size(size));
     let block_bytes = usize::try_from(size).unwrap_or(usize::MAX).min(limits.block_bytes);
     let extra_bytes = block_bytes.saturating_sub(limits.small_block_bytes());
     if extra_bytes == 0 {
@@ -166,16 +146,9 @@ pub(super) async fn list_blocks(
     }
     let total_bytes = |page: &[Block]| page.iter().map(|block| u64::from(block.length)).sum();
     let page_bytes = blocks.chunks(BLOCKS_IN_PAGE).map(total_bytes).collect();
-    let pages: Vec<Manifest> = blocks
-        .chunks(BLOCKS_IN_PAGE)
-        .map(|page| Manifest::Blocks(page.to_vec()))
-        .collect();
+    let pages: Vec<Manifest> = blocks.chunks(BLOCKS_IN_PAGE).map(|page| Manifest::Blocks(page.to_vec())).collect();
     let manifest = owner.version;
-    let needed_by = NeededBy::Version {
-        row: owner.row.clone(),
-        version: owner.version,
-        until: owner.until_us,
-    };
+    let needed_by = NeededBy::Version { row: owner.row.clone(), version: owner.version, until: owner.until_us };
     write_pages(coordinator, manifest, &needed_by, &pages).await?;
     Ok(Body::Paged(PageRef { manifest, page_bytes }))
 }
@@ -191,13 +164,8 @@ pub(crate) async fn write_pages(
     let writes = (0_u32..).zip(pages).map(|(number, entries)| async move {
         let target = Target::of(Address::manifest(manifest, number));
         let (needed_by, entries) = (needed_by.clone(), entries.clone());
-        let content = Content::Value(Row::Page(Page {
-            needed_by,
-            listed: entries,
-        }));
-        coordinator
-            .write_row(&target, coordinator.fresh_op(), content, u64::MAX)
-            .await
+        let content = Content::Value(Row::Page(Page { needed_by, listed: entries }));
+        coordinator.write_row(&target, coordinator.fresh_op(), content, u64::MAX).await
     });
     try_join_all(writes).await.map(drop).map_err(write_failed)
 }
@@ -215,18 +183,8 @@ struct BlockUpload {
 
 impl BlockUpload {
     fn new(coordinator: Arc<Coordinator>, owner: BlockOwner, route: Route, window: usize) -> Self {
-        let sender = BlockSender {
-            coordinator,
-            owner,
-            route,
-            admission_lock: Mutex::new(()),
-        };
-        BlockUpload {
-            sender: Arc::new(sender),
-            window,
-            stored: Vec::new(),
-            pending: VecDeque::new(),
-        }
+        let sender = BlockSender { coordinator, owner, route, admission_lock: Mutex::new(()) };
+        BlockUpload { sender: Arc::new(sender), window, stored: Vec::new(), pending: VecDeque::new() }
     }
 
     /// Starts storing a block. Waits while the window is full, and while there is no memory for the next block.
@@ -236,10 +194,7 @@ impl BlockUpload {
         while self.pending.len() >= self.window.max(1) {
             self.wait_for_oldest().await?;
         }
-        let permit = coordinator
-            .reserve_block_memory(data.len())
-            .await
-            .map_err(block_failed)?;
+        let permit = coordinator.reserve_block_memory(data.len()).await.map_err(block_failed)?;
         // Without memory for a second block, the upload cannot continue until this one is stored.
         let buffer_memory = budget::try_reserve_buffer(data.len());
         let is_only_block = buffer_memory.is_none();
@@ -271,9 +226,7 @@ impl BlockUpload {
 
     async fn wait_for_oldest(&mut self) -> Result<(), StoreError> {
         if let Some(pending) = self.pending.pop_front() {
-            let result = pending
-                .await
-                .map_err(|_| StoreError::Unavailable("the node is shutting down".to_owned()))?;
+            let result = pending.await.map_err(|_| StoreError::Unavailable("the node is shutting down".to_owned()))?;
             self.stored.push(result.map_err(block_failed)?.block());
         }
         Ok(())
@@ -317,9 +270,7 @@ impl BlockSender {
         let guard = self.admission_lock.lock().await;
         let admission = coordinator.admit_block(&block).await;
         drop((guard, admission_signal));
-        coordinator
-            .store_admitted(reference, block, self.route, admission)
-            .await
+        coordinator.store_admitted(reference, block, self.route, admission).await
     }
 }
 

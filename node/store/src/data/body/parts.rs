@@ -56,17 +56,10 @@ pub(crate) async fn parts_between(
     let mut parts: BTreeMap<u16, Vec<StoredPart>> = BTreeMap::new();
     loop {
         let span = coordinator.span(placement, from, to.clone());
-        let page = coordinator
-            .list_rows(&span, ReplyFilter::All)
-            .await
-            .map_err(read_failed)?
-            .page;
+        let page = coordinator.list_rows(&span, ReplyFilter::All).await.map_err(read_failed)?.page;
         for (key, accepted) in page.rows {
             if let Some(row) = accepted.content.live().and_then(Row::part) {
-                parts
-                    .entry(row.number)
-                    .or_default()
-                    .push(stored_part(placement, key, accepted.op, row.clone()));
+                parts.entry(row.number).or_default().push(stored_part(placement, key, accepted.op, row.clone()));
             }
         }
         match page.bound {
@@ -80,9 +73,7 @@ pub(crate) async fn parts_between(
 
 /// The current part among those stored under one number. Of two concurrent uploads, either may win.
 pub(crate) fn newest_part(writes: &[StoredPart]) -> Option<&StoredPart> {
-    writes
-        .iter()
-        .max_by_key(|part| precedence::<NodeRules>(part.sequence, part.op))
+    writes.iter().max_by_key(|part| precedence::<NodeRules>(part.sequence, part.op))
 }
 
 fn stored_part(placement: Placement, key: RowKey, op: OpId, row: Part) -> StoredPart {
@@ -94,11 +85,5 @@ fn stored_part(placement: Placement, key: RowKey, op: OpId, row: Part) -> Stored
         checksums: attributes::checksums(&row.checksums),
         encryption: Vec::new(),
     };
-    StoredPart {
-        address: Address { placement, key },
-        op,
-        sequence: row.turn,
-        info,
-        checksums: row.checksums,
-    }
+    StoredPart { address: Address { placement, key }, op, sequence: row.turn, info, checksums: row.checksums }
 }

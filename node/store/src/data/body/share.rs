@@ -104,8 +104,6 @@ async fn share_segment(
         }
     };
     let block = coordinator.hash_block(data, Urgency::Now).await.map_err(block_failed)?;
-    let stored = coordinator
-        .store_block(owner.reference(block.name()), block, permit)
-        .await;
+    let stored = coordinator.store_block(owner.reference(block.name()), block, permit).await;
     Ok(stored.map_err(block_failed)?.block())
 }

@@ -28,11 +28,7 @@ pub(crate) struct UploadTimeout<'a> {
 
 impl<'a> UploadTimeout<'a> {
     pub(crate) fn new(coordinator: &'a Coordinator, owner: &BlockOwner, size: Option<u64>) -> Self {
-        UploadTimeout {
-            coordinator,
-            until_us: owner.until_us,
-            size,
-        }
+        UploadTimeout { coordinator, until_us: owner.until_us, size }
     }
 
     /// Runs `transfer`, and cancels it when the timeout expires. The blocks that it has stored are then garbage, as

@@ -32,11 +32,7 @@ impl Window {
             PageReads::Quorum | PageReads::Nearest
                 if length > small_bytes as u64 && coordinator.prefers_whole_blocks() =>
             {
-                (
-                    limits.block_bytes,
-                    limits.download_window_blocks.div_ceil(2),
-                    small_bytes,
-                )
+                (limits.block_bytes, limits.download_window_blocks.div_ceil(2), small_bytes)
             }
             PageReads::Quorum | PageReads::Nearest => (small_bytes, limits.download_window_blocks, small_bytes),
         };

@@ -63,10 +63,7 @@ pub(crate) struct Commit<'a> {
 /// How a commit is ordered against other writes to the row.
 pub(crate) enum CommitMode<'a> {
     /// Under a new stamp, no later than `until_us`, if the client's condition holds.
-    Request {
-        condition: &'a WriteCondition,
-        until_us: u64,
-    },
+    Request { condition: &'a WriteCondition, until_us: u64 },
     /// Under the stamp that a CompleteMultipartUpload request chose when it *claimed* the upload, by recording itself
     /// in the upload's row. The commit is [rejected](CommitResult::Rejected) if it needs another stamp.
     Claimed(Stamp),
@@ -129,14 +126,7 @@ impl Committer {
     /// Writes the row of an object, or adds a version. An error means that nothing was proposed.
     #[boxed]
     pub(in crate::data) async fn commit<'a>(&'a self, commit: Commit<'a>) -> Result<Outcome, StoreError> {
-        let Commit {
-            bucket,
-            key,
-            op,
-            mut content,
-            trigger,
-            mode,
-        } = commit;
+        let Commit { bucket, key, op, mut content, trigger, mode } = commit;
         let generation = self.etags.generation();
         let has_client_condition = matches!(mode, CommitMode::Request { .. } | CommitMode::Version(_));
         require_writable(&self.coordinator, bucket).await?;
@@ -154,22 +144,15 @@ impl Committer {
             CommitMode::Claimed(_) | CommitMode::Replace { .. } | CommitMode::Version(_) => {}
         }
         let mut event = self.notifier.record(bucket, key, op, &content, trigger).await?;
-        let row_write = |content| RowWrite {
-            bucket,
-            target: BucketIndex::of(bucket).object(key),
-            op,
-            content,
-        };
+        let row_write = |content| RowWrite { bucket, target: BucketIndex::of(bucket).object(key), op, content };
         let decision = match mode {
             CommitMode::Request { condition, .. } => {
-                self.write_request(&row_write(content), condition, permit.until_us)
-                    .await
+                self.write_request(&row_write(content), condition, permit.until_us).await
             }
             CommitMode::Claimed(stamp) => Box::pin(self.write_claimed(&row_write(content), stamp)).await,
             CommitMode::Replace { current, hold } => {
-                let swap_result = self
-                    .swap(&row_write(content), Guard::WrittenBy(current), permit.until_us, hold)
-                    .await;
+                let swap_result =
+                    self.swap(&row_write(content), Guard::WrittenBy(current), permit.until_us, hold).await;
                 swap_result.map_err(write_failed)
             }
             CommitMode::Version(mode) => {
@@ -223,14 +206,7 @@ impl Committer {
     /// Calls `announce` for a row that a majority has accepted under `stamp`, and returns the decision.
     fn finish_write(&self, write: &RowWrite<'_>, stamp: Stamp, row: Option<Accepted<Row>>) -> Decision {
         let token = self.announce(write.bucket, &write.target.address, stamp);
-        (
-            CommitResult::Done {
-                version: None,
-                row,
-                token,
-            },
-            Some(stamp),
-        )
+        (CommitResult::Done { version: None, row, token }, Some(stamp))
     }
 
     /// In a bucket that allows reads from a single replica, tells the replicas that a majority has accepted the row,
@@ -245,10 +221,8 @@ impl Committer {
 
     /// A client's condition as a condition on a version; `None` if there is none.
     pub(crate) fn version_condition(&self, precondition: &WriteCondition) -> Option<ObjectChange> {
-        (!precondition.is_none()).then(|| ObjectChange {
-            condition: stored_condition(&self.etags, precondition),
-            ..ObjectChange::default()
-        })
+        (!precondition.is_none())
+            .then(|| ObjectChange { condition: stored_condition(&self.etags, precondition), ..ObjectChange::default() })
     }
 
     /// Writes the row for a client's request. If a closed gate rejects the write and the bucket turns out to be active,
@@ -261,9 +235,7 @@ impl Committer {
     ) -> Result<Decision, StoreError> {
         for _ in 0..GATE_ATTEMPTS {
             let result = if precondition.is_none() {
-                let proposal = self
-                    .coordinator
-                    .write_once(&write.target, write.op, write.content.clone(), until_us);
+                let proposal = self.coordinator.write_once(&write.target, write.op, write.content.clone(), until_us);
                 proposal.await.map(|stamp| self.finish_write(write, stamp, None))
             } else {
                 let guard = Guard::Object(stored_condition(&self.etags, precondition));
@@ -285,9 +257,7 @@ impl Committer {
     }
 
     async fn write_claimed(&self, write: &RowWrite<'_>, stamp: Stamp) -> Result<Decision, StoreError> {
-        let proposal = self
-            .coordinator
-            .write_once_under(&write.target, write.op, write.content.clone(), stamp);
+        let proposal = self.coordinator.write_once_under(&write.target, write.op, write.content.clone(), stamp);
         match proposal.await {
             Ok(true) => Ok(self.finish_write(write, stamp, None)),
             Err(ClusterError::Gated) if self.is_gated_by_versioning(write.bucket).await? => {
@@ -341,8 +311,5 @@ fn stored_condition(key: &EtagKeys, condition: &WriteCondition) -> Condition {
             EtagSet::Of(etags) => Match::Etags(etags.iter().flat_map(|etag| key.stored_forms(etag)).collect()),
         })
     };
-    Condition {
-        if_match: to_match(&condition.if_match),
-        if_none_match: to_match(&condition.if_none_match),
-    }
+    Condition { if_match: to_match(&condition.if_match), if_none_match: to_match(&condition.if_none_match) }
 }

@@ -45,13 +45,7 @@ pub(crate) struct VersionMode {
 impl VersionMode {
     /// The parameters for a delete marker.
     pub(crate) fn marker(condition: Option<ObjectChange>) -> Self {
-        VersionMode {
-            condition,
-            logs: Vec::new(),
-            early_logs: None,
-            until_us: u64::MAX,
-            reserved_stamp: None,
-        }
+        VersionMode { condition, logs: Vec::new(), early_logs: None, until_us: u64::MAX, reserved_stamp: None }
     }
 }
 
@@ -106,10 +100,7 @@ impl Committer {
             Content::Value(Row::Object(object)) => Body::Object(object),
             Content::Value(_) | Content::Tombstone => Body::DeleteMarker,
         };
-        let mut version_to_add = NewVersion {
-            lock,
-            ..NewVersion::unlocked(body)
-        };
+        let mut version_to_add = NewVersion { lock, ..NewVersion::unlocked(body) };
         let is_reserved = mode.reserved_stamp.is_some();
         for attempt in 0..GATE_ATTEMPTS {
             let mut state = self.versions.state(bucket).await?;
@@ -123,9 +114,7 @@ impl Committer {
                 return Err(StoreError::OutcomeUnknown);
             }
             version_to_add.default_retention = state.default_retention;
-            if let Some(default) = version_to_add
-                .default_retention
-                .filter(|_| version_to_add.lock.retention.is_none())
+            if let Some(default) = version_to_add.default_retention.filter(|_| version_to_add.lock.retention.is_none())
             {
                 version_to_add.lock.retention = self.retention_by_clock(&target, default, is_reserved).await;
             }
@@ -136,12 +125,8 @@ impl Committer {
                 (Some(condition), true) => KeyCommand::PutNullIf(version_to_add.clone(), condition),
             };
             logs.iter_mut().for_each(|logs| logs.start(is_null));
-            let options = KeyOptions {
-                op,
-                logs: logs.as_mut(),
-                reserved_stamp: mode.reserved_stamp,
-                ..KeyOptions::default()
-            };
+            let options =
+                KeyOptions { op, logs: logs.as_mut(), reserved_stamp: mode.reserved_stamp, ..KeyOptions::default() };
             let result = self.coordinator.run_key(&target, command, options).await;
             match result.outcome {
                 Ok(KeyOutcome::Written(stamp)) => {
@@ -149,11 +134,7 @@ impl Committer {
                         Some((row, ballot)) => self.announce(bucket, &target.key.row(row), ballot),
                         None => SessionToken::Quorum,
                     };
-                    let id = if is_null {
-                        VersionId::Null
-                    } else {
-                        VersionId::Stamped(stamp)
-                    };
+                    let id = if is_null { VersionId::Null } else { VersionId::Stamped(stamp) };
                     let (version, row) = (Some(id), None);
                     return Ok((CommitResult::Done { version, row, token }, Some(stamp)));
                 }
@@ -193,10 +174,7 @@ impl Committer {
         key: &ObjectKey,
         suspended: VersionedBucket,
     ) -> Result<VersionedBucket, StoreError> {
-        let null_version = self
-            .versions
-            .find(bucket, key, Some(VersionId::Null), Fetch::Metadata)
-            .await?;
+        let null_version = self.versions.find(bucket, key, Some(VersionId::Null), Fetch::Metadata).await?;
         if null_version.is_none_or(|version| version.lock == Lock::default()) {
             return Ok(suspended);
         }

@@ -121,13 +121,8 @@ impl Items {
     /// Reserves space for the inserts of a batch until the result is dropped.
     #[boxed]
     async fn admit<'a>(&'a self, bucket: &BucketInfo, writes: &[Write]) -> Result<Reservation<'a>, StoreError> {
-        let lengths = writes
-            .iter()
-            .filter_map(|write| Some(write.bytes.as_ref()?.len() as u64));
-        let upper_bound = Usage {
-            objects: lengths.clone().count() as u64,
-            bytes: lengths.sum(),
-        };
+        let lengths = writes.iter().filter_map(|write| Some(write.bytes.as_ref()?.len() as u64));
+        let upper_bound = Usage { objects: lengths.clone().count() as u64, bytes: lengths.sum() };
         if upper_bound.objects == 0 {
             return Ok((QuotaPermit::default(), None));
         }
@@ -137,9 +132,7 @@ impl Items {
         }
         // The batch fits only if it replaces values. Such batches are serialised, or several could be credited for the
         // same values.
-        let guard = self.nearly_full_locks[usize::from(bucket.id.0[0]) % NEARLY_FULL_LOCKS]
-            .lock()
-            .await;
+        let guard = self.nearly_full_locks[usize::from(bucket.id.0[0]) % NEARLY_FULL_LOCKS].lock().await;
         let growth = self.growth(bucket, writes, upper_bound.bytes).await?;
         Ok((self.quotas.admit_items(bucket, growth).await?, Some(guard)))
     }
@@ -168,9 +161,7 @@ impl Items {
             Err(error) => Err(error),
         };
         let reads: Vec<_> = replaced.into_iter().map(effect).collect();
-        let effects = stream::iter(reads)
-            .buffer_unordered(CONCURRENT_READS)
-            .try_collect::<Vec<(u64, u64)>>();
+        let effects = stream::iter(reads).buffer_unordered(CONCURRENT_READS).try_collect::<Vec<(u64, u64)>>();
         let effects = self.check_read(bucket, client, effects.await).await?;
         Ok(Usage {
             objects: effects.iter().map(|(new_items, _)| new_items).sum(),
@@ -184,9 +175,7 @@ impl Items {
             return Ok(None);
         }
         let client = self.client();
-        let siblings = self
-            .check_read(bucket, &client, client.read(&key_of(bucket, key)).await)
-            .await?;
+        let siblings = self.check_read(bucket, &client, client.read(&key_of(bucket, key)).await).await?;
         Ok((!siblings.values().is_empty()).then(|| item_of(&siblings)))
     }
 
@@ -200,9 +189,7 @@ impl Items {
     ) -> Result<RangePage<Item>, StoreError> {
         let (client, mut page) = (self.client(), ItemPage::default());
         if self.buckets.may_have_items(bucket).await? {
-            page = self
-                .check_read(bucket, &client, client.read_page(&range, limit, needs_deleted).await)
-                .await?;
+            page = self.check_read(bucket, &client, client.read_page(&range, limit, needs_deleted).await).await?;
         }
         Ok(page_of(page, &range, item_of))
     }
@@ -216,9 +203,7 @@ impl Items {
     ) -> Result<RangePage<PartitionCounts>, StoreError> {
         let (client, mut page) = (self.client(), ItemPage::default());
         if self.buckets.may_have_items(bucket).await? {
-            page = self
-                .check_read(bucket, &client, client.read_index(&range, limit).await)
-                .await?;
+            page = self.check_read(bucket, &client, client.read_index(&range, limit).await).await?;
         }
         Ok(page_of(page, &range, |counts: &Counts| PartitionCounts {
             entries: counts.entries,
@@ -294,16 +279,9 @@ fn parse_token(text: &str) -> Result<Token, StoreError> {
 fn item_of(siblings: &Siblings<Blob>) -> Item {
     let values = match siblings.values() {
         [only] => vec![only.bytes.clone().map(Bytes::from_owner)],
-        _ => siblings
-            .distinct()
-            .into_iter()
-            .map(|value| value.map(Bytes::copy_from_slice))
-            .collect(),
+        _ => siblings.distinct().into_iter().map(|value| value.map(Bytes::copy_from_slice)).collect(),
     };
-    Item {
-        token: siblings.token::<NodeRules>().encode(),
-        values,
-    }
+    Item { token: siblings.token::<NodeRules>().encode(), values }
 }
 
 fn page_of<T, U>(page: ItemPage<T>, range: &ItemRange, convert: fn(&T) -> U) -> RangePage<U> {
@@ -334,9 +312,7 @@ impl ItemStore for ClusterStore {
     ) -> Result<RangePage<Item>, StoreError> {
         let range = range_of(bucket, partition, range);
         let with_tombstones = tombstones == Tombstones::Include;
-        self.items
-            .read_range(bucket, range, limit.max(1), with_tombstones)
-            .await
+        self.items.read_range(bucket, range, limit.max(1), with_tombstones).await
     }
 
     async fn read_index(

@@ -64,19 +64,12 @@ impl Objects {
                 VersionBound::Key(bound) => bound.clone(),
                 VersionBound::After(key, id) => stored_id(id).map(|_| Bound::Excluded(key.clone()))?,
             };
-            let objects = Scan {
-                prefix: scan.prefix.clone(),
-                from,
-                limit: scan.limit,
-                until: scan.until.clone(),
-            };
+            let objects = Scan { prefix: scan.prefix.clone(), from, limit: scan.limit, until: scan.until.clone() };
             if let Some(page) = self.scan_unversioned(bucket, &objects).await? {
                 return Ok(null_versions(page));
             }
         }
-        self.versions
-            .scan_versions(bucket, scan, &self.envelopes.etags, OnCorruption::ShowPlaceholders)
-            .await
+        self.versions.scan_versions(bucket, scan, &self.envelopes.etags, OnCorruption::ShowPlaceholders).await
     }
 
     /// Like [`Self::scan_versions`] in a versioned bucket, but fails if corruption makes a key unreadable.
@@ -101,16 +94,9 @@ impl Objects {
             Bound::Excluded(from) => just_after(index.objects_from(from.as_bytes())).max(prefix.clone()),
         };
         let until = scan.until.as_ref().map(|key| index.objects_from(key.as_bytes()));
-        let live_page = first_live_rows::<Summary>(
-            &self.coordinator,
-            &self.buckets,
-            bucket,
-            from,
-            &prefix,
-            scan.limit,
-            until,
-        )
-        .await?;
+        let live_page =
+            first_live_rows::<Summary>(&self.coordinator, &self.buckets, bucket, from, &prefix, scan.limit, until)
+                .await?;
         if live_page.gate.effect_on_read::<NodeRules>().needs_versioning {
             return Ok(None);
         }
@@ -143,16 +129,8 @@ impl Uploads {
         let index = BucketIndex::of(bucket);
         let prefix = index.uploads_from(scan.prefix.as_bytes(), None);
         let start = uploads_start(index, &scan.from).max(prefix.clone());
-        let live_page = first_live_rows::<Row>(
-            &self.coordinator,
-            &self.buckets,
-            bucket,
-            start,
-            &prefix,
-            scan.limit,
-            None,
-        )
-        .await?;
+        let live_page =
+            first_live_rows::<Row>(&self.coordinator, &self.buckets, bucket, start, &prefix, scan.limit, None).await?;
         let key = |row_key: &[u8]| {
             let (key, upload) = index.upload_key(row_key)?;
             Some((String::from_utf8(key).ok()?, format_upload_id(upload)))
@@ -173,10 +151,7 @@ impl Uploads {
             })
         };
         let entries = live_page.rows.iter().filter_map(entry).collect();
-        Ok(UploadPage {
-            entries,
-            resume: live_page.resume.and_then(|row_key| key(&row_key)),
-        })
+        Ok(UploadPage { entries, resume: live_page.resume.and_then(|row_key| key(&row_key)) })
     }
 }
 
@@ -192,15 +167,7 @@ async fn first_live_rows<V: Listable>(
     until: Option<RowKey>,
 ) -> Result<LivePage<V>, StoreError> {
     let limits = &coordinator.limits;
-    let scan = scan_until_live(
-        coordinator,
-        buckets,
-        bucket,
-        from,
-        prefix,
-        limit.clamp(1, limits.scan_max_rows),
-        until,
-    );
+    let scan = scan_until_live(coordinator, buckets, bucket, from, prefix, limit.clamp(1, limits.scan_max_rows), until);
     let deadline = Duration::from_millis(limits.scan_deadline_ms);
     let result = coordinator.env.timeout(deadline, scan).await;
     result.map_err(|_| StoreError::Unavailable("the listing timed out".to_owned()))?
@@ -220,10 +187,7 @@ async fn scan_until_live<V: Listable>(
     let mut row_limit = limit.max(min_rows).min(max_rows);
     let mut gate = Gate::Open;
     loop {
-        let span = Span {
-            from,
-            ..BucketIndex::of(bucket).span(prefix.clone(), row_limit)
-        };
+        let span = Span { from, ..BucketIndex::of(bucket).span(prefix.clone(), row_limit) };
         let listing = coordinator.list_live::<V>(&span).await;
         let listing = listing.map_err(read_failed)?;
         buckets.check_gate(bucket, listing.gate).await?;
@@ -237,17 +201,10 @@ async fn scan_until_live<V: Listable>(
         }
         // The page can have fewer rows than were requested, because a slow disk shortens it.
         if max_rows >= SCAN_MIN_ROWS && !listing.page.rows.is_empty() {
-            let rest = Span {
-                from: from.clone(),
-                ..span
-            };
+            let rest = Span { from: from.clone(), ..span };
             match coordinator.skip_deleted(&rest).await {
                 Some(skipped_to) if skipped_to == rest.to => {
-                    return Ok(LivePage {
-                        rows: Vec::new(),
-                        resume: None,
-                        gate,
-                    });
+                    return Ok(LivePage { rows: Vec::new(), resume: None, gate });
                 }
                 Some(skipped_to) => from = skipped_to,
                 // Replicas cache the runs that they have read, so after a timeout the next skip gets further.
@@ -270,13 +227,10 @@ struct LivePage<V> {
 impl<V: Value> LivePage<V> {
     fn first(page: Page<RowKey, V>, limit: usize, gate: Gate) -> Self {
         let last_scanned = page.bound.and_then(|_| page.rows.keys().next_back().cloned());
-        let live = page
-            .rows
-            .into_iter()
-            .filter_map(|(key, accepted)| match accepted.content {
-                Content::Value(value) => Some((key, value, accepted.op)),
-                Content::Tombstone => None,
-            });
+        let live = page.rows.into_iter().filter_map(|(key, accepted)| match accepted.content {
+            Content::Value(value) => Some((key, value, accepted.op)),
+            Content::Tombstone => None,
+        });
         let mut live = live.fuse();
         let rows: Vec<(RowKey, V, OpId)> = live.by_ref().take(limit).collect();
         let last_returned = rows.last().map(|(key, ..)| key.clone());
@@ -309,11 +263,7 @@ fn null_versions(page: UnversionedPage) -> RevisionPage {
         token: None,
     };
     RevisionPage {
-        entries: page
-            .entries
-            .into_iter()
-            .map(|(object, revision)| (version(object), revision))
-            .collect(),
+        entries: page.entries.into_iter().map(|(object, revision)| (version(object), revision)).collect(),
         resume: page.resume.map(|key| VersionBound::Key(Bound::Excluded(key))),
     }
 }

@@ -48,12 +48,7 @@ impl Objects {
     #[boxed]
     pub async fn search(&self, bucket: &BucketInfo, search: &Search) -> Result<SearchPage, StoreError> {
         let env = &self.coordinator.env;
-        let searcher = Searcher {
-            objects: self,
-            bucket,
-            search,
-            deadline: env.clock.monotonic() + SEARCH_TIME,
-        };
+        let searcher = Searcher { objects: self, bucket, search, deadline: env.clock.monotonic() + SEARCH_TIME };
         let limit = Duration::from_millis(self.coordinator.limits.scan_deadline_ms);
         let page = env.timeout(limit, searcher.run()).await;
         page.map_err(|_| StoreError::Unavailable("the search timed out".to_owned()))?
@@ -97,12 +92,7 @@ impl Searcher<'_> {
         max_matches: usize,
     ) -> Result<Matches, ClusterError> {
         let index = BucketIndex::of(self.bucket);
-        let range = index.keys(
-            versioning.unwrap_or_default(),
-            &self.search.prefix,
-            from.to_vec(),
-            max_matches,
-        );
+        let range = index.keys(versioning.unwrap_or_default(), &self.search.prefix, from.to_vec(), max_matches);
         let round = match &self.search.filter {
             Some(filter) => self.objects.coordinator.search(&range, filter.as_str()).await?,
             None => None,
@@ -114,10 +104,7 @@ impl Searcher<'_> {
             let is_disputed = matches.is_none();
             let matches = match matches {
                 Some(hits) => Matches {
-                    objects: hits
-                        .into_iter()
-                        .filter_map(|(key, hit)| self.found_object(key, hit))
-                        .collect(),
+                    objects: hits.into_iter().filter_map(|(key, hit)| self.found_object(key, hit)).collect(),
                     next: end.clone(),
                     gate: Gate::Open,
                 },
@@ -177,9 +164,7 @@ impl Searcher<'_> {
         let (coordinator, index) = (&self.objects.coordinator, BucketIndex::of(self.bucket));
         let (prefix, limit) = (&self.search.prefix, coordinator.limits.scan_max_rows);
         if let Some(gate) = versioning {
-            return coordinator
-                .list_current_heads(&index.keys(gate, prefix, from, limit))
-                .await;
+            return coordinator.list_current_heads(&index.keys(gate, prefix, from, limit)).await;
         }
         let mut span = index.span(index.objects_from(prefix.as_bytes()), limit);
         span.from = index.objects_from(&from);
@@ -188,9 +173,7 @@ impl Searcher<'_> {
         let object_key = |row: &RowKey| index.object_key(row).map(<[u8]>::to_vec);
         let live = listing.page.live();
         Ok(KeyPage {
-            keys: live
-                .filter_map(|(row, value)| Some((object_key(row)?, value.object().map(hit))))
-                .collect(),
+            keys: live.filter_map(|(row, value)| Some((object_key(row)?, value.object().map(hit)))).collect(),
             bound: listing.page.bound.as_ref().and_then(object_key),
             gate: listing.gate,
         })

@@ -73,10 +73,7 @@ impl Objects {
     /// The operations that wrote a bucket's annotations, by object key; `None` if there are too many, or one is unreadable.
     async fn annotation_writes(&self, index: BucketIndex) -> Option<BTreeMap<RowKey, Vec<OpId>>> {
         let limit = self.coordinator.limits.scan_max_rows.min(ANNOTATIONS_MAX_ROWS);
-        let mut span = Span {
-            gate: None,
-            ..index.span(index.all_annotations(), limit)
-        };
+        let mut span = Span { gate: None, ..index.span(index.all_annotations(), limit) };
         let (mut writes, mut rows) = (BTreeMap::<RowKey, Vec<OpId>>::new(), 0);
         while rows < ANNOTATIONS_MAX_ROWS {
             let page = self.coordinator.list_rows(&span, ReplyFilter::All).await.ok()?.page;
@@ -86,10 +83,7 @@ impl Objects {
                     let NeededBy::Version { row, .. } = &content.annotation()?.needed_by else {
                         return None;
                     };
-                    writes
-                        .entry(index.version_key(&row.key)?)
-                        .or_default()
-                        .push(accepted.op);
+                    writes.entry(index.version_key(&row.key)?).or_default().push(accepted.op);
                 }
             }
             match page.bound {

@@ -26,11 +26,7 @@ impl<'a> VersionRows<'a> {
         let index = BucketIndex::of(bucket);
         let span = |table| index.span(table, coordinator.limits.scan_max_rows);
         let remaining = [index.versions(), index.objects_from(b"")].map(span).into();
-        VersionRows {
-            coordinator,
-            index,
-            remaining,
-        }
+        VersionRows { coordinator, index, remaining }
     }
 
     /// The next page, which can be empty; `None` at the end.

@@ -36,10 +36,7 @@ impl Objects {
         trigger: Trigger<'a>,
     ) -> Result<Option<FoundVersion>, StoreError> {
         let (ObjectRef { bucket, key, .. }, op) = (object_ref, self.coordinator.fresh_op());
-        let event = self
-            .notifier
-            .record_version(bucket, key, id, op, change.amend(object), trigger)
-            .await?;
+        let event = self.notifier.record_version(bucket, key, id, op, change.amend(object), trigger).await?;
         let command = KeyCommand::Amend(id, change);
         let (outcome, stamp) = self.versions.run_with_clause(bucket, key, command, clause).await?;
         let KeyOutcome::Amended(version) = outcome else {
@@ -77,11 +74,7 @@ impl Objects {
     ) -> Result<ObjectInfo, StoreError> {
         let ObjectRef { bucket, key, .. } = object_ref;
         self.coordinator.record_client_operation();
-        let has_object_lock = self
-            .buckets
-            .versioning(bucket)
-            .await?
-            .is_some_and(|state| state.has_object_lock);
+        let has_object_lock = self.buckets.versioning(bucket).await?.is_some_and(|state| state.has_object_lock);
         if !has_object_lock {
             return Err(no_object_lock());
         }
@@ -93,52 +86,29 @@ impl Objects {
 
         // The permit keeps a lock from being placed while the version's encryption key is being deleted.
         let content = Content::Value(Row::Object(located.object.clone()));
-        let permit = self
-            .encryption_keys
-            .permit(|| located.row(object_ref), &content, u64::MAX)
-            .await?;
+        let permit = self.encryption_keys.permit(|| located.row(object_ref), &content, u64::MAX).await?;
         let (op, trigger) = (self.coordinator.fresh_op(), ChangeCause::of_lock(change).by(origin));
-        let event = self
-            .notifier
-            .record_version(bucket, key, id, op, Some(located.object), trigger)
-            .await?;
+        let event = self.notifier.record_version(bucket, key, id, op, Some(located.object), trigger).await?;
         let until_us = permit.until_us;
-        let options = || KeyOptions {
-            until_us,
-            ..KeyOptions::default()
-        };
+        let options = || KeyOptions { until_us, ..KeyOptions::default() };
         let command = KeyCommand::ChangeLock(id, stored_change(change));
         let result = self.versions.run_with(bucket, key, command, options).await;
         permit.finish(&result);
         let (outcome, stamp) = result?;
         if outcome != KeyOutcome::Completed {
             event.report_aborted();
-            return Err(if outcome == KeyOutcome::NoSuchVersion {
-                object_ref.missing()
-            } else {
-                rejection(&outcome)
-            });
+            return Err(if outcome == KeyOutcome::NoSuchVersion { object_ref.missing() } else { rejection(&outcome) });
         }
         event.report_committed(stamp);
         self.versions.reconcile_later(bucket, key).await;
-        self.head(ObjectRef {
-            id: Some(id),
-            ..object_ref
-        })
-        .await
+        self.head(ObjectRef { id: Some(id), ..object_ref }).await
     }
 
     /// Ensures that no write from before versioning was enabled can still replace the null version.
     async fn prepare_null_lock(&self, object_ref: ObjectRef<'_>) -> Result<(), StoreError> {
-        let options = || KeyOptions {
-            needs_all_replicas: null_lock_needs_all_replicas::<NodeRules>(),
-            ..KeyOptions::default()
-        };
-        match self
-            .versions
-            .run_with(object_ref.bucket, object_ref.key, KeyCommand::Reconcile, options)
-            .await
-        {
+        let options =
+            || KeyOptions { needs_all_replicas: null_lock_needs_all_replicas::<NodeRules>(), ..KeyOptions::default() };
+        match self.versions.run_with(object_ref.bucket, object_ref.key, KeyCommand::Reconcile, options).await {
             Err(StoreError::Unavailable(_)) => Err(StoreError::Unavailable(
                 "the first lock on a null version requires all its replicas, and one did not respond".to_owned(),
             )),

@@ -83,11 +83,7 @@ impl<'a> AnnotationChange<'a> {
         name: &'a AnnotationName,
         bypass: Bypass,
     ) -> Self {
-        let id = Some(
-            located
-                .version
-                .map_or(trellis_spec::version::VersionId::Null, |(id, _)| id),
-        );
+        let id = Some(located.version.map_or(trellis_spec::version::VersionId::Null, |(id, _)| id));
         AnnotationChange {
             version: ObjectRef { id, ..object_ref },
             object: located.object.version,
@@ -157,11 +153,7 @@ impl Objects {
         let (guard, content) = (guard::<NodeRules>(Some(op)), row.content);
         let seal_op = protection.label(self.coordinator.fresh_op());
         // The value refers to the same blocks as the one that it replaces, so their references need no deadline.
-        match self
-            .coordinator
-            .swap_row(target, seal_op, Swap { guard, content }, u64::MAX)
-            .await
-        {
+        match self.coordinator.swap_row(target, seal_op, Swap { guard, content }, u64::MAX).await {
             Ok(_) | Err(ClusterError::Unknown) => Ok(()),
             Err(error) => Err(read_failed(error)),
         }
@@ -197,11 +189,7 @@ impl Objects {
             };
             let started = self.coordinator.stamp(Stamp::ZERO);
             let started_ms = self.coordinator.due_ms();
-            match self
-                .coordinator
-                .swap_row_when(&target, op, until_us, checked_swap)
-                .await
-            {
+            match self.coordinator.swap_row_when(&target, op, until_us, checked_swap).await {
                 Ok(Swapped::Written(row)) => return Ok(Some(row.ballot)),
                 Ok(Swapped::Refused(_)) => {}
                 Err(ChangeError::Seal(protection)) => {
@@ -239,9 +227,7 @@ impl Objects {
             return Err(StoreError::OutcomeUnknown);
         }
         let place = self.coordinator.place_at(&target.address);
-        let settling = self
-            .coordinator
-            .settle(place, &target.address.key, started, Contention::Expected);
+        let settling = self.coordinator.settle(place, &target.address.key, started, Contention::Expected);
         match settling.await {
             SettleOutcome::Settled(row) => Ok(row),
             SettleOutcome::Gated | SettleOutcome::NoQuorum => Err(StoreError::OutcomeUnknown),
@@ -293,21 +279,13 @@ impl Objects {
         let ObjectRef { bucket, key, .. } = change.version;
         let other_versions = async {
             match self.buckets.settings_of(bucket).await?.object_lock() {
-                Some(_) => {
-                    (self
-                        .versions
-                        .versions_of_object(bucket, key, change.object, change.modified_ms))
-                    .await
-                }
+                Some(_) => (self.versions.versions_of_object(bucket, key, change.object, change.modified_ms)).await,
                 None => Ok(Vec::new()),
             }
         };
         let (own_protection, other_versions) = try_join(self.reread_protection(change), other_versions).await?;
         let protection = |Version { lock, revision, .. }: Version<Object>| Protection { lock, revision };
-        Ok([own_protection]
-            .into_iter()
-            .chain(other_versions.into_iter().map(protection))
-            .collect())
+        Ok([own_protection].into_iter().chain(other_versions.into_iter().map(protection)).collect())
     }
 
     /// Reads the version again. If it has been deleted or replaced, nothing protects its annotations.

@@ -99,13 +99,7 @@ impl Objects {
         let (op, id) = (self.coordinator.fresh_op(), version.map(|(id, _)| id));
         let event = self
             .notifier
-            .record_change(
-                bucket,
-                (key, id),
-                op,
-                Some(object),
-                ChangeCause::PutAnnotation.by(origin),
-            )
+            .record_change(bucket, (key, id), op, Some(object), ChangeCause::PutAnnotation.by(origin))
             .await?;
         match self.write_text(&parent, &put.name, metadata, text).await {
             Ok((info, stamp)) => {
@@ -139,44 +133,23 @@ impl Objects {
             until_us: deadline_for(&self.coordinator, &target.address, Some(bytes)).await?,
         };
         let stream = owner.version.0;
-        let envelope_params = text
-            .set_stream(&stream)
-            .and_then(|key| EnvelopeParams::new(key, stream));
+        let envelope_params = text.set_stream(&stream).and_then(|key| EnvelopeParams::new(key, stream));
         let timeout = UploadTimeout::new(&self.coordinator, &owner, Some(bytes));
         let StoredBody { body, digests } = timeout.limit(ingest(&self.coordinator, &owner, text, None)).await?;
         timeout.check()?;
-        let text = self
-            .new_object(
-                &owner.row.key,
-                owner.version,
-                &metadata,
-                (body, &digests),
-                envelope_params,
-            )
-            .await?;
-        let info = ObjectInfo {
-            checksum: digests.object_checksum(),
-            ..self.envelopes.describe(&text, &[])
-        };
-        let needed_by = NeededBy::Version {
-            row: parent.object.clone(),
-            version: parent.version,
-            until: parent.until_us,
-        };
+        let text = self.new_object(&owner.row.key, owner.version, &metadata, (body, &digests), envelope_params).await?;
+        let info = ObjectInfo { checksum: digests.object_checksum(), ..self.envelopes.describe(&text, &[]) };
+        let needed_by =
+            NeededBy::Version { row: parent.object.clone(), version: parent.version, until: parent.until_us };
         let content = Content::Value(Row::Annotation(AnnotationRow { needed_by, text }));
         let current_row = match parent.change {
             Some(_) => self.annotation_row(&target, Fetch::Metadata).await?,
             None => None,
         };
-        let permit = self
-            .encryption_keys
-            .permit(|| owner.row, &content, owner.until_us)
-            .await?;
+        let permit = self.encryption_keys.permit(|| owner.row, &content, owner.until_us).await?;
         let write_result = match parent.change {
             Some(change) => {
-                let result = self
-                    .change_annotation(change, current_row, &content, permit.until_us)
-                    .await;
+                let result = self.change_annotation(change, current_row, &content, permit.until_us).await;
                 result.map(Option::unwrap_or_default)
             }
             None => {
@@ -186,10 +159,7 @@ impl Objects {
             }
         };
         // A rejected write can no longer take effect, so its outcome is known too.
-        let is_decided = matches!(
-            write_result,
-            Ok(_) | Err(StoreError::ObjectLocked | StoreError::TooManyAnnotations)
-        );
+        let is_decided = matches!(write_result, Ok(_) | Err(StoreError::ObjectLocked | StoreError::TooManyAnnotations));
         permit.finish(&is_decided.then_some(()).ok_or(()));
         Ok((info, write_result?))
     }
@@ -225,14 +195,9 @@ impl Objects {
         let rows = &AnnotationRows::of(object_ref, &self.locate(object_ref, Fetch::Metadata).await?);
         let (page_rows, has_more) = self.annotation_rows(&rows.prefix, scan).await?;
         let resume = page_rows.last().filter(|_| has_more).map(|(name, _)| name.to_string());
-        let descriptions = page_rows
-            .into_iter()
-            .map(|(name, row)| self.list_entry(rows, name, row));
+        let descriptions = page_rows.into_iter().map(|(name, row)| self.list_entry(rows, name, row));
         let descriptions: Vec<_> = descriptions.collect();
-        let entries: Vec<_> = stream::iter(descriptions)
-            .buffered(CONCURRENT_ROWS)
-            .try_collect()
-            .await?;
+        let entries: Vec<_> = stream::iter(descriptions).buffered(CONCURRENT_ROWS).try_collect().await?;
         let entries = entries.into_iter().flatten().collect();
         Ok(Page { entries, resume })
     }
@@ -320,13 +285,7 @@ impl Objects {
         let (op, id) = (self.coordinator.fresh_op(), located.version.map(|(id, _)| id));
         let event = self
             .notifier
-            .record_change(
-                bucket,
-                (key, id),
-                op,
-                Some(object),
-                ChangeCause::DeleteAnnotation.by(origin),
-            )
+            .record_change(bucket, (key, id), op, Some(object), ChangeCause::DeleteAnnotation.by(origin))
             .await?;
         let tombstone = Content::Tombstone;
         let result = self.change_annotation(&change, current_row, &tombstone, u64::MAX).await;

@@ -22,13 +22,9 @@ const INTERNAL_HEADERS: [&str; 4] = [Object::BODY_OWNER, Upload::VERSIONED, LAST
 
 /// Converts metadata to stored headers.
 pub fn to_headers(metadata: &Metadata) -> Headers {
-    let standard = STANDARD_HEADERS
-        .iter()
-        .filter_map(|(name, get, _)| Some(((*name).to_owned(), get(metadata).clone()?)));
-    let user = metadata
-        .user
-        .iter()
-        .map(|(name, value)| (format!("{USER_PREFIX}{name}"), value.clone()));
+    let standard =
+        STANDARD_HEADERS.iter().filter_map(|(name, get, _)| Some(((*name).to_owned(), get(metadata).clone()?)));
+    let user = metadata.user.iter().map(|(name, value)| (format!("{USER_PREFIX}{name}"), value.clone()));
     let other = metadata.internal.iter();
     let other = other.map(|(name, value)| (name.clone(), value.clone()));
     standard.chain(user).chain(other).collect()
@@ -40,9 +36,8 @@ pub fn to_metadata(headers: &Headers) -> Metadata {
     for (name, value) in headers {
         if let Some(user) = name.strip_prefix(USER_PREFIX) {
             metadata.user.insert(user.to_owned(), value.clone());
-        } else if let Some((_, _, get_mut)) = STANDARD_HEADERS
-            .iter()
-            .find(|(standard_name, _, _)| standard_name == name)
+        } else if let Some((_, _, get_mut)) =
+            STANDARD_HEADERS.iter().find(|(standard_name, _, _)| standard_name == name)
         {
             *get_mut(&mut metadata) = Some(value.clone());
         } else if !name.starts_with(CHECKSUM_PREFIX)
@@ -62,19 +57,11 @@ type GetMut = fn(&mut Metadata) -> &mut Option<String>;
 const STANDARD_HEADERS: [(&str, Get, GetMut); 8] = [
     ("content-type", |m| &m.content_type, |m| &mut m.content_type),
     ("cache-control", |m| &m.cache_control, |m| &mut m.cache_control),
-    (
-        "content-disposition",
-        |m| &m.content_disposition,
-        |m| &mut m.content_disposition,
-    ),
+    ("content-disposition", |m| &m.content_disposition, |m| &mut m.content_disposition),
     ("content-encoding", |m| &m.content_encoding, |m| &mut m.content_encoding),
     ("content-language", |m| &m.content_language, |m| &mut m.content_language),
     ("expires", |m| &m.expires, |m| &mut m.expires),
-    (
-        "x-amz-website-redirect-location",
-        |m| &m.website_redirect_location,
-        |m| &mut m.website_redirect_location,
-    ),
+    ("x-amz-website-redirect-location", |m| &m.website_redirect_location, |m| &mut m.website_redirect_location),
     (STORAGE_CLASS, |m| &m.storage_class, |m| &mut m.storage_class),
 ];
 
@@ -86,10 +73,7 @@ pub(crate) fn storage_class(headers: &Headers) -> Option<String> {
 /// Adds a checksum to headers.
 pub fn put_checksum(headers: &mut Headers, checksum: Option<ObjectChecksum>) {
     if let Some(checksum) = checksum {
-        headers.insert(
-            checksum.value.algorithm().header().to_owned(),
-            checksum.value.to_base64(),
-        );
+        headers.insert(checksum.value.algorithm().header().to_owned(), checksum.value.to_base64());
         headers.insert(CHECKSUM_TYPE.to_owned(), checksum.kind.name().to_owned());
     }
 }
@@ -98,10 +82,7 @@ pub fn put_checksum(headers: &mut Headers, checksum: Option<ObjectChecksum>) {
 pub fn checksum(headers: &Headers) -> Option<ObjectChecksum> {
     let value = parse_checksums(headers).next()?;
     let kind = headers.get(CHECKSUM_TYPE).and_then(|name| ChecksumKind::parse(name));
-    Some(ObjectChecksum {
-        value,
-        kind: kind.unwrap_or(ChecksumKind::FullObject),
-    })
+    Some(ObjectChecksum { value, kind: kind.unwrap_or(ChecksumKind::FullObject) })
 }
 
 /// All checksums in the headers.
@@ -116,10 +97,7 @@ fn parse_checksums(headers: &Headers) -> impl Iterator<Item = Checksum> {
 
 /// Converts checksums to stored headers.
 pub fn from_checksums(checksums: &[Checksum]) -> Headers {
-    checksums
-        .iter()
-        .map(|checksum| (checksum.algorithm().header().to_owned(), checksum.to_base64()))
-        .collect()
+    checksums.iter().map(|checksum| (checksum.algorithm().header().to_owned(), checksum.to_base64())).collect()
 }
 
 /// Records the checksum algorithm and type that were chosen when a multipart upload was created.

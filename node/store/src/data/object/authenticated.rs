@@ -42,11 +42,7 @@ struct Reader {
 impl AuthenticatedBody {
     /// The plaintext in `range`.
     pub(super) fn read(self, range: Range<u64>) -> ByteStream {
-        let reader = Reader {
-            plaintext: self.decrypt(range.clone()),
-            remaining: range,
-            source: self,
-        };
+        let reader = Reader { plaintext: self.decrypt(range.clone()), remaining: range, source: self };
         Box::pin(stream::try_unfold(reader, |mut reader| async move {
             Ok(reader.next().await?.map(|bytes| (bytes, reader)))
         }))

@@ -31,10 +31,8 @@ use crate::write_failed;
 impl OpenObject {
     /// Where a range of the object is stored, unless the object is encrypted.
     pub(crate) fn plaintext_range(&self, range: Range<u64>) -> Option<StoredRange> {
-        (self.key.is_none() && !is_encrypted(&self.row.headers)).then(|| StoredRange {
-            body: self.row.body.clone(),
-            range,
-        })
+        (self.key.is_none() && !is_encrypted(&self.row.headers))
+            .then(|| StoredRange { body: self.row.body.clone(), range })
     }
 }
 
@@ -115,29 +113,20 @@ impl Objects {
                 let envelope_params = source.key.as_ref().zip(source.stream);
                 let envelope_params = envelope_params.and_then(|(key, stream)| EnvelopeParams::new(key, stream));
                 let row = ObjectRef::current(bucket, key).envelope_row();
-                self.envelopes
-                    .finish_object(&row, &mut object, source_checksum, &[], envelope_params);
+                self.envelopes.finish_object(&row, &mut object, source_checksum, &[], envelope_params);
                 let destination = Destination::new(owner, has_annotations);
-                let mut written = self
-                    .write_object(writer, bucket, key, object, &copy.condition, (&destination, None))
-                    .await?;
+                let mut written =
+                    self.write_object(writer, bucket, key, object, &copy.condition, (&destination, None)).await?;
                 // The row may hold the checksum only in encrypted form.
                 written.info.checksum = written.info.checksum.or(source_checksum);
                 Ok(written)
             }
             None => {
-                let put = PutObject {
-                    metadata: copy.metadata,
-                    condition: copy.condition,
-                    ..PutObject::default()
-                };
-                let shared_range = source
-                    .plaintext_range(0..source.row.size)
-                    .filter(|_| copy.key.is_none());
+                let put = PutObject { metadata: copy.metadata, condition: copy.condition, ..PutObject::default() };
+                let shared_range = source.plaintext_range(0..source.row.size).filter(|_| copy.key.is_none());
                 let body = read_as_body(source, copy.checksum).encrypted(copy.key.as_ref());
                 let destination = Destination::new(owner, has_annotations);
-                self.put(writer, bucket, key, put, (body, shared_range), destination)
-                    .await
+                self.put(writer, bucket, key, put, (body, shared_range), destination).await
             }
         }
     }

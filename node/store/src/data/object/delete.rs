@@ -97,11 +97,7 @@ impl Objects {
                 }
             }
         };
-        Ok(Deletion {
-            version,
-            is_delete_marker,
-            token,
-        })
+        Ok(Deletion { version, is_delete_marker, token })
     }
 
     /// Writes a tombstone (a row that records the deletion), even if there is no object. Returns its session token,
@@ -120,10 +116,7 @@ impl Objects {
             op,
             content: Content::Tombstone,
             trigger: ChangeCause::Delete.by(origin),
-            mode: CommitMode::Request {
-                condition,
-                until_us: u64::MAX,
-            },
+            mode: CommitMode::Request { condition, until_us: u64::MAX },
         };
         match self.committer.commit(commit).await?.finish()? {
             CommitResult::Done { token, .. } => Ok(Some(token)),
@@ -152,11 +145,9 @@ impl Objects {
             mode: CommitMode::Version(VersionMode::marker(self.committer.version_condition(condition))),
         };
         match self.committer.commit(commit).await?.finish()? {
-            CommitResult::Done { version, token, .. } => Ok(Deletion {
-                version: version.map(client_id),
-                is_delete_marker: true,
-                token,
-            }),
+            CommitResult::Done { version, token, .. } => {
+                Ok(Deletion { version: version.map(client_id), is_delete_marker: true, token })
+            }
             CommitResult::Versioned => Err(StoreError::OutcomeUnknown),
             CommitResult::Rejected(current) => {
                 condition.holds(current.as_ref())?;
@@ -197,19 +188,12 @@ impl Objects {
             Some(condition) => KeyCommand::DeleteVersionIf(id, deletion.bypass, condition),
             None => KeyCommand::DeleteVersion(id, deletion.bypass),
         };
-        let event = self
-            .notifier
-            .record_version(bucket, key, id, op, None, deletion.trigger)
-            .await?;
+        let event = self.notifier.record_version(bucket, key, id, op, None, deletion.trigger).await?;
         let mut attempts = 0;
         let (outcome, stamp) = loop {
             attempts += 1;
             let result = match deletion.clause {
-                Some(clause) => {
-                    self.versions
-                        .run_with_clause(bucket, key, command.clone(), clause)
-                        .await
-                }
+                Some(clause) => self.versions.run_with_clause(bucket, key, command.clone(), clause).await,
                 None => self.versions.delete_passing_pin(bucket, key, &command).await,
             };
             match result {

@@ -77,9 +77,8 @@ impl Envelope {
         let has_customer_key =
             || Seal::from_internal_metadata(&object.headers).is_ok_and(|seal| seal.is_some_and(uses_customer_key));
         let upload_keys = self.upload_keys.as_ref().filter(|_| has_customer_key());
-        let stream = key
-            .open(&self.context, sealed_envelope)
-            .or_else(|| upload_keys?.open(&self.context, sealed_envelope));
+        let stream =
+            key.open(&self.context, sealed_envelope).or_else(|| upload_keys?.open(&self.context, sealed_envelope));
         let stream: StreamId = stream.and_then(|id| id.try_into().ok()).ok_or_else(altered)?;
         info.checksum = attributes::checksum(&open_checksums(&key, &stream, &object.headers)?);
         for (part, part_info) in self.parts.iter().zip(&mut info.parts) {
@@ -158,9 +157,7 @@ impl Envelopes {
         checksums: &Headers,
     ) -> Result<(), StoreError> {
         let sealed_envelope = checksums.get(ENVELOPE).ok_or_else(altered)?;
-        let plaintext = self
-            .upload_keys(upload.0)
-            .open(&part_context(stream, size, etag), sealed_envelope);
+        let plaintext = self.upload_keys(upload.0).open(&part_context(stream, size, etag), sealed_envelope);
         plaintext.map(drop).ok_or_else(altered)
     }
 
@@ -248,11 +245,7 @@ impl Envelopes {
     fn seal_checksums(&self, key: &AttributeKey, stream: &StreamId, headers: &mut Headers) {
         for name in Algorithm::ALL.map(Algorithm::header) {
             if let Some(value) = headers.get_mut(name) {
-                *value = key.seal(
-                    &*self.encryption_keys,
-                    &checksum_context(stream, name),
-                    value.as_bytes(),
-                );
+                *value = key.seal(&*self.encryption_keys, &checksum_context(stream, name), value.as_bytes());
             }
         }
     }
@@ -270,9 +263,7 @@ pub(crate) fn open_checksums(key: &AttributeKey, stream: &StreamId, headers: &He
     for name in Algorithm::ALL.map(Algorithm::header) {
         if let Some(value) = decrypted_headers.get_mut(name) {
             let plaintext = key.open(&checksum_context(stream, name), value);
-            *value = plaintext
-                .and_then(|plaintext| String::from_utf8(plaintext).ok())
-                .ok_or_else(altered)?;
+            *value = plaintext.and_then(|plaintext| String::from_utf8(plaintext).ok()).ok_or_else(altered)?;
         }
     }
     Ok(decrypted_headers)

@@ -59,10 +59,7 @@ impl Objects {
         let change = &AttributeChange::new(values, self.coordinator.fresh_op());
         let is_null = object_ref.id.is_none_or(|id| id == VersionId::Null);
         if is_null && self.buckets.versioning(object_ref.bucket).await?.is_none() {
-            match self
-                .swap_headers(trigger, object_ref.bucket, object_ref.key, change)
-                .await
-            {
+            match self.swap_headers(trigger, object_ref.bucket, object_ref.key, change).await {
                 Ok(Some((object, token))) => {
                     let info = self.describe(FoundVersion::unversioned(object));
                     return Ok(Written::new(info, token));
@@ -112,11 +109,7 @@ impl Objects {
         } else {
             KeyCommand::GetVersion(id, Fetch::Metadata)
         };
-        match self
-            .versions
-            .run_with_clause(bucket, key, command, Clause::Settle)
-            .await?
-        {
+        match self.versions.run_with_clause(bucket, key, command, Clause::Settle).await? {
             (KeyOutcome::PreconditionFailed(version) | KeyOutcome::Found(version), _) => {
                 Ok(version.and_then(|version| version.body.object().cloned()))
             }
@@ -146,21 +139,13 @@ impl Objects {
         loop {
             // Once an attempt may have taken effect, no error may suggest that nothing was written.
             let mask_error = move |error| {
-                if is_uncertain {
-                    StoreError::OutcomeUnknown
-                } else {
-                    error
-                }
+                if is_uncertain { StoreError::OutcomeUnknown } else { error }
             };
             let found = self.coordinator.read_row_holding(&target, Fetch::Full, &hold).await;
             let found = found.map_err(|error| mask_error(read_failed(error)))?;
             let is_unversioned = self.buckets.check_unversioned_read(bucket, found.gate).await;
             if !is_unversioned.map_err(mask_error)? {
-                return if is_uncertain {
-                    Err(StoreError::OutcomeUnknown)
-                } else {
-                    Ok(None)
-                };
+                return if is_uncertain { Err(StoreError::OutcomeUnknown) } else { Ok(None) };
             }
             let accepted = found.accepted.as_ref();
             let row = accepted.and_then(|accepted| accepted.content.live());
@@ -168,9 +153,7 @@ impl Objects {
             let is_decided = |attempt: &mut Attempt| change.fate::<NodeRules>(&attempt.original, current) != Fate::Void;
             if let Some(attempt) = unconfirmed.take_if(is_decided) {
                 let own = accepted.filter(|accepted| accepted.op == attempt.op);
-                attempt
-                    .event
-                    .report_committed(own.map_or(attempt.started, |own| own.ballot));
+                attempt.event.report_committed(own.map_or(attempt.started, |own| own.ballot));
                 return Ok(Some((change.apply(attempt.original), SessionToken::Quorum)));
             }
             if let Some(attempt) = unconfirmed.take_if(|_| !is_uncertain) {
@@ -191,18 +174,13 @@ impl Objects {
                 op,
                 content: Content::Value(row),
                 trigger,
-                mode: CommitMode::Replace {
-                    current: accepted.op,
-                    hold: Some(&hold),
-                },
+                mode: CommitMode::Replace { current: accepted.op, hold: Some(&hold) },
             };
             let Outcome { result, event } = self.committer.commit(commit).await.map_err(mask_error)?;
             match result {
                 Ok(CommitResult::Done { token, .. }) => {
                     // Any earlier proposal was conditional on the same value or an older one, so it is void.
-                    unconfirmed
-                        .into_iter()
-                        .for_each(|attempt| attempt.event.report_aborted());
+                    unconfirmed.into_iter().for_each(|attempt| attempt.event.report_aborted());
                     return Ok(Some((updated, token)));
                 }
                 Ok(CommitResult::Rejected(_) | CommitResult::Versioned) => {}
@@ -214,22 +192,13 @@ impl Objects {
             let is_past_deadline = clock.monotonic() >= deadline;
             if unconfirmed.is_none() && (is_uncertain || (lost_races >= LOST_RACES_MAX && !is_past_deadline)) {
                 let original = original.clone();
-                unconfirmed = Some(Attempt {
-                    op,
-                    original,
-                    started,
-                    event,
-                });
+                unconfirmed = Some(Attempt { op, original, started, event });
             } else {
                 // If this attempt takes effect, the event of the unconfirmed one reports it.
                 event.report_aborted();
             }
             if is_past_deadline {
-                return Err(if is_uncertain {
-                    StoreError::OutcomeUnknown
-                } else {
-                    StoreError::SlowDown
-                });
+                return Err(if is_uncertain { StoreError::OutcomeUnknown } else { StoreError::SlowDown });
             }
         }
     }

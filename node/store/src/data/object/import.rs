@@ -41,11 +41,7 @@ pub(crate) async fn apply(
     key: &ObjectKey,
     object: &mut Object,
 ) -> Result<(), StoreError> {
-    let Some(requested_ms) = object
-        .headers
-        .remove(LAST_MODIFIED)
-        .and_then(|text| text.parse::<u64>().ok())
-    else {
+    let Some(requested_ms) = object.headers.remove(LAST_MODIFIED).and_then(|text| text.parse::<u64>().ok()) else {
         return Ok(());
     };
     let now_ms = object.modified_ms;

@@ -69,18 +69,12 @@ pub(crate) struct FoundVersion {
 impl FoundVersion {
     /// The result of a read in a bucket without versioning.
     pub(super) fn of_object(object_ref: ObjectRef<'_>, object: Option<Object>) -> Result<FoundVersion, StoreError> {
-        object
-            .map(FoundVersion::unversioned)
-            .ok_or_else(|| object_ref.missing())
+        object.map(FoundVersion::unversioned).ok_or_else(|| object_ref.missing())
     }
 
     pub(super) fn unversioned(object: Object) -> FoundVersion {
         let (version, revision) = (None, 0);
-        FoundVersion {
-            object,
-            version,
-            revision,
-        }
+        FoundVersion { object, version, revision }
     }
 
     /// The result of a read in a versioned bucket. A delete marker is an error.
@@ -91,11 +85,7 @@ impl FoundVersion {
         let found = found.ok_or_else(|| object_ref.missing())?;
         let (version, revision) = (Some((found.id, found.lock)), found.revision);
         match found.body {
-            Body::Object(object) => Ok(FoundVersion {
-                object,
-                version,
-                revision,
-            }),
+            Body::Object(object) => Ok(FoundVersion { object, version, revision }),
             Body::DeleteMarker => Err(delete_marker(&found)),
         }
     }
@@ -140,17 +130,10 @@ impl Objects {
             return Ok(found_version);
         }
         // The future is boxed, so that it does not enlarge the futures of reads in buckets without versioning.
-        let (found, row) = Box::pin(
-            self.versions
-                .find_chosen(object_ref.bucket, object_ref.key, object_ref.id, fetch),
-        )
-        .await?;
-        *chosen_row = row.map(|(row, ballot)| {
-            (
-                BucketIndex::of(object_ref.bucket).versioned(object_ref.key).row(row),
-                ballot,
-            )
-        });
+        let (found, row) =
+            Box::pin(self.versions.find_chosen(object_ref.bucket, object_ref.key, object_ref.id, fetch)).await?;
+        *chosen_row =
+            row.map(|(row, ballot)| (BucketIndex::of(object_ref.bucket).versioned(object_ref.key).row(row), ballot));
         FoundVersion::of_version(object_ref, found)
     }
 
@@ -169,16 +152,8 @@ impl Objects {
                 ),
                 false => read_failed(error),
             };
-        let found = self
-            .coordinator
-            .read_row(&target, fetch)
-            .await
-            .map_err(to_store_error)?;
-        if !self
-            .buckets
-            .check_unversioned_read(object_ref.bucket, found.gate)
-            .await?
-        {
+        let found = self.coordinator.read_row(&target, fetch).await.map_err(to_store_error)?;
+        if !self.buckets.check_unversioned_read(object_ref.bucket, found.gate).await? {
             return Ok(None);
         }
         let is_null = object_ref.id.is_none_or(|id| id == VersionId::Null);

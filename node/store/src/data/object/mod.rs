@@ -120,11 +120,7 @@ pub enum PartList {
 
 impl PartList {
     pub(crate) fn of(is_needed: bool) -> Self {
-        if is_needed {
-            PartList::Needed
-        } else {
-            PartList::Unneeded
-        }
+        if is_needed { PartList::Needed } else { PartList::Unneeded }
     }
 
     /// The parts of an object that is going to be read or verified. An envelope authenticates the entire list, so it is

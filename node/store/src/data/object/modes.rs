@@ -69,11 +69,7 @@ impl ModalRead<'_> {
     /// The row that a report is about.
     fn reported_row(self, is_legacy: bool) -> Address {
         match is_legacy {
-            true => {
-                BucketIndex::of(self.object_ref.bucket)
-                    .object(self.object_ref.key)
-                    .address
-            }
+            true => BucketIndex::of(self.object_ref.bucket).object(self.object_ref.key).address,
             false => self.target.address.clone(),
         }
     }
@@ -90,11 +86,7 @@ impl ModalRead<'_> {
             }
             None => FoundVersion::of_object(self.object_ref, report.accepted.and_then(live_object)),
         };
-        Observed {
-            result,
-            token,
-            staleness: Some(Duration::from_millis(report.staleness_ms.unwrap_or(u64::MAX))),
-        }
+        Observed { result, token, staleness: Some(Duration::from_millis(report.staleness_ms.unwrap_or(u64::MAX))) }
     }
 }
 
@@ -112,11 +104,7 @@ impl Objects {
         let object_ref = ObjectRef::current(bucket, key);
         let observed = self.observe(object_ref, Fetch::Full, guarantee).await;
         let open = async { self.open_located(object_ref, observed.result?, parts).await };
-        Observed {
-            result: open.await,
-            token: observed.token,
-            staleness: observed.staleness,
-        }
+        Observed { result: open.await, token: observed.token, staleness: observed.staleness }
     }
 
     /// The current version without its data.
@@ -129,40 +117,20 @@ impl Objects {
         parts: PartList,
     ) -> Observed<ObjectInfo> {
         let observed = self.observe(object_ref, Fetch::Metadata, guarantee).await;
-        let info = async {
-            self.describe_with_key(object_ref, observed.result?, customer, parts)
-                .await
-        };
-        Observed {
-            result: info.await,
-            token: observed.token,
-            staleness: observed.staleness,
-        }
+        let info = async { self.describe_with_key(object_ref, observed.result?, customer, parts).await };
+        Observed { result: info.await, token: observed.token, staleness: observed.staleness }
     }
 
     async fn observe(&self, object_ref: ObjectRef<'_>, fetch: Fetch, guarantee: Guarantee) -> Observed<FoundVersion> {
         let (index, buckets) = (BucketIndex::of(object_ref.bucket), &self.buckets);
-        let bucket = async {
-            Ok((
-                buckets.settings_of(object_ref.bucket).await?,
-                buckets.versioning(object_ref.bucket).await?,
-            ))
-        };
+        let bucket =
+            async { Ok((buckets.settings_of(object_ref.bucket).await?, buckets.versioning(object_ref.bucket).await?)) };
         let (settings, target) = match bucket.await {
-            Ok((settings, Some(_))) => (
-                settings,
-                Target::of(index.versioned(object_ref.key).row(RowId::Current)),
-            ),
+            Ok((settings, Some(_))) => (settings, Target::of(index.versioned(object_ref.key).row(RowId::Current))),
             Ok((settings, None)) => (settings, index.object(object_ref.key)),
             Err(error) => return Observed::linearizable(Err(error)),
         };
-        let read = ModalRead {
-            object_ref,
-            fetch,
-            guarantee,
-            settings: &settings,
-            target: &target,
-        };
+        let read = ModalRead { object_ref, fetch, guarantee, settings: &settings, target: &target };
         let local = self.read_local(read, Connectivity::Online).await;
         if let Some(local) = local.filter(|local| !self.may_have_lost_blocks(read, local)) {
             return local;
@@ -170,11 +138,7 @@ impl Objects {
         let has_no_quorum =
             |observed: &Observed<FoundVersion>| matches!(observed.result, Err(StoreError::Unavailable(_)));
         let (quorum, offline) = (self.read_quorum(read), self.read_local(read, Connectivity::Offline));
-        Box::pin(
-            self.coordinator
-                .or_offline(&target.address, quorum, has_no_quorum, offline),
-        )
-        .await
+        Box::pin(self.coordinator.or_offline(&target.address, quorum, has_no_quorum, offline)).await
     }
 
     async fn read_local(&self, read: ModalRead<'_>, connectivity: Connectivity) -> Option<Observed<FoundVersion>> {
@@ -205,10 +169,6 @@ impl Objects {
             self.coordinator.confirm(&row, ballot, Replicas::Nearest);
             client_token(&row, Token::Ballot(ballot))
         });
-        Observed {
-            result,
-            token,
-            staleness: None,
-        }
+        Observed { result, token, staleness: None }
     }
 }

@@ -30,12 +30,8 @@ impl Objects {
     ) -> Result<ObjectInfo, StoreError> {
         let ObjectRef { bucket, key, .. } = source;
         let found_version = self.locate(source, Fetch::Full).await?;
-        let (
-            rows,
-            FoundVersion {
-                mut object, version, ..
-            },
-        ) = (AnnotationRows::of(source, &found_version), found_version);
+        let (rows, FoundVersion { mut object, version, .. }) =
+            (AnnotationRows::of(source, &found_version), found_version);
         let parts = parts_of(&self.coordinator, PageReads::Quorum, &object).await?;
         let Some((id, _)) = version else {
             // Without versioning, the only version is the current one.
@@ -52,42 +48,20 @@ impl Objects {
 
         let mut owner = self.owner_of_new(bucket, key, Some(0)).await?;
         owner.until_us = deadline_for(&self.coordinator, &owner.row, Some(0)).await?;
-        let annotations = CopiedAnnotations {
-            source: rows,
-            metadata: &metadata,
-            checksum: None,
-            other_bytes: 0,
-        };
+        let annotations = CopiedAnnotations { source: rows, metadata: &metadata, checksum: None, other_bytes: 0 };
         let has_annotations = self.copy_annotations(&annotations, bucket, key, &mut owner).await?;
         let shares_body_of = (!matches!(object.body, Body::Inline(_))).then_some(id);
         if shares_body_of.is_some() {
-            object
-                .headers
-                .insert(Object::BODY_OWNER.to_owned(), hex(&object.body_owner().0));
+            object.headers.insert(Object::BODY_OWNER.to_owned(), hex(&object.body_owner().0));
         }
-        (object.version, object.modified_ms) = (
-            owner.version,
-            self.coordinator.creation_ms().await.map_err(write_failed)?,
-        );
+        (object.version, object.modified_ms) =
+            (owner.version, self.coordinator.creation_ms().await.map_err(write_failed)?);
         let description = self.envelopes.describe(&object, &parts);
 
         let cause = ChangeCause::Copy;
-        let destination = Destination {
-            shares_body_of,
-            ..Destination::new(owner, has_annotations)
-        };
-        let write = self.write_object(
-            Writer { origin, cause },
-            bucket,
-            key,
-            object,
-            condition,
-            (&destination, None),
-        );
+        let destination = Destination { shares_body_of, ..Destination::new(owner, has_annotations) };
+        let write = self.write_object(Writer { origin, cause }, bucket, key, object, condition, (&destination, None));
         let parts = description.parts;
-        Ok(ObjectInfo {
-            parts,
-            ..write.await?.info
-        })
+        Ok(ObjectInfo { parts, ..write.await?.info })
     }
 }

@@ -50,12 +50,7 @@ pub(super) struct Destination {
 
 impl Destination {
     pub(super) fn new(owner: BlockOwner, has_annotations: bool) -> Self {
-        Destination {
-            owner,
-            has_annotations,
-            shares_body_of: None,
-            needs_change_token: false,
-        }
+        Destination { owner, has_annotations, shares_body_of: None, needs_change_token: false }
     }
 
     /// Whether any blocks or annotations refer to the owner.
@@ -89,8 +84,7 @@ impl Objects {
             headers: attributes::to_headers(metadata),
             body,
         };
-        self.envelopes
-            .finish_object(row, &mut object, digests.object_checksum(), &[], envelope_params);
+        self.envelopes.finish_object(row, &mut object, digests.object_checksum(), &[], envelope_params);
         Ok(object)
     }
 
@@ -127,10 +121,7 @@ impl Objects {
         if size.is_none_or(|bytes| bytes > limits.inline_max_bytes as u64 || bytes >= limits.block_bytes as u64) {
             owner.until_us = deadline_for(&self.coordinator, &owner.row, size).await?;
         }
-        let destination = Destination {
-            needs_change_token: put.needs_change_token,
-            ..Destination::new(owner, false)
-        };
+        let destination = Destination { needs_change_token: put.needs_change_token, ..Destination::new(owner, false) };
         self.put(writer, bucket, key, put, (body, None), destination).await
     }
 
@@ -150,9 +141,7 @@ impl Objects {
             Box::pin(self.check_condition_early(writer.origin, bucket, key, &put.condition)).await?;
         }
         let stream = owner.version.0;
-        let envelope_params = body
-            .set_stream(&stream)
-            .and_then(|key| EnvelopeParams::new(key, stream));
+        let envelope_params = body.set_stream(&stream).and_then(|key| EnvelopeParams::new(key, stream));
         let prepare = |size| self.prepare(bucket, key, owner, size, put.condition.is_none());
         let timeout = UploadTimeout::new(&self.coordinator, owner, body.declared_size());
         let (StoredBody { body, digests }, prepared) =
@@ -165,13 +154,10 @@ impl Objects {
             }
         }
         let row = ObjectRef::current(bucket, key).envelope_row();
-        let mut object = self
-            .new_object(&row, owner.version, &put.metadata, (body, &digests), envelope_params)
-            .await?;
+        let mut object = self.new_object(&row, owner.version, &put.metadata, (body, &digests), envelope_params).await?;
         import::apply(&self.versions, bucket, key, &mut object).await?;
-        let mut written = self
-            .write_object(writer, bucket, key, object, &put.condition, (&destination, prepared))
-            .await?;
+        let mut written =
+            self.write_object(writer, bucket, key, object, &put.condition, (&destination, prepared)).await?;
         // The row may hold the checksum only in encrypted form.
         written.info.checksum = written.info.checksum.or(digests.object_checksum());
         Ok(written)
@@ -192,12 +178,7 @@ impl Objects {
             if !is_unconditional || owner.row == BucketIndex::of(bucket).object(key).address {
                 return Ok(None);
             }
-            let Some(state) = self
-                .buckets
-                .versioning(bucket)
-                .await?
-                .filter(|state| !state.is_suspended())
-            else {
+            let Some(state) = self.buckets.versioning(bucket).await?.filter(|state| !state.is_suspended()) else {
                 return Ok(None);
             };
             require_writable(&self.coordinator, bucket).await?;
@@ -225,9 +206,7 @@ impl Objects {
         let Some(found) = found.ok().filter(|found| found.gate == Gate::Open) else {
             return Ok(());
         };
-        let current = found
-            .accepted
-            .and_then(|accepted| Some((accepted.op, live_object(accepted)?)));
+        let current = found.accepted.and_then(|accepted| Some((accepted.op, live_object(accepted)?)));
         let is_retry = current.as_ref().is_some_and(|(op, object)| {
             *op == conditional_op(&self.coordinator, origin, bucket, key, condition, &object.etag)
         });
@@ -332,9 +311,7 @@ impl Objects {
         }
 
         let own_log = is_referenced.then_some((object.version, LogUse::New));
-        let shared_log = destination
-            .shares_body_of
-            .map(|source| (object.body_owner(), LogUse::Shared(source)));
+        let shared_log = destination.shares_body_of.map(|source| (object.body_owner(), LogUse::Shared(source)));
         let commit = Commit {
             bucket,
             key,

@@ -51,11 +51,7 @@ pub(super) async fn scan(
         let null_id = Some(stored_id(&VersionId::null())?);
         let versions = &store.objects.versions;
         let null_version = versions.find(bucket, &current.key, null_id, Fetch::Metadata).await?;
-        keys.push(KeyHistory {
-            current,
-            earlier: None,
-            has_null_version: null_version.is_some(),
-        });
+        keys.push(KeyHistory { current, earlier: None, has_null_version: null_version.is_some() });
     }
     let scan = VersionScan::new(prefix.to_owned(), from, limit);
     let Page { entries, mut resume } = store.objects.scan_readable_versions(bucket, scan).await?;
@@ -67,18 +63,9 @@ pub(super) async fn scan(
         let has_existed = existed_at(store, bucket, &version, restore_time).await?;
         if restore_time.ms().is_multiple_of(1000)
             && version.modified > restore_time
-            && existed_at(
-                store,
-                bucket,
-                &version,
-                Timestamp::from_ms(restore_time.ms().saturating_add(999)),
-            )
-            .await?
+            && existed_at(store, bucket, &version, Timestamp::from_ms(restore_time.ms().saturating_add(999))).await?
         {
-            ambiguous.push(AmbiguousVersion {
-                modified_ms: version.modified.ms(),
-                key: version.key.to_string(),
-            });
+            ambiguous.push(AmbiguousVersion { modified_ms: version.modified.ms(), key: version.key.to_string() });
         }
         let earlier = has_existed.then(|| version.clone());
         let is_null = version.version.is_null();
@@ -87,11 +74,7 @@ pub(super) async fn scan(
                 last.earlier = earlier;
                 last.has_null_version |= is_null;
             }
-            None => keys.push(KeyHistory {
-                current: version,
-                earlier,
-                has_null_version: is_null,
-            }),
+            None => keys.push(KeyHistory { current: version, earlier, has_null_version: is_null }),
         }
     }
     if let Some(VersionBound::After(key, _)) = &resume
@@ -125,10 +108,7 @@ async fn existed_at(
         // A delete marker is listed as older than the version above it, which may be an imported one.
         return Ok(version.modified == time);
     }
-    let found = store
-        .objects
-        .versions
-        .find(bucket, &version.key, Some(id), Fetch::Metadata);
+    let found = store.objects.versions.find(bucket, &version.key, Some(id), Fetch::Metadata);
     let found = found.await?;
     let object = found.as_ref().and_then(|found| found.body.object());
     Ok(object.is_none_or(|object| written_ms(object) <= time.ms()))
@@ -143,10 +123,7 @@ async fn current_version(
     let mut from = VersionBound::Key(Bound::Included(key.to_owned()));
     loop {
         let (prefix, limit) = (prefix.to_owned(), 1);
-        let page = store
-            .objects
-            .scan_readable_versions(bucket, VersionScan::new(prefix, from, limit))
-            .await?;
+        let page = store.objects.scan_readable_versions(bucket, VersionScan::new(prefix, from, limit)).await?;
         match (page.entries.into_iter().next(), page.resume) {
             (None, Some(VersionBound::After(next, id))) if next == key => from = VersionBound::After(next, id),
             (first, _) => return Ok(first.filter(|first| first.key.as_str() == key)),

@@ -137,16 +137,7 @@ impl Restore<'_> {
     async fn page(&self, from: VersionBound, limit: usize) -> Result<RestorePage, StoreError> {
         let (prefix, restore_time) = (&self.request.prefix, Timestamp::from_ms(self.request.to_ms));
         let mut ambiguous = Vec::new();
-        let listing = history::scan(
-            self.store,
-            self.bucket,
-            prefix,
-            from,
-            restore_time,
-            limit,
-            &mut ambiguous,
-        )
-        .await?;
+        let listing = history::scan(self.store, self.bucket, prefix, from, restore_time, limit, &mut ambiguous).await?;
         ambiguity::condense(&mut ambiguous);
         // The keys of earlier pages have no write in that second, so they are correct for any time within it.
         if !self.request.dry_run
@@ -170,10 +161,8 @@ impl Restore<'_> {
             None => listing.resume,
         };
         let started = self.started;
-        let mut page = RestorePage {
-            cursor: next.map(|from| Cursor { started, from }.to_string()),
-            ..RestorePage::default()
-        };
+        let mut page =
+            RestorePage { cursor: next.map(|from| Cursor { started, from }.to_string()), ..RestorePage::default() };
         page.totals.ambiguous = ambiguous;
         for (history, outcome) in keys.iter().zip(outcomes) {
             let key = &history.current.key;
@@ -245,11 +234,7 @@ impl Restore<'_> {
             tags: &info.map(|info| Tags::from_metadata(&info.metadata)).unwrap_or_default(),
         };
         let (time, rule) = lifecycle.expiration_time(subject, self.store.lifecycle.day_ms)?;
-        Some(RestoreExpiry {
-            rule: rule.id.clone(),
-            objects: 1,
-            first_ms: time.max(now).ms(),
-        })
+        Some(RestoreExpiry { rule: rule.id.clone(), objects: 1, first_ms: time.max(now).ms() })
     }
 
     /// Replaces `current` with a copy of `source`, or else with a delete marker.
@@ -287,11 +272,8 @@ impl Restore<'_> {
         if current_etag != earlier_etag {
             return Ok(false);
         }
-        let (current_contents, earlier_contents) = try_join(
-            self.contents(self.address(current)),
-            self.contents(self.address(earlier)),
-        )
-        .await?;
+        let (current_contents, earlier_contents) =
+            try_join(self.contents(self.address(current)), self.contents(self.address(earlier))).await?;
         Ok(current_contents == earlier_contents)
     }
 
@@ -312,11 +294,7 @@ impl Restore<'_> {
 
         let (mut annotations, mut after) = (Vec::new(), None);
         loop {
-            let scan = AnnotationScan {
-                prefix: String::new(),
-                after,
-                limit: ANNOTATIONS_MAX,
-            };
+            let scan = AnnotationScan { prefix: String::new(), after, limit: ANNOTATIONS_MAX };
             let page = self.store.list_annotations(version, scan).await?;
             annotations.extend(page.entries.into_iter().map(|entry| (entry.name, entry.info.etag)));
             after = page.resume;

@@ -123,11 +123,7 @@ impl RestoreTotals {
             Change::NoHistory => &mut self.no_history,
             Change::Unchanged => &mut self.unchanged,
         };
-        group.add(RestoreGroup {
-            objects: 1,
-            bytes,
-            sample: vec![key.to_string()],
-        });
+        group.add(RestoreGroup { objects: 1, bytes, sample: vec![key.to_string()] });
     }
 
     pub(super) fn record_expiry(&mut self, expiry: RestoreExpiry) {
@@ -180,11 +176,7 @@ impl RestoreGroup {
 
 impl RestoreFailure {
     pub(super) fn new(key: &ObjectKey, error: &StoreError) -> RestoreFailure {
-        RestoreFailure {
-            key: key.to_string(),
-            message: error.to_string(),
-            modified_concurrently: false,
-        }
+        RestoreFailure { key: key.to_string(), message: error.to_string(), modified_concurrently: false }
     }
 
     pub(super) fn modified(key: &ObjectKey) -> RestoreFailure {

@@ -40,9 +40,7 @@ impl Uploads {
         (key, row): (&ObjectKey, &RowKey),
         upload: &StoredUpload,
         stored_parts: &BTreeMap<u16, Vec<StoredPart>>,
-        Request {
-            completion, customer, ..
-        }: Request<'_>,
+        Request { completion, customer, .. }: Request<'_>,
     ) -> Result<(Object, Vec<Manifest>), StoreError> {
         let (info, metadata) = (upload_info(key, upload), attributes::to_metadata(&upload.row.headers));
         check_completion(&metadata, info.checksum.is_some(), completion)?;
@@ -51,38 +49,21 @@ impl Uploads {
         let is_sealed = is_authenticated(&upload.row.headers);
         let keyless_request = (is_sealed && attribute_key.is_none()).then(|| without_part_checksums(completion));
         if let Some(keyless_request) = &keyless_request {
-            check_completion(
-                &metadata,
-                info.checksum.is_some() || completion.checksum.is_some(),
-                keyless_request,
-            )?;
+            check_completion(&metadata, info.checksum.is_some() || completion.checksum.is_some(), keyless_request)?;
         }
         let mut selected_parts: BTreeMap<u16, (&StoredPart, PartInfo)> = BTreeMap::new();
         for requested_part in &completion.parts {
-            if let Some(part) = stored_parts
-                .get(&requested_part.number)
-                .and_then(|writes| newest_part(writes))
-            {
-                selected_parts.insert(
-                    requested_part.number,
-                    (part, self.part_info(upload, part, attribute_key.as_ref())?),
-                );
+            if let Some(part) = stored_parts.get(&requested_part.number).and_then(|writes| newest_part(writes)) {
+                selected_parts
+                    .insert(requested_part.number, (part, self.part_info(upload, part, attribute_key.as_ref())?));
             }
         }
         let lookup = |number: u16| selected_parts.get(&number).map(|(_, info)| info);
         let min_part_bytes = self.coordinator.limits.part_min_bytes;
-        let assembly = assemble(
-            &info,
-            keyless_request.as_ref().unwrap_or(completion),
-            min_part_bytes,
-            lookup,
-        )?;
+        let assembly = assemble(&info, keyless_request.as_ref().unwrap_or(completion), min_part_bytes, lookup)?;
 
         let algorithm = info.checksum.map_or(Algorithm::Crc64Nvme, |(algorithm, _)| algorithm);
-        let parts: Vec<PartRef> = selected_parts
-            .values()
-            .map(|(part, _)| part_ref(part, algorithm))
-            .collect();
+        let parts: Vec<PartRef> = selected_parts.values().map(|(part, _)| part_ref(part, algorithm)).collect();
         let pages = parts.chunks(PARTS_IN_PAGE);
         let total_bytes = |page: &[PartRef]| page.iter().map(|part| part.size).sum();
         // Every completion of an upload uses the upload's ID as the object's version ID, so the garbage collector keeps
@@ -102,8 +83,7 @@ impl Uploads {
             key: attribute_key.unwrap_or_else(|| self.envelopes.upload_key(upload.id.0)),
             stream: upload.id.0,
         });
-        self.envelopes
-            .finish_object(row, &mut object, assembly.checksum, &parts, envelope_params);
+        self.envelopes.finish_object(row, &mut object, assembly.checksum, &parts, envelope_params);
         Ok((object, pages.map(|page| Manifest::Parts(page.to_vec())).collect()))
     }
 
@@ -119,10 +99,7 @@ impl Uploads {
         let seal = Seal::from_internal_metadata(&upload.row.headers).ok().flatten();
         let digest = match seal.is_some_and(|seal| seal.method.key_name().is_some()) {
             true => fingerprint(completion),
-            false => fingerprint(&CompletionBody {
-                checksum: None,
-                ..without_part_checksums(completion)
-            }),
+            false => fingerprint(&CompletionBody { checksum: None, ..without_part_checksums(completion) }),
         };
         let generations = self.encryption_keys.generations();
         let keyed = |keys: &DerivedKeys| keys.objects.mac("completion", &digest);
@@ -139,10 +116,7 @@ impl Uploads {
 /// The request without the fields that cannot be validated without the customer key. The ETags still identify each
 /// part.
 fn without_part_checksums(completion: &CompletionBody) -> CompletionBody {
-    let mut completion = CompletionBody {
-        customer_md5: None,
-        ..completion.clone()
-    };
+    let mut completion = CompletionBody { customer_md5: None, ..completion.clone() };
     completion.parts.iter_mut().for_each(|part| part.checksum = None);
     completion
 }
@@ -155,10 +129,7 @@ fn part_ref(part: &StoredPart, algorithm: Algorithm) -> PartRef {
         number: part.info.number,
         size: part.info.size,
         op: part.op,
-        checksums: checksum
-            .map(|(name, value)| (name.clone(), value.clone()))
-            .into_iter()
-            .collect(),
+        checksums: checksum.map(|(name, value)| (name.clone(), value.clone())).into_iter().collect(),
     }
 }
 

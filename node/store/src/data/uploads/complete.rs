@@ -145,29 +145,22 @@ impl Uploads {
         let id = parse_upload_id(upload).ok_or(StoreError::NoSuchUpload)?;
         let claimed_at = self.coordinator.env.clock.monotonic();
         // The steps are boxed because their states together would fill a large part of the stack.
-        let CompletedObject {
-            object,
-            pages,
-            version,
-            token,
-        } = match Box::pin(self.claim(bucket, key, id, request)).await {
-            Ok(plan) => {
-                Box::pin(self.write_completed(request.origin, (bucket, key), plan, claimed_at, condition)).await
-            }
-            Err(ClaimError::Completed(completion)) => self.repeat_result(bucket, key, completion).await,
-            // The claim failed, so no object was proposed.
-            Err(ClaimError::Gated) => Err(self.buckets.closed_gate_error(bucket).await),
-            Err(ClaimError::Failed(error)) => Err(error),
-        }?;
+        let CompletedObject { object, pages, version, token } =
+            match Box::pin(self.claim(bucket, key, id, request)).await {
+                Ok(plan) => {
+                    Box::pin(self.write_completed(request.origin, (bucket, key), plan, claimed_at, condition)).await
+                }
+                Err(ClaimError::Completed(completion)) => self.repeat_result(bucket, key, completion).await,
+                // The claim failed, so no object was proposed.
+                Err(ClaimError::Gated) => Err(self.buckets.closed_gate_error(bucket).await),
+                Err(ClaimError::Failed(error)) => Err(error),
+            }?;
         let parts = match pages.is_empty() {
             true => parts_of(&self.coordinator, PageReads::Quorum, &object).await?,
             false => pages.into_iter().flat_map(parts_in).collect(),
         };
         let row = BucketIndex::of(bucket).object(key).address.key;
-        let info = self
-            .envelopes
-            .describe_with_key(&row, &object, parts, request.customer)
-            .await?;
+        let info = self.envelopes.describe_with_key(&row, &object, parts, request.customer).await?;
         let info = with_version(info, version.map(|id| (id, Lock::default())));
         Ok(Written::new(info, token))
     }
@@ -185,19 +178,13 @@ impl Uploads {
         let (plan_sender, plan_receiver) = oneshot::channel();
         let prepare_swap = async {
             let plan = Arc::new(Box::pin(self.plan(bucket, key, id, request)).await?);
-            let swap = plan
-                .upload
-                .swap_to_state(UploadState::Completing(plan.completion.clone()));
+            let swap = plan.upload.swap_to_state(UploadState::Completing(plan.completion.clone()));
             // The receiver is dropped only if the client has disconnected.
             let _ = plan_sender.send(plan);
             Ok::<Swap, ClaimError>(swap)
         };
         let claim = async {
-            match self
-                .coordinator
-                .swap_row_when(&target, op, u64::MAX, prepare_swap)
-                .await?
-            {
+            match self.coordinator.swap_row_when(&target, op, u64::MAX, prepare_swap).await? {
                 Swapped::Written(_) => Ok(()),
                 Swapped::Refused(_) => Err(ClaimError::Failed(StoreError::SlowDown)),
             }
@@ -239,10 +226,7 @@ impl Uploads {
                     }
                 }
                 Ok(plan) => {
-                    let quota_permit = self
-                        .quotas
-                        .admit_completed(bucket, key, plan.completion.object.size)
-                        .await?;
+                    let quota_permit = self.quotas.admit_completed(bucket, key, plan.completion.object.size).await?;
                     Ok(Plan { quota_permit, ..plan })
                 }
                 Err(error) => Err(error.into()),
@@ -303,17 +287,12 @@ impl Uploads {
     ) -> Result<Plan, StoreError> {
         if !self.has_pages(&earlier.object).await? {
             if self.fence_completion(&upload).await? == FenceOutcome::Void {
-                self.change_state(&upload, self.coordinator.fresh_op(), UploadState::Open)
-                    .await?;
+                self.change_state(&upload, self.coordinator.fresh_op(), UploadState::Open).await?;
             }
             return Err(StoreError::SlowDown);
         }
         let (stamp, until) = self.claim_stamp((bucket, key), &mut upload, None).await;
-        let completion = Completion {
-            stamp,
-            until,
-            ..earlier
-        };
+        let completion = Completion { stamp, until, ..earlier };
         let pages = Vec::new();
         Ok(Plan {
             reopens: upload.row.reopens_after_rejection::<NodeRules>(),
@@ -354,12 +333,7 @@ impl Uploads {
             match self.write_and_record(origin, bucket, key, &plan, condition).await {
                 Ok((version, token)) => {
                     let (object, pages) = (plan.completion.object, plan.pages);
-                    return Ok(CompletedObject {
-                        object,
-                        pages,
-                        version,
-                        token,
-                    });
+                    return Ok(CompletedObject { object, pages, version, token });
                 }
                 // No replica has ever held the object, so it can be written under a later stamp, as by a PUT. After
                 // any other failure, a second write could take effect in addition to the first.
@@ -372,8 +346,7 @@ impl Uploads {
                 Err(CompletionError::Failed(error)) => return Err(error),
                 Err(CompletionError::Rejected(current)) => {
                     if plan.reopens {
-                        self.change_state(&plan.upload, self.coordinator.fresh_op(), UploadState::Open)
-                            .await?;
+                        self.change_state(&plan.upload, self.coordinator.fresh_op(), UploadState::Open).await?;
                     }
                     condition.holds(current.as_ref())?;
                     return Err(StoreError::PreconditionFailed);
@@ -408,11 +381,7 @@ impl Uploads {
             Ok(upload.swap_to_state(UploadState::Completed(completion.clone())))
         };
         let op = self.coordinator.fresh_op();
-        match self
-            .coordinator
-            .swap_row_when(&upload.target, op, u64::MAX, write_object)
-            .await?
-        {
+        match self.coordinator.swap_row_when(&upload.target, op, u64::MAX, write_object).await? {
             Swapped::Written(_) => Ok(written),
             // The claim was taken over, or the upload was aborted, after the object was written.
             Swapped::Refused(_) => Err(CompletionError::Failed(StoreError::OutcomeUnknown)),
@@ -430,10 +399,7 @@ impl Uploads {
         self.mark_if_versioned(bucket, &mut plan.upload).await?;
         let renewal = self.claim_stamp((bucket, key), &mut plan.upload, Some(lost_attempt));
         (plan.completion.stamp, plan.completion.until) = renewal.await;
-        let (op, state) = (
-            self.coordinator.fresh_op(),
-            UploadState::Completing(plan.completion.clone()),
-        );
+        let (op, state) = (self.coordinator.fresh_op(), UploadState::Completing(plan.completion.clone()));
         let new_op = self.change_state(&plan.upload, op, state.clone()).await?;
         plan.upload.op = new_op.ok_or(StoreError::SlowDown)?;
         plan.upload.row.state = state;

@@ -64,14 +64,8 @@ impl StoredUpload {
 
     /// The swap that changes the upload's state, if its row has not changed since it was read.
     pub(crate) fn swap_to_state(&self, state: UploadState) -> Swap {
-        let row = Upload {
-            state,
-            ..self.row.clone()
-        };
-        Swap {
-            guard: Guard::WrittenBy(self.op),
-            content: Content::Value(upload_row(row)),
-        }
+        let row = Upload { state, ..self.row.clone() };
+        Swap { guard: Guard::WrittenBy(self.op), content: Content::Value(upload_row(row)) }
     }
 }
 
@@ -108,11 +102,7 @@ impl Uploads {
         };
         let target = BucketIndex::of(bucket).upload(key, id);
         let content = Content::Value(upload_row(upload));
-        match self
-            .coordinator
-            .write_once(&target, self.coordinator.fresh_op(), content, u64::MAX)
-            .await
-        {
+        match self.coordinator.write_once(&target, self.coordinator.fresh_op(), content, u64::MAX).await {
             Ok(_) => Ok(format_upload_id(id)),
             Err(ClusterError::Gated) => Err(self.buckets.closed_gate_error(bucket).await),
             Err(error) => Err(write_failed(error)),
@@ -133,9 +123,7 @@ impl Uploads {
             Err(error) => return Err(read_failed(error)),
         };
         self.buckets.check_gate(bucket, found.gate).await?;
-        let upload = found
-            .accepted
-            .and_then(|accepted| StoredUpload::of(id, target, &accepted));
+        let upload = found.accepted.and_then(|accepted| StoredUpload::of(id, target, &accepted));
         upload.ok_or(StoreError::NoSuchUpload)
     }
 
@@ -182,11 +170,7 @@ impl Uploads {
             .filter_map(|writes| newest_part(writes))
             .map(|part| self.part_info(&stored, part, attribute_key.as_ref()))
             .collect::<Result<_, _>>()?;
-        Ok(PartPage {
-            upload: upload_info(key, &stored),
-            parts,
-            rest,
-        })
+        Ok(PartPage { upload: upload_info(key, &stored), parts, rest })
     }
 
     /// A part as clients see it. Checksums that are stored encrypted are omitted without the upload's `key`.
@@ -199,8 +183,7 @@ impl Uploads {
         let mut info = part.info.clone();
         if is_authenticated(&upload.row.headers) {
             let stream = part_stream(part.op, info.number);
-            self.envelopes
-                .verify_part(upload.id, &stream, (info.size, info.etag.as_str()), &part.checksums)?;
+            self.envelopes.verify_part(upload.id, &stream, (info.size, info.etag.as_str()), &part.checksums)?;
             info.etag = self.envelopes.etags.decrypt(info.etag.as_str());
             if let Some(key) = key {
                 info.checksums = attributes::checksums(&open_checksums(key, &stream, &part.checksums)?);

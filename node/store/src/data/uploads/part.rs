@@ -68,13 +68,10 @@ impl Uploads {
         let metadata = attributes::to_metadata(&upload.row.headers);
         encrypt_part(&*self.encryption_keys, &metadata, version.0, &mut body).await?;
         let stream = part_stream(op, part.number);
-        let envelope_params = body
-            .set_stream(&stream)
-            .and_then(|key| EnvelopeParams::new(key, stream));
+        let envelope_params = body.set_stream(&stream).and_then(|key| EnvelopeParams::new(key, stream));
         let row = Address::part(upload.id, part.number, op);
         let until_us = deadline_for(&self.coordinator, &row, body.declared_size()).await?;
-        self.coordinator
-            .record_bucket_of_part(&row, BucketIndex::of(bucket).id());
+        self.coordinator.record_bucket_of_part(&row, BucketIndex::of(bucket).id());
         let owner = BlockOwner { row, version, until_us };
         let timeout = UploadTimeout::new(&self.coordinator, &owner, body.declared_size());
         let source = source.filter(|_| !is_encrypted(&upload.row.headers));
@@ -114,15 +111,10 @@ impl Uploads {
             Some(permit) => permit,
             None => {
                 let replaced_bytes = predecessors.replaced_bytes;
-                self.quotas
-                    .reserve_part(bucket, part, info.size, replaced_bytes)
-                    .await?
+                self.quotas.reserve_part(bucket, part, info.size, replaced_bytes).await?
             }
         };
-        self.coordinator
-            .write_once(&target, op, content, owner.until_us)
-            .await
-            .map_err(write_failed)?;
+        self.coordinator.write_once(&target, op, content, owner.until_us).await.map_err(write_failed)?;
         Ok(info)
     }
 
@@ -145,9 +137,7 @@ impl Uploads {
         }
         let (upload, predecessors) = self.read_open_upload(bucket, part, id).await?;
         if let Some(size) = size_to_check {
-            self.quotas
-                .reject_part_over_quota(bucket, part, size, predecessors.replaced_bytes)
-                .await?;
+            self.quotas.reject_part_over_quota(bucket, part, size, predecessors.replaced_bytes).await?;
         }
         Ok((upload, Some(predecessors)))
     }
@@ -210,10 +200,7 @@ impl Uploads {
         if periods.is_none_or(|periods| !periods.needs_renewal::<NodeRules>(now_us, upload.written_us)) {
             return Ok(());
         }
-        let (op, swap) = (
-            self.coordinator.fresh_op(),
-            upload.swap_to_state(upload.row.state.clone()),
-        );
+        let (op, swap) = (self.coordinator.fresh_op(), upload.swap_to_state(upload.row.state.clone()));
         // A rewrite is rare, so its future is boxed to keep the futures of other part uploads small.
         let rewrite = Box::pin(self.coordinator.swap_row(&upload.target, op, swap, u64::MAX));
         match rewrite.await {

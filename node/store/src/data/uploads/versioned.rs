@@ -49,19 +49,12 @@ impl Uploads {
         // A later request reports success for any attempt that it finds stored, even a rejected one. Reading the
         // current version advances this node's logical clock, so that no attempt is older than a version that was
         // acknowledged before this request.
-        let read_current = self
-            .committer
-            .versions
-            .run(bucket, key, KeyCommand::Get(Fetch::Metadata));
+        let read_current = self.committer.versions.run(bucket, key, KeyCommand::Get(Fetch::Metadata));
         let (earlier, _) = try_join(self.earlier_attempts(bucket, key, object), read_current).await?;
         let log = match earlier {
             EarlierAttempts::Stored(id) => {
                 let (version, row) = (Some(id), None);
-                return Ok(CommitResult::Done {
-                    version,
-                    row,
-                    token: SessionToken::Quorum,
-                });
+                return Ok(CommitResult::Done { version, row, token: SessionToken::Quorum });
             }
             EarlierAttempts::Void(log) => log,
         };
@@ -93,11 +86,7 @@ impl Uploads {
         let Some(log) = found.live().and_then(Row::attempt_log) else {
             return Ok(EarlierAttempts::Void(found.accepted));
         };
-        match self
-            .coordinator
-            .examine_attempts(&address, log, Contention::Expected)
-            .await
-        {
+        match self.coordinator.examine_attempts(&address, log, Contention::Expected).await {
             LogVerdict::Stored(version) => Ok(EarlierAttempts::Stored(version.id)),
             LogVerdict::Dead(_) => Ok(EarlierAttempts::Void(found.accepted)),
             LogVerdict::Undecided => Err(StoreError::OutcomeUnknown),

@@ -17,11 +17,8 @@ use crate::data::object::attributes::Headers;
 
 /// The ID that clients see: `null`, or the creation stamp as 32 hexadecimal digits.
 pub fn client_id(id: VersionId) -> S3VersionId {
-    let text = id
-        .stamp()
-        .map(|stamp| format!("{:016x}{:016x}", stamp.time, stamp.by.0));
-    text.and_then(|text| S3VersionId::parse(&text))
-        .unwrap_or_else(S3VersionId::null)
+    let text = id.stamp().map(|stamp| format!("{:016x}{:016x}", stamp.time, stamp.by.0));
+    text.and_then(|text| S3VersionId::parse(&text)).unwrap_or_else(S3VersionId::null)
 }
 
 /// The inverse of [`client_id`].
@@ -31,9 +28,7 @@ pub fn stored_id(id: &S3VersionId) -> Result<VersionId, StoreError> {
     }
     let number = u128::from_str_radix(id.as_str(), 16).ok().filter(|number| *number != 0);
     let stored = number.map(|number| VersionId::Stamped(Stamp::new((number >> 64) as u64, number as u64)));
-    stored
-        .filter(|stored| client_id(*stored) == *id)
-        .ok_or(StoreError::InvalidVersionId)
+    stored.filter(|stored| client_id(*stored) == *id).ok_or(StoreError::InvalidVersionId)
 }
 
 /// The version ID marker with which a listing resumes at the version `id` itself, rather than after it. It is the ID of
@@ -50,10 +45,7 @@ pub(crate) fn modified<P>(version: &Version<P>, modified_ms: impl FnOnce(&P) -> 
 
 /// The error for a request that addresses this delete marker.
 pub(crate) fn delete_marker(marker: &Version<Object>) -> StoreError {
-    StoreError::DeleteMarker {
-        version: client_id(marker.id),
-        modified: modified(marker, |object| object.modified_ms),
-    }
+    StoreError::DeleteMarker { version: client_id(marker.id), modified: modified(marker, |object| object.modified_ms) }
 }
 
 pub(crate) fn is_delete_marker<P>(version: &Version<P>) -> bool {
@@ -81,10 +73,7 @@ pub(crate) fn take_lock(headers: &mut Headers) -> Lock {
         internal: names.filter_map(|name| headers.remove_entry(name)).collect(),
         ..Metadata::default()
     });
-    Lock {
-        retention: lock.retention.map(stored_retention),
-        legal_hold: lock.legal_hold,
-    }
+    Lock { retention: lock.retention.map(stored_retention), legal_hold: lock.legal_hold }
 }
 
 pub(crate) fn stored_bypass(bypass: s3::Bypass) -> Bypass {
@@ -104,8 +93,5 @@ pub(crate) fn stored_change(change: s3::LockChange) -> LockChange {
 }
 
 fn stored_retention(retention: s3::Retention) -> Retention {
-    Retention {
-        mode: stored_mode(retention.mode),
-        until_ms: retention.until.ms(),
-    }
+    Retention { mode: stored_mode(retention.mode), until_ms: retention.until.ms() }
 }

@@ -48,11 +48,7 @@ impl Versions {
                 continue;
             }
             // A page is resumed after its last key, so only a page with keys may end the scan early.
-            if page
-                .keys
-                .last()
-                .is_some_and(|(last, _)| has_reached(last, scan.until.as_deref()))
-            {
+            if page.keys.last().is_some_and(|(last, _)| has_reached(last, scan.until.as_deref())) {
                 break page;
             }
             match &page.bound {
@@ -71,10 +67,7 @@ impl Versions {
         };
 
         let last_examined = page.bound.and(page.keys.last()).map(|(key, _)| key.clone());
-        let mut objects = page
-            .keys
-            .into_iter()
-            .filter_map(|(key, summary)| listed_object(text(key)?, summary?, etags));
+        let mut objects = page.keys.into_iter().filter_map(|(key, summary)| listed_object(text(key)?, summary?, etags));
         let entries: Vec<_> = objects.by_ref().take(limit).collect();
         let resume = match objects.next() {
             Some(_) => entries.last().map(|last| last.key.to_string()),
@@ -139,10 +132,7 @@ impl Versions {
                 {
                     // The newer version is on the previous page.
                     let newer = self.find(bucket, &key, Some(stored_id(id)?), Fetch::Metadata).await;
-                    newer
-                        .ok()
-                        .flatten()
-                        .map(|newer| modified(&newer, |object| object.modified_ms))
+                    newer.ok().flatten().map(|newer| modified(&newer, |object| object.modified_ms))
                 }
                 (VersionBound::After(..) | VersionBound::Key(_), _) => None,
             };

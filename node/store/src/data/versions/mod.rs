@@ -52,11 +52,7 @@ pub struct Versions {
 impl Versions {
     pub fn new(coordinator: Arc<Coordinator>, buckets: Arc<Buckets>) -> Self {
         let reconciling = Mutex::default();
-        Versions {
-            coordinator,
-            buckets,
-            reconciling,
-        }
+        Versions { coordinator, buckets, reconciling }
     }
 
     /// The state of a bucket that is known to be versioned.
@@ -66,10 +62,7 @@ impl Versions {
         }
         let state = Box::pin(self.buckets.versioning_uncached(bucket)).await?;
         state.ok_or_else(|| {
-            StoreError::Internal(format!(
-                "bucket {} has a versioned gate, but no versioning",
-                bucket.name
-            ))
+            StoreError::Internal(format!("bucket {} has a versioned gate, but no versioning", bucket.name))
         })
     }
 
@@ -167,9 +160,7 @@ impl Versions {
         modified_ms: u64,
     ) -> Result<Vec<Version<Object>>, StoreError> {
         let limits = &self.coordinator.limits;
-        let earliest_us = modified_ms
-            .saturating_sub(limits.clock_skew_max_ms)
-            .saturating_mul(1000);
+        let earliest_us = modified_ms.saturating_sub(limits.clock_skew_max_ms).saturating_mul(1000);
         let (mut versions, mut window) = (Vec::new(), Window::newest(WINDOW_ROWS));
         loop {
             let KeyOutcome::Listed(listing) = self.run(bucket, key, KeyCommand::List(window)).await? else {
@@ -193,9 +184,7 @@ impl Versions {
         id: VersionId,
         requester: Requester,
     ) -> Result<bool, StoreError> {
-        let place = self
-            .coordinator
-            .place_at(&BucketIndex::of(bucket).versioned(key).version(id));
+        let place = self.coordinator.place_at(&BucketIndex::of(bucket).versioned(key).version(id));
         if self.coordinator.replica.sole_replica(place.partition).is_none() {
             return Ok(false);
         }
@@ -245,10 +234,7 @@ impl Versions {
                 reconciling.insert(target.key.clone(), false);
             }
         };
-        self.coordinator
-            .env
-            .spawner
-            .spawn("reconcile a key", Box::pin(reconcile));
+        self.coordinator.env.spawner.spawn("reconcile a key", Box::pin(reconcile));
     }
 }
 
@@ -259,11 +245,7 @@ pub(crate) fn target(bucket: &BucketInfo, key: &ObjectKey, state: VersionedBucke
 
 /// The error for a deletion or a lock change that did not succeed.
 pub(crate) fn rejection(outcome: &KeyOutcome) -> StoreError {
-    if matches!(outcome, KeyOutcome::Denied(_)) {
-        StoreError::ObjectLocked
-    } else {
-        unexpected()
-    }
+    if matches!(outcome, KeyOutcome::Denied(_)) { StoreError::ObjectLocked } else { unexpected() }
 }
 
 /// The error for an outcome that the command cannot have.

@@ -27,10 +27,7 @@ impl Versions {
         command: KeyCommand,
         clause: Clause,
     ) -> Result<(KeyOutcome, Stamp), StoreError> {
-        let options = || KeyOptions {
-            clause,
-            ..KeyOptions::default()
-        };
+        let options = || KeyOptions { clause, ..KeyOptions::default() };
         self.run_with(bucket, key, command, options).await
     }
 

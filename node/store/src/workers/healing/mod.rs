@@ -67,11 +67,7 @@ impl HealingPolicy {
 
 impl Healer {
     pub(crate) fn new(coordinator: Arc<Coordinator>, keychain: Arc<Keychain>) -> Self {
-        Healer {
-            coordinator,
-            keychain,
-            state: Mutex::default(),
-        }
+        Healer { coordinator, keychain, state: Mutex::default() }
     }
 
     /// Sets the period, or turns healing off.
@@ -86,11 +82,7 @@ impl Healer {
             0 => 0,
             _ => now_ms.saturating_add(duration_s.saturating_mul(1000)),
         };
-        self.change(|policy| HealingPolicy {
-            hold_until_ms,
-            ..policy
-        })
-        .await
+        self.change(|policy| HealingPolicy { hold_until_ms, ..policy }).await
     }
 
     /// The progress as of the latest evaluation. No request is sent.
@@ -151,11 +143,8 @@ impl Healer {
     }
 
     fn has_majority(&self) -> bool {
-        let sample = Sample {
-            connected: &connected_members(&self.coordinator.replica),
-            elapsed_ms: 0,
-            elapsed_max_ms: 0,
-        };
+        let sample =
+            Sample { connected: &connected_members(&self.coordinator.replica), elapsed_ms: 0, elapsed_max_ms: 0 };
         let snapshot = self.coordinator.layouts().now();
         let newest = snapshot.newest_layout();
         newest.is_some_and(|newest| sample.has_majority(newest))

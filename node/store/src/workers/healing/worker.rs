@@ -88,10 +88,7 @@ impl Healer {
     }
 
     fn situation(&self) -> Situation {
-        let (snapshot, connected) = (
-            self.coordinator.layouts().now(),
-            connected_members(&self.coordinator.replica),
-        );
+        let (snapshot, connected) = (self.coordinator.layouts().now(), connected_members(&self.coordinator.replica));
         let is_changing = |member: &&Member| RoleChange::of(member, connected.contains(&member.id)).is_some();
         let changing = snapshot.members().filter(is_changing);
         Situation {

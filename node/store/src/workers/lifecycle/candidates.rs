@@ -94,12 +94,7 @@ pub(super) async fn scan(
 
     // A scan of local rows does not check the bucket's gate, so any value will do.
     let range = index.keys(GateState::default(), prefix, from, STEP_ROWS);
-    let page = replica
-        .versions()
-        .scan_versions(epoch, &range, below)
-        .await
-        .map_err(internal_error)?
-        .value;
+    let page = replica.versions().scan_versions(epoch, &range, below).await.map_err(internal_error)?.value;
     let mut candidates = Vec::new();
     for (name, snapshot) in page.keys {
         if name != range.from {
@@ -144,9 +139,8 @@ fn due_row(index: BucketIndex, rules: &Rules, row: &RowKey, cell: &Cell<Row>) ->
 fn live_versions(snapshot: &Snapshot<Object>, below: Option<Stamp>) -> Vec<&Version<Object>> {
     let window = Window { below, limit: u32::MAX };
     let stored_versions = snapshot.versions.values().filter_map(|row| row.content.live());
-    let mut versions: Vec<_> = stored_versions
-        .filter(|version| version.is_live() && window.covers(snapshot.bound, version.stamp))
-        .collect();
+    let mut versions: Vec<_> =
+        stored_versions.filter(|version| version.is_live() && window.covers(snapshot.bound, version.stamp)).collect();
     versions.sort_by_key(|version| std::cmp::Reverse(version.stamp));
     versions
 }

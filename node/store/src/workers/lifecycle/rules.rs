@@ -24,10 +24,7 @@ pub(super) struct Rules {
 
 impl Rules {
     pub(super) fn is_upload_due(&self, key: &ObjectKey, upload: &Upload) -> bool {
-        let subject = Subject::Upload {
-            key: key.as_str(),
-            initiated: Timestamp::from_ms(upload.initiated_ms),
-        };
+        let subject = Subject::Upload { key: key.as_str(), initiated: Timestamp::from_ms(upload.initiated_ms) };
         upload.is_unfinished() && self.lifecycle.due(subject, self.now, self.day_ms).is_some()
     }
 
@@ -75,13 +72,9 @@ impl Policy for KeyRules<'_> {
     fn action(&self, version: &Version<Object>, position: lifecycle::Position) -> Option<Action> {
         let position = match position {
             lifecycle::Position::Current { is_only_version } => Position::Current { is_only_version },
-            lifecycle::Position::Noncurrent {
-                since_ms,
-                newer_noncurrent,
-            } => Position::Noncurrent {
-                since: Timestamp::from_ms(since_ms),
-                newer_noncurrent,
-            },
+            lifecycle::Position::Noncurrent { since_ms, newer_noncurrent } => {
+                Position::Noncurrent { since: Timestamp::from_ms(since_ms), newer_noncurrent }
+            }
         };
         let (rules, created) = (self.rules, Timestamp::from_ms(created_ms(version)));
         let is_deletable = version.lock.permits_deletion(rules.now.ms(), Bypass::None);

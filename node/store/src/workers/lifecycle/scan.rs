@@ -115,8 +115,7 @@ impl LifecycleWorker {
             scan.empty = None;
             return Ok(false);
         };
-        scan.empty
-            .take_if(|empty| empty.lifecycle != rules.lifecycle || empty.shards != shards);
+        scan.empty.take_if(|empty| empty.lifecycle != rules.lifecycle || empty.shards != shards);
         if !std::mem::replace(&mut scan.is_started, true) {
             self.start(scan, &rules, shards).await?;
         }
@@ -129,10 +128,7 @@ impl LifecycleWorker {
 
     /// Determines the ranges to scan: none if the previous scan is still valid.
     async fn start(&self, scan: &mut BucketScan, rules: &Rules, shards: Vec<LocalShard>) -> Result<(), StoreError> {
-        let (day, last_commit) = (
-            rules.now.ms() / self.day_ms.max(1),
-            self.coordinator.replica.last_commit(),
-        );
+        let (day, last_commit) = (rules.now.ms() / self.day_ms.max(1), self.coordinator.replica.last_commit());
         if let Some(empty) = scan.empty.as_mut().filter(|empty| empty.day == day)
             && (empty.steps >= STEPS_PER_SKIPPED_ROUND || (last_commit.is_some() && last_commit == empty.last_commit))
         {
@@ -149,21 +145,14 @@ impl LifecycleWorker {
                 false => (*prefix, Cursor::Objects(index.objects_from(prefix.as_bytes()))),
             });
             let uploads = ("", Cursor::Uploads(index.uploads_from(b"", None)));
-            scan.ranges
-                .extend(objects.chain([uploads]).map(|(prefix, cursor)| Range {
-                    shard: *shard,
-                    prefix: prefix.to_owned(),
-                    cursor,
-                    pass: Pass::First,
-                }));
+            scan.ranges.extend(objects.chain([uploads]).map(|(prefix, cursor)| Range {
+                shard: *shard,
+                prefix: prefix.to_owned(),
+                cursor,
+                pass: Pass::First,
+            }));
         }
-        scan.empty = Some(EmptyScan {
-            day,
-            lifecycle: rules.lifecycle.clone(),
-            shards,
-            last_commit,
-            steps: 0,
-        });
+        scan.empty = Some(EmptyScan { day, lifecycle: rules.lifecycle.clone(), shards, last_commit, steps: 0 });
         Ok(())
     }
 
@@ -190,15 +179,11 @@ impl LifecycleWorker {
         let LocalShard { rank, replicas, .. } = range.shard;
         if range.pass == Pass::First && replicas > 1 && scan.batch.len() >= DIVIDED_MIN_CANDIDATES {
             range.pass = Pass::OwnShare;
-            scan.ranges.push_back(Range {
-                pass: Pass::Remainder,
-                ..range.clone()
-            });
+            scan.ranges.push_back(Range { pass: Pass::Remainder, ..range.clone() });
         }
         if range.pass == Pass::OwnShare {
             let hasher = BuildHasherDefault::<DefaultHasher>::default();
-            scan.batch
-                .retain(|candidate| hasher.hash_one(candidate.key().as_str()) % replicas == rank);
+            scan.batch.retain(|candidate| hasher.hash_one(candidate.key().as_str()) % replicas == rank);
         }
         // In random order, replicas with the same batch rarely work on the same key at the same time.
         scan.batch.sort_by_cached_key(|_| self.coordinator.env.random_u64());

@@ -76,12 +76,7 @@ impl LifecycleWorker {
         key: &ObjectKey,
         change: Change<Action>,
     ) -> Result<u64, StoreError> {
-        let Change {
-            version,
-            action,
-            condition: mut if_unchanged,
-            clause,
-        } = change;
+        let Change { version, action, condition: mut if_unchanged, clause } = change;
         let (id, object) = (version.id, version.body.object());
         let result = match action {
             Action::Expire => {
@@ -108,14 +103,7 @@ impl LifecycleWorker {
             Action::Transition(class) => {
                 let header = (STORAGE_CLASS.to_owned(), Some(class.to_owned()));
                 if_unchanged.headers.extend([header]);
-                let (object_ref, object) = (
-                    ObjectRef {
-                        bucket,
-                        key,
-                        id: Some(id),
-                    },
-                    object.ok_or_else(unexpected)?,
-                );
+                let (object_ref, object) = (ObjectRef { bucket, key, id: Some(id) }, object.ok_or_else(unexpected)?);
                 let amendment = self.objects.amend(
                     object_ref,
                     (id, object),

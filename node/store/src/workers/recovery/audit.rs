@@ -280,12 +280,8 @@ impl Reconciler {
     }
 
     async fn restore_reference(&self, block: Block, (owner, version): &Owner) {
-        let reference = BlockReference {
-            block: block.name,
-            owner: owner.clone(),
-            version: *version,
-            until: RESTORED_UNTIL,
-        };
+        let reference =
+            BlockReference { block: block.name, owner: owner.clone(), version: *version, until: RESTORED_UNTIL };
         self.throttle(1).await;
         (self.coordinator.restore_reference_of_owners(reference, block.length)).await;
     }

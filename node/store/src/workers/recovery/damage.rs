@@ -62,11 +62,7 @@ fn damaged_keys(layout: &Layout, forced: &Forced, map: &ShardMap) -> Vec<Damaged
             {
                 last.to = keys.to;
             }
-            Some(_) | None => ranges.push(DamagedKeys {
-                from: keys.from,
-                to: keys.to,
-                has_surviving_replica,
-            }),
+            Some(_) | None => ranges.push(DamagedKeys { from: keys.from, to: keys.to, has_surviving_replica }),
         }
     }
     ranges

@@ -36,21 +36,13 @@ pub(crate) struct Reconciler {
 
 impl Reconciler {
     pub(crate) fn new(coordinator: Arc<Coordinator>, buckets: Arc<Buckets>) -> Self {
-        Reconciler {
-            coordinator,
-            buckets,
-            rate_limiter: tokio::sync::Mutex::default(),
-        }
+        Reconciler { coordinator, buckets, rate_limiter: tokio::sync::Mutex::default() }
     }
 
     /// Runs until the node stops.
     #[boxed]
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(
-            self.recover(),
-            self.watch_missing_keys(),
-            self.buckets.watch_paused_lifecycles()
-        );
+        tokio::join!(self.recover(), self.watch_missing_keys(), self.buckets.watch_paused_lifecycles());
     }
 
     /// Removes the records of missing objects once they are restored or deleted, and detects the end of all audits.
@@ -63,9 +55,7 @@ impl Reconciler {
         }
         let mut runner = Runner::new(coordinator);
         loop {
-            runner
-                .after(Duration::from_millis(coordinator.limits.gc_interval_ms.max(1)))
-                .await;
+            runner.after(Duration::from_millis(coordinator.limits.gc_interval_ms.max(1))).await;
             poll_audits(coordinator).await;
             if runner.try_attempt() {
                 // Objects can stay missing indefinitely. If some have returned, a restore is probably in progress.
@@ -110,10 +100,7 @@ impl Reconciler {
             self.retry(|| self.reconcile_buckets()).await;
             coordinator.recovery.finish(run, coordinator.until_us(None));
             let layout = run.recovery.forced.0;
-            tracing::info!(
-                layout,
-                "reconciled all buckets after a forced layout; automatic deletion resumes"
-            );
+            tracing::info!(layout, "reconciled all buckets after a forced layout; automatic deletion resumes");
         } else if coordinator.recovery.needs_audit() && !is_fenced {
             self.audit().await;
             coordinator.recovery.finish_audit(run);

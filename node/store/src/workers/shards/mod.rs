@@ -91,17 +91,11 @@ impl Sharding {
                 return Err(ShardError::BoundaryExists(boundary.to_string()));
             }
             // The size of the rows above the key is unknown, so use that of the whole shard as an upper bound.
-            Some(boundary) => (
-                boundary.as_str().into(),
-                loads[map.index_of(boundary.as_str().as_bytes())].bytes,
-            ),
+            Some(boundary) => (boundary.as_str().into(), loads[map.index_of(boundary.as_str().as_bytes())].bytes),
             None => {
                 let largest = (0..loads.len()).max_by_key(|index| loads[*index].bytes).unwrap_or(0);
                 let split_point = client.cut(largest, 500).await?.ok_or(ShardError::TooFewKeys)?;
-                (
-                    split_point.key,
-                    loads[largest].bytes / 1000 * u64::from(split_point.upper_permille),
-                )
+                (split_point.key, loads[largest].bytes / 1000 * u64::from(split_point.upper_permille))
             }
         };
         let partition = plan::least_loaded(&layout, &loads, self.coordinator.env.random_u64());
@@ -170,11 +164,7 @@ impl Sharding {
             destination,
             now_ms: self.coordinator.now_ms(),
             bytes,
-            overlap: Some(Overlap {
-                shard: destination,
-                range: usage_of(source.id),
-                rest: usage_of(destination),
-            }),
+            overlap: Some(Overlap { shard: destination, range: usage_of(source.id), rest: usage_of(destination) }),
         };
         self.change(map, start).await
     }

@@ -32,11 +32,7 @@ pub struct ShardLoad {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plan {
     /// Move its upper part, in thousandths of its size, to a new shard in this partition.
-    Move {
-        index: usize,
-        partition: Partition,
-        permille: u16,
-    },
+    Move { index: usize, partition: Partition, permille: u16 },
     /// Move all of it to the next shard.
     Merge { index: usize },
 }
@@ -138,9 +134,7 @@ impl<'a> Balance<'a> {
 
     /// The sum of the relative excesses of a partition's replicas.
     fn pressure(&self, partition: Partition) -> f64 {
-        self.replicas(partition)
-            .map(|node| self.excess[node] / self.share[node])
-            .sum()
+        self.replicas(partition).map(|node| self.excess[node] / self.share[node]).sum()
     }
 
     /// The nodes that lose (-1) or gain (+1) the rows that move between two partitions.
@@ -163,11 +157,7 @@ impl<'a> Balance<'a> {
                 Some(slope / curvature).filter(|bytes| curvature > 0.0 && bytes.min(size) >= min_bytes.max(1.0))?;
             let bytes = if bytes >= size * WHOLE_SHARD { size } else { bytes };
             let permille = ((bytes / size * 1000.0) as u16).max(1);
-            let plan = Plan::Move {
-                index,
-                partition,
-                permille,
-            };
+            let plan = Plan::Move { index, partition, permille };
             Some((bytes * (2.0 * slope - bytes * curvature), plan))
         };
         let moves = partitions(self.layout, random).filter_map(evaluate);

@@ -147,10 +147,7 @@ impl Sharding {
             objects: usage.get(&shard.id).map(|usage| usage.objects),
             row_bytes: sizes.get(&shard.id).copied(),
         });
-        Ok(ShardReport {
-            shards: shards.collect(),
-            moving: self.describe_move(&layout, map, &sizes),
-        })
+        Ok(ShardReport { shards: shards.collect(), moving: self.describe_move(&layout, map, &sizes) })
     }
 
     /// The moves of all buckets; `None` if the buckets cannot be listed promptly. Cached maps are not enough, because a

@@ -111,10 +111,8 @@ impl Sharding {
             }
             let layout = self.layout()?;
             let loads = self.measure(&layout, &map, history).await?;
-            let (min_bytes, random) = (
-                self.coordinator.limits.shard_min_imbalance_bytes,
-                self.coordinator.env.random_u64(),
-            );
+            let (min_bytes, random) =
+                (self.coordinator.limits.shard_min_imbalance_bytes, self.coordinator.env.random_u64());
             let Some(plan) = plan::next_move(&layout, &loads, min_bytes, random).filter(|_| !is_tail) else {
                 break;
             };
@@ -145,11 +143,7 @@ impl Sharding {
         let (mut loads, now, interval) = (loads(layout, map, &sizes), self.now(), self.interval());
         let elapsed = now.saturating_sub(history.measured_at).max(interval / 2);
         let scale = (interval * HORIZON_INTERVALS).div_duration_f64(elapsed);
-        let new_for_ms = self
-            .coordinator
-            .limits
-            .shard_interval_ms
-            .saturating_mul(NEW_FOR_INTERVALS);
+        let new_for_ms = self.coordinator.limits.shard_interval_ms.saturating_mul(NEW_FOR_INTERVALS);
         let key = |shard: &Shard| (shard.id, shard.version);
         for (load, shard) in loads.iter_mut().zip(map.shards()) {
             let previous_bytes = history.sizes.get(&key(shard)).copied().unwrap_or(load.bytes);
@@ -175,11 +169,7 @@ impl Sharding {
                 let map = self.start_merge(map, index, loads[index].bytes).await?;
                 return Ok(Some(StartedMove { map, is_tail: false }));
             }
-            Plan::Move {
-                index,
-                partition,
-                permille,
-            } => (index, partition, permille),
+            Plan::Move { index, partition, permille } => (index, partition, permille),
         };
         let bytes = |permille: u16| (u128::from(loads[index].bytes) * u128::from(permille) / 1000) as u64;
         let (is_growing, is_entire_shard) = (loads[index].growth >= bytes(permille).max(1), permille == 1000);

@@ -14,15 +14,8 @@ use super::{Cluster, INLINE_MAX_BYTES, Simulation};
 const BURST_BYTES: u64 = 3 * MIB as u64 / 2;
 
 fn default_limit(bytes_per_s: Option<u64>) -> BandwidthLimits {
-    let limit = BandwidthLimit {
-        bytes_per_s,
-        schedule: Vec::new(),
-        utc_offset: None,
-    };
-    BandwidthLimits {
-        default: Some(limit),
-        ..BandwidthLimits::default()
-    }
+    let limit = BandwidthLimit { bytes_per_s, schedule: Vec::new(), utc_offset: None };
+    BandwidthLimits { default: Some(limit), ..BandwidthLimits::default() }
 }
 
 impl Cluster {
@@ -37,11 +30,7 @@ impl Cluster {
     }
 
     fn configure_limit(&self, node: usize) {
-        self.nodes[node]
-            .coordinator
-            .replica
-            .bandwidth
-            .configure(SLOW_BYTES_PER_S);
+        self.nodes[node].coordinator.replica.bandwidth.configure(SLOW_BYTES_PER_S);
     }
 
     async fn set_limits(&self, node: usize, limits: &BandwidthLimits) {
@@ -59,11 +48,7 @@ impl Cluster {
     fn has_migrated(&self) -> bool {
         self.nodes.iter().all(|node| {
             let layouts = node.coordinator.layouts().now();
-            let report = node
-                .coordinator
-                .replica
-                .repairs()
-                .replica_report(&node.coordinator.env, &layouts);
+            let report = node.coordinator.replica.repairs().replica_report(&node.coordinator.env, &layouts);
             layouts.newest().0 > 1 && report.unsynced.is_empty()
         })
     }
@@ -77,14 +62,8 @@ impl Cluster {
             let elapsed = simulation.now() - started;
             assert!(elapsed < 300 * SECOND, "the transfer does not finish");
             for (from, sent_before) in senders.iter().zip(&sent_before) {
-                let (sent, allowed) = (
-                    self.total_sent_by(*from) - sent_before,
-                    elapsed.as_secs() * SLOW_BYTES_PER_S,
-                );
-                assert!(
-                    sent < allowed * 105 / 100 + BURST_BYTES,
-                    "{from} sent {sent} in {elapsed:?}"
-                );
+                let (sent, allowed) = (self.total_sent_by(*from) - sent_before, elapsed.as_secs() * SLOW_BYTES_PER_S);
+                assert!(sent < allowed * 105 / 100 + BURST_BYTES, "{from} sent {sent} in {elapsed:?}");
             }
         }
         simulation.now() - started
@@ -99,9 +78,7 @@ fn sender_keeps_to_its_limit_and_reaches_it_when_several_nodes_fetch() {
             let cluster = Cluster::with_one_sender(&simulation, objects, bytes).await;
             (0..3).for_each(|node| cluster.configure_limit(node));
             cluster.elect_owners(0, &[1, 2, 3]).await;
-            let elapsed = cluster
-                .run_limited(&simulation, &[0, 1, 2], || cluster.has_migrated())
-                .await;
+            let elapsed = cluster.run_limited(&simulation, &[0, 1, 2], || cluster.has_migrated()).await;
             let min_time = min_transfer_time(2 * usize::from(objects) * bytes, 1);
             assert!(elapsed < min_time * 5 / 4, "{elapsed:?} for objects of {bytes} bytes");
         });
@@ -119,10 +96,7 @@ fn sender_of_large_blocks_exceeds_its_limit_by_at_most_two_blocks() {
         while !cluster.has_migrated() {
             simulation.sleep(SECOND).await;
             let (elapsed, sent) = (simulation.now() - started, cluster.total_sent_by(0));
-            assert!(
-                elapsed < min_transfer_time(32 * MIB, 1) * 5 / 4,
-                "only {sent} were sent"
-            );
+            assert!(elapsed < min_transfer_time(32 * MIB, 1) * 5 / 4, "only {sent} were sent");
             let allowed = elapsed.as_secs() * SLOW_BYTES_PER_S + 8 * MIB as u64;
             assert!(sent < allowed, "{sent} in {elapsed:?}");
         }
@@ -145,10 +119,7 @@ fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
         let redundancy = assess_redundancy(&cluster.nodes[0].coordinator).await;
         let is_copying = |reason| matches!(reason, Reason::Missed | Reason::Comparing);
         let deficit = redundancy.lacks.iter().find(|deficit| is_copying(deficit.why)).unwrap();
-        let remaining_s = cluster
-            .run_limited(&simulation, &[0, 1], || has_blocks(48))
-            .await
-            .as_secs();
+        let remaining_s = cluster.run_limited(&simulation, &[0, 1], || has_blocks(48)).await.as_secs();
         assert!(
             deficit.left_s.unwrap().abs_diff(remaining_s) < remaining_s / 3,
             "{remaining_s} s: {:?}",
@@ -156,11 +127,7 @@ fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
         );
         let elapsed = simulation.now() - started;
         assert!(elapsed < min_transfer_time(48 * MIB, 2) * 5 / 4, "{elapsed:?}");
-        let report = coordinator
-            .replica
-            .repairs()
-            .workers
-            .of(&coordinator.env, Job::Comparison);
+        let report = coordinator.replica.repairs().workers.of(&coordinator.env, Job::Comparison);
         assert_eq!(report.unwrap().last_error, None);
     });
 }
@@ -222,9 +189,7 @@ fn traffic_within_a_zone_is_not_limited_and_its_nodes_share_the_limit() {
         assert!(elapsed < 5 * SECOND, "{elapsed:?}");
         let coordinator = &cluster.nodes[2].coordinator;
         for (node, share) in [(0, SLOW_BYTES_PER_S / 2), (2, SLOW_BYTES_PER_S)] {
-            let limit = coordinator
-                .background_limit(cluster.nodes[node].member.id, SECOND)
-                .await;
+            let limit = coordinator.background_limit(cluster.nodes[node].member.id, SECOND).await;
             assert_eq!(limit, NodeLimit::Share(Some(share)));
         }
     });

@@ -50,10 +50,7 @@ impl Cluster {
             until: u64::MAX,
         };
         let store = self.nodes[node].coordinator.replica.block_store();
-        store
-            .store(self.partition_of_block(name), reference, data)
-            .await
-            .unwrap();
+        store.store(self.partition_of_block(name), reference, data).await.unwrap();
     }
 
     async fn store_blocks(&self, numbers: Range<u32>) {
@@ -68,10 +65,7 @@ impl Cluster {
 
     /// Runs a listing of all partitions on a node, with the smallest windows.
     pub(super) async fn list_blocks(&self, node: usize) -> BTreeMap<Partition, ListedPartition> {
-        let (store, env) = (
-            self.nodes[node].coordinator.replica.block_store(),
-            self.nodes[node].process.env(),
-        );
+        let (store, env) = (self.nodes[node].coordinator.replica.block_store(), self.nodes[node].process.env());
         let partitions = Vec::from_iter(self.world.layout.block_partitions());
         let mut listing = Listing::new(&partitions, 1, Duration::ZERO);
         loop {
@@ -92,11 +86,7 @@ impl Cluster {
     /// The partitions in which the first node has found a reference without data.
     fn incomplete_partitions(&self) -> Vec<Partition> {
         let coordinator = &self.nodes[0].coordinator;
-        let complete = coordinator
-            .replica
-            .repairs()
-            .copies
-            .complete(&coordinator.layouts().now());
+        let complete = coordinator.replica.repairs().copies.complete(&coordinator.layouts().now());
         let partitions = self.world.layout.block_partitions();
         partitions.filter(|partition| !complete.contains(partition)).collect()
     }
@@ -117,13 +107,8 @@ fn listing_counts_each_reference_once_and_reports_exactly_the_leaves_of_absent_f
 
         let results = cluster.list_blocks(0).await;
         for (partition, listed) in &results {
-            let absent = lost
-                .iter()
-                .filter(|name| cluster.partition_of_block(**name) == *partition);
-            assert_eq!(
-                listed.unlisted,
-                absent.map(|name| Leaf::of(&name.0)).collect::<LeafSet>()
-            );
+            let absent = lost.iter().filter(|name| cluster.partition_of_block(**name) == *partition);
+            assert_eq!(listed.unlisted, absent.map(|name| Leaf::of(&name.0)).collect::<LeafSet>());
         }
         let references: u64 = results.values().map(|listed| listed.references).sum();
         let blocks: u64 = results.values().map(|listed| listed.blocks).sum();
@@ -150,10 +135,7 @@ fn comparison_and_scrub_find_a_lost_file_without_looking_up_every_block() {
         assert!(blocks.abs_diff(BLOCKS.into()) <= 1, "{blocks}");
         let partitions = cluster.world.layout.block_partitions();
         let bytes: u64 = partitions.map(|partition| sizes[&partition].amount.bytes).sum();
-        assert!(
-            bytes.abs_diff(total_bytes) < total_bytes / 20,
-            "{bytes} of {total_bytes}"
-        );
+        assert!(bytes.abs_diff(total_bytes) < total_bytes / 20, "{bytes} of {total_bytes}");
 
         // The scrub reports only the blocks of objects.
         let body = Bytes::from(vec![7; super::INLINE_MAX_BYTES + 1]);
@@ -181,19 +163,13 @@ fn stored_result_gains_durable_blocks_hourly_and_keeps_its_expiry() {
         cluster.restart(0, cluster.nodes[0].durable.rows.clone());
         let seeks = cluster.seeks_during(&simulation, MINUTE).await;
         assert!(seeks < 50, "{seeks}");
-        assert_eq!(
-            cluster.incomplete_partitions(),
-            [cluster.partition_of_block(interrupted)]
-        );
+        assert_eq!(cluster.incomplete_partitions(), [cluster.partition_of_block(interrupted)]);
 
         // This is more than a day after the listing, but less than a day after the update.
         cluster.nodes[0].process.crash();
         simulation.sleep(23 * HOUR + 10 * MINUTE).await;
         cluster.restart(0, cluster.nodes[0].durable.rows.clone());
         let seeks = cluster.seeks_during(&simulation, 5 * MINUTE).await;
-        assert!(
-            (renewal * 3 / 4..BLOCKS / 5).contains(&seeks),
-            "{seeks} after {renewal}"
-        );
+        assert!((renewal * 3 / 4..BLOCKS / 5).contains(&seeks), "{seeks} after {renewal}");
     });
 }

@@ -41,10 +41,7 @@ fn block_size_depends_on_links_and_settings() {
 #[test]
 fn uploads_beyond_the_memory_for_large_blocks_use_small_ones() {
     Simulation::run(2, |simulation| async move {
-        let limits = Limits {
-            blocks_in_flight_bytes: 6 * MIB,
-            ..Limits::default()
-        };
+        let limits = Limits { blocks_in_flight_bytes: 6 * MIB, ..Limits::default() };
         let cluster = Cluster::start_with_limits(&simulation, 1, 1, limits).await;
         let upload = async |tag: u8| {
             let body = distinct_body(tag, 8 * MIB);
@@ -59,9 +56,6 @@ fn uploads_beyond_the_memory_for_large_blocks_use_small_ones() {
 
 #[test]
 fn memory_for_one_small_block_is_a_valid_limit() {
-    let limits = Limits {
-        blocks_in_flight_bytes: MIB,
-        ..Limits::default()
-    };
+    let limits = Limits { blocks_in_flight_bytes: MIB, ..Limits::default() };
     assert_eq!(limits.check(), Ok(()));
 }

@@ -70,10 +70,7 @@ fn references_of_rejected_uploads_neither_use_the_reserve_nor_stall_a_transition
         let cluster = start(&simulation).await;
         (cluster.nodes[..3].iter()).for_each(|node| node.durable.blocks.set_full(true));
         fill_row_stores(&simulation, &cluster, 1).await;
-        assert_eq!(
-            cluster.put(0, "rejected", &block(2)).await,
-            Err(StoreError::StorageFull)
-        );
+        assert_eq!(cluster.put(0, "rejected", &block(2)).await, Err(StoreError::StorageFull));
         simulation.sleep(SECOND).await;
         let references = [0, 1].map(|node| {
             let rows = &cluster.nodes[node].coordinator.replica.cells().rows;
@@ -90,17 +87,10 @@ fn references_of_rejected_uploads_neither_use_the_reserve_nor_stall_a_transition
 fn two_full_replicas_that_each_miss_a_block_are_unblocked_by_a_deletion_or_a_replacement() {
     for is_replaced in [false, true] {
         Simulation::run(4, move |simulation| async move {
-            let limits = Limits {
-                upload_timeout_min_s: 30,
-                gc_interval_ms: 10_000,
-                ..Limits::default()
-            };
+            let limits = Limits { upload_timeout_min_s: 30, gc_interval_ms: 10_000, ..Limits::default() };
             let cluster = Cluster::start_with_limits(&simulation, 5, 3, limits).await;
-            let partition = |byte| {
-                cluster.nodes[0]
-                    .coordinator
-                    .partition_of(&Placement::Block(BlockName::of(&block(byte))))
-            };
+            let partition =
+                |byte| cluster.nodes[0].coordinator.partition_of(&Placement::Block(BlockName::of(&block(byte))));
             let neighbour = (2..=u8::MAX).find(|byte| partition(*byte) == partition(1)).unwrap();
             let blocks = [block(1), block(neighbour)];
             cluster.put(0, "deleted", &blocks[0]).await.unwrap();
@@ -127,10 +117,7 @@ fn two_full_replicas_that_each_miss_a_block_are_unblocked_by_a_deletion_or_a_rep
             }
             cluster.await_transition(&simulation, 0).await;
             for node in [1, 3, if is_replaced { 4 } else { 2 }] {
-                assert!(
-                    cluster.nodes[node].durable.blocks.has(BlockName::of(&blocks[1])),
-                    "node {node}"
-                );
+                assert!(cluster.nodes[node].durable.blocks.has(BlockName::of(&blocks[1])), "node {node}");
             }
         });
     }

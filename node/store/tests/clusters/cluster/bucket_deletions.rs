@@ -24,10 +24,7 @@ impl Cluster {
         let scan = Scan::first_page("", 100);
         let listing = self.nodes[node].store.scan(&self.bucket, scan).await;
         let entries = listing.map(|page| page.entries).unwrap_or_default();
-        entries
-            .into_iter()
-            .map(|object| object.key.as_str().to_owned())
-            .collect()
+        entries.into_iter().map(|object| object.key.as_str().to_owned()).collect()
     }
 
     /// Empties and deletes the bucket. Returns the keys that it listed.
@@ -61,25 +58,16 @@ fn a_conditional_delete_does_not_succeed_on_a_failed_put_in_a_deleted_bucket() {
         let put = row.cell.accepted.clone().unwrap().with_ballot(ballot);
         cluster.send_row_request(0, 0, &row, Request::Write(put)).await;
         cluster.nodes[0].process.crash();
-        cluster.nodes[1]
-            .store
-            .delete_bucket(&origin(), &cluster.bucket)
-            .await
-            .unwrap();
+        cluster.nodes[1].store.delete_bucket(&origin(), &cluster.bucket).await.unwrap();
         cluster.nodes[2].process.crash();
         let rows = cluster.nodes[0].durable.rows.clone();
         cluster.restart(0, rows);
         simulation.sleep(Duration::from_secs(5)).await;
 
-        let exists = WriteCondition {
-            if_match: Some(EtagSet::Any),
-            ..WriteCondition::none()
-        };
+        let exists = WriteCondition { if_match: Some(EtagSet::Any), ..WriteCondition::none() };
         let (store, origin, key) = (&cluster.nodes[1].store, origin(), key("object"));
-        let deleted = store
-            .delete_object(&origin, &cluster.bucket, &key, DeleteObject::current(exists))
-            .await
-            .map(drop);
+        let deleted =
+            store.delete_object(&origin, &cluster.bucket, &key, DeleteObject::current(exists)).await.map(drop);
         assert_eq!(deleted, Err(StoreError::NoSuchBucket));
     });
 }
@@ -100,10 +88,7 @@ fn put_that_was_listed_never_fails_with_no_such_bucket() {
             Ok(()) => {}
         }
     }
-    assert!(
-        rejections > 0 && unknown_but_listed > 0,
-        "{rejections} {unknown_but_listed}"
-    );
+    assert!(rejections > 0 && unknown_but_listed > 0, "{rejections} {unknown_but_listed}");
 }
 
 /// Races a PUT with two attempts to delete its bucket. Returns the result of the PUT, and the keys that were listed.

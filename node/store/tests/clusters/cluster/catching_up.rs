@@ -27,20 +27,13 @@ fn catch_up(unchanged: u64, peers: usize) -> (Duration, u64) {
         simulation.sleep(Duration::from_secs(1)).await;
         cluster.nodes[RETURNING].process.crash();
         put_all(&cluster, "missed", MISSED).await;
-        simulation
-            .sleep(Duration::from_millis(cluster.world.limits.linger_ms + 1000))
-            .await;
-        cluster.nodes[peers..RETURNING]
-            .iter()
-            .for_each(|node| node.process.crash());
+        simulation.sleep(Duration::from_millis(cluster.world.limits.linger_ms + 1000)).await;
+        cluster.nodes[peers..RETURNING].iter().for_each(|node| node.process.crash());
         for peer in 0..peers {
             let delay = Duration::from_millis(15);
             (cluster.world.network).set_distance(cluster.peer_id(peer), cluster.peer_id(RETURNING), delay);
         }
-        let (before, deadline) = (
-            cluster.exchanged_bytes(RETURNING),
-            simulation.now() + Duration::from_secs(120),
-        );
+        let (before, deadline) = (cluster.exchanged_bytes(RETURNING), simulation.now() + Duration::from_secs(120));
         cluster.restart(RETURNING, cluster.nodes[RETURNING].durable.rows.clone());
         let reach = async |rows: u64| {
             while cluster.replica_report(RETURNING).repaired.rows < rows {
@@ -76,10 +69,7 @@ fn recent_rows_are_repaired_without_a_round_trip_for_each_page() {
     const ROUND_TRIP: Duration = Duration::from_millis(200);
     for restarts in [true, false] {
         Simulation::run(2, |simulation| async move {
-            let limits = Limits {
-                scan_max_rows: PAGE_ROWS,
-                ..Limits::default()
-            };
+            let limits = Limits { scan_max_rows: PAGE_ROWS, ..Limits::default() };
             let mut cluster = Cluster::start_with_limits(&simulation, 3, 3, limits).await;
             put_all(&cluster, "earlier", u64::from(PAGES) * PAGE_ROWS as u64).await;
             simulation.sleep(Duration::from_secs(60)).await;

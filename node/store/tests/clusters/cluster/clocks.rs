@@ -98,67 +98,37 @@ impl Cluster {
 
     /// Writes a version that is locked for an hour, and returns the request that deletes it.
     async fn put_locked(&self, name: &str) -> DeleteObject {
-        self.configure(Setting::Versioning, Versioning::Enabled.document())
-            .await;
-        self.configure(Setting::ObjectLock, Some(ObjectLock::default().document()))
-            .await;
+        self.configure(Setting::Versioning, Versioning::Enabled.document()).await;
+        self.configure(Setting::ObjectLock, Some(ObjectLock::default().document())).await;
         self.put(0, name, &SMALL).await.unwrap();
         let (node, origin, key) = (&self.nodes[0], origin(), key(name));
-        let (mode, until) = (
-            Mode::Compliance,
-            Timestamp::from_ms(node.coordinator.creation_us() / 1000 + 3_600_000),
-        );
+        let (mode, until) = (Mode::Compliance, Timestamp::from_ms(node.coordinator.creation_us() / 1000 + 3_600_000));
         let change = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
-        node.store
-            .change_lock(&origin, ObjectAddress::current(&self.bucket, &key), change)
-            .await
-            .unwrap();
+        node.store.change_lock(&origin, ObjectAddress::current(&self.bucket, &key), change).await.unwrap();
         let version = VersionId::from_metadata(
-            &node
-                .store
-                .head_object(HeadObject::current(&self.bucket, &key))
-                .await
-                .result
-                .unwrap()
-                .metadata,
+            &node.store.head_object(HeadObject::current(&self.bucket, &key)).await.result.unwrap().metadata,
         );
         assert!(version.is_some());
-        DeleteObject {
-            version,
-            ..DeleteObject::default()
-        }
+        DeleteObject { version, ..DeleteObject::default() }
     }
 
     async fn delete_through(&self, node: usize, name: &str, request: DeleteObject) -> Result<(), StoreError> {
         let store = &self.nodes[node].store;
-        store
-            .delete_object(&origin(), &self.bucket, &key(name), request)
-            .await
-            .map(drop)
+        store.delete_object(&origin(), &self.bucket, &key(name), request).await.map(drop)
     }
 
     async fn initiate_upload(&self, name: &str) -> UploadId {
         let (store, new_upload) = (&self.nodes[0].store, NewUpload::default());
-        store
-            .create_upload(&origin(), &self.bucket, &key(name), new_upload)
-            .await
-            .unwrap()
+        store.create_upload(&origin(), &self.bucket, &key(name), new_upload).await.unwrap()
     }
 
     /// Completes an upload with one part.
     async fn finish_upload(&self, name: &str, upload: UploadId, body: &Bytes) {
         let (store, origin, number) = (&self.nodes[0].store, origin(), 1);
-        let target = PartTarget {
-            key: key(name),
-            upload,
-            number,
-        };
+        let target = PartTarget { key: key(name), upload, number };
         let part = store.put_part(&origin, &self.bucket, &target, Body::from_bytes(body.clone()));
         let (etag, checksum) = (part.await.unwrap().etag, None);
-        let completion = Completion {
-            parts: vec![NamedPart { number, etag, checksum }],
-            ..Completion::default()
-        };
+        let completion = Completion { parts: vec![NamedPart { number, etag, checksum }], ..Completion::default() };
         let condition = WriteCondition::none();
         let request = store.complete_upload(
             &origin,
@@ -174,13 +144,9 @@ impl Cluster {
         for node in 0..self.nodes.len() {
             self.put(node, name, &large(node as u8)).await.unwrap();
         }
-        let exists = WriteCondition {
-            if_match: Some(EtagSet::Any),
-            ..WriteCondition::none()
-        };
+        let exists = WriteCondition { if_match: Some(EtagSet::Any), ..WriteCondition::none() };
         self.put_if(0, name, &large(7), exists).await.unwrap();
-        self.finish_upload(name, self.initiate_upload(name).await, &large(8))
-            .await;
+        self.finish_upload(name, self.initiate_upload(name).await, &large(8)).await;
         assert_eq!(self.get(0, name).await, Ok(large(8)));
 
         self.put(0, "source", &large(9)).await.unwrap();
@@ -220,10 +186,7 @@ fn clock_ahead_with_an_offline_node_deletes_nothing_and_issues_no_future_ballot(
             cluster.put(0, "state", &large(seed)).await.unwrap();
         }
         simulation.sleep(COLLECTION_TIME).await;
-        assert_eq!(
-            [0, 2].map(|node_index| cluster.clock_trust(node_index)),
-            [Trust::Retained, Trust::Disputed]
-        );
+        assert_eq!([0, 2].map(|node_index| cluster.clock_trust(node_index)), [Trust::Retained, Trust::Disputed]);
         assert!(cluster.put(2, "state", &large(3)).await.is_err());
         assert_eq!(cluster.get(2, "record").await, Ok(SMALL));
 
@@ -262,12 +225,7 @@ fn two_skewed_clocks_of_five_expire_no_lock() {
             jump(YEAR_US);
             simulation.sleep(SETTLE_TIME).await;
             for node_index in 0..5 {
-                assert!(
-                    cluster
-                        .delete_through(node_index, "locked", request.clone())
-                        .await
-                        .is_err()
-                );
+                assert!(cluster.delete_through(node_index, "locked", request.clone()).await.is_err());
             }
             jump(-YEAR_US);
             simulation.sleep(SETTLE_TIME).await;
@@ -299,14 +257,10 @@ fn versioned_key_with_a_future_ballot_is_writable() {
         Simulation::run(5, |simulation| async move {
             let mut cluster = start(&simulation, 3).await;
             if is_versioned_first {
-                cluster
-                    .configure(Setting::Versioning, Versioning::Enabled.document())
-                    .await;
+                cluster.configure(Setting::Versioning, Versioning::Enabled.document()).await;
             }
             cluster.leave_future_ballot(&simulation, "blocked").await;
-            cluster
-                .configure(Setting::Versioning, Versioning::Enabled.document())
-                .await;
+            cluster.configure(Setting::Versioning, Versioning::Enabled.document()).await;
             cluster.overwrite_in_every_way("blocked").await;
             let current = head(&cluster.nodes[0].store, &cluster.bucket, "blocked").await;
             let request = DeleteObject {
@@ -326,19 +280,15 @@ fn default_retention_does_not_start_at_a_ballot_from_the_future() {
         let (mode, period) = (Mode::Compliance, Period::Days(1));
         let default_retention = Some(DefaultRetention { mode, period });
         let lock = ObjectLock { default_retention }.document();
-        cluster
-            .configure(Setting::Versioning, Versioning::Enabled.document())
-            .await;
+        cluster.configure(Setting::Versioning, Versioning::Enabled.document()).await;
         cluster.configure(Setting::ObjectLock, Some(lock)).await;
         cluster.restart_with_clock(0, 5 * YEAR_US);
         cluster.put(0, "object", &SMALL).await.unwrap();
         cluster.restart_with_clock(0, -5 * YEAR_US);
         cluster.put(0, "object", &SMALL).await.unwrap();
         let current = head(&cluster.nodes[0].store, &cluster.bucket, "object").await;
-        let request = DeleteObject {
-            version: VersionId::from_metadata(&current.unwrap().metadata),
-            ..DeleteObject::default()
-        };
+        let request =
+            DeleteObject { version: VersionId::from_metadata(&current.unwrap().metadata), ..DeleteObject::default() };
         let early = cluster.delete_through(0, "object", request.clone()).await;
         assert_eq!(early, Err(StoreError::ObjectLocked));
 
@@ -383,11 +333,7 @@ fn bucket_with_a_future_ballot_can_be_deleted() {
         (0..3).for_each(|node| cluster.restart_with_clock(node, YEAR_US));
         cluster.expire_after_days(1).await;
         (0..3).for_each(|node| cluster.restart_with_clock(node, -YEAR_US));
-        cluster.nodes[0]
-            .store
-            .delete_bucket(&origin(), &cluster.bucket)
-            .await
-            .unwrap();
+        cluster.nodes[0].store.delete_bucket(&origin(), &cluster.bucket).await.unwrap();
     });
 }
 
@@ -401,12 +347,7 @@ fn a_write_that_waits_for_a_confirmed_clock_is_not_dated_by_a_wrong_peer() {
         simulation.sleep(Duration::from_millis(300)).await;
         assert!(!cluster.clock_trust(0).allows_writes());
 
-        let (store, bucket, origin, key) = (
-            cluster.nodes[0].store.clone(),
-            cluster.bucket.clone(),
-            origin(),
-            key("a"),
-        );
+        let (store, bucket, origin, key) = (cluster.nodes[0].store.clone(), cluster.bucket.clone(), origin(), key("a"));
         let put = store.put_object(&origin, &bucket, &key, PutObject::default(), Body::from_bytes(SMALL));
         let confirm = async {
             simulation.sleep(Duration::from_millis(300)).await;

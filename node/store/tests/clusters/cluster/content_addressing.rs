@@ -19,10 +19,9 @@ const DELETABLE: ContentAddressing = ContentAddressing { allow_delete: true };
 #[test]
 fn earlier_versions_can_parse_the_settings_of_other_buckets_only() {
     let stored = r#"{"content_addressed":{"documents":{"content-addressing":"{\"allow_delete\":true}"}}}"#;
-    for (settings, document, is_readable) in [
-        (DELETABLE.settings(), stored, false),
-        (Settings::default(), r#"{"documents":{}}"#, true),
-    ] {
+    for (settings, document, is_readable) in
+        [(DELETABLE.settings(), stored, false), (Settings::default(), r#"{"documents":{}}"#, true)]
+    {
         assert_eq!(encode_settings(&settings), document.as_bytes());
         assert_eq!(decode_settings(document.as_bytes()), Some(settings));
         assert_eq!(serde_json::from_str::<Settings>(document).is_ok(), is_readable);
@@ -34,19 +33,13 @@ fn repeated_invocation_cannot_hide_or_add_content_addressing() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
         let (first, second) = (&cluster.nodes[0].store, &cluster.nodes[1].store);
-        let origin = Origin {
-            invocation: Some("repeated".to_owned()),
-            ..origin()
-        };
+        let origin = Origin { invocation: Some("repeated".to_owned()), ..origin() };
         let [blobs, plain] = ["blobs", "plain"].map(|name| BucketName::parse(name).unwrap());
         let request = first.create_bucket(&origin, &blobs, Some(DELETABLE));
         let bucket = request.await.unwrap();
         assert_eq!(second.create_bucket(&origin, &blobs, None).await.unwrap(), bucket);
         for store in [first, second] {
-            assert_eq!(
-                store.settings(&bucket).await.unwrap().content_addressing(),
-                Some(DELETABLE)
-            );
+            assert_eq!(store.settings(&bucket).await.unwrap().content_addressing(), Some(DELETABLE));
         }
         first.create_bucket(&origin, &plain, None).await.unwrap();
         let request = second.create_bucket(&origin, &plain, Some(DELETABLE));

@@ -24,11 +24,7 @@ impl Cluster {
     /// Sends a request from the first node to one replica, and returns the reply.
     async fn request(&self, node: usize, target: &Target, request: Request<Row>) -> Reply<Row> {
         let coordinator = &self.nodes[0].coordinator;
-        let call = Call::Row {
-            key: target.address.key.clone(),
-            gate: target.gate.clone(),
-            request,
-        };
+        let call = Call::Row { key: target.address.key.clone(), gate: target.gate.clone(), request };
         let envelope = coordinator.place(&target.address.placement).envelope(call);
         let pending = coordinator.call(self.nodes[node].member.id, Lane::Control, envelope, Payload::Nothing);
         let (response, _) = pending.await;
@@ -51,57 +47,23 @@ fn the_collector_does_not_preempt_a_conditional_write() {
         simulation.sleep(Duration::from_secs(1)).await;
         let references = coordinator.replica.block_store().references().walk(None, 1).unwrap();
         let (_, reference) = references.found[0].clone();
-        let stale_reference = BlockReference {
-            version: VersionId([9; 16]),
-            until: 0,
-            ..reference
-        };
-        assert!(
-            is_dead(coordinator, &stale_reference).await,
-            "the object is another version"
-        );
+        let stale_reference = BlockReference { version: VersionId([9; 16]), until: 0, ..reference };
+        assert!(is_dead(coordinator, &stale_reference).await, "the object is another version");
 
         let target = Target::of(stale_reference.owner.clone());
-        let old = coordinator
-            .read_row(&target, Fetch::Full)
-            .await
-            .unwrap()
-            .accepted
-            .unwrap();
-        let newer = Accepted {
-            ballot: coordinator.stamp(old.ballot),
-            op: OpId([1; 16]),
-            ..old.clone()
-        };
-        assert_eq!(
-            cluster.request(0, &target, Request::Write(newer.clone())).await,
-            Reply::Accept
-        );
+        let old = coordinator.read_row(&target, Fetch::Full).await.unwrap().accepted.unwrap();
+        let newer = Accepted { ballot: coordinator.stamp(old.ballot), op: OpId([1; 16]), ..old.clone() };
+        assert_eq!(cluster.request(0, &target, Request::Write(newer.clone())).await, Reply::Accept);
         let ballot = coordinator.stamp(newer.ballot);
         for node in 0..3 {
             let purpose = Purpose::Propose;
-            let reply = cluster
-                .request(node, &target, Request::Prepare { ballot, purpose })
-                .await;
+            let reply = cluster.request(node, &target, Request::Prepare { ballot, purpose }).await;
             assert!(matches!(reply, Reply::Promise { .. }), "{reply:?}");
         }
-        assert!(
-            !is_dead(coordinator, &stale_reference).await,
-            "the inquiry must not preempt the promise"
-        );
-        let client_write = Accepted {
-            ballot,
-            op: OpId([2; 16]),
-            base: Some(newer.ballot),
-            ..newer
-        };
+        assert!(!is_dead(coordinator, &stale_reference).await, "the inquiry must not preempt the promise");
+        let client_write = Accepted { ballot, op: OpId([2; 16]), base: Some(newer.ballot), ..newer };
         for node in 0..3 {
-            assert_eq!(
-                cluster
-                    .request(node, &target, Request::Accept(client_write.clone()))
-                    .await,
-                Reply::Accept
-            );
+            assert_eq!(cluster.request(node, &target, Request::Accept(client_write.clone())).await, Reply::Accept);
         }
         assert!(is_dead(coordinator, &stale_reference).await);
     });
@@ -121,18 +83,10 @@ fn conditional_write_succeeds_if_only_the_collector_intervened() {
             let until_us = collector.env.clock.wall_us();
             let found = collector.inquire(&target.address, VersionId([9; 16]), until_us).await;
             assert!(matches!(found, Finding::Dead(_)), "{found:?}");
-            let if_exists = Condition {
-                if_match: Some(Match::Any),
-                if_none_match: None,
-            };
-            Ok::<Swap, ClusterError>(Swap {
-                guard: Guard::Object(if_exists),
-                content: Content::Tombstone,
-            })
+            let if_exists = Condition { if_match: Some(Match::Any), if_none_match: None };
+            Ok::<Swap, ClusterError>(Swap { guard: Guard::Object(if_exists), content: Content::Tombstone })
         };
-        let result = client
-            .swap_row_when(&target, OpId([3; 16]), u64::MAX, prepare_swap)
-            .await;
+        let result = client.swap_row_when(&target, OpId([3; 16]), u64::MAX, prepare_swap).await;
         assert!(matches!(result, Ok(Swapped::Written(_))), "{result:?}");
     });
 }
@@ -157,9 +111,7 @@ fn listing_of_versions_supersedes_the_promise_of_an_overtaken_null_version() {
             let ballot = coordinator.stamp(null_ballot().await);
             for node in [0, 1] {
                 let purpose = Purpose::Settle;
-                let reply = cluster
-                    .request(node, &target, Request::Prepare { ballot, purpose })
-                    .await;
+                let reply = cluster.request(node, &target, Request::Prepare { ballot, purpose }).await;
                 assert!(matches!(reply, Reply::Promise { .. }), "{reply:?}");
             }
             cluster.put_version("object", &body).await;

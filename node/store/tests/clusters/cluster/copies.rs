@@ -20,9 +20,7 @@ const BLOCK_BYTES: usize = 128 << 10;
 /// Bytes in which no two blocks are equal.
 fn content(bytes: usize) -> Bytes {
     let mut content = vec![7; bytes];
-    (0..)
-        .zip(content.chunks_mut(BLOCK_BYTES / 2))
-        .for_each(|(number, chunk)| chunk[0] = number);
+    (0..).zip(content.chunks_mut(BLOCK_BYTES / 2)).for_each(|(number, chunk)| chunk[0] = number);
     content.into()
 }
 
@@ -53,11 +51,7 @@ impl Cluster {
         let (store, origin, to) = (&self.nodes[node].store, origin(), key(to));
         let source = open(store, &self.bucket, from).await.unwrap();
         let copy = CopyObject::default();
-        store
-            .copy_object(&origin, source, &self.bucket, &to, copy)
-            .await
-            .unwrap()
-            .info
+        store.copy_object(&origin, source, &self.bucket, &to, copy).await.unwrap().info
     }
 
     /// Creates a multipart object whose parts `store_part` stores.
@@ -129,14 +123,9 @@ fn copies_of_unaligned_parts_send_only_partial_blocks_and_outlive_their_source()
             let number = usize::from(target.number);
             let source = open(store, bucket, "source").await.unwrap();
             let range = bounds[number - 1]..bounds[number];
-            store
-                .copy_part(&origin(), source, range, bucket, &target)
-                .await
-                .unwrap()
+            store.copy_part(&origin(), source, range, bucket, &target).await.unwrap()
         };
-        let sent = cluster
-            .bytes_sent_during(&simulation, cluster.assemble("parts", 2, copy_part))
-            .await;
+        let sent = cluster.bytes_sent_during(&simulation, cluster.assemble("parts", 2, copy_part)).await;
         assert!(sent < 4 * BLOCK_BYTES + body.len() / 20, "{sent}");
 
         cluster.delete_and_collect(&simulation, "source").await;

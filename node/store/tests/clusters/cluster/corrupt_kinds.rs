@@ -72,10 +72,7 @@ impl Cluster {
         cluster.put(0, "small", &SMALL).await.unwrap();
         cluster.put(0, "large", &large()).await.unwrap();
 
-        let annotation = PutAnnotation {
-            name: AnnotationName::parse("note").unwrap(),
-            object: WriteCondition::none(),
-        };
+        let annotation = PutAnnotation { name: AnnotationName::parse("note").unwrap(), object: WriteCondition::none() };
         let (small, parts) = (key("small"), key("parts"));
         let request = store.put_annotation(
             origin,
@@ -86,37 +83,22 @@ impl Cluster {
         );
         request.await.unwrap();
         let upload = store.create_upload(origin, bucket, &parts, NewUpload::default());
-        let target = PartTarget {
-            upload: upload.await.unwrap(),
-            key: parts.clone(),
-            number: 1,
-        };
+        let target = PartTarget { upload: upload.await.unwrap(), key: parts.clone(), number: 1 };
         let part = store.put_part(origin, bucket, &target, Body::from_bytes(SMALL));
         let completion = Completion {
-            parts: vec![NamedPart {
-                number: 1,
-                etag: part.await.unwrap().etag,
-                checksum: None,
-            }],
+            parts: vec![NamedPart { number: 1, etag: part.await.unwrap().etag, checksum: None }],
             ..Completion::default()
         };
         let condition = WriteCondition::none();
-        let request = store.complete_upload(
-            origin,
-            bucket,
-            &parts,
-            CompleteUpload::new(&target.upload, completion, condition),
-        );
+        let request =
+            store.complete_upload(origin, bucket, &parts, CompleteUpload::new(&target.upload, completion, condition));
         request.await.unwrap();
 
         cluster.insert_item(item_key()).await;
         store.create_key("key", false).await.unwrap();
         store.encryption_keys.create("secret").await.unwrap();
         // A failed bucket deletion leaves the gates of items behind.
-        assert_eq!(
-            store.delete_bucket(origin, bucket).await,
-            Err(StoreError::BucketNotEmpty)
-        );
+        assert_eq!(store.delete_bucket(origin, bucket).await, Err(StoreError::BucketNotEmpty));
         simulation.sleep(40 * SECOND).await;
         cluster
     }
@@ -136,16 +118,8 @@ impl Cluster {
     /// Reads every object, the item and the cluster-wide metadata through the first node.
     async fn read_everything(&self) -> Result<(), StoreError> {
         let store = &self.nodes[0].store;
-        assert_eq!(
-            store.buckets.bucket_uncached(&self.bucket.name).await?.unwrap().id,
-            self.bucket.id
-        );
-        for (name, body) in [
-            ("legacy", SMALL),
-            ("small", SMALL),
-            ("large", large()),
-            ("parts", SMALL),
-        ] {
+        assert_eq!(store.buckets.bucket_uncached(&self.bucket.name).await?.unwrap().id, self.bucket.id);
+        for (name, body) in [("legacy", SMALL), ("small", SMALL), ("large", large()), ("parts", SMALL)] {
             assert_eq!(self.get(0, name).await?, body, "{name}");
         }
         assert_eq!(self.listed_keys().await?, ["large", "legacy", "parts", "small"]);
@@ -242,9 +216,7 @@ fn corrupt_rows_neither_stop_the_collector_nor_release_their_blocks() {
         let blocks = || cluster.nodes[0].durable.blocks.names();
         let live_blocks = blocks();
         cluster.corrupt_all(|stored_key| is_among(stored_key, "ha hl hm hp hv"));
-        let garbage = cluster
-            .put_version("garbage", &vec![8; INLINE_MAX_BYTES + 1].into())
-            .await;
+        let garbage = cluster.put_version("garbage", &vec![8; INLINE_MAX_BYTES + 1].into()).await;
         cluster.delete_version("garbage", &garbage, false).await.unwrap();
         assert_ne!(blocks(), live_blocks);
         cluster.collect(&simulation).await;

@@ -62,16 +62,10 @@ impl Cluster {
         });
         std::fs::create_dir(empty.join("log")).unwrap();
         let no_remains = Remains::read(&empty, &scratch).unwrap();
-        let mut store = no_remains
-            .replacement(&corrupt_store, self.nodes[0].process.env().random)
-            .unwrap();
+        let mut store = no_remains.replacement(&corrupt_store, self.nodes[0].process.env().random).unwrap();
         let before = self.stored_rows();
         for (key, value) in before.clone() {
-            let value = if is_lost(&key) {
-                Bytes::from_static(CORRUPT_VALUE)
-            } else {
-                value
-            };
+            let value = if is_lost(&key) { Bytes::from_static(CORRUPT_VALUE) } else { value };
             store.put(key, value).unwrap();
         }
         store.close().unwrap();
@@ -109,10 +103,7 @@ impl Cluster {
             ..DeleteObject::default()
         };
         let store = &self.nodes[0].store;
-        store
-            .delete_object(&origin(), &self.bucket, &key(name), request)
-            .await
-            .map(drop)
+        store.delete_object(&origin(), &self.bucket, &key(name), request).await.map(drop)
     }
 
     pub(super) async fn listed_keys(&self) -> Result<Vec<String>, StoreError> {
@@ -230,19 +221,14 @@ fn salvage_rebuilds_current_rows_and_keeps_object_lock_when_settings_are_lost() 
             cluster.put(0, "a", &body(byte)).await.unwrap();
         }
         let (origin, name, hold) = (origin(), key("a"), LockChange::LegalHold(true));
-        let request = cluster.nodes[0]
-            .store
-            .change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), hold);
+        let request = cluster.nodes[0].store.change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), hold);
         request.await.unwrap();
         cluster.put(0, "b", &body(3)).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
 
         let is_lost = |key: &[u8]| is_in(key, INLINE_BODIES, b'b') || (is_in(key, HEADS, b'c') && key.ends_with(b"a"));
         let salvaged = cluster.salvage_without(&simulation, is_lost).await;
-        let lost = [
-            "the record of the current version of s3://bucket/a",
-            "the settings of bucket bucket",
-        ];
+        let lost = ["the record of the current version of s3://bucket/a", "the settings of bucket bucket"];
         assert_eq!((salvaged.objects, salvaged.lost), (3, lost.map(str::to_owned).into()));
 
         let store = &cluster.nodes[0].store;
@@ -250,10 +236,7 @@ fn salvage_rebuilds_current_rows_and_keeps_object_lock_when_settings_are_lost() 
         assert_eq!(settings.versioning(), Versioning::Enabled);
         assert!(settings.object_lock().is_some());
         assert_eq!(cluster.get(0, "a").await.unwrap(), body(2));
-        assert_eq!(
-            store.delete_bucket(&origin, &cluster.bucket).await,
-            Err(StoreError::BucketNotEmpty)
-        );
+        assert_eq!(store.delete_bucket(&origin, &cluster.bucket).await, Err(StoreError::BucketNotEmpty));
     });
 }
 
@@ -278,17 +261,10 @@ fn a_single_node_lists_and_deletes_a_version_whose_body_is_lost() {
             // The lock is part of the metadata, and still applies.
             let (store, origin, name) = (&cluster.nodes[0].store, origin(), key("a"));
             let hold = |is_on| {
-                store.change_lock(
-                    &origin,
-                    ObjectAddress::current(&cluster.bucket, &name),
-                    LockChange::LegalHold(is_on),
-                )
+                store.change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), LockChange::LegalHold(is_on))
             };
             hold(true).await.unwrap();
-            assert_eq!(
-                cluster.delete_version("a", &old, true).await,
-                Err(StoreError::ObjectLocked)
-            );
+            assert_eq!(cluster.delete_version("a", &old, true).await, Err(StoreError::ObjectLocked));
             hold(false).await.unwrap();
             cluster.delete_version("a", &old, false).await.unwrap();
             assert_eq!(cluster.listed_keys().await.unwrap(), [""; 0]);
@@ -322,9 +298,7 @@ impl Cluster {
 
     pub(super) async fn set_legal_hold(&self, name: &str, is_on: bool) {
         let (origin, key, change) = (origin(), key(name), LockChange::LegalHold(is_on));
-        let request = self.nodes[0]
-            .store
-            .change_lock(&origin, ObjectAddress::current(&self.bucket, &key), change);
+        let request = self.nodes[0].store.change_lock(&origin, ObjectAddress::current(&self.bucket, &key), change);
         request.await.unwrap();
     }
 }
@@ -335,15 +309,9 @@ fn a_client_deletes_a_version_whose_metadata_is_lost_in_a_bucket_without_object_
         Simulation::run(5, |simulation| async move {
             let cluster = Cluster::start(&simulation, 1, 1).await;
             cluster.enable_versioning().await;
-            let ids = [
-                cluster.put_version("a", &body(1)).await,
-                cluster.put_version("a", &body(2)).await,
-            ];
+            let ids = [cluster.put_version("a", &body(1)).await, cluster.put_version("a", &body(2)).await];
             cluster.corrupt_version(usize::from(!is_current));
-            cluster
-                .delete_version("a", &ids[usize::from(is_current)], false)
-                .await
-                .unwrap();
+            cluster.delete_version("a", &ids[usize::from(is_current)], false).await.unwrap();
             assert_eq!(cluster.get(0, "a").await, Ok(body(if is_current { 1 } else { 2 })));
             assert_eq!(cluster.listed_keys().await.unwrap(), ["a"]);
             simulation.sleep(REPAIR_TIME).await;
@@ -389,13 +357,7 @@ fn a_single_node_restores_a_current_version_and_its_lock_unless_the_copy_is_outd
                 // The mark that a change leaves until the current row has been updated.
                 let mut rows = cluster.stored_rows().into_iter().map(|(key, _)| key);
                 let current = rows.find(|key| is_in(key, HEADS, b'c')).unwrap();
-                let mark = [
-                    &[DISAGREEMENTS][..],
-                    &current[1..PREFIX_BYTES],
-                    &cluster.bucket.id.0,
-                    b"a",
-                ]
-                .concat();
+                let mark = [&[DISAGREEMENTS][..], &current[1..PREFIX_BYTES], &cluster.bucket.id.0, b"a"].concat();
                 let rows = &cluster.nodes[0].coordinator.replica.cells().rows;
                 rows.apply(vec![(mark.into(), Change::Put(encode(&())))]).unwrap();
             }
@@ -405,10 +367,7 @@ fn a_single_node_restores_a_current_version_and_its_lock_unless_the_copy_is_outd
             if !is_outdated {
                 assert_eq!(cluster.get(0, "a").await, Ok(body(1)));
                 assert_eq!(cluster.listed_keys().await.unwrap(), ["a"]);
-                assert_eq!(
-                    cluster.delete_version("a", &id, true).await,
-                    Err(StoreError::ObjectLocked)
-                );
+                assert_eq!(cluster.delete_version("a", &id, true).await, Err(StoreError::ObjectLocked));
                 cluster.set_legal_hold("a", false).await;
                 cluster.delete_version("a", &id, false).await.unwrap();
             }
@@ -423,10 +382,7 @@ fn a_locked_annotation_is_listed_although_its_text_is_lost_and_the_disk_is_full(
         cluster.enable_object_lock().await;
         cluster.put_version("a", &body(1)).await;
         let (store, origin, object) = (&cluster.nodes[0].store, origin(), key("a"));
-        let put = PutAnnotation {
-            name: AnnotationName::parse("note").unwrap(),
-            object: WriteCondition::none(),
-        };
+        let put = PutAnnotation { name: AnnotationName::parse("note").unwrap(), object: WriteCondition::none() };
         let request = store.put_annotation(
             &origin,
             ObjectAddress::current(&cluster.bucket, &object),
@@ -440,12 +396,8 @@ fn a_locked_annotation_is_listed_although_its_text_is_lost_and_the_disk_is_full(
         // The store notices the full disk after its next commit.
         cluster.nodes[0].durable.rows.set_full(true);
         while cluster.put(0, "b", &body(2)).await.is_ok() {}
-        let listing = store
-            .list_annotations(
-                ObjectAddress::current(&cluster.bucket, &object),
-                AnnotationScan::first(10),
-            )
-            .await;
+        let listing =
+            store.list_annotations(ObjectAddress::current(&cluster.bucket, &object), AnnotationScan::first(10)).await;
         assert_eq!(listing.unwrap().entries.len(), 1);
     });
 }

@@ -37,9 +37,7 @@ impl Cluster {
     /// Replaces a row's metadata with the placeholder that log compaction leaves for a corrupt value.
     fn corrupt_metadata(&self, node: usize, name: &str) {
         let (address, coordinator) = (self.address(name), &self.nodes[node].coordinator);
-        let epoch = coordinator
-            .replica
-            .epoch(coordinator.place(&address.placement).partition);
+        let epoch = coordinator.replica.epoch(coordinator.place(&address.placement).partition);
         let key = physical(HEADS, epoch.unwrap(), &address.key);
         let marker = Change::Put(Bytes::from_static(CORRUPT_VALUE));
         coordinator.replica.cells().rows.apply(vec![(key, marker)]).unwrap();
@@ -48,26 +46,15 @@ impl Cluster {
     /// The reply of one replica, or `None` if it abstains.
     async fn reply(&self, node: usize, name: &str, request: Request<Row>) -> Option<Reply<Row>> {
         let (Address { placement, key }, coordinator) = (self.address(name), &self.nodes[node].coordinator);
-        let call = Call::Row {
-            key,
-            gate: None,
-            request,
-        };
+        let call = Call::Row { key, gate: None, request };
         let envelope = coordinator.place(&placement).envelope(call);
         let (response, _) = coordinator.replica.serve_call(envelope, Payload::Nothing).await;
-        if let CallReply::Row { reply, .. } = response {
-            Some(reply)
-        } else {
-            None
-        }
+        if let CallReply::Row { reply, .. } = response { Some(reply) } else { None }
     }
 
     async fn has_body(&self, node: usize, name: &str, byte: u8) -> bool {
         let reply = self.reply(node, name, Request::Read(Fetch::Full)).await;
-        let Some(Reply::Row {
-            accepted: Some(accepted),
-        }) = reply
-        else {
+        let Some(Reply::Row { accepted: Some(accepted) }) = reply else {
             return false;
         };
         let stored_body = accepted.content.live().and_then(|row| row.clone().detach());
@@ -129,10 +116,7 @@ fn corrupt_metadata_does_not_form_a_majority_with_a_replica_that_missed_the_writ
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
         simulation.sleep(REPAIR_TIME).await;
         for node in [0, 2] {
-            assert!(matches!(
-                cluster.get(node, "object").await,
-                Err(StoreError::Unavailable(_))
-            ));
+            assert!(matches!(cluster.get(node, "object").await, Err(StoreError::Unavailable(_))));
         }
         cluster.restart(1, cluster.nodes[1].durable.rows.clone());
         simulation.sleep(REPAIR_TIME).await;
@@ -157,14 +141,8 @@ fn corrupt_metadata_keeps_a_promise_from_before_a_restart_that_is_ahead_of_the_c
             panic!("the promise is broken");
         };
         let ballot = Stamp::new(promised.time + 1, 1);
-        assert_eq!(
-            cluster.reply(0, "object", Request::Prepare { ballot, purpose }).await,
-            None
-        );
-        assert_eq!(
-            cluster.reply(0, "object", accept(ballot.time)).await,
-            Some(Reply::Accept)
-        );
+        assert_eq!(cluster.reply(0, "object", Request::Prepare { ballot, purpose }).await, None);
+        assert_eq!(cluster.reply(0, "object", accept(ballot.time)).await, Some(Reply::Accept));
     });
 }
 
@@ -204,24 +182,15 @@ fn a_single_node_names_corrupt_objects_until_they_are_overwritten_or_deleted() {
         cluster.corrupt_metadata(0, "head-1");
         cluster.corrupt_metadata(0, "head-2");
         for name in names {
-            assert!(
-                matches!(cluster.get(0, name).await, Err(StoreError::Unavailable(_))),
-                "{name}"
-            );
+            assert!(matches!(cluster.get(0, name).await, Err(StoreError::Unavailable(_))), "{name}");
         }
         assert_eq!(cluster.get(0, "intact").await.unwrap(), body(9));
         simulation.sleep(REPAIR_TIME).await;
         let mut reported = cluster.corrupt_rows(0);
         reported.sort();
         assert_eq!(reported, names.map(|name| format!("s3://bucket/{name}")));
-        let exists = || WriteCondition {
-            if_match: Some(EtagSet::Any),
-            ..WriteCondition::none()
-        };
-        let absent = WriteCondition {
-            if_none_match: Some(EtagSet::Any),
-            ..WriteCondition::none()
-        };
+        let exists = || WriteCondition { if_match: Some(EtagSet::Any), ..WriteCondition::none() };
+        let absent = WriteCondition { if_none_match: Some(EtagSet::Any), ..WriteCondition::none() };
         let result = cluster.put_if(0, "body-1", &body(6), absent).await;
         assert_eq!(result, Err(StoreError::PreconditionFailed));
         cluster.put_if(0, "body-1", &body(6), exists()).await.unwrap();
@@ -260,12 +229,7 @@ fn corrupt_row_of_a_deleted_bucket_is_discarded() {
 
         cluster.restart(1, cluster.nodes[1].durable.rows.clone());
         simulation.sleep(REPAIR_TIME).await;
-        assert!(
-            cluster
-                .reply(0, "object", Request::Read(Fetch::Metadata))
-                .await
-                .is_some()
-        );
+        assert!(cluster.reply(0, "object", Request::Read(Fetch::Metadata)).await.is_some());
         assert!(cluster.corrupt_rows(0).is_empty());
     });
 }

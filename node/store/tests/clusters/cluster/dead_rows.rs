@@ -37,17 +37,11 @@ impl Cluster {
     /// The bytes that a node has sent and received.
     pub(super) fn exchanged_bytes(&self, node: usize) -> u64 {
         let sent = |from, to| self.world.network.sent_bytes(self.peer_id(from), self.peer_id(to));
-        (0..self.nodes.len())
-            .map(|other| sent(node, other) + sent(other, node))
-            .sum()
+        (0..self.nodes.len()).map(|other| sent(node, other) + sent(other, node)).sum()
     }
 
     async fn with_dead_rows(simulation: &Simulation, table: Table, scan_max_rows: usize) -> Self {
-        let limits = Limits {
-            repair_interval_ms: RARE_REPAIRS_MS,
-            scan_max_rows,
-            ..Limits::default()
-        };
+        let limits = Limits { repair_interval_ms: RARE_REPAIRS_MS, scan_max_rows, ..Limits::default() };
         let cluster = Cluster::start_with_limits(simulation, 4, 3, limits).await;
         if let Table::Current | Table::Versions = table {
             cluster.enable_object_lock().await;
@@ -56,8 +50,7 @@ impl Cluster {
             cluster.add_row(table, number, true).await;
         }
         let dead = stream::iter((0..ROWS).filter(|number| !LIVE.contains(number)));
-        dead.for_each_concurrent(32, |number| cluster.add_row(table, number, false))
-            .await;
+        dead.for_each_concurrent(32, |number| cluster.add_row(table, number, false)).await;
         simulation.sleep(SETTLE_TIME).await;
         cluster
     }
@@ -74,20 +67,12 @@ impl Cluster {
                 self.delete(0, &sort).await.unwrap();
             }
             Table::Versions => {
-                let marker = store
-                    .delete_object(&origin, bucket, &key, DeleteObject::default())
-                    .await;
-                let by_id = DeleteObject {
-                    version: marker.unwrap().version,
-                    ..DeleteObject::default()
-                };
+                let marker = store.delete_object(&origin, bucket, &key, DeleteObject::default()).await;
+                let by_id = DeleteObject { version: marker.unwrap().version, ..DeleteObject::default() };
                 store.delete_object(&origin, bucket, &key, by_id).await.unwrap();
             }
             Table::Uploads => {
-                let id = store
-                    .create_upload(&origin, bucket, &key, NewUpload::default())
-                    .await
-                    .unwrap();
+                let id = store.create_upload(&origin, bucket, &key, NewUpload::default()).await.unwrap();
                 if !is_live {
                     store.abort_upload(&origin, bucket, &key, &id).await.unwrap();
                 }
@@ -97,10 +82,7 @@ impl Cluster {
                 let key = ItemKey { partition, sort };
                 let token = store.read_item(bucket, &key).await.unwrap().map(|item| item.token);
                 let value = is_live.then(Bytes::new);
-                store
-                    .write_items(bucket, vec![ItemWrite { key, token, value }])
-                    .await
-                    .unwrap();
+                store.write_items(bucket, vec![ItemWrite { key, token, value }]).await.unwrap();
             }
         }
     }
@@ -111,45 +93,23 @@ impl Cluster {
         let (prefix, from, limit) = (String::new(), Bound::Unbounded, 1000);
         match table {
             Table::Objects | Table::Current => {
-                let page = store
-                    .scan(
-                        bucket,
-                        Scan {
-                            prefix,
-                            from,
-                            limit,
-                            until: None,
-                        },
-                    )
-                    .await
-                    .unwrap();
+                let page = store.scan(bucket, Scan { prefix, from, limit, until: None }).await.unwrap();
                 page.entries.iter().map(|entry| entry.key.to_string()).collect()
             }
             Table::Versions => {
                 let from = VersionBound::Key(from);
-                let page = store
-                    .scan_versions(bucket, VersionScan::new(prefix, from, limit))
-                    .await
-                    .unwrap();
+                let page = store.scan_versions(bucket, VersionScan::new(prefix, from, limit)).await.unwrap();
                 page.entries.iter().map(|entry| entry.key.to_string()).collect()
             }
             Table::Uploads => {
                 let from = UploadBound::Key(from);
-                let page = store
-                    .scan_uploads(bucket, UploadScan { prefix, from, limit })
-                    .await
-                    .unwrap();
+                let page = store.scan_uploads(bucket, UploadScan { prefix, from, limit }).await.unwrap();
                 page.entries.iter().map(|entry| entry.key.to_string()).collect()
             }
             Table::Items => {
-                let page = store
-                    .read_items(bucket, "queue", &KeyRange::default(), limit, Tombstones::MayOmit)
-                    .await
-                    .unwrap();
-                let live = page
-                    .entries
-                    .into_iter()
-                    .filter(|(_, item)| item.values.iter().any(Option::is_some));
+                let page =
+                    store.read_items(bucket, "queue", &KeyRange::default(), limit, Tombstones::MayOmit).await.unwrap();
+                let live = page.entries.into_iter().filter(|(_, item)| item.values.iter().any(Option::is_some));
                 live.map(|(key, _)| key).collect()
             }
         }
@@ -158,13 +118,7 @@ impl Cluster {
 
 #[test]
 fn dead_rows_do_not_cross_the_network() {
-    for table in [
-        Table::Objects,
-        Table::Current,
-        Table::Versions,
-        Table::Uploads,
-        Table::Items,
-    ] {
+    for table in [Table::Objects, Table::Current, Table::Versions, Table::Uploads, Table::Items] {
         Simulation::run(1, move |simulation| async move {
             let cluster = Cluster::with_dead_rows(&simulation, table, 1000).await;
             for node in [0, GATEWAY] {
@@ -187,11 +141,7 @@ fn listing_is_correct_if_the_replicas_omit_different_rows() {
             cluster.add_row(table, 7, true).await;
             cluster.nodes[0].process.crash();
             cluster.restart(2, cluster.nodes[2].durable.rows.clone());
-            assert_eq!(
-                cluster.first_page_keys(2, table).await,
-                [7, LIVE[1]].map(name),
-                "{table:?}"
-            );
+            assert_eq!(cluster.first_page_keys(2, table).await, [7, LIVE[1]].map(name), "{table:?}");
         });
     }
 }

@@ -68,20 +68,14 @@ impl Cluster {
             }
             simulation.sleep(SECOND / 2).await;
         }
-        DiskUse {
-            busy: disk.busy_time() - busy_before,
-            elapsed: simulation.now() - started,
-        }
+        DiskUse { busy: disk.busy_time() - busy_before, elapsed: simulation.now() - started }
     }
 }
 
 #[test]
 fn scrub_keeps_to_its_share_estimates_its_end_and_resumes_after_a_crash() {
     Simulation::run(1, |simulation| async move {
-        let limits = Limits {
-            scrub_interval_s: 300,
-            ..Limits::default()
-        };
+        let limits = Limits { scrub_interval_s: 300, ..Limits::default() };
         let mut cluster = Cluster::with_blocks(&simulation, 1, 1, limits).await;
         let has_started = || cluster.scrub_report().steps > 0;
         simulation.sleep(4 * MINUTE).await;
@@ -115,11 +109,7 @@ fn copying_keeps_to_its_share_at_the_source_and_at_the_target_only_while_clients
             let is_copied = || cluster.has_all_blocks(1);
             let used = cluster.disk_use(&simulation, slow_node, clients, is_copied).await;
             assert!(used.busy > 2 * BURST, "{slow_node}: {used:?}");
-            assert_eq!(
-                used.is_within_share(),
-                clients == Clients::Active,
-                "{slow_node}: {used:?}"
-            );
+            assert_eq!(used.is_within_share(), clients == Clients::Active, "{slow_node}: {used:?}");
         });
     }
 }

@@ -51,9 +51,7 @@ fn every_object_that_survives_a_crash_has_its_event() {
                 let (store, bucket, name) = (store.clone(), cluster.bucket.clone(), key(&format!("object {number}")));
                 let put = async move {
                     let body = Body::from_bytes(Bytes::from(vec![7; 5 + number]));
-                    let _ = store
-                        .put_object(&origin(), &bucket, &name, PutObject::default(), body)
-                        .await;
+                    let _ = store.put_object(&origin(), &bucket, &name, PutObject::default(), body).await;
                 };
                 cluster.nodes[0].process.env().spawner.spawn("client", Box::pin(put));
             }
@@ -62,11 +60,7 @@ fn every_object_that_survives_a_crash_has_its_event() {
             let rows = cluster.nodes[0].durable.rows.clone();
             cluster.restart(0, rows);
             let (store, queue) = cluster.store_with_webhook(0);
-            cluster.nodes[0]
-                .process
-                .env()
-                .spawner
-                .spawn("events", Box::pin(store.resolve_events()));
+            cluster.nodes[0].process.env().spawner.spawn("events", Box::pin(store.resolve_events()));
             simulation.sleep(Duration::from_secs(25)).await;
             let queued_events = queue.events("audit", cluster.bucket.name.as_str()).unwrap();
             let notified: Vec<String> = queued_events.into_iter().map(|event| event.key).collect();
@@ -74,10 +68,7 @@ fn every_object_that_survives_a_crash_has_its_event() {
             for number in 0..OBJECTS {
                 let name = format!("object {number}");
                 if cluster.get(1, &name).await.is_ok() {
-                    assert!(
-                        notified.contains(&name),
-                        "seed {seed}: {name} exists, but the events are {notified:?}"
-                    );
+                    assert!(notified.contains(&name), "seed {seed}: {name} exists, but the events are {notified:?}");
                     stored += 1;
                 }
             }

@@ -53,10 +53,7 @@ fn a_coded_layout_raises_the_format_of_every_node_that_learns_it() {
         let gateway = &cluster.nodes[3];
         let state = |node: usize| {
             let coordinator = &cluster.nodes[node].coordinator;
-            (
-                coordinator.layouts().now().newest().0,
-                coordinator.replica.rows_format() >= SINCE_SHARES,
-            )
+            (coordinator.layouts().now().newest().0, coordinator.replica.rows_format() >= SINCE_SHARES)
         };
         assert_eq!([0, 3].map(state), [(1, false); 2]);
         trellis_cluster::elect(&proposer.coordinator, coded).await.unwrap();

@@ -27,11 +27,7 @@ impl Cluster {
 
     /// The mean number of requests that a node serves in the next minute.
     async fn requests_per_minute(&self, simulation: &Simulation) -> u64 {
-        let replies = || {
-            self.nodes
-                .iter()
-                .map(|node| node.pulled.replies.load(Ordering::Relaxed))
-        };
+        let replies = || self.nodes.iter().map(|node| node.pulled.replies.load(Ordering::Relaxed));
         let before: u64 = replies().sum();
         simulation.sleep(MINUTE).await;
         (replies().sum::<u64>() - before) / self.nodes.len() as u64
@@ -45,14 +41,9 @@ fn idle_nodes_send_few_requests_and_keep_local_reads_fresh() {
         // For each of two peers: 12 status messages, 10 comparisons of all rows, 16 partitions of blocks, and gossip.
         let requests = cluster.requests_per_minute(&simulation).await;
         assert!(requests <= 2 * 40, "{requests}");
-        let (name, mode) = (
-            Target::of(Address::name("bucket")),
-            Mode::Offline { max_stale_ms: 7_000 },
-        );
+        let (name, mode) = (Target::of(Address::name("bucket")), Mode::Offline { max_stale_ms: 7_000 });
         for node in &cluster.nodes {
-            let read = node
-                .coordinator
-                .read_local(&name, Fetch::Metadata, (mode, mode), Replicas::Nearest);
+            let read = node.coordinator.read_local(&name, Fetch::Metadata, (mode, mode), Replicas::Nearest);
             assert!(read.await.is_some());
         }
 
@@ -61,9 +52,7 @@ fn idle_nodes_send_few_requests_and_keep_local_reads_fresh() {
             cluster.world.network.cut(cluster.peer_id(0), cluster.peer_id(other));
         }
         simulation.sleep(8 * SECOND).await;
-        let read = cluster.nodes[0]
-            .coordinator
-            .read_local(&name, Fetch::Metadata, (mode, mode), Replicas::Nearest);
+        let read = cluster.nodes[0].coordinator.read_local(&name, Fetch::Metadata, (mode, mode), Replicas::Nearest);
         assert!(read.await.is_none());
     });
 }
@@ -102,9 +91,7 @@ fn idle_node_learns_within_one_interval_that_the_clocks_of_its_peers_were_set() 
         Simulation::run(seed, move |simulation| async move {
             let cluster = Cluster::idle(&simulation).await;
             simulation.sleep(SECOND * seed as u32).await;
-            cluster.nodes[1..]
-                .iter()
-                .for_each(|node| node.process.jump_clock(-3_600_000_000));
+            cluster.nodes[1..].iter().for_each(|node| node.process.jump_clock(-3_600_000_000));
             simulation.sleep(PROMPTLY).await;
             let trust = cluster.nodes[0].coordinator.replica.dates().trust;
             assert!(matches!(trust, Trust::Outvoted(_)), "{trust:?}");
@@ -129,12 +116,7 @@ fn idle_node_learns_within_one_interval_that_a_peer_serves_reads() {
 #[test]
 fn collector_checks_a_live_version_once_and_again_only_after_its_deletion() {
     Simulation::run(3, |simulation| async move {
-        let limits = Limits {
-            gc_interval_ms: 20_000,
-            gc_grace_ms: 0,
-            upload_timeout_min_s: 60,
-            ..Limits::default()
-        };
+        let limits = Limits { gc_interval_ms: 20_000, gc_grace_ms: 0, upload_timeout_min_s: 60, ..Limits::default() };
         // With one replica, most blocks are on another node than their row.
         let cluster = Cluster::start_with_replicas(&simulation, 3, 3, 1, limits).await;
         let bodies: Vec<Bytes> = (0..60).map(|tag| distinct_body(tag, INLINE_MAX_BYTES + 1)).collect();

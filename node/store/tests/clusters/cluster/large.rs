@@ -45,16 +45,10 @@ fn periodic_request_rates(nodes: u8) -> [u64; 2] {
 fn periodic_request_rate_of_a_node_does_not_grow_with_the_cluster() {
     let ([smaller_idle, smaller_busy], [larger_idle, larger_busy]) =
         (periodic_request_rates(21), periodic_request_rates(41));
-    assert!(
-        smaller_idle <= 2 && larger_idle <= 2,
-        "{smaller_idle} and {larger_idle} requests per second"
-    );
+    assert!(smaller_idle <= 2 && larger_idle <= 2, "{smaller_idle} and {larger_idle} requests per second");
     // Ten status messages, and some digest comparisons.
     assert!((9..=14).contains(&smaller_busy), "{smaller_busy} requests per second");
-    assert!(
-        (9..=smaller_busy + 2).contains(&larger_busy),
-        "{larger_busy} after {smaller_busy}"
-    );
+    assert!((9..=smaller_busy + 2).contains(&larger_busy), "{larger_busy} after {smaller_busy}");
 }
 
 #[test]
@@ -68,11 +62,7 @@ fn layout_and_announcements_reach_every_node_of_a_large_cluster() {
         let first = cluster.nodes[0].coordinator.layouts().now();
         assert_eq!(first.announcements().announcements().count(), 3 * 2 * 16);
         for (node_index, node) in cluster.nodes.iter().enumerate() {
-            assert_eq!(
-                node.coordinator.layouts().now().announcements(),
-                first.announcements(),
-                "node {node_index}"
-            );
+            assert_eq!(node.coordinator.layouts().now().announcements(), first.announcements(), "node {node_index}");
             assert_eq!(cluster.get(node_index, "object").await.unwrap(), body);
         }
     });
@@ -86,9 +76,8 @@ fn outage_in_a_large_cluster_affects_only_the_partitions_shared_with_the_node() 
         let layout = cluster.world.layout.clone();
         let holds_first = |node: &super::Node| layout.holds(node.member.id, Partition(0));
         let failed_index = cluster.nodes.iter().position(holds_first).unwrap();
-        let (failed, others) = (cluster.nodes[failed_index].member.id, || {
-            (0..13).filter(|other| *other != failed_index)
-        });
+        let (failed, others) =
+            (cluster.nodes[failed_index].member.id, || (0..13).filter(|other| *other != failed_index));
         simulation.sleep(19 * SECOND).await;
         let crashed_at = simulation.now();
         cluster.nodes[failed_index].process.crash();
@@ -108,15 +97,10 @@ fn outage_in_a_large_cluster_affects_only_the_partitions_shared_with_the_node() 
             let coordinator = &cluster.nodes[other].coordinator;
             assert!(absent_nodes(coordinator).is_empty() && cluster.replica_report(other).outdated.is_empty());
             let in_sync = coordinator.replica.repairs().copies.in_sync();
-            for (partition, comparison) in in_sync
-                .iter()
-                .filter(|(partition, _)| layout.is_block_partition(**partition))
+            for (partition, comparison) in
+                in_sync.iter().filter(|(partition, _)| layout.is_block_partition(**partition))
             {
-                assert_eq!(
-                    comparison.at > crashed_at,
-                    layout.holds(failed, *partition),
-                    "{partition:?}"
-                );
+                assert_eq!(comparison.at > crashed_at, layout.holds(failed, *partition), "{partition:?}");
             }
         }
     });

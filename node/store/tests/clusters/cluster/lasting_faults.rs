@@ -48,10 +48,7 @@ fn bodies(cluster: &Cluster, node: usize) -> usize {
 }
 
 fn corrupt_middle(cluster: &Cluster, table: u8) {
-    assert_eq!(
-        cluster.corrupt_on_node(0, |key| key[0] == table && key.ends_with(b"middle")),
-        1
-    );
+    assert_eq!(cluster.corrupt_on_node(0, |key| key[0] == table && key.ends_with(b"middle")), 1);
 }
 
 /// Scrubs node 0. Its digests from before a corruption could otherwise confirm the copy of another node.
@@ -99,10 +96,7 @@ async fn with_split(simulation: &Simulation, stages: usize) -> Cluster {
 /// Does what `trellis layout force` does if only rows hold up the replacement of node 1 by node 3.
 async fn force_without_second_node(simulation: &Simulation, cluster: &Cluster) {
     let coordinator = &cluster.nodes[0].coordinator;
-    let (mut next, layouts) = (
-        cluster.forced_layout(0, 2, &[1], &[1, 3, 4]),
-        coordinator.layouts().now(),
-    );
+    let (mut next, layouts) = (cluster.forced_layout(0, 2, &[1], &[1, 3, 4]), coordinator.layouts().now());
     next.forced = (next.forced).map(|forced| forced.with_stalled_transitions(&layouts.peer.knowledge));
     trellis_cluster::force(coordinator, &next).await.unwrap();
     cluster.await_transition(simulation, 0).await;
@@ -255,18 +249,10 @@ fn repair_keeps_rows_that_only_the_slowest_replica_has() {
             }
         }
         // Node 1 loses rows as in a rollback that goes unnoticed.
-        let rows = [HEADS, INLINE_BODIES]
-            .map(|table| cluster.physical_rows(1, table))
-            .concat();
+        let rows = [HEADS, INLINE_BODIES].map(|table| cluster.physical_rows(1, table)).concat();
         let forgotten = rows.into_iter().filter(|(key, _)| key.ends_with(b"forgotten"));
         let removals = forgotten.map(|(key, _)| (key, Change::Remove)).collect();
-        cluster.nodes[1]
-            .coordinator
-            .replica
-            .cells()
-            .rows
-            .apply(removals)
-            .unwrap();
+        cluster.nodes[1].coordinator.replica.cells().rows.apply(removals).unwrap();
         simulation.sleep(SECOND).await;
         for node in [0, 1] {
             let [near, far] = [node, 2].map(|node| PeerId(cluster.nodes[node].member.key));
@@ -329,15 +315,7 @@ fn dead_node_is_replaced_beside_a_full_one_in_either_stage_of_a_move() {
                 cluster.delete(0, &name).await.unwrap();
             }
             simulation.sleep(6 * HALF_MINUTE).await;
-            assert!(
-                store
-                    .sharding
-                    .map(&cluster.bucket)
-                    .await
-                    .unwrap()
-                    .current_move()
-                    .is_none()
-            );
+            assert!(store.sharding.map(&cluster.bucket).await.unwrap().current_move().is_none());
             assert_eq!(cluster.listed_keys().await.unwrap(), NAMES);
             for node in [0, 2, 4] {
                 let bodies = cluster.physical_rows(node, INLINE_BODIES);

@@ -32,21 +32,10 @@ impl Cluster {
     /// Initiates a multipart upload, and uploads one part.
     async fn upload(&self, name: &str, number: u16, part: Bytes) -> (UploadId, NamedPart) {
         let (store, origin, new) = (&self.nodes[0].store, origin(), NewUpload::default());
-        let upload = store
-            .create_upload(&origin, &self.bucket, &key(name), new)
-            .await
-            .unwrap();
-        let target = PartTarget {
-            key: key(name),
-            upload: upload.clone(),
-            number,
-        };
+        let upload = store.create_upload(&origin, &self.bucket, &key(name), new).await.unwrap();
+        let target = PartTarget { key: key(name), upload: upload.clone(), number };
         let put = store.put_part(&origin, &self.bucket, &target, Body::from_bytes(part));
-        let completed_part = NamedPart {
-            number,
-            etag: put.await.unwrap().etag,
-            checksum: None,
-        };
+        let completed_part = NamedPart { number, etag: put.await.unwrap().etag, checksum: None };
         (upload, completed_part)
     }
 
@@ -68,26 +57,16 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
         cluster.put(0, unusual_key, &body(1)).await.unwrap();
         cluster.copy_through(0, unusual_key, "twin").await;
         let (film, part) = cluster.upload("film", 3, body(2)).await;
-        let completion = Completion {
-            parts: vec![part],
-            ..Completion::default()
-        };
+        let completion = Completion { parts: vec![part], ..Completion::default() };
         let (store, origin, name) = (&cluster.nodes[0].store, origin(), key("film"));
         let condition = WriteCondition::none();
-        let request = store.complete_upload(
-            &origin,
-            &cluster.bucket,
-            &name,
-            CompleteUpload::new(&film, completion, condition),
-        );
+        let request =
+            store.complete_upload(&origin, &cluster.bucket, &name, CompleteUpload::new(&film, completion, condition));
         request.await.unwrap();
         let (draft, _) = cluster.upload("draft", 7, body(3)).await;
         cluster.put(0, "good", &body(4)).await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
-        assert_eq!(
-            lost_objects(&cluster.nodes[0].coordinator, 9).await,
-            LostObjects::default()
-        );
+        assert_eq!(lost_objects(&cluster.nodes[0].coordinator, 9).await, LostObjects::default());
 
         cluster.lose_everywhere(&[1, 2, 3]);
         simulation.sleep(SETTLE_TIME).await;
@@ -109,17 +88,11 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
             let first_only = lost_objects(&node.coordinator, 1).await;
             assert_eq!((first_only.objects.len(), first_only.more), (1, 3));
         }
-        assert_eq!(
-            expected[0].describe(60),
-            r#"incomplete multipart upload of object "draft" in bucket "bucket""#
-        );
+        assert_eq!(expected[0].describe(60), r#"incomplete multipart upload of object "draft" in bucket "bucket""#);
 
         // Deleted and overwritten objects are no longer reported.
         cluster.delete(0, "twin").await.unwrap();
-        cluster
-            .put(0, unusual_key, &Bytes::from_static(b"again"))
-            .await
-            .unwrap();
+        cluster.put(0, unusual_key, &Bytes::from_static(b"again")).await.unwrap();
         let report = lost_objects(&cluster.nodes[1].coordinator, 9).await;
         assert_eq!(report.objects, expected[..2]);
     });
@@ -153,10 +126,7 @@ fn object_that_an_offline_node_may_have_is_unreadable_but_not_lost() {
         };
         let needed = trellis_cluster::folder::NodeName::of(&cluster.nodes[2].member);
         assert_eq!(group.nodes, [needed.to_string()]);
-        assert_eq!(
-            Vec::from_iter(group.objects.objects.iter().map(|object| &object.key)),
-            ["cat"]
-        );
+        assert_eq!(Vec::from_iter(group.objects.objects.iter().map(|object| &object.key)), ["cat"]);
         assert_eq!(cluster.next_steps().await[0], NextStep::RestoreHolders);
 
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
@@ -267,10 +237,7 @@ fn slow_rebuild_is_a_problem_but_an_ordinary_restart_is_not() {
         let observer = cluster.nodes[0].coordinator.clone();
         let stated = async || {
             let status = simulated_status(&observer, &[]).await.unwrap();
-            (
-                status.assessment.state,
-                status.protection.tolerance.without_data_loss.nodes,
-            )
+            (status.assessment.state, status.protection.tolerance.without_data_loss.nodes)
         };
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
         for _ in 0..20 {
@@ -301,10 +268,7 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
         cluster.put(0, "legacy", &body(1)).await.unwrap();
         cluster.enable_object_lock().await;
         let delete = async |name: &str, version| {
-            let request = DeleteObject {
-                version: Some(version),
-                ..DeleteObject::default()
-            };
+            let request = DeleteObject { version: Some(version), ..DeleteObject::default() };
             store.delete_object(&origin, bucket, &key(name), request).await.unwrap();
         };
         let (legacy, null_id) = (key("legacy"), VersionId::null());
@@ -316,17 +280,9 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
             cluster.put(0, "noncurrent", &body(filled_with)).await.unwrap();
         }
         let (film, part) = cluster.upload("film", 3, body(3)).await;
-        let completion = Completion {
-            parts: vec![part],
-            ..Completion::default()
-        };
+        let completion = Completion { parts: vec![part], ..Completion::default() };
         let (name, condition) = (key("film"), WriteCondition::none());
-        let call = store.complete_upload(
-            &origin,
-            bucket,
-            &name,
-            CompleteUpload::new(&film, completion, condition),
-        );
+        let call = store.complete_upload(&origin, bucket, &name, CompleteUpload::new(&film, completion, condition));
         call.await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;
 
@@ -340,25 +296,11 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
         let scan = VersionScan::new(String::new(), VersionBound::Key(Bound::Unbounded), 10);
         let entries = store.scan_versions(bucket, scan).await.unwrap().entries;
         let versions = report_losses(&cluster.nodes[1].coordinator, 9).await.versions;
-        let states = Vec::from_iter(
-            versions
-                .iter()
-                .map(|version| (version.key.as_str(), version.is_current.unwrap())),
-        );
-        assert_eq!(
-            states,
-            [
-                ("film", true),
-                ("legacy", true),
-                ("noncurrent", false),
-                ("noncurrent", false)
-            ]
-        );
+        let states = Vec::from_iter(versions.iter().map(|version| (version.key.as_str(), version.is_current.unwrap())));
+        assert_eq!(states, [("film", true), ("legacy", true), ("noncurrent", false), ("noncurrent", false)]);
         // Deleting the listed versions suffices, and leaves the intact one.
         for version in &versions {
-            let entry = entries
-                .iter()
-                .find(|entry| entry.version.as_str() == version.version_id);
+            let entry = entries.iter().find(|entry| entry.version.as_str() == version.version_id);
             delete(&version.key, entry.unwrap().version.clone()).await;
         }
         assert!(lost().await.is_empty());
@@ -374,13 +316,7 @@ fn outdated_record_of_a_loss_does_not_name_an_intact_object() {
         simulation.sleep(SETTLE_TIME).await;
         // The check after a forced layout keeps its record for as long as a migration stalls.
         let replica = &cluster.nodes[0].coordinator.replica;
-        let (_, reference) = replica
-            .block_store()
-            .references()
-            .walk(None, 1)
-            .unwrap()
-            .found
-            .remove(0);
+        let (_, reference) = replica.block_store().references().walk(None, 1).unwrap().found.remove(0);
         let mut record = LostBlocks::default();
         record.add(&reference);
         let partition = replica.partitions_of_rows()[0];

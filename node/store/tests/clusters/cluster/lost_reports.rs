@@ -22,10 +22,7 @@ impl Cluster {
 
     /// The keys that a node reports, and whether each loss is confirmed.
     async fn reported_keys(&self, node: usize) -> Vec<(String, bool)> {
-        let rows = report_losses(&self.nodes[node].coordinator, 10)
-            .await
-            .corrupt
-            .into_iter();
+        let rows = report_losses(&self.nodes[node].coordinator, 10).await.corrupt.into_iter();
         rows.map(|row| (row.key.unwrap(), row.is_confirmed)).collect()
     }
 }

@@ -130,9 +130,7 @@ fn marked_block_waits_for_a_quorum() {
         simulation.sleep(MARKING_TIME).await;
         assert_eq!(cluster.references_on(0), []);
         // Without its disk, an owner fails the inspection.
-        cluster.nodes[1..]
-            .iter()
-            .for_each(|node| node.durable.blocks.set_offline(true));
+        cluster.nodes[1..].iter().for_each(|node| node.durable.blocks.set_offline(true));
         simulation.sleep(2 * GRACE).await;
         assert!(cluster.has_original_block(0));
         let reclaimable = &cluster.nodes[0].coordinator.replica.repairs().reclaimable;

@@ -25,11 +25,7 @@ impl Cluster {
         let report = self.redundancy(node_index).await;
         assert_eq!(report.full_until_us.is_some(), report.lacks.is_empty());
         let index_of = |id| self.nodes.iter().position(|node| node.member.id == id).unwrap();
-        report
-            .lacks
-            .iter()
-            .map(|entry| (index_of(entry.node), entry.why))
-            .collect()
+        report.lacks.iter().map(|entry| (index_of(entry.node), entry.why)).collect()
     }
 }
 
@@ -61,11 +57,7 @@ fn full_replica_is_reported_immediately_and_by_all_nodes_until_it_is_repaired() 
             assert_eq!((missing.rows, missing.blocks), (2, 1), "node {node}: {missing:?}");
         }
         simulation.sleep(REPAIR_ROUND).await;
-        assert_eq!(
-            cluster.unsynced(1).await,
-            [(2, Reason::DiskFull)],
-            "nothing has changed"
-        );
+        assert_eq!(cluster.unsynced(1).await, [(2, Reason::DiskFull)], "nothing has changed");
 
         set_full(false);
         simulation.sleep(CATCH_UP_TIME).await;
@@ -104,14 +96,8 @@ fn late_promise_is_not_mistaken_for_the_reply_to_a_proposal() {
         simulation.sleep(REPAIR_ROUND).await;
         // The third replica replies to both rounds only after the write has finished.
         cluster.world.network.lag(PeerId([1; 32]), PeerId([3; 32]), REPLY_TIME);
-        let if_absent = WriteCondition {
-            if_none_match: Some(EtagSet::Any),
-            ..WriteCondition::none()
-        };
-        cluster
-            .put_if(0, "object", &Bytes::from_static(b"body"), if_absent)
-            .await
-            .unwrap();
+        let if_absent = WriteCondition { if_none_match: Some(EtagSet::Any), ..WriteCondition::none() };
+        cluster.put_if(0, "object", &Bytes::from_static(b"body"), if_absent).await.unwrap();
         for _ in 0..40 {
             simulation.sleep(REPLY_TIME / 10).await;
             assert_eq!(cluster.unsynced(0).await, []);
@@ -126,10 +112,7 @@ fn healthy_cluster_reports_no_missed_writes() {
         simulation.sleep(REPAIR_ROUND).await;
         for number in 0..100_u8 {
             let body = Bytes::from(vec![number; INLINE_MAX_BYTES + usize::from(number % 2)]);
-            cluster
-                .put(usize::from(number % 3), &format!("object {number}"), &body)
-                .await
-                .unwrap();
+            cluster.put(usize::from(number % 3), &format!("object {number}"), &body).await.unwrap();
             assert_eq!(cluster.unsynced(usize::from(number % 3)).await, []);
         }
         simulation.sleep(CATCH_UP_TIME).await;

@@ -85,14 +85,7 @@ const INLINE_MAX_BYTES: usize = 64 << 10;
 const RARE_REPAIRS_MS: u64 = 86_400_000;
 
 /// The workers that remove or move objects, uploads, blocks, events and replicas. A test that needs one starts it.
-const STARTED_BY_TESTS: [&str; 6] = [
-    "collector",
-    "events",
-    "upload-expiry",
-    "lifecycle",
-    "sharding",
-    "healing",
-];
+const STARTED_BY_TESTS: [&str; 6] = ["collector", "events", "upload-expiry", "lifecycle", "sharding", "healing"];
 
 /// The network and configuration that all nodes share.
 struct World {
@@ -191,13 +184,7 @@ fn start_node_with_blocks(
     durable: DurableState,
     wrap: impl FnOnce(MemoryBlocks) -> Arc<dyn Blocks>,
 ) -> Node {
-    let World {
-        network,
-        layout,
-        members,
-        limits,
-        starts_all_workers,
-    } = world;
+    let World { network, layout, members, limits, starts_all_workers } = world;
     let env = node.env();
     let flush = Flush::After {
         least: durable.flush_delay + Duration::from_micros(100),
@@ -255,10 +242,7 @@ impl Cluster {
 
     /// Like `start`, with tombstones being purged at this age.
     async fn start_purging(simulation: &Simulation, nodes: u8, owners: usize, age: Duration) -> Self {
-        let limits = Limits {
-            tombstone_age_s: age.as_secs(),
-            ..Limits::default()
-        };
+        let limits = Limits { tombstone_age_s: age.as_secs(), ..Limits::default() };
         Self::start_with_limits(simulation, nodes, owners, limits).await
     }
 
@@ -295,33 +279,19 @@ impl Cluster {
                 &world,
                 simulation.node("site"),
                 member,
-                DurableState {
-                    rows: disk_without_shares(),
-                    ..DurableState::default()
-                },
+                DurableState { rows: disk_without_shares(), ..DurableState::default() },
             )
         };
         let nodes_started: Vec<Node> = members.iter().map(start_empty).collect();
         let name = BucketName::parse("bucket").unwrap();
-        let bucket = nodes_started[0]
-            .store
-            .create_bucket(&origin(), &name, None)
-            .await
-            .unwrap();
-        Cluster {
-            world,
-            nodes: nodes_started,
-            bucket,
-        }
+        let bucket = nodes_started[0].store.create_bucket(&origin(), &name, None).await.unwrap();
+        Cluster { world, nodes: nodes_started, bucket }
     }
 
     /// Crashes a node and starts it on these rows.
     fn restart(&mut self, node: usize, rows: MemoryDisk) {
         let old = &self.nodes[node];
-        let durable = DurableState {
-            rows,
-            ..old.durable.clone()
-        };
+        let durable = DurableState { rows, ..old.durable.clone() };
         self.nodes[node] = start_node(&self.world, old.process.restart(), &old.member, durable);
     }
 
@@ -330,10 +300,7 @@ impl Cluster {
     }
 
     async fn put_if(&self, node: usize, name: &str, body: &Bytes, condition: WriteCondition) -> Result<(), StoreError> {
-        let put = PutObject {
-            condition,
-            ..PutObject::default()
-        };
+        let put = PutObject { condition, ..PutObject::default() };
         let body = Body::from_bytes(body.clone());
         let (store, origin, key) = (&self.nodes[node].store, origin(), key(name));
         let put = store.put_object(&origin, &self.bucket, &key, put, body);
@@ -380,21 +347,13 @@ fn corrupt_block_is_served_by_other_replicas_and_repaired_by_the_next_upload() {
             assert!(node.durable.blocks.corrupt(name));
         }
         for node_index in 0..3 {
-            assert_eq!(
-                cluster.get(node_index, "object").await.unwrap(),
-                body,
-                "read at {node_index}"
-            );
+            assert_eq!(cluster.get(node_index, "object").await.unwrap(), body, "read at {node_index}");
         }
         cluster.put(1, "again", &body).await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         assert!(cluster.nodes[2].durable.blocks.lose(name));
         for node_index in 0..3 {
-            assert_eq!(
-                cluster.get(node_index, "object").await.unwrap(),
-                body,
-                "healed, read at {node_index}"
-            );
+            assert_eq!(cluster.get(node_index, "object").await.unwrap(), body, "healed, read at {node_index}");
         }
     });
 }
@@ -424,10 +383,7 @@ fn full_disks_reject_new_data_but_allow_reads_and_deletes() {
             assert_eq!(cluster.put(1, "new", body).await, Err(StoreError::StorageFull));
             assert_eq!(cluster.put(1, "small", body).await, Err(StoreError::StorageFull));
         }
-        let create = WriteCondition {
-            if_none_match: Some(EtagSet::Any),
-            ..WriteCondition::none()
-        };
+        let create = WriteCondition { if_none_match: Some(EtagSet::Any), ..WriteCondition::none() };
         let created = cluster.put_if(1, "new", &small, create).await;
         assert_eq!(created, Err(StoreError::StorageFull));
         for node_index in 0..3 {
@@ -442,18 +398,10 @@ fn full_disks_reject_new_data_but_allow_reads_and_deletes() {
         for name in ["large", "seen", "one of three is full", "one of three is full, large"] {
             cluster.delete(1, name).await.unwrap();
         }
-        cluster.nodes[0]
-            .store
-            .delete_bucket(&origin(), &cluster.bucket)
-            .await
-            .unwrap();
+        cluster.nodes[0].store.delete_bucket(&origin(), &cluster.bucket).await.unwrap();
 
         set_full(&cluster.nodes, false);
-        cluster.nodes[0]
-            .store
-            .create_bucket(&origin(), &cluster.bucket.name, None)
-            .await
-            .unwrap();
+        cluster.nodes[0].store.create_bucket(&origin(), &cluster.bucket.name, None).await.unwrap();
     });
 }
 
@@ -481,10 +429,7 @@ fn node_on_an_older_copy_of_its_disk_serves_no_requests() {
         assert_ne!(cluster.get(0, "object").await, Ok(old.clone()));
         simulation.sleep(SETTLE_TIME).await;
         let reason = cluster.nodes[0].trust.refusal_message().unwrap();
-        assert!(
-            reason.contains("older copy") && reason.contains("new node with an empty data directory"),
-            "{reason}"
-        );
+        assert!(reason.contains("older copy") && reason.contains("new node with an empty data directory"), "{reason}");
         assert!(cluster.put(0, "other", &old).await.is_err());
         assert!(cluster.get(0, "object").await.is_err());
         for node in [1, 2] {

@@ -28,17 +28,12 @@ impl Cluster {
     async fn object_counts(&self) -> Option<ObjectCounts> {
         let store = &self.nodes[0].store;
         let settings = store.buckets.settings_uncached(&self.bucket).await.unwrap();
-        let (usage, counts) = store
-            .buckets
-            .usage_with_counts(&[(self.bucket.clone(), settings)])
-            .await[&self.bucket.id];
+        let (usage, counts) =
+            store.buckets.usage_with_counts(&[(self.bucket.clone(), settings)]).await[&self.bucket.id];
         let total = |counts: ObjectCounts| {
             counts.current_objects + counts.noncurrent_versions + counts.delete_markers + counts.items
         };
-        assert!(
-            counts.is_none_or(|counts| total(counts) == usage.objects),
-            "{counts:?}, {usage:?}"
-        );
+        assert!(counts.is_none_or(|counts| total(counts) == usage.objects), "{counts:?}, {usage:?}");
         counts
     }
 
@@ -70,9 +65,7 @@ impl Cluster {
             self.delete(0, &name(round * 5 + step * 34)).await.unwrap();
         }
         for version in self.versions_of_all_keys().await.iter().skip(round).step_by(9) {
-            self.delete_version(version.key.as_str(), &version.version, false)
-                .await
-                .unwrap();
+            self.delete_version(version.key.as_str(), &version.version, false).await.unwrap();
         }
     }
 }
@@ -103,21 +96,13 @@ fn counts_match_a_listing_after_versioning_changes_restarts_and_moves() {
 
         let store = &cluster.nodes[0].store;
         (0..4).for_each(|node| cluster.start_sharding(node));
-        store
-            .sharding
-            .split(&cluster.bucket, Some(&key(&name(60))))
-            .await
-            .unwrap();
+        store.sharding.split(&cluster.bucket, Some(&key(&name(60)))).await.unwrap();
         cluster.await_split(&simulation, 0).await;
         cluster.assert_counts_match_listing(&simulation, "after a split").await;
 
         let before = cluster.object_counts().await.unwrap();
         let (partition, sort) = ("partition".to_owned(), "sort".to_owned());
-        let write = ItemWrite {
-            key: ItemKey { partition, sort },
-            token: None,
-            value: Some(BODY),
-        };
+        let write = ItemWrite { key: ItemKey { partition, sort }, token: None, value: Some(BODY) };
         store.write_items(&cluster.bucket, vec![write]).await.unwrap();
         simulation.sleep(SETTLE_TIME).await;
         assert_eq!(cluster.object_counts().await, Some(ObjectCounts { items: 1, ..before }));

@@ -57,10 +57,7 @@ fn active_bucket() -> Bucket {
 }
 
 fn block() -> Block {
-    Block {
-        name: BlockName::of(b"hello"),
-        length: 5,
-    }
+    Block { name: BlockName::of(b"hello"), length: 5 }
 }
 
 fn object(body: Body) -> Object {
@@ -89,14 +86,8 @@ fn part() -> Part {
 }
 
 fn rows() -> Vec<(&'static str, Row)> {
-    let inline = Inline {
-        digest: block().name,
-        bytes: None,
-    };
-    let paged = PageRef {
-        manifest: VERSION,
-        page_bytes: vec![1 << 30, 5],
-    };
+    let inline = Inline { digest: block().name, bytes: None };
+    let paged = PageRef { manifest: VERSION, page_bytes: vec![1 << 30, 5] };
     let upload = |state| {
         Row::Upload(Upload {
             initiated_ms: 300,
@@ -120,29 +111,13 @@ fn rows() -> Vec<(&'static str, Row)> {
             ..active_bucket()
         })
     };
-    let part_ref = PartRef {
-        part: Address::part(UPLOAD, 7, OP),
-        number: 7,
-        size: 5,
-        op: OP,
-        checksums: text("crc32"),
-    };
+    let part_ref = PartRef { part: Address::part(UPLOAD, 7, OP), number: 7, size: 5, op: OP, checksums: text("crc32") };
     let page = |needed_by| {
         let entries = Manifest::Blocks(vec![block()]);
-        Row::Page(Page {
-            needed_by,
-            listed: entries,
-        })
+        Row::Page(Page { needed_by, listed: entries })
     };
-    let of_version = NeededBy::Version {
-        row: Address::object(BUCKET, 1, b"key"),
-        version: VERSION,
-        until: 1 << 50,
-    };
-    let annotation = Annotation {
-        needed_by: of_version.clone(),
-        text: object(Body::Blocks(vec![block()])),
-    };
+    let of_version = NeededBy::Version { row: Address::object(BUCKET, 1, b"key"), version: VERSION, until: 1 << 50 };
+    let annotation = Annotation { needed_by: of_version.clone(), text: object(Body::Blocks(vec![block()])) };
     let key = AccessKey {
         id: "KEY".to_owned(),
         name: "name".to_owned(),
@@ -150,10 +125,7 @@ fn rows() -> Vec<(&'static str, Row)> {
         wrapped_secret: b"secret".as_slice().into(),
         rights: KeyRights::CreateBuckets,
     };
-    let text = Inline {
-        digest: block().name,
-        bytes: None,
-    };
+    let text = Inline { digest: block().name, bytes: None };
     let extended = Extended {
         base: Base::Bucket(active_bucket()),
         document: Some(Document { size: 5, text }),
@@ -172,25 +144,14 @@ fn rows() -> Vec<(&'static str, Row)> {
         ("manifest-parts", Row::Manifest(Manifest::Parts(vec![part_ref]))),
         ("gate", Row::Gate(Gate::Closed)),
         ("bucket-active", bucket(BucketState::Active)),
-        (
-            "bucket-deleting",
-            bucket(BucketState::Deleting { by: OP, since_ms: 300 }),
-        ),
+        ("bucket-deleting", bucket(BucketState::Deleting { by: OP, since_ms: 300 })),
         ("bucket-deleted", bucket(BucketState::Deleted)),
         ("name", Row::Name(BucketName { bucket: BUCKET })),
         ("access-key", Row::AccessKey(key)),
         ("page-of-version", page(of_version)),
-        (
-            "page-of-upload",
-            page(NeededBy::Upload(Address::upload(BUCKET, 1, b"key", UPLOAD))),
-        ),
+        ("page-of-upload", page(NeededBy::Upload(Address::upload(BUCKET, 1, b"key", UPLOAD)))),
         ("extended", Row::Extended(extended)),
-        (
-            "entry",
-            Row::Entry(Entry {
-                text: b"text".as_slice().into(),
-            }),
-        ),
+        ("entry", Row::Entry(Entry { text: b"text".as_slice().into() })),
         ("annotation", Row::Annotation(annotation)),
     ]
 }
@@ -198,12 +159,7 @@ fn rows() -> Vec<(&'static str, Row)> {
 fn cell(content: Content<Row>) -> Cell<Row> {
     Cell {
         promised: Stamp::new(301, 3),
-        accepted: Some(Accepted {
-            ballot: Stamp::new(300, 2),
-            op: OP,
-            base: Some(Stamp::new(7, 1)),
-            content,
-        }),
+        accepted: Some(Accepted { ballot: Stamp::new(300, 2), op: OP, base: Some(Stamp::new(7, 1)), content }),
     }
 }
 
@@ -242,10 +198,7 @@ fn versioned(layout: &Layout) -> Vec<(String, Vec<u8>)> {
         stamp,
         state: State::Live,
         body: version::Body::Object(object(Body::Blocks(vec![block()]))),
-        lock: Lock {
-            retention: retention(Mode::Compliance),
-            legal_hold: true,
-        },
+        lock: Lock { retention: retention(Mode::Compliance), legal_hold: true },
         revision: 3,
     };
     let marker = Version {
@@ -255,10 +208,7 @@ fn versioned(layout: &Layout) -> Vec<(String, Vec<u8>)> {
         lock: Lock::default(),
         ..locked
     };
-    let log = AttemptLog {
-        object: VERSION,
-        attempts: vec![Attempt { id, stamp }],
-    };
+    let log = AttemptLog { object: VERSION, attempts: vec![Attempt { id, stamp }] };
     let rows = [
         ("version", Row::Version(locked)),
         ("delete-marker", Row::Version(marker)),
@@ -270,11 +220,8 @@ fn versioned(layout: &Layout) -> Vec<(String, Vec<u8>)> {
     let (bucket, key) = (BUCKET, b"k\0ey".to_vec());
     let key = VersionedKey { bucket, shard: 0, key };
     let partition = key.placement().partition(layout).0;
-    let addresses = [
-        ("current", key.row(RowId::Current)),
-        ("version", key.version(id)),
-        ("attempt-log", key.attempt_log(VERSION)),
-    ];
+    let addresses =
+        [("current", key.row(RowId::Current)), ("version", key.version(id)), ("attempt-log", key.attempt_log(VERSION))];
     let rows = rows.map(|(name, row)| (format!("row {name}"), round_trip(&cell(Content::Value(row)))));
     let keys = addresses.map(|(name, address)| (format!("key {name} in {partition}"), address.key));
     rows.into_iter().chain(keys).collect()
@@ -282,23 +229,10 @@ fn versioned(layout: &Layout) -> Vec<(String, Vec<u8>)> {
 
 /// The rows and keys of format 9.
 fn items(layout: &Layout) -> Vec<(String, Vec<u8>)> {
-    let dot = |number| Dot {
-        by: Incarnation(2),
-        number,
-    };
-    let entry = causal::Entry {
-        replaces: vec![dot(1)],
-        length: Some(5),
-        time_ms: 300,
-    };
-    let item = Item {
-        entries: [(dot(3), entry.clone())].into(),
-        early: [dot(1)].into(),
-    };
-    let stored = StoredItem {
-        item,
-        contents: vec![9],
-    };
+    let dot = |number| Dot { by: Incarnation(2), number };
+    let entry = causal::Entry { replaces: vec![dot(1)], length: Some(5), time_ms: 300 };
+    let item = Item { entries: [(dot(3), entry.clone())].into(), early: [dot(1)].into() };
+    let stored = StoredItem { item, contents: vec![9] };
     let value: StoredValue = (entry, Some(Blob::from(&b"value"[..])));
     let (key, gate) = (item_key(BUCKET, "p\0k", "sort"), Address::item_gate(BUCKET, 63));
     let partition = |placement: Placement| placement.partition(layout).0;
@@ -313,28 +247,10 @@ fn items(layout: &Layout) -> Vec<(String, Vec<u8>)> {
 
 /// A shard map with two shards. A range of keys has moved, and the source shard is still removing its rows.
 fn shard_map() -> ShardMap {
-    let usage = |objects, is_exact| Usage {
-        objects,
-        bytes: 5,
-        uploads: 1,
-        is_exact,
-    };
-    let overlap = Overlap {
-        shard: BUCKET,
-        range: usage(7, true),
-        rest: usage(300, false),
-    };
-    let start = Change::Start {
-        from: b"k".to_vec(),
-        destination: SHARD,
-        now_ms: 300,
-        bytes: 5,
-        overlap: None,
-    };
-    let gate = GateState {
-        gate: Gate::Enabled,
-        ballot: Stamp::new(7, 1),
-    };
+    let usage = |objects, is_exact| Usage { objects, bytes: 5, uploads: 1, is_exact };
+    let overlap = Overlap { shard: BUCKET, range: usage(7, true), rest: usage(300, false) };
+    let start = Change::Start { from: b"k".to_vec(), destination: SHARD, now_ms: 300, bytes: 5, overlap: None };
+    let gate = GateState { gate: Gate::Enabled, ballot: Stamp::new(7, 1) };
     let changes = [start, Change::Join(Stamp::new(300, 2)), Change::Commit(Some(overlap))];
     changes.into_iter().fold(ShardMap::single(BUCKET), |map, change| {
         map.changed::<NodeRules>(change, &BucketState::Active, gate).unwrap()
@@ -347,10 +263,7 @@ fn shards() -> Vec<(String, Vec<u8>)> {
         bucket: BUCKET,
         shard: SHARD,
         version: 300,
-        stable: KeySpan {
-            from: b"a".to_vec(),
-            to: Some(b"k".to_vec()),
-        },
+        stable: KeySpan { from: b"a".to_vec(), to: Some(b"k".to_vec()) },
         end: Some(b"z".to_vec()),
     };
     let bucket = Extended {
@@ -387,10 +300,7 @@ fn identity_rows() -> [(String, Vec<u8>); 2] {
     let policies = row.attachments.policies.clone();
     [
         ("row role".to_owned(), round_trip(&cell(Content::Value(row.write())))),
-        (
-            "entry group".to_owned(),
-            serde_json::to_vec(&Group { policies }).unwrap(),
-        ),
+        ("entry group".to_owned(), serde_json::to_vec(&Group { policies }).unwrap()),
     ]
 }
 
@@ -404,22 +314,15 @@ fn stored_encodings_and_keys_never_change() {
         version: VERSION,
         until: 1 << 50,
     };
-    let mut actual: Vec<(String, Vec<u8>)> = rows()
-        .into_iter()
-        .map(|(name, row)| (format!("row {name}"), round_trip(&cell(Content::Value(row)))))
-        .collect();
+    let mut actual: Vec<(String, Vec<u8>)> =
+        rows().into_iter().map(|(name, row)| (format!("row {name}"), round_trip(&cell(Content::Value(row))))).collect();
     actual.push(("row tombstone".to_owned(), round_trip(&cell(Content::Tombstone))));
     actual.push(("reference".to_owned(), round_trip(&reference)));
     actual.push(("layout".to_owned(), round_trip(&layout)));
     actual.push(("layout hash".to_owned(), layout.hash().to_vec()));
     let left_out = layout.members[0].role.absent_if(true);
     actual.push(("role of a member that is left out".to_owned(), round_trip(&left_out)));
-    let counters = UsageCounters {
-        objects: 300,
-        bytes: 5,
-        uploads: 1,
-        written_by: 9,
-    };
+    let counters = UsageCounters { objects: 300, bytes: 5, uploads: 1, written_by: 9 };
     actual.push(("usage counters of a bucket".to_owned(), round_trip(&counters)));
     for (name, address) in addresses() {
         let partition = address.placement.partition(&layout).0;
@@ -429,10 +332,7 @@ fn stored_encodings_and_keys_never_change() {
     actual.extend(items(&layout));
     actual.extend(shards());
     actual.extend(identity_rows());
-    let actual: Vec<String> = actual
-        .iter()
-        .map(|(name, bytes)| format!("{name}: {}", hex(bytes)))
-        .collect();
+    let actual: Vec<String> = actual.iter().map(|(name, bytes)| format!("{name}: {}", hex(bytes))).collect();
     let recorded = std::fs::read_to_string(RECORDED_FILE).unwrap();
     let recorded: Vec<&str> = recorded.lines().collect();
     assert_eq!(actual, recorded, "as a file:\n{}\n", actual.join("\n"));

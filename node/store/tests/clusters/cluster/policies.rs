@@ -34,14 +34,9 @@ async fn may_read(store: &ClusterStore, key: &AccessKey) -> bool {
 
 async fn create_child(store: &ClusterStore, bucket: &BucketInfo) -> AccessKey {
     let provenance = Provenance::child(bucket.owner.as_str(), bucket);
-    let child = store
-        .access_keys
-        .create_key("app", KeyRights::default(), provenance)
-        .await;
+    let child = store.access_keys.create_key("app", KeyRights::default(), provenance).await;
     let child = child.unwrap().id;
-    let grant = store
-        .buckets
-        .change_permission(&bucket.name, &child, RightChange::AllowWrite);
+    let grant = store.buckets.change_permission(&bucket.name, &child, RightChange::AllowWrite);
     grant.await.unwrap();
     child
 }
@@ -62,16 +57,11 @@ impl Cluster {
     /// the caches warm.
     async fn expect_reads(&self, simulation: &Simulation, key: &AccessKey, expected: bool) {
         const STEPS: u32 = 8;
-        let (clock, period_ms) = (
-            &self.nodes[0].coordinator.env.clock,
-            self.world.limits.metadata_cache_ttl_ms,
-        );
+        let (clock, period_ms) = (&self.nodes[0].coordinator.env.clock, self.world.limits.metadata_cache_ttl_ms);
         let period = Duration::from_millis(period_ms);
         let deadline = clock.monotonic_with_suspend() + period;
         assert_eq!(may_read(&self.nodes[0].store, key).await, expected);
-        while let Some(remaining) = deadline
-            .checked_sub(clock.monotonic_with_suspend())
-            .filter(|time| !time.is_zero())
+        while let Some(remaining) = deadline.checked_sub(clock.monotonic_with_suspend()).filter(|time| !time.is_zero())
         {
             for node in &self.nodes {
                 may_read(&node.store, key).await;
@@ -102,9 +92,8 @@ fn every_change_applies_on_all_nodes_within_one_cache_period() {
         expect(false).await;
         assert!(store.signer(&heir).await.unwrap().unwrap().identity.is_none());
 
-        let group = |names: &[&str]| Group {
-            policies: BTreeSet::from_iter(names.iter().map(|name| (*name).to_owned())),
-        };
+        let group =
+            |names: &[&str]| Group { policies: BTreeSet::from_iter(names.iter().map(|name| (*name).to_owned())) };
         store.put_group("staff", &group(&["allow"])).await.unwrap();
         let inherit = |attachments: &mut Attachments| attachments.inherits_from = Some(user.0.clone());
         store.change_attachments(heir.as_str(), &inherit).await.unwrap();
@@ -141,11 +130,7 @@ fn missing_or_unreadable_policy_denies_the_owner_and_its_children() {
         for text in [None, Some(from_later_version)] {
             store.put_policy("allow", &policy("Allow", "s3:*")).await.unwrap();
             cluster.expect_reads(&simulation, &child, true).await;
-            let written_by = store
-                .entry("policy", "allow")
-                .await
-                .unwrap()
-                .map(|entry| entry.written_by);
+            let written_by = store.entry("policy", "allow").await.unwrap().map(|entry| entry.written_by);
             assert_eq!(store.change_entry("policy", "allow", written_by, text).await, Ok(true));
             store.wait_for_cached_settings().await;
             assert!(!may_read(store, &bucket.owner).await && !may_read(store, &child).await);
@@ -209,9 +194,7 @@ fn role_signs_nothing_and_never_reveals_its_secret() {
         let cluster = Cluster::three_nodes(&simulation).await;
         let store = &cluster.nodes[0].store;
         let create = |node: usize| {
-            cluster.nodes[node]
-                .store
-                .create_role(None, "ci", KeyRights::default(), Default::default(), json!({}))
+            cluster.nodes[node].store.create_role(None, "ci", KeyRights::default(), Default::default(), json!({}))
         };
         let (first, second) = tokio::join!(create(0), create(1));
         let created = usize::from(first.is_ok()) + usize::from(second.is_ok());
@@ -222,14 +205,7 @@ fn role_signs_nothing_and_never_reveals_its_secret() {
         assert!(store.signer(&role).await.unwrap().is_none() && store.signer(&role).await.unwrap().is_none());
         assert!(store.session_parent(&role).await.unwrap().is_some());
         assert_eq!(store.access_keys.rotate_key(role.as_str()).await.unwrap().1.0, "");
-        assert!(
-            store
-                .export_key_secrets()
-                .await
-                .unwrap()
-                .iter()
-                .all(|key| key.id != role)
-        );
+        assert!(store.export_key_secrets().await.unwrap().iter().all(|key| key.id != role));
     });
 }
 
@@ -238,14 +214,10 @@ fn secret_that_arrives_before_a_revocation_is_not_imported_after_it() {
     Simulation::run(5, |simulation| async move {
         let cluster = Cluster::with_keychains(&simulation).await;
         let store = &cluster.nodes[0].store;
-        let key = NewKey {
-            id: AccessKey("imported".to_owned()),
-            secret: Secret("chosen by the revoked node".to_owned()),
-        };
+        let key =
+            NewKey { id: AccessKey("imported".to_owned()), secret: Secret("chosen by the revoked node".to_owned()) };
         let import = |arrival| {
-            store
-                .access_keys
-                .import_key("imported", &key, KeyRights::default(), Provenance::default(), arrival)
+            store.access_keys.import_key("imported", &key, KeyRights::default(), Provenance::default(), arrival)
         };
         let in_flight = import(store.remote_arrival());
         store.rotate_cluster_secret(cluster.without_outsider()).await.unwrap();

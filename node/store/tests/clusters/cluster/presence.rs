@@ -8,11 +8,7 @@ use trellis_spec::layout::Partition;
 
 const PARTITION: Partition = Partition(1);
 
-const TOTALS: ScanTotals = ScanTotals {
-    references: 7,
-    blocks: 14,
-    bytes: 700,
-};
+const TOTALS: ScanTotals = ScanTotals { references: 7, blocks: 14, bytes: 700 };
 
 fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -39,10 +35,7 @@ fn scan_stays_valid_in_proportion_to_its_duration() {
     let is_cached = |now| matches!(scans.try_scan(PARTITION, secs(now)), ScanDecision::Cached(TOTALS));
     assert!(is_cached(12) && is_cached(51) && !is_cached(52));
     let age = |partition, now| scans.age(partition, secs(now));
-    assert_eq!(
-        (age(PARTITION, 50), age(PARTITION, 9), age(Partition(2), 50)),
-        (secs(40), secs(0), secs(0))
-    );
+    assert_eq!((age(PARTITION, 50), age(PARTITION, 9), age(Partition(2), 50)), (secs(40), secs(0), secs(0)));
     // The result of an instant scan expires immediately.
     scan(&scans, 60, 60);
     assert!(!is_cached(60));
@@ -90,9 +83,7 @@ fn scan_is_exclusive_until_its_guard_is_dropped() {
 #[test]
 fn invalidated_scan_does_not_store_its_result() {
     let scans = DiskScans::default();
-    let ScanDecision::Scan(first) = scans.try_scan(PARTITION, secs(1)) else {
-        panic!("no other scan is in progress")
-    };
+    let ScanDecision::Scan(first) = scans.try_scan(PARTITION, secs(1)) else { panic!("no other scan is in progress") };
     scans.invalidate(&[PARTITION]);
     let second = scans.try_scan(PARTITION, secs(2));
     // The invalidated scan neither stores its result nor releases the second scan's guard.
@@ -104,10 +95,7 @@ fn invalidated_scan_does_not_store_its_result() {
 
 #[test]
 fn estimated_size_scales_with_the_number_of_references() {
-    assert_eq!(
-        (TOTALS.scaled_to(7), TOTALS.scaled_to(8), TOTALS.scaled_to(0)),
-        ((14, 700), (16, 800), (0, 0))
-    );
+    assert_eq!((TOTALS.scaled_to(7), TOTALS.scaled_to(8), TOTALS.scaled_to(0)), ((14, 700), (16, 800), (0, 0)));
     assert_eq!(ScanTotals::default().scaled_to(3), (0, 0));
 }
 
@@ -131,17 +119,10 @@ fn listing_starts_only_if_several_partitions_need_it_and_omits_those_that_are_in
     assert!(matches!(decide(0), ListingDecision::Start));
     assert!(matches!(decide(1), ListingDecision::Continue));
     scans.invalidate(&all[1..2]);
-    scans.finish_listing(
-        all.iter()
-            .map(|partition| (*partition, ListedPartition::default()))
-            .collect(),
-    );
+    scans.finish_listing(all.iter().map(|partition| (*partition, ListedPartition::default())).collect());
     scans.invalidate(&all[2..3]);
     assert!(matches!(decide(0), ListingDecision::Ready(_)));
-    assert!(matches!(
-        [decide(1), decide(2)],
-        [ListingDecision::Skip, ListingDecision::Skip]
-    ));
+    assert!(matches!([decide(1), decide(2)], [ListingDecision::Skip, ListingDecision::Skip]));
 }
 
 #[test]

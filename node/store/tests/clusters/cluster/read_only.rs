@@ -37,20 +37,13 @@ impl Cluster {
 
     async fn insert_any_item(&self, node: usize) -> Result<(), StoreError> {
         let (partition, sort) = ("partition".to_owned(), "sort".to_owned());
-        let write = ItemWrite {
-            key: ItemKey { partition, sort },
-            token: None,
-            value: Some(SMALL),
-        };
+        let write = ItemWrite { key: ItemKey { partition, sort }, token: None, value: Some(SMALL) };
         self.nodes[node].store.write_items(&self.bucket, vec![write]).await
     }
 }
 
 fn if_absent() -> WriteCondition {
-    WriteCondition {
-        if_none_match: Some(EtagSet::Any),
-        ..WriteCondition::none()
-    }
+    WriteCondition { if_none_match: Some(EtagSet::Any), ..WriteCondition::none() }
 }
 
 #[track_caller]
@@ -63,10 +56,7 @@ fn assert_names_cause<T>(result: Result<T, impl Display>) {
 fn every_write_through_every_node_names_the_cause_until_the_disks_are_writable() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
-        let (large, name) = (
-            Bytes::from(vec![7; INLINE_MAX_BYTES + 1]),
-            BucketName::parse("new").unwrap(),
-        );
+        let (large, name) = (Bytes::from(vec![7; INLINE_MAX_BYTES + 1]), BucketName::parse("new").unwrap());
         cluster.put(0, "old", &SMALL).await.unwrap();
         cluster.insert_any_item(0).await.unwrap();
         cluster.remount_read_only(&simulation, 3).await;
@@ -81,10 +71,7 @@ fn every_write_through_every_node_names_the_cause_until_the_disks_are_writable()
             assert_names_cause(store.create_key("key", false).await);
             assert_eq!(cluster.get(node_index, "old").await, Ok(SMALL));
         }
-        cluster
-            .nodes
-            .iter()
-            .for_each(|node| node.durable.rows.set_read_only(false));
+        cluster.nodes.iter().for_each(|node| node.durable.rows.set_read_only(false));
         simulation.sleep(SECOND).await;
         let writes = join_all([cluster.put(0, "new", &large), cluster.put(GATEWAY, "old", &large)]).await;
         assert_eq!(writes, [Ok(()), Ok(())]);
@@ -111,10 +98,7 @@ fn write_names_the_cause_and_stores_nothing_if_a_majority_is_read_only() {
         for node_index in [2, GATEWAY] {
             assert_names_cause(cluster.put(node_index, "key", &SMALL).await);
         }
-        assert!(
-            cluster.object_rows(2).is_empty(),
-            "a write without a quorum is not stored"
-        );
+        assert!(cluster.object_rows(2).is_empty(), "a write without a quorum is not stored");
     });
 }
 
@@ -126,10 +110,7 @@ fn read_only_replica_is_not_reported_as_full() {
         cluster.put(1, "key", &SMALL).await.unwrap();
         simulation.sleep(SECOND).await;
         let deficits = cluster.redundancy(1).await.lacks;
-        assert!(
-            !deficits.is_empty() && deficits.iter().all(|deficit| deficit.why != Reason::DiskFull),
-            "{deficits:?}"
-        );
+        assert!(!deficits.is_empty() && deficits.iter().all(|deficit| deficit.why != Reason::DiskFull), "{deficits:?}");
     });
 }
 

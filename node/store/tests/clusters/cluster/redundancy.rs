@@ -40,10 +40,7 @@ fn repeated_loss_of_a_block_is_reported_immediately_each_time() {
             assert_eq!(report.full_until_us, None, "lost {times} times");
             simulation.sleep(Duration::from_secs(5)).await;
             let replica_report = cluster.replica_report(1);
-            assert!(
-                is_in_sync(&replica_report) && replica_report.repaired.blocks == times,
-                "{replica_report:?}"
-            );
+            assert!(is_in_sync(&replica_report) && replica_report.repaired.blocks == times, "{replica_report:?}");
         }
     });
 }
@@ -99,34 +96,18 @@ fn disconnected_node_is_outdated_until_its_next_comparison() {
         cluster.world.network.cut(second_peer, third_peer);
         cluster.world.network.cut(third_peer, second_peer);
         simulation.sleep(Duration::from_secs(5)).await;
-        cluster
-            .put(0, "meanwhile", &Bytes::from_static(b"small"))
-            .await
-            .unwrap();
+        cluster.put(0, "meanwhile", &Bytes::from_static(b"small")).await.unwrap();
         let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
-        assert!(
-            report.lacks.iter().any(|entry| entry.why == Reason::Outdated),
-            "{:?}",
-            report.lacks
-        );
+        assert!(report.lacks.iter().any(|entry| entry.why == Reason::Outdated), "{:?}", report.lacks);
         assert_eq!(report.full_until_us, None);
         cluster.world.network.heal();
         simulation.sleep(Duration::from_secs(5)).await;
-        assert!(
-            outdated(1) > 0 && outdated(2) > 0,
-            "reconnecting does not replace a comparison"
-        );
+        assert!(outdated(1) > 0 && outdated(2) > 0, "reconnecting does not replace a comparison");
         simulation.sleep(Duration::from_secs(30)).await;
         let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
-        let rows = |node: usize| {
-            cluster
-                .replica_report(node)
-                .held
-                .values()
-                .map(|stored| stored.amount.rows)
-                .sum::<u64>()
-        };
+        let rows =
+            |node: usize| cluster.replica_report(node).held.values().map(|stored| stored.amount.rows).sum::<u64>();
         assert!(rows(0) > 0 && rows(0) == rows(1) && rows(1) == rows(2));
     });
 }
@@ -146,11 +127,7 @@ fn comparison_under_an_older_layout_does_not_prove_full_redundancy() {
         let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         let new_node = cluster.nodes[3].member.id;
         let is_new = |entry: &MissingCopies| entry.node == new_node;
-        assert!(
-            report.full_until_us.is_none() && report.lacks.iter().any(is_new),
-            "{:?}",
-            report.lacks
-        );
+        assert!(report.full_until_us.is_none() && report.lacks.iter().any(is_new), "{:?}", report.lacks);
         let mut report = report;
         for _ in 0..120 {
             simulation.sleep(Duration::from_secs(1)).await;
@@ -161,14 +138,8 @@ fn comparison_under_an_older_layout_does_not_prove_full_redundancy() {
             assert!(!report.lacks.is_empty(), "reduced redundancy has a reason");
         }
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
-        let stored_bytes = |node: usize| {
-            cluster
-                .replica_report(node)
-                .held
-                .values()
-                .map(|stored| stored.amount.bytes)
-                .sum::<u64>()
-        };
+        let stored_bytes =
+            |node: usize| cluster.replica_report(node).held.values().map(|stored| stored.amount.bytes).sum::<u64>();
         assert!(
             stored_bytes(3) >= 20 * INLINE_MAX_BYTES as u64 && stored_bytes(3) == stored_bytes(0),
             "{} {}",

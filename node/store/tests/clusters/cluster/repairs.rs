@@ -31,10 +31,7 @@ impl Cluster {
     /// The node's own report of whether its replicas are complete, and of what it has repaired.
     pub(crate) fn replica_report(&self, node_index: usize) -> ReplicaReport {
         let node = &self.nodes[node_index];
-        node.coordinator
-            .replica
-            .repairs()
-            .replica_report(&node.process.env(), &node.coordinator.layouts().now())
+        node.coordinator.replica.repairs().replica_report(&node.process.env(), &node.coordinator.layouts().now())
     }
 
     /// The numbers of rows and references that have been pulled from all nodes so far.
@@ -44,9 +41,7 @@ impl Cluster {
             let (rows, references) = (&pulled.rows, &pulled.references);
             (rows.load(Ordering::Relaxed), references.load(Ordering::Relaxed))
         };
-        pulled
-            .map(|pulled| load(pulled))
-            .fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
+        pulled.map(|pulled| load(pulled)).fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
     }
 
     /// Executes a request on a node's own replica.
@@ -60,18 +55,11 @@ impl Cluster {
     pub(crate) async fn digest_tree(&self, node: usize, partition: Partition) -> Tree {
         let coordinator = &self.nodes[node].coordinator;
         let place = coordinator.place_of(partition, Spread::Majorities);
-        coordinator
-            .replica
-            .digests()
-            .tree(place.sync_context(), DigestScope::ALL_ROWS)
-            .await
-            .unwrap()
+        coordinator.replica.digests().tree(place.sync_context(), DigestScope::ALL_ROWS).await.unwrap()
     }
 
     fn compare_everywhere(&self) {
-        self.nodes
-            .iter()
-            .for_each(|node| compare_now(&node.coordinator.replica));
+        self.nodes.iter().for_each(|node| compare_now(&node.coordinator.replica));
     }
 }
 
@@ -90,17 +78,10 @@ fn offline_node_receives_missed_writes_without_client_reads() {
         for number in 0..20 {
             cluster.put(0, &format!("small {number}"), &small).await.unwrap();
         }
-        cluster
-            .put(1, "large", &Bytes::from(vec![8; INLINE_MAX_BYTES + 1]))
-            .await
-            .unwrap();
+        cluster.put(1, "large", &Bytes::from(vec![8; INLINE_MAX_BYTES + 1])).await.unwrap();
         cluster.delete(1, "before").await.unwrap();
         let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
-        let offline: Vec<_> = report
-            .lacks
-            .iter()
-            .filter(|entry| entry.why == Reason::Offline)
-            .collect();
+        let offline: Vec<_> = report.lacks.iter().filter(|entry| entry.why == Reason::Offline).collect();
         assert_eq!((offline.len(), offline[0].node), (1, cluster.nodes[2].member.id));
         assert_eq!((report.full_until_us, report.seconds_left()), (None, None));
         // Waits until the writes are no longer being resent.
@@ -111,19 +92,12 @@ fn offline_node_receives_missed_writes_without_client_reads() {
         simulation.sleep(REPAIR_ROUND).await;
         let replica_report = cluster.replica_report(2);
         assert!(is_in_sync(&replica_report), "{replica_report:?}");
-        assert!(
-            replica_report.repaired.rows > 20 && replica_report.repaired.blocks == 1,
-            "{replica_report:?}"
-        );
+        assert!(replica_report.repaired.rows > 20 && replica_report.repaired.blocks == 1, "{replica_report:?}");
         // The other nodes have compared their replicas again, because the offline node may have had writes that they
         // missed.
         assert!((0..2).all(|node| cluster.replica_report(node).outdated.is_empty()));
         let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
-        assert!(
-            report.lacks.is_empty() && report.full_until_us.is_some(),
-            "{:?}",
-            report.lacks
-        );
+        assert!(report.lacks.is_empty() && report.full_until_us.is_some(), "{:?}", report.lacks);
         cluster.nodes[0].process.crash();
         assert_eq!(cluster.get(2, "small 7").await.unwrap(), small);
         assert!(cluster.get(2, "before").await.is_err());
@@ -134,9 +108,7 @@ fn offline_node_receives_missed_writes_without_client_reads() {
 fn corrupt_and_missing_blocks_are_detected_and_repaired() {
     Simulation::run(22, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let bodies: Vec<Bytes> = (0..6)
-            .map(|number| Bytes::from(vec![number; INLINE_MAX_BYTES + 1]))
-            .collect();
+        let bodies: Vec<Bytes> = (0..6).map(|number| Bytes::from(vec![number; INLINE_MAX_BYTES + 1])).collect();
         for (number, body) in bodies.iter().enumerate() {
             cluster.put(0, &format!("object {number}"), body).await.unwrap();
         }
@@ -144,39 +116,20 @@ fn corrupt_and_missing_blocks_are_detected_and_repaired() {
         assert!((0..3).all(|node| is_in_sync(&cluster.replica_report(node))));
         let names: Vec<BlockName> = bodies.iter().map(|body| BlockName::of(body)).collect();
         let blocks = |node: usize| &cluster.nodes[node].durable.blocks;
-        assert!(
-            names[..4].iter().all(|name| blocks(1).lose(*name)),
-            "the node had these blocks"
-        );
+        assert!(names[..4].iter().all(|name| blocks(1).lose(*name)), "the node had these blocks");
         let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         let entry = |entry: &MissingCopies| (entry.node, entry.why);
         let deficits: Vec<_> = report.lacks.iter().map(entry).collect();
-        assert_eq!(
-            deficits,
-            [(cluster.nodes[1].member.id, Reason::Comparing)],
-            "the loss is reported immediately"
-        );
+        assert_eq!(deficits, [(cluster.nodes[1].member.id, Reason::Comparing)], "the loss is reported immediately");
         assert!(blocks(2).corrupt(names[5]));
         cluster.nodes[2].coordinator.replica.repairs().scrub_now();
         simulation.sleep(REPAIR_ROUND).await;
         let replica_report = cluster.replica_report(1);
-        assert!(
-            is_in_sync(&replica_report) && replica_report.repaired.blocks == 4,
-            "{replica_report:?}"
-        );
+        assert!(is_in_sync(&replica_report) && replica_report.repaired.blocks == 4, "{replica_report:?}");
         let replica_report = cluster.replica_report(2);
-        assert!(
-            is_in_sync(&replica_report) && replica_report.repaired.blocks == 1,
-            "{replica_report:?}"
-        );
-        assert!(
-            replica_report.damaged_blocks == 1 && replica_report.scrubbed_us.is_some(),
-            "{replica_report:?}"
-        );
-        assert!(
-            blocks(1).lose(names[0]) && blocks(2).lose(names[5]),
-            "the blocks were restored"
-        );
+        assert!(is_in_sync(&replica_report) && replica_report.repaired.blocks == 1, "{replica_report:?}");
+        assert!(replica_report.damaged_blocks == 1 && replica_report.scrubbed_us.is_some(), "{replica_report:?}");
+        assert!(blocks(1).lose(names[0]) && blocks(2).lose(names[5]), "the blocks were restored");
     });
 }
 
@@ -191,10 +144,7 @@ fn scrub_detects_missing_blocks() {
         cluster.nodes[1].coordinator.replica.repairs().scrub_now();
         simulation.sleep(Duration::from_secs(10)).await;
         let replica_report = cluster.replica_report(1);
-        assert!(
-            is_in_sync(&replica_report) && replica_report.repaired.blocks == 1,
-            "{replica_report:?}"
-        );
+        assert!(is_in_sync(&replica_report) && replica_report.repaired.blocks == 1, "{replica_report:?}");
     });
 }
 
@@ -236,10 +186,7 @@ fn repair_of_lost_rows_pulls_only_the_differing_leaves() {
         let cluster = Cluster::three_nodes(&simulation).await;
         for number in 0..ROWS {
             let body = Bytes::from(format!("body {number}"));
-            cluster
-                .put(number % 3, &format!("object {number}"), &body)
-                .await
-                .unwrap();
+            cluster.put(number % 3, &format!("object {number}"), &body).await.unwrap();
         }
         simulation.sleep(REPAIR_ROUND).await;
         let stored_rows = [0, 1, 2].map(|node| cluster.object_rows(node));
@@ -258,9 +205,8 @@ fn repair_of_lost_rows_pulls_only_the_differing_leaves() {
             rows.purge(lost.epoch, &[&lost.key], Stamp::ZERO).unwrap();
             drop(rows);
             let tree = cluster.digest_tree(node, partition).await;
-            let differing_leaves: Vec<Leaf> = Leaf::all()
-                .filter(|leaf| tree.leaf(*leaf) != before.leaf(*leaf))
-                .collect();
+            let differing_leaves: Vec<Leaf> =
+                Leaf::all().filter(|leaf| tree.leaf(*leaf) != before.leaf(*leaf)).collect();
             assert_eq!(differing_leaves, [Leaf::of(&lost.key)]);
             assert_ne!(tree.root(), before.root());
         }
@@ -316,10 +262,7 @@ fn scrub_detects_rows_that_are_missing_from_disk_but_not_from_the_tree() {
         assert!(cluster.nodes[1].durable.rows.lose(&head));
         cluster.compare_everywhere();
         simulation.sleep(REPAIR_ROUND).await;
-        assert!(
-            cluster.object_rows(1).len() < stored_rows.len(),
-            "only the scrub reads the disk"
-        );
+        assert!(cluster.object_rows(1).len() < stored_rows.len(), "only the scrub reads the disk");
         let scrub = || {
             let workers = worker_reports(&cluster.nodes[1].coordinator);
             workers.into_iter().find(|report| report.worker == Job::Scrub).unwrap()
@@ -327,18 +270,9 @@ fn scrub_detects_rows_that_are_missing_from_disk_but_not_from_the_tree() {
         assert_eq!(scrub().last_error, None);
         cluster.nodes[1].coordinator.replica.repairs().scrub_now();
         simulation.sleep(REPAIR_ROUND).await;
-        assert!(
-            scrub()
-                .last_error
-                .unwrap()
-                .what
-                .contains("differed from what was written")
-        );
+        assert!(scrub().last_error.unwrap().what.contains("differed from what was written"));
         let replica_report = cluster.replica_report(1);
-        assert!(
-            is_in_sync(&replica_report) && replica_report.repaired.rows == repaired + 1,
-            "{replica_report:?}"
-        );
+        assert!(is_in_sync(&replica_report) && replica_report.repaired.rows == repaired + 1, "{replica_report:?}");
         assert_eq!(cluster.object_rows(1).len(), stored_rows.len());
         let trees = [0, 1].map(|node| cluster.digest_tree(node, lost.epoch.partition));
         let [first, second] = trees;
@@ -357,10 +291,7 @@ fn repair_of_lost_references_and_blocks_pulls_only_the_differing_leaves() {
             Bytes::from(body)
         };
         for number in 0..BLOCKS {
-            cluster
-                .put(0, &format!("object {number}"), &body(number))
-                .await
-                .unwrap();
+            cluster.put(0, &format!("object {number}"), &body(number)).await.unwrap();
         }
         simulation.sleep(REPAIR_ROUND).await;
         let block_store = cluster.nodes[1].coordinator.replica.block_store();
@@ -379,15 +310,9 @@ fn repair_of_lost_references_and_blocks_pulls_only_the_differing_leaves() {
         assert!(is_in_sync(&replica_report), "{replica_report:?}");
         assert_eq!(replica_report.repaired.blocks, repaired + 1);
         assert!(block_store.refers(*partition, reference).unwrap());
-        assert!(
-            cluster.nodes[1].durable.blocks.lose(references[0].1.block),
-            "the block was restored"
-        );
+        assert!(cluster.nodes[1].durable.blocks.lose(references[0].1.block), "the block was restored");
         let pulled = cluster.pulled_totals().1 - pulled;
-        assert!(
-            (2..=6).contains(&pulled) && in_both > 12,
-            "{pulled} references of {in_both}"
-        );
+        assert!((2..=6).contains(&pulled) && in_both > 12, "{pulled} references of {in_both}");
     });
 }
 
@@ -406,8 +331,7 @@ fn pull_of_some_leaves_returns_only_their_rows_in_pages() {
         for (time, key) in (1..).zip(&keys) {
             let empty_cell = Cell::default();
             let mut rows = replica.cells().lock(partition);
-            rows.replace(epoch, key, &empty_cell, tombstone(time), SpaceClass::New)
-                .unwrap();
+            rows.replace(epoch, key, &empty_cell, tombstone(time), SpaceClass::New).unwrap();
         }
         for (leaves, limit, pages) in [(1, 100, 3), (512, 1_000, 5), (512, 7, 600)] {
             let extent = Extent::Leaves(Leaf::all().take(leaves).collect());
@@ -425,11 +349,7 @@ fn pull_of_some_leaves_returns_only_their_rows_in_pages() {
                 }
             }
             let expected: Vec<RowKey> = keys.iter().filter(|key| extent.has(key)).cloned().collect();
-            assert!(
-                pulled_keys == expected && requests >= pages,
-                "{requests} pages, {} rows",
-                pulled_keys.len()
-            );
+            assert!(pulled_keys == expected && requests >= pages, "{requests} pages, {} rows", pulled_keys.len());
         }
     });
 }
@@ -442,9 +362,7 @@ fn leaves_are_returned_only_for_a_root_that_was_sent() {
         let partition = cluster.object_rows(0)[0].epoch.partition;
         let tree = cluster.digest_tree(0, partition).await;
         let leaves = |partition, root| cluster.call_locally(0, partition, Call::Leaves(root));
-        let reply = cluster
-            .call_locally(0, partition, Call::Digest(DigestScope::ALL_ROWS))
-            .await;
+        let reply = cluster.call_locally(0, partition, Call::Digest(DigestScope::ALL_ROWS)).await;
         let (root, watermark) = (tree.root(), Stamp::ZERO);
         assert_eq!(reply, CallReply::Digest { root, watermark });
         let other = Partition((partition.0 + 1) % 16);
@@ -460,12 +378,8 @@ fn block_on_unavailable_disks_is_reported_as_unavailable() {
         let cluster = Cluster::start(&simulation, 3, 3).await;
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "object", &body).await.unwrap();
-        let set_disks_offline = |offline| {
-            cluster
-                .nodes
-                .iter()
-                .for_each(|node| node.durable.blocks.set_offline(offline))
-        };
+        let set_disks_offline =
+            |offline| cluster.nodes.iter().for_each(|node| node.durable.blocks.set_offline(offline));
         set_disks_offline(true);
         let result = cluster.get(0, "object").await;
         assert!(matches!(result, Err(StoreError::Unavailable(_))), "{result:?}");

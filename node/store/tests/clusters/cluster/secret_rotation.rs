@@ -34,10 +34,7 @@ impl Cluster {
     }
 
     async fn revoke_through(&self, node: usize) -> Result<(), RotationError> {
-        self.nodes[node]
-            .store
-            .rotate_cluster_secret(self.without_outsider())
-            .await
+        self.nodes[node].store.rotate_cluster_secret(self.without_outsider()).await
     }
 
     /// Leaves the state of a revocation whose coordinator crashed after its decision.
@@ -53,10 +50,7 @@ impl Cluster {
     }
 
     fn generations(&self) -> Vec<u32> {
-        self.nodes
-            .iter()
-            .map(|node| node.store.keychain().generation())
-            .collect()
+        self.nodes.iter().map(|node| node.store.keychain().generation()).collect()
     }
 }
 
@@ -65,15 +59,9 @@ fn interrupted_revocation_is_finished_by_any_member_but_not_by_the_revoked_node(
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::with_keychains(&simulation).await;
         cluster.decide_earlier_secret(&[0, 1]).await;
-        let plain_rotation = Membership {
-            revoked: BTreeSet::new(),
-            ..cluster.without_outsider()
-        };
+        let plain_rotation = Membership { revoked: BTreeSet::new(), ..cluster.without_outsider() };
         let result = cluster.nodes[3].store.rotate_cluster_secret(plain_rotation).await;
-        assert!(
-            matches!(result, Err(RotationError::Failed(RotationFailure::CoordinatorExcluded))),
-            "{result:?}"
-        );
+        assert!(matches!(result, Err(RotationError::Failed(RotationFailure::CoordinatorExcluded))), "{result:?}");
 
         cluster.nodes[0].process.crash();
         cluster.revoke_through(2).await.unwrap();
@@ -91,10 +79,7 @@ fn forged_decision_is_replaced_only_once_every_member_has_replied() {
         let [from, to] = [0, 2].map(|node| PeerId(cluster.nodes[node].member.key));
         cluster.world.network.cut(from, to);
         let result = cluster.revoke_through(0).await;
-        assert!(
-            matches!(result, Err(RotationError::Failed(RotationFailure::ProposalUnreachable))),
-            "{result:?}"
-        );
+        assert!(matches!(result, Err(RotationError::Failed(RotationFailure::ProposalUnreachable))), "{result:?}");
 
         cluster.world.network.heal();
         simulation.sleep(Duration::from_secs(1)).await;

@@ -58,11 +58,7 @@ fn cache_period() -> Duration {
 }
 
 async fn set_provider(store: &ClusterStore, id: Option<&str>) {
-    let previous = store
-        .entry("provider", "ci")
-        .await
-        .unwrap()
-        .map(|entry| entry.written_by);
+    let previous = store.entry("provider", "ci").await.unwrap().map(|entry| entry.written_by);
     let text = id.map(|id| Blob::from(json!({ "id": id }).to_string().as_bytes()));
     assert_eq!(store.change_entry("provider", "ci", previous, text).await, Ok(true));
 }
@@ -86,9 +82,7 @@ async fn verify(store: &ClusterStore, credentials: &TemporaryCredentials) -> Res
 impl Sessions {
     async fn create(store: &ClusterStore, role_name: &str) -> Sessions {
         let key = store.create_key("app", true).await.unwrap();
-        let role = store
-            .create_role(None, role_name, KeyRights::default(), Default::default(), json!({}))
-            .await;
+        let role = store.create_role(None, role_name, KeyRights::default(), Default::default(), json!({})).await;
         let role = AccessKey(role.unwrap().key.id);
         set_provider(store, Some("first")).await;
         let assumed = Session::new(role.clone(), "job".to_owned(), store.calling_key(&key.id, &key.secret));
@@ -166,10 +160,7 @@ fn no_node_accepts_a_session_one_cache_period_after_its_revocation() {
 fn isolated_node_serves_sessions_for_one_cache_period_and_then_reports_an_outage() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let (sessions, store) = (
-            Sessions::create(&cluster.nodes[0].store, "role").await,
-            &cluster.nodes[2].store,
-        );
+        let (sessions, store) = (Sessions::create(&cluster.nodes[0].store, "role").await, &cluster.nodes[2].store);
         assert_eq!(sessions.validity(store).await, [true; 3]);
         for other in &cluster.nodes[..2] {
             let [from, to] = [&cluster.nodes[2], other].map(|node| PeerId(node.member.key));
@@ -191,10 +182,7 @@ fn sessions_survive_a_plain_rotation_but_not_the_revocation_of_a_node() {
         let cluster = Cluster::with_keychains(&simulation).await;
         let store = &cluster.nodes[0].store;
         let sessions = Sessions::create(store, "role").await;
-        let plain_rotation = Membership {
-            revoked: BTreeSet::new(),
-            ..cluster.without_outsider()
-        };
+        let plain_rotation = Membership { revoked: BTreeSet::new(), ..cluster.without_outsider() };
         store.rotate_cluster_secret(plain_rotation).await.unwrap();
         sessions.assert_validity(&cluster, 4, [true; 3]).await;
 
@@ -205,11 +193,9 @@ fn sessions_survive_a_plain_rotation_but_not_the_revocation_of_a_node() {
         // The thief knows the old key and the old role. Their new sessions work, but must not administer the cluster.
         let fresh = Sessions::create(store, "fresh").await;
         fresh.assert_validity(&cluster, 3, [true; 3]).await;
-        for (role, key, expected) in [
-            (&fresh.role, &fresh.key, false),
-            (&fresh.role, &sessions.key, true),
-            (&sessions.role, &fresh.key, true),
-        ] {
+        for (role, key, expected) in
+            [(&fresh.role, &fresh.key, false), (&fresh.role, &sessions.key, true), (&sessions.role, &fresh.key, true)]
+        {
             let session = Session::new(role.clone(), String::new(), store.calling_key(&key.id, &key.secret));
             let credentials = store.issue_session(session, HOUR_S).await.unwrap();
             let found = store.session_signer(&credentials.key, &credentials.token.0).await;
@@ -225,12 +211,7 @@ fn rotated_key_obtains_sessions_only_with_its_new_secret_and_they_work_at_once()
         let sessions = Sessions::create(&cluster.nodes[0].store, "role").await;
         sessions.assert_validity(&cluster, 3, [true; 3]).await;
         let mut key = sessions.key;
-        let (_, secret) = cluster.nodes[0]
-            .store
-            .access_keys
-            .rotate_key(key.id.as_str())
-            .await
-            .unwrap();
+        let (_, secret) = cluster.nodes[0].store.access_keys.rotate_key(key.id.as_str()).await.unwrap();
         let result = key_session(&cluster.nodes[1].store, &key).await;
         assert_eq!(result.err(), Some(IssueError::NoParent));
         key.secret = secret;
@@ -245,12 +226,7 @@ fn session_is_limited_by_its_key_and_by_the_size_of_a_token() {
         let cluster = Cluster::three_nodes(&simulation).await;
         let store = &cluster.nodes[0].store;
         let Sessions { key, role, .. } = Sessions::create(store, "role").await;
-        let expiry = store
-            .access_keys
-            .set_expiry(key.id.as_str(), Some(60))
-            .await
-            .unwrap()
-            .ends_ms;
+        let expiry = store.access_keys.set_expiry(key.id.as_str(), Some(60)).await.unwrap().ends_ms;
         assert_eq!(Some(key_session(store, &key).await.unwrap().expires_ms), expiry);
 
         let mut with_groups = Session::new(key.id.clone(), String::new(), Source::Parent);

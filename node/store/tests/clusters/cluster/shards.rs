@@ -24,10 +24,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 impl Cluster {
     /// Four nodes with the objects `a`, `y` and `z`, which purge tombstones after a minute.
     async fn four_nodes_with_objects(simulation: &Simulation) -> Self {
-        let limits = Limits {
-            tombstone_age_s: 60,
-            ..Limits::default()
-        };
+        let limits = Limits { tombstone_age_s: 60, ..Limits::default() };
         let cluster = Cluster::start_with_replicas(simulation, 4, 4, 3, limits).await;
         (0..4).for_each(|node| cluster.start_sharding(node));
         for name in ["a", "y", "z"] {
@@ -66,10 +63,7 @@ impl Cluster {
         let replica = |(node_index, node): (usize, &super::Node)| {
             let partition = node.coordinator.partition_of(&Placement::Index(shard, 0));
             let is_replica = node.coordinator.replica.partitions_of_rows().contains(&partition);
-            Some((
-                node_index,
-                node.coordinator.replica.epoch(partition).filter(|_| is_replica)?,
-            ))
+            Some((node_index, node.coordinator.replica.epoch(partition).filter(|_| is_replica)?))
         };
         self.nodes.iter().enumerate().filter_map(replica).collect()
     }
@@ -82,11 +76,7 @@ impl Cluster {
         assert_eq!(replicas.len(), 3);
         for (node, epoch) in replicas {
             let cells = self.nodes[node].coordinator.replica.cells();
-            let rows = cells
-                .scan(epoch, &from, Some(&to), 100, usize::MAX)
-                .unwrap()
-                .value
-                .cells;
+            let rows = cells.scan(epoch, &from, Some(&to), 100, usize::MAX).unwrap().value.cells;
             let name = |(row, _): &(RowKey, Cell<Row>)| String::from_utf8(object_key_of(row)).unwrap();
             assert_eq!(rows.iter().map(name).collect::<Vec<_>>(), names, "node {node}");
         }
@@ -143,11 +133,7 @@ fn a_move_of_inline_bodies_finishes_on_slow_links() {
         simulation.sleep(Duration::from_secs(2)).await;
         cluster.slow_down_uplinks();
         let peers = || cluster.nodes.iter().map(|node| trellis_link::PeerId(node.member.key));
-        let sent_by = |from| {
-            peers()
-                .map(|to| cluster.world.network.sent_bytes(from, to))
-                .sum::<u64>()
-        };
+        let sent_by = |from| peers().map(|to| cluster.world.network.sent_bytes(from, to)).sum::<u64>();
         let before: u64 = peers().map(sent_by).sum();
         cluster.split(&simulation, 0).await;
         // One copy of the rows reaches the node that drives the move, and one reaches each replica of the destination.
@@ -203,10 +189,7 @@ fn the_gate_and_the_fence_of_a_shard_are_restored_without_a_cached_map() {
             let (node, _) = cluster.shard_replicas(shard)[0];
             cluster.restart(node, cluster.nodes[node].durable.rows.clone());
             let is_derived = |row: &[u8]| is_in(row, HEADS, b'f') || is_in(row, HEADS, b'g');
-            assert_eq!(
-                cluster.corrupt_on_node(node, |row| is_derived(row) && row.ends_with(&shard.0)),
-                2
-            );
+            assert_eq!(cluster.corrupt_on_node(node, |row| is_derived(row) && row.ends_with(&shard.0)), 2);
             simulation.sleep(MINUTE).await;
             assert_eq!(cluster.corrupt_rows(node), [""; 0]);
             assert_eq!(cluster.get(node, "z").await, Ok(BODY));

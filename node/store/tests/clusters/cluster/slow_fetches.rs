@@ -60,20 +60,14 @@ impl<'a> SentTo<'a> {
     #[track_caller]
     fn assert_sent_once(&self, bytes: usize) {
         let sent = self.per_node();
-        assert!(
-            sent.iter().sum::<u64>() < bytes as u64 * 115 / 100,
-            "{sent:?} for {bytes}"
-        );
+        assert!(sent.iter().sum::<u64>() < bytes as u64 * 115 / 100, "{sent:?} for {bytes}");
     }
 }
 
 impl Cluster {
     /// Like `start`, with the block size that uploads over slow links use.
     pub(super) async fn with_mib_blocks(simulation: &Simulation, nodes: u8, owners: usize) -> Self {
-        let limits = Limits {
-            block_bytes: MIB,
-            ..Limits::default()
-        };
+        let limits = Limits { block_bytes: MIB, ..Limits::default() };
         Cluster::start_with_limits(simulation, nodes, owners, limits).await
     }
 
@@ -92,9 +86,7 @@ impl Cluster {
     /// Gives every node a slow uplink, and a round trip of 30 ms to the others.
     pub(super) fn slow_down_uplinks(&self) {
         for node_index in 0..self.nodes.len() {
-            self.world
-                .network
-                .set_uplink(&[self.peer_id(node_index)], SLOW_BYTES_PER_S);
+            self.world.network.set_uplink(&[self.peer_id(node_index)], SLOW_BYTES_PER_S);
             for other in 0..node_index {
                 let delay = Duration::from_millis(15);
                 (self.world.network).set_distance(self.peer_id(node_index), self.peer_id(other), delay);
@@ -110,12 +102,7 @@ impl Cluster {
 
     async fn open_large_object(&self) -> ByteStream {
         let name = key("large");
-        let reader = self.nodes[FOURTH]
-            .store
-            .get_object(GetObject::current(&self.bucket, &name))
-            .await
-            .result
-            .unwrap();
+        let reader = self.nodes[FOURTH].store.get_object(GetObject::current(&self.bucket, &name)).await.result.unwrap();
         let size = reader.info().size;
         reader.read(0..size)
     }
@@ -164,11 +151,7 @@ fn download_prefers_a_fast_replica_to_a_nearer_slow_one() {
         let network = &cluster.world.network;
         network.set_uplink(&[cluster.peer_id(0)], SLOW_BYTES_PER_S);
         for node in [1, 2] {
-            network.set_distance(
-                cluster.peer_id(node),
-                cluster.peer_id(FOURTH),
-                Duration::from_millis(10),
-            );
+            network.set_distance(cluster.peer_id(node), cluster.peer_id(FOURTH), Duration::from_millis(10));
         }
         let sent = SentTo::start(&cluster, FOURTH);
         assert!(cluster.get(FOURTH, "large").await.unwrap() == body);
@@ -299,9 +282,7 @@ fn sync_of_inline_bodies_does_not_wait_for_a_source_that_has_just_failed() {
                 let delay = Duration::from_millis(5);
                 (cluster.world.network).set_distance(cluster.peer_id(node), cluster.peer_id(FOURTH), delay);
             }
-            let elapsed = cluster
-                .replace_third(&simulation, || cluster.cut_from_fourth(silent))
-                .await;
+            let elapsed = cluster.replace_third(&simulation, || cluster.cut_from_fourth(silent)).await;
             assert!(elapsed < 5 * SECOND, "{elapsed:?}");
         });
     }
@@ -312,10 +293,7 @@ fn sync_of_large_items_finishes_from_sources_that_share_an_uplink() {
     Simulation::run(10, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
         let item = |number: u8| ItemWrite {
-            key: ItemKey {
-                partition: format!("p{number}"),
-                sort: "k".to_owned(),
-            },
+            key: ItemKey { partition: format!("p{number}"), sort: "k".to_owned() },
             token: None,
             value: Some(distinct_body(number, 500_000)),
         };
@@ -337,17 +315,10 @@ fn reads_of_inline_bodies_and_large_items_outlast_the_request_deadline() {
     Simulation::run(12, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
         cluster.put_inline_objects("", 64).await;
-        let item = ItemKey {
-            partition: "p".to_owned(),
-            sort: "k".to_owned(),
-        };
+        let item = ItemKey { partition: "p".to_owned(), sort: "k".to_owned() };
         for tag in 0..2 {
             let (key, value) = (item.clone(), Some(distinct_body(tag, MIB)));
-            let write = ItemWrite {
-                key,
-                token: None,
-                value,
-            };
+            let write = ItemWrite { key, token: None, value };
             let store = &cluster.nodes[0].store;
             store.write_items(&cluster.bucket, vec![write]).await.unwrap();
         }
@@ -375,16 +346,10 @@ fn repair_fetches_each_block_and_inline_body_once() {
         cluster.slow_down_uplinks();
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
         let sent = SentTo::start(&cluster, 2);
-        simulation
-            .sleep(min_transfer_time(bytes, 2) * 3 / 2 + 10 * SECOND)
-            .await;
+        simulation.sleep(min_transfer_time(bytes, 2) * 3 / 2 + 10 * SECOND).await;
         let blocks = &cluster.nodes[2].durable.blocks;
         assert!(body.chunks(4 * MIB).all(|block| blocks.has(BlockName::of(block))));
-        assert!(
-            sent.per_node().iter().sum::<u64>() > bytes as u64,
-            "{:?}",
-            sent.per_node()
-        );
+        assert!(sent.per_node().iter().sum::<u64>() > bytes as u64, "{:?}", sent.per_node());
         sent.assert_sent_once(bytes);
     });
 }

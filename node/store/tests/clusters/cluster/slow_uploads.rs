@@ -56,10 +56,7 @@ fn replica_and_gateway_send_one_copy_and_use_most_of_their_uplink() {
         Simulation::run(1, |simulation| async move {
             let (cluster, body) = (Cluster::on_slow_links(&simulation, 4).await, distinct_body(1, 16 * MIB));
             let elapsed = cluster.timed_put(&simulation, uploader, "large", &body).await;
-            assert!(
-                elapsed < min_transfer_time(body.len(), 1) * 4 / 3,
-                "{elapsed:?} at {uploader}"
-            );
+            assert!(elapsed < min_transfer_time(body.len(), 1) * 4 / 3, "{elapsed:?} at {uploader}");
             simulation.sleep(DRAIN_TIME).await;
             cluster.assert_three_replicas(&body).await;
             let sent = cluster.total_sent(uploader);
@@ -102,9 +99,7 @@ fn abandoned_upload_stops_using_the_link() {
     Simulation::run(4, |simulation| async move {
         let (cluster, body) = (Cluster::on_slow_links(&simulation, 3).await, distinct_body(1, 8 * MIB));
         let env = cluster.nodes[0].process.env();
-        env.timeout(3 * SECOND, cluster.put(0, "large", &body))
-            .await
-            .unwrap_err();
+        env.timeout(3 * SECOND, cluster.put(0, "large", &body)).await.unwrap_err();
         let before = cluster.total_sent(0);
         simulation.sleep(5 * SECOND).await;
         let sent = cluster.total_sent(0) - before;

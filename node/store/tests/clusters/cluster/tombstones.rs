@@ -46,10 +46,7 @@ impl Cluster {
         let cells = self.nodes[node].coordinator.replica.cells();
         let (mut rows_found, mut from) = (Vec::new(), Some((0, 0)));
         while let Some((partition, entered)) = from {
-            let first_epoch = PartitionEpoch {
-                partition: Partition(partition),
-                entered: LayoutVersion(entered),
-            };
+            let first_epoch = PartitionEpoch { partition: Partition(partition), entered: LayoutVersion(entered) };
             let Some(epoch) = cells.next_epoch(first_epoch).unwrap() else {
                 break;
             };
@@ -81,11 +78,7 @@ impl Cluster {
     ) -> CallReply {
         let coordinator = &self.nodes[from].coordinator;
         let place = coordinator.place_of(row.epoch.partition, Spread::Majorities);
-        let envelope = place.envelope(Call::Row {
-            key: row.key.clone(),
-            gate: gate_of(&row.key),
-            request,
-        });
+        let envelope = place.envelope(Call::Row { key: row.key.clone(), gate: gate_of(&row.key), request });
         let to = self.nodes[to].member.id;
         coordinator.call(to, Lane::Control, envelope, Payload::Nothing).await.0
     }
@@ -95,9 +88,7 @@ impl Cluster {
         let from = (to + 1) % 2;
         let write = Request::Write(row.cell.accepted.clone().unwrap());
         let response = self.send_row_request(from, to, row, write).await;
-        let CallReply::Row { reply, .. } = response else {
-            panic!("{response:?}")
-        };
+        let CallReply::Row { reply, .. } = response else { panic!("{response:?}") };
         reply
     }
 
@@ -112,9 +103,7 @@ impl Cluster {
             max_stale_ms: u64::MAX,
         }));
         let response = coordinator.replica.serve_call(envelope, Payload::Nothing).await.0;
-        let CallReply::Local(local::Response::Report { report, .. }) = response else {
-            panic!("{response:?}")
-        };
+        let CallReply::Local(local::Response::Report { report, .. }) = response else { panic!("{response:?}") };
         report
     }
 
@@ -145,21 +134,13 @@ fn old_tombstones_are_purged_everywhere_and_keys_stay_deleted() {
             cluster.delete(1, name).await.unwrap();
         }
         simulation.sleep(AGE / 2).await;
-        assert!(
-            (0..3).all(|node| cluster.object_rows(node).len() == names.len()),
-            "it is too early"
-        );
+        assert!((0..3).all(|node| cluster.object_rows(node).len() == names.len()), "it is too early");
         simulation.sleep(PURGE_TIME).await;
         assert!((0..3).all(|node| cluster.object_rows(node).is_empty()));
         // The purge has caused no difference between digests, and so no repair.
         let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
         assert!(report.full_until_us.is_some(), "{:?}", report.lacks);
-        assert!(
-            report
-                .nodes
-                .values()
-                .all(|evidence| evidence.repaired == Amount::default())
-        );
+        assert!(report.nodes.values().all(|evidence| evidence.repaired == Amount::default()));
         for round in 0..2 {
             for (node, row) in stored_rows.iter().enumerate().map(|(number, row)| (number % 3, row)) {
                 let watermark = cluster.purge_watermark(node, row.epoch.partition);
@@ -199,10 +180,7 @@ fn purge_waits_for_an_offline_replica_and_resumes_when_it_returns() {
         assert!((0..2).all(|node| cluster.object_rows(node).len() == 2));
         let tombstone_gc = |cluster: &Cluster| {
             let workers = worker_reports(&cluster.nodes[0].coordinator);
-            workers
-                .into_iter()
-                .find(|report| report.worker == Job::TombstoneGc)
-                .unwrap()
+            workers.into_iter().find(|report| report.worker == Job::TombstoneGc).unwrap()
         };
         assert_eq!(tombstone_gc(&cluster).state, WorkerState::Paused);
         let rows = cluster.nodes[2].durable.rows.clone();
@@ -237,11 +215,8 @@ fn tombstone_is_purged_although_a_replica_missed_the_put_and_the_delete() {
 fn tombstone_is_not_purged_while_one_replica_holds_a_newer_value() {
     Simulation::run(37, |simulation| async move {
         // A routine repair would settle the newer value before the purge finds it.
-        let limits = Limits {
-            tombstone_age_s: AGE.as_secs(),
-            repair_interval_ms: RARE_REPAIRS_MS,
-            ..Limits::default()
-        };
+        let limits =
+            Limits { tombstone_age_s: AGE.as_secs(), repair_interval_ms: RARE_REPAIRS_MS, ..Limits::default() };
         let cluster = Cluster::start_with_limits(&simulation, 3, 3, limits).await;
         let body = Bytes::from_static(b"body");
         cluster.put(0, "object", &body).await.unwrap();
@@ -289,19 +264,13 @@ fn report_of_a_missing_row_is_zero_although_the_purge_watermark_covers_its_tombs
 fn unused_promises_are_settled_and_purged() {
     Simulation::run(34, |simulation| async move {
         let cluster = Cluster::start_purging(&simulation, 3, 3, AGE).await;
-        let if_exists = WriteCondition {
-            if_match: Some(EtagSet::Any),
-            ..WriteCondition::none()
-        };
+        let if_exists = WriteCondition { if_match: Some(EtagSet::Any), ..WriteCondition::none() };
         let result = cluster.put_if(0, "never", &Bytes::new(), if_exists).await;
         assert!(result.is_err());
         assert!(cluster.object_rows(0).iter().all(|row| row.cell.accepted.is_none()));
         assert_eq!(cluster.object_rows(0).len(), 1);
         simulation.sleep(PURGE_TIME).await;
-        assert!(
-            cluster.object_rows(0).iter().all(|row| row.cell.accepted.is_some()),
-            "settled"
-        );
+        assert!(cluster.object_rows(0).iter().all(|row| row.cell.accepted.is_some()), "settled");
         simulation.sleep(2 * PURGE_TIME).await;
         assert!((0..3).all(|node| cluster.object_rows(node).is_empty()));
     });
@@ -324,10 +293,7 @@ fn new_owner_adopts_purge_watermarks_and_rejects_late_writes() {
         simulation.sleep(PURGE_TIME).await;
         let watermark = cluster.purge_watermark(3, late.epoch.partition);
         assert!(watermark > late.cell.ballot());
-        assert_eq!(
-            cluster.deliver_late_write(3, late).await,
-            Reply::Nack { seen: watermark }
-        );
+        assert_eq!(cluster.deliver_late_write(3, late).await, Reply::Nack { seen: watermark });
         for node in 0..4 {
             assert!(cluster.is_absent(node, "deleted").await);
             assert_eq!(cluster.get(node, "kept").await.unwrap(), body);
@@ -351,34 +317,18 @@ fn new_owner_serves_no_reads_before_it_has_the_purge_watermarks() {
         learned.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;
         let replica = &cluster.nodes[3].coordinator.replica;
-        let place = cluster.nodes[3]
-            .coordinator
-            .place_of(row.epoch.partition, Spread::Majorities);
+        let place = cluster.nodes[3].coordinator.place_of(row.epoch.partition, Spread::Majorities);
         let envelope = |call| place.envelope(call);
-        let read = Call::Row {
-            key: row.key.clone(),
-            gate: None,
-            request: Request::Read(Fetch::Metadata),
-        };
+        let read = Call::Row { key: row.key.clone(), gate: None, request: Request::Read(Fetch::Metadata) };
         let (response, _) = replica.serve_call(envelope(read.clone()), Payload::Nothing).await;
         assert_eq!(response, CallReply::Refused(Refusal::Entering));
-        let pull = Call::Pull {
-            extent: Extent::Everything,
-            from: None,
-            limit: 1,
-        };
+        let pull = Call::Pull { extent: Extent::Everything, from: None, limit: 1 };
         let (response, _) = replica.serve_call(envelope(pull), Payload::Nothing).await;
-        assert!(
-            matches!(response, CallReply::Pulled(_)),
-            "pulls are served: {response:?}"
-        );
+        assert!(matches!(response, CallReply::Pulled(_)), "pulls are served: {response:?}");
         cluster.world.network.heal();
         simulation.sleep(Duration::from_secs(2)).await;
         let (response, _) = replica.serve_call(envelope(read), Payload::Nothing).await;
-        assert!(
-            matches!(response, CallReply::Row { .. } | CallReply::Refused(Refusal::Stale(_))),
-            "{response:?}"
-        );
+        assert!(matches!(response, CallReply::Row { .. } | CallReply::Refused(Refusal::Stale(_))), "{response:?}");
     });
 }
 
@@ -444,11 +394,7 @@ fn a_comparison_during_a_purge_restores_no_tombstones_and_does_not_reset_stalene
             let purge = place.envelope(Call::Forget(vec![(key.clone(), cell.ballot())]));
             let response = coordinator.replica.serve_call(purge, Payload::Nothing).await.0;
             assert_eq!(response, CallReply::Forgotten(1));
-            coordinator
-                .replica
-                .repairs()
-                .due
-                .add([epoch.partition], Priority::Routine);
+            coordinator.replica.repairs().due.add([epoch.partition], Priority::Routine);
             simulation.sleep(Duration::from_millis(INTERVAL_MS)).await;
         }
         assert_eq!(cluster.object_rows(2), []);

@@ -15,21 +15,12 @@ use super::{Cluster, key, origin};
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 fn exact(objects: u64, bytes: u64, uploads: u64) -> Option<Usage> {
-    Some(Usage {
-        objects,
-        bytes,
-        uploads,
-        is_exact: true,
-    })
+    Some(Usage { objects, bytes, uploads, is_exact: true })
 }
 
 impl Cluster {
     async fn usage(&self, node: usize) -> Option<Usage> {
-        let usage = self.nodes[node]
-            .store
-            .buckets
-            .usage(std::slice::from_ref(&self.bucket))
-            .await;
+        let usage = self.nodes[node].store.buckets.usage(std::slice::from_ref(&self.bucket)).await;
         usage.get(&self.bucket.id).copied()
     }
 }
@@ -78,10 +69,7 @@ fn changes_by_an_older_version_are_counted_after_the_next_start() {
     Simulation::run(1, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 1, 1).await;
         for number in 0..250 {
-            cluster
-                .put(0, &format!("object {number}"), &Bytes::from_static(b"body"))
-                .await
-                .unwrap();
+            cluster.put(0, &format!("object {number}"), &Bytes::from_static(b"body")).await.unwrap();
         }
         simulation.sleep(SETTLE_TIME).await;
         let rows = cluster.nodes[0].durable.rows.clone();
@@ -96,10 +84,7 @@ fn changes_by_an_older_version_are_counted_after_the_next_start() {
         cluster.restart(0, rows);
         simulation.sleep(SETTLE_TIME).await;
         assert_eq!(cluster.usage(0).await, exact(249, 996, 0));
-        cluster
-            .put(0, "object 3", &Bytes::from_static(b"longer body"))
-            .await
-            .unwrap();
+        cluster.put(0, "object 3", &Bytes::from_static(b"longer body")).await.unwrap();
         assert_eq!(cluster.usage(0).await, exact(249, 1_003, 0));
     });
 }
@@ -110,10 +95,7 @@ fn usage_stays_correct_while_the_bucket_moves_to_other_nodes() {
         Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::start(&simulation, 4, 3).await;
             for number in 0..150 {
-                cluster
-                    .put(0, &format!("object {number}"), &Bytes::from_static(b"body"))
-                    .await
-                    .unwrap();
+                cluster.put(0, &format!("object {number}"), &Bytes::from_static(b"body")).await.unwrap();
             }
             for owners in [[2, 3, 4], [1, 2, 3]] {
                 cluster.elect_owners(0, &owners).await;

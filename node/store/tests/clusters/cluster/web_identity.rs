@@ -55,9 +55,7 @@ async fn start_session(node: &Identity, token: &str) -> Result<[String; 2], &'st
     let request = QueryRequest {
         service: QueryService::Sts,
         action: "AssumeRoleWithWebIdentity",
-        parameters: [("WebIdentityToken".to_owned(), token.to_owned())]
-            .into_iter()
-            .collect(),
+        parameters: [("WebIdentityToken".to_owned(), token.to_owned())].into_iter().collect(),
         signer: None,
         address: None,
         is_secure: true,
@@ -87,11 +85,7 @@ impl Fixture {
         };
         fixture.nodes = (0..nodes.into()).map(|node| fixture.restarted(node)).collect();
         fixture.add_provider().await;
-        let role = NewRole {
-            name: "staff".to_owned(),
-            trust_policy: trust_policy("anna"),
-            ..NewRole::default()
-        };
+        let role = NewRole { name: "staff".to_owned(), trust_policy: trust_policy("anna"), ..NewRole::default() };
         fixture.nodes[0].create_role(role).await.unwrap();
         fixture
     }
@@ -130,12 +124,7 @@ impl Fixture {
     }
 
     async fn stored_keys(&self) -> trellis_store::StoredEntry {
-        self.nodes[0]
-            .store()
-            .entry("provider-keys", "sso")
-            .await
-            .unwrap()
-            .unwrap()
+        self.nodes[0].store().entry("provider-keys", "sso").await.unwrap().unwrap()
     }
 }
 
@@ -155,11 +144,7 @@ fn each_failed_check_gets_the_error_of_aws() {
             (json!({ "exp": 1 }), Err("ExpiredTokenException")),
             (json!({ "sub": "ben" }), Err("AccessDenied")),
         ] {
-            assert_eq!(
-                assume(&fixture.nodes[1], &fixture.token(changes.clone())).await,
-                expected,
-                "{changes}"
-            );
+            assert_eq!(assume(&fixture.nodes[1], &fixture.token(changes.clone())).await, expected, "{changes}");
         }
         assert_eq!(fixture.take_fetches(), 0, "another node has stored the keys");
         let entries = fixture.nodes[0].store().entries("provider").await.unwrap();
@@ -192,10 +177,7 @@ fn stored_keys_verify_tokens_for_a_day_while_the_provider_is_down() {
         fixture.provider.state().is_down = true;
         let started = simulation.now();
         assert_eq!(assume(&fixture.restarted(0), &fixture.token(json!({}))).await, Ok(()));
-        assert!(
-            simulation.now() - started < Duration::from_secs(1),
-            "it must not wait for the provider"
-        );
+        assert!(simulation.now() - started < Duration::from_secs(1), "it must not wait for the provider");
         simulation.sleep(HOUR * 23).await;
         let node = fixture.restarted(0);
         assert_eq!(assume(&node, &fixture.token(json!({}))).await, Ok(()));
@@ -216,10 +198,7 @@ fn hourly_fetch_writes_only_after_a_change_or_a_use() {
         spawner.spawn("providers", Box::pin(node.clone().refresh_providers()));
         let original = fixture.stored_keys().await;
         simulation.sleep(HOUR * 3 + MINUTE).await;
-        assert_eq!(
-            (fixture.take_fetches(), fixture.stored_keys().await),
-            (4, original.clone())
-        );
+        assert_eq!((fixture.take_fetches(), fixture.stored_keys().await), (4, original.clone()));
 
         let old_token = fixture.token(json!({ "exp": u32::MAX }));
         assert_eq!(assume(node, &old_token).await, Ok(()));
@@ -242,10 +221,7 @@ fn change_of_a_provider_makes_other_nodes_drop_a_withdrawn_key() {
         assert_eq!(assume(&fixture.nodes[1], &token).await, Ok(()));
         // The node that makes the change cannot store the new keys.
         fixture.provider.state().is_down = true;
-        let change = ProviderChange {
-            settings: settings(),
-            ..ProviderChange::default()
-        };
+        let change = ProviderChange { settings: settings(), ..ProviderChange::default() };
         fixture.nodes[0].change_provider("sso", change).await.unwrap();
         assert_eq!(assume(&fixture.nodes[2], &token).await, Ok(()));
         fixture.provider.state().is_down = false;
@@ -259,19 +235,12 @@ fn discovery_document_must_match_the_issuer_and_use_https() {
     Simulation::run(5, |simulation| async move {
         let fixture = Fixture::start(&simulation, 1).await;
         for (issuer, keys_url, problem) in [
-            (
-                "https://other.example.org",
-                "https://other.example.org/keys",
-                "must be identical",
-            ),
+            ("https://other.example.org", "https://other.example.org/keys", "must be identical"),
             (ISSUER, "http://id.example.org/keys", "HTTPS"),
             (ISSUER, "http://localhost/keys", "HTTPS"),
         ] {
             fixture.provider.state().discovery = json!({ "issuer": issuer, "jwks_uri": keys_url });
-            let change = ProviderChange {
-                settings: settings(),
-                ..ProviderChange::default()
-            };
+            let change = ProviderChange { settings: settings(), ..ProviderChange::default() };
             let report = fixture.nodes[0].change_provider("sso", change).await.unwrap();
             assert!(report.warning.unwrap().contains(problem) && report.key_ids == ["key-1"]);
             fixture.take_fetches();
@@ -286,10 +255,7 @@ fn replaced_trust_policy_applies_at_once_and_revocation_ends_existing_sessions()
         let [operator, node, other] = [0, 1, 2].map(|index| &fixture.nodes[index]);
         let cache_period = Duration::from_millis(node.store().coordinator.limits.metadata_cache_ttl_ms);
         let anna = start_session(node, &fixture.token(json!({}))).await.unwrap();
-        let change = RoleChange {
-            trust_policy: Some(trust_policy("ben")),
-            ..RoleChange::default()
-        };
+        let change = RoleChange { trust_policy: Some(trust_policy("ben")), ..RoleChange::default() };
         operator.change_role("staff", change).await.unwrap();
         assert_eq!(assume(node, &fixture.token(json!({}))).await, Err("AccessDenied"));
         assert!(is_valid(other.store(), &anna).await);
@@ -337,11 +303,7 @@ fn session_of_an_older_node_gets_its_user_and_ends_if_its_group_is_unmapped() {
             id: node.provider("sso").await.unwrap().id.clone(),
             subject: "anna".to_owned(),
         };
-        let mut session = Session::new(
-            AccessKey(node.role("staff").await.unwrap().id),
-            "job".to_owned(),
-            source,
-        );
+        let mut session = Session::new(AccessKey(node.role("staff").await.unwrap().id), "job".to_owned(), source);
         let issued = store.issue_session(session.clone(), 900).await.unwrap();
         let verified = store.session_signer(&issued.key, &issued.token.0).await.unwrap();
         assert_eq!(verified.signer.identity.unwrap().user(), Some("sso:anna"));

@@ -18,25 +18,14 @@ struct Growth {
     blocks: usize,
 }
 
-const FLAT: Growth = Growth {
-    traffic: 1,
-    rows: 1,
-    blocks: 1,
-};
+const FLAT: Growth = Growth { traffic: 1, rows: 1, blocks: 1 };
 const ROWS: Growth = Growth { rows: FACTOR, ..FLAT };
 const BLOCKS: Growth = Growth { blocks: FACTOR, ..FLAT };
 const READS: Growth = Growth { blocks: FACTOR, ..ROWS };
 /// Rows are read and sent.
-const SENT: Growth = Growth {
-    traffic: FACTOR,
-    ..ROWS
-};
+const SENT: Growth = Growth { traffic: FACTOR, ..ROWS };
 /// A listing requests at least 128 rows, which is more than the small cluster has.
-const PAGE: Growth = Growth {
-    traffic: 4,
-    rows: 4,
-    ..FLAT
-};
+const PAGE: Growth = Growth { traffic: 4, rows: 4, ..FLAT };
 
 /// The permitted growth with live data, with deleted data and with buckets. Each exception states its reason.
 const TABLE: &[(&str, [Growth; 3])] = &[
@@ -63,30 +52,14 @@ const TABLE: &[(&str, [Growth; 3])] = &[
     ("reconciliation", [FLAT; 3]),
     ("conversion", [FLAT; 3]),
     // It reads one key per table of each partition in use. The buckets of the small cluster use only some partitions.
-    (
-        "migration",
-        [FLAT, Growth { rows: 2, ..FLAT }, Growth { rows: 2, ..FLAT }],
-    ),
+    ("migration", [FLAT, Growth { rows: 2, ..FLAT }, Growth { rows: 2, ..FLAT }]),
     // Rows are stored by key but compared by hash, so a partition that differs is read once, sequentially and without
     // bodies. The digests grow by a byte per row. The blocks are those of the comparison.
-    (
-        "catching up",
-        [Growth { traffic: 2, ..READS }, Growth { traffic: 2, ..ROWS }, FLAT],
-    ),
+    ("catching up", [Growth { traffic: 2, ..READS }, Growth { traffic: 2, ..ROWS }, FLAT]),
     // Its purpose is to read everything.
     ("requested scrub", [READS, ROWS, ROWS]),
     // It finds the garbage that was never reported, so it looks up the row of every block once a month.
-    (
-        "sweep",
-        [
-            Growth {
-                traffic: FACTOR,
-                ..READS
-            },
-            ROWS,
-            FLAT,
-        ],
-    ),
+    ("sweep", [Growth { traffic: FACTOR, ..READS }, ROWS, FLAT]),
     // Each tombstone is purged once.
     ("purging tombstones", [FLAT, SENT, FLAT]),
     ("PUT", [FLAT; 3]),
@@ -107,11 +80,7 @@ const TABLE: &[(&str, [Growth; 3])] = &[
 ];
 
 const FACTOR: usize = 10;
-const SMALL: Size = Size {
-    live: 40,
-    deleted: 40,
-    buckets: 5,
-};
+const SMALL: Size = Size { live: 40, deleted: 40, buckets: 5 };
 
 impl Growth {
     /// The margins cover differences in timing and placement.
@@ -129,42 +98,15 @@ impl Growth {
 fn costs_grow_only_where_the_table_permits() {
     let small = measure(SMALL);
     let large = [
-        (
-            "live",
-            Size {
-                live: FACTOR * SMALL.live,
-                ..SMALL
-            },
-        ),
-        (
-            "deleted",
-            Size {
-                deleted: FACTOR * SMALL.deleted,
-                ..SMALL
-            },
-        ),
-        (
-            "buckets",
-            Size {
-                buckets: FACTOR * SMALL.buckets,
-                ..SMALL
-            },
-        ),
+        ("live", Size { live: FACTOR * SMALL.live, ..SMALL }),
+        ("deleted", Size { deleted: FACTOR * SMALL.deleted, ..SMALL }),
+        ("buckets", Size { buckets: FACTOR * SMALL.buckets, ..SMALL }),
     ]
     .map(|(dimension, size)| (format!("{FACTOR} N {dimension}"), measure(size)));
-    let missing = small
-        .keys()
-        .filter(|name| TABLE.iter().all(|(listed, _)| listed != name));
-    let mut findings: Vec<String> = missing
-        .map(|name| format!("{name} is missing from the table"))
-        .collect();
+    let missing = small.keys().filter(|name| TABLE.iter().all(|(listed, _)| listed != name));
+    let mut findings: Vec<String> = missing.map(|name| format!("{name} is missing from the table")).collect();
 
-    let cell = |cost: Cost| {
-        format!(
-            "{:>6}{:>8}{:>7}{:>7}",
-            cost.messages, cost.bytes, cost.rows, cost.blocks
-        )
-    };
+    let cell = |cost: Cost| format!("{:>6}{:>8}{:>7}{:>7}", cost.messages, cost.bytes, cost.rows, cost.blocks);
     let headings = large.each_ref().map(|(heading, _)| format!("{heading:>28}  "));
     println!("{:<51}N  {}", "messages, bytes, rows, blocks", headings.concat());
     for (name, growths) in TABLE {

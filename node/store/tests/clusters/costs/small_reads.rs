@@ -29,12 +29,7 @@ impl Cluster {
 }
 
 fn query(delimiter: Option<&str>, limit: usize) -> Query {
-    Query {
-        prefix: String::new(),
-        delimiter: delimiter.map(str::to_owned),
-        from: UploadBound::Key(Unbounded),
-        limit,
-    }
+    Query { prefix: String::new(), delimiter: delimiter.map(str::to_owned), from: UploadBound::Key(Unbounded), limit }
 }
 
 #[test]
@@ -56,11 +51,9 @@ fn listing_reads_neither_the_contents_of_folders_nor_far_beyond_its_limit() {
 
             for lists_versions in [false, true] {
                 let mut rows = Vec::new();
-                for (delimiter, limit, expected) in [
-                    (None, 1000, FOLDERS * FOLDER_KEYS),
-                    (Some("/"), 1000, FOLDERS),
-                    (None, 1, 1),
-                ] {
+                for (delimiter, limit, expected) in
+                    [(None, 1000, FOLDERS * FOLDER_KEYS), (Some("/"), 1000, FOLDERS), (None, 1, 1)]
+                {
                     let list = async |store: &ClusterStore| {
                         let query = query(delimiter, limit);
                         let count = match lists_versions {
@@ -71,9 +64,7 @@ fn listing_reads_neither_the_contents_of_folders_nor_far_beyond_its_limit() {
                     };
                     rows.push(cluster.rows_read(list).await);
                 }
-                let [all, folders, first] = rows[..] else {
-                    unreachable!()
-                };
+                let [all, folders, first] = rows[..] else { unreachable!() };
                 assert!(
                     folders < all / 2 && first < all / 20,
                     "{rows:?}, versioned: {is_versioned}, versions: {lists_versions}"
@@ -95,54 +86,29 @@ fn read_loads_the_parts_of_an_object_only_on_request() {
         let upload = upload.unwrap();
         let mut completion = Completion::default();
         for number in 1..=PARTS {
-            let target = PartTarget {
-                key: name.clone(),
-                upload: upload.clone(),
-                number,
-            };
+            let target = PartTarget { key: name.clone(), upload: upload.clone(), number };
             let body = Body::from_bytes(number.to_be_bytes().to_vec());
             let part = store.put_part(&origin, bucket, &target, body).await.unwrap();
-            completion.parts.push(NamedPart {
-                number,
-                etag: part.etag,
-                checksum: None,
-            });
+            completion.parts.push(NamedPart { number, etag: part.etag, checksum: None });
         }
         let request = CompleteUpload::new(&upload, completion, Default::default());
         store.complete_upload(&origin, bucket, &name, request).await.unwrap();
 
-        let plain = cluster
-            .rows_read(async |store| _ = head(store, bucket, "plain").await.unwrap())
-            .await;
+        let plain = cluster.rows_read(async |store| _ = head(store, bucket, "plain").await.unwrap()).await;
         let without_parts = async |store: &ClusterStore| {
-            assert_eq!(
-                head(store, bucket, "parts").await.unwrap().etag.parts(),
-                usize::from(PARTS)
-            );
+            assert_eq!(head(store, bucket, "parts").await.unwrap().etag.parts(), usize::from(PARTS));
         };
         assert_eq!(cluster.rows_read(without_parts).await, plain);
         let range = async |store: &ClusterStore| {
             let reader = open(store, bucket, "parts").await.unwrap();
-            assert_eq!(
-                reader.read(600..602).next().await.unwrap().unwrap()[..],
-                301_u16.to_be_bytes()
-            );
+            assert_eq!(reader.read(600..602).next().await.unwrap().unwrap()[..], 301_u16.to_be_bytes());
         };
         let range = cluster.rows_read(range).await;
         let with_parts = async |store: &ClusterStore| {
-            let request = HeadObject {
-                needs_parts: true,
-                ..HeadObject::current(bucket, &name)
-            };
-            assert_eq!(
-                store.head_object(request).await.result.unwrap().parts.len(),
-                usize::from(PARTS)
-            );
+            let request = HeadObject { needs_parts: true, ..HeadObject::current(bucket, &name) };
+            assert_eq!(store.head_object(request).await.result.unwrap().parts.len(), usize::from(PARTS));
         };
         let with_parts = cluster.rows_read(with_parts).await;
-        assert!(
-            range < with_parts,
-            "{range} rows for a range, {with_parts} for all parts"
-        );
+        assert!(range < with_parts, "{range} rows for a range, {with_parts} for all parts");
     });
 }

@@ -96,10 +96,7 @@ impl Cluster {
         let mut env = process.env();
         env.spawner = meter.wrap(env.spawner.clone());
         let latency = Duration::from_millis(1);
-        let flush = Flush::After {
-            least: latency,
-            most: latency,
-        };
+        let flush = Flush::After { least: latency, most: latency };
         let (rows, opened) = MemoryRows::open(&large_disk(), env.clone(), flush).unwrap();
         let parts = NodeParts {
             id: me.id,
@@ -117,15 +114,11 @@ impl Cluster {
             },
         };
         let attach = |service: ReplicaService| {
-            let endpoint = self
-                .network
-                .attach(&process, PeerId(me.key), meter.wrap(Arc::new(service)));
+            let endpoint = self.network.attach(&process, PeerId(me.key), meter.wrap(Arc::new(service)));
             let network: Arc<dyn Network> = meter.wrap(endpoint);
             (network, ())
         };
-        let builder = NodeBuilder::open(&env, parts)
-            .unwrap()
-            .with_lifecycle_day(24 * ROUND_S * 1000);
+        let builder = NodeBuilder::open(&env, parts).unwrap().with_lifecycle_day(24 * ROUND_S * 1000);
         let (node, ()) = builder.connect(SecretWrapping::new(&[7; 32]), attach).unwrap();
         for (name, worker) in node.workers(Arc::new(|_| {})) {
             self.costs.insert(name.to_owned(), Cost::default());
@@ -137,8 +130,7 @@ impl Cluster {
                 }
                 worker.await;
             });
-            env.spawner
-                .spawn(name, Box::pin(charged_to(name.to_owned(), staggered)));
+            env.spawner.spawn(name, Box::pin(charged_to(name.to_owned(), staggered)));
         }
         self.processes.push(process);
         self.stores.push(node.store);
@@ -163,37 +155,21 @@ impl Cluster {
             put(store, &plain, &name).await;
             put(store, &versioned, &name).await;
             if number.is_multiple_of(2) {
-                store
-                    .create_upload(&origin, &plain, &key(&name), NewUpload::default())
-                    .await
-                    .unwrap();
+                store.create_upload(&origin, &plain, &key(&name), NewUpload::default()).await.unwrap();
             }
         };
         let add_deleted = async |number: usize| {
             let name = format!("deleted/{number:04}");
             for bucket in [&plain, &versioned, &drained] {
                 let version = put(store, bucket, &name).await;
-                let request = DeleteObject {
-                    version,
-                    ..DeleteObject::default()
-                };
-                store
-                    .delete_object(&origin, bucket, &key(&name), request)
-                    .await
-                    .unwrap();
+                let request = DeleteObject { version, ..DeleteObject::default() };
+                store.delete_object(&origin, bucket, &key(&name), request).await.unwrap();
             }
-            let upload = store
-                .create_upload(&origin, &plain, &key(&name), NewUpload::default())
-                .await
-                .unwrap();
+            let upload = store.create_upload(&origin, &plain, &key(&name), NewUpload::default()).await.unwrap();
             store.abort_upload(&origin, &plain, &key(&name), &upload).await.unwrap();
         };
-        stream::iter(0..size.live)
-            .for_each_concurrent(20, |number| Box::pin(add_live(number)))
-            .await;
-        stream::iter(0..size.deleted)
-            .for_each_concurrent(20, |number| Box::pin(add_deleted(number)))
-            .await;
+        stream::iter(0..size.live).for_each_concurrent(20, |number| Box::pin(add_live(number))).await;
+        stream::iter(0..size.deleted).for_each_concurrent(20, |number| Box::pin(add_deleted(number))).await;
         for number in 0..size.buckets {
             create_bucket(store, &format!("live-{number}")).await;
         }
@@ -201,19 +177,13 @@ impl Cluster {
             let bucket = create_bucket(store, &format!("deleted-{number}")).await;
             store.delete_bucket(&origin, &bucket).await.unwrap();
         }
-        Buckets {
-            plain,
-            versioned,
-            drained,
-        }
+        Buckets { plain, versioned, drained }
     }
 
     /// Measures 20 minutes in which objects are written, deleted and expired, after every worker has processed the
     /// initial data.
     async fn measure_workers(&mut self, Buckets { plain, versioned, .. }: &Buckets) {
-        self.simulation
-            .sleep(27 * MINUTE + 20 * SECOND - self.simulation.now())
-            .await;
+        self.simulation.sleep(27 * MINUTE + 20 * SECOND - self.simulation.now()).await;
         self.meter.take();
         let store = &self.stores[0];
         for (bucket, name) in [(plain, "new"), (plain, "tmp/due"), (versioned, "tmp/due")] {
@@ -228,18 +198,11 @@ impl Cluster {
     }
 
     async fn measure_requests(&mut self, buckets: &Buckets) {
-        let Buckets {
-            plain,
-            versioned,
-            drained,
-        } = buckets;
+        let Buckets { plain, versioned, drained } = buckets;
         let scan = Scan::first_page("", PAGE);
-        self.request("PUT", async |store| _ = put(store, plain, "new").await)
-            .await;
-        self.request("GET", async |store| _ = get(store, plain, "new").await.unwrap())
-            .await;
-        self.request("DELETE", async |store| delete(store, plain, "new").await)
-            .await;
+        self.request("PUT", async |store| _ = put(store, plain, "new").await).await;
+        self.request("GET", async |store| _ = get(store, plain, "new").await.unwrap()).await;
+        self.request("DELETE", async |store| delete(store, plain, "new").await).await;
         self.request("ListObjects", async |store| {
             assert_eq!(store.scan(plain, scan.clone()).await.unwrap().entries.len(), PAGE);
         })
@@ -269,10 +232,7 @@ impl Cluster {
             }
         })
         .await;
-        self.request("ListBuckets", async |store| {
-            _ = store.buckets.buckets_of(&origin().caller).await.unwrap()
-        })
-        .await;
+        self.request("ListBuckets", async |store| _ = store.buckets.buckets_of(&origin().caller).await.unwrap()).await;
         // A simulated node has no admin API, so these make the queries on which its two reports are based.
         self.request("status", async |store| {
             assert!(assess_redundancy(&store.coordinator).await.lacks.is_empty());
@@ -280,19 +240,12 @@ impl Cluster {
         })
         .await;
         self.request("metrics", async |store| {
-            trellis_admin::evaluate_simulated(&store.coordinator, &[])
-                .await
-                .unwrap();
+            trellis_admin::evaluate_simulated(&store.coordinator, &[]).await.unwrap();
             let buckets = store.buckets.all_buckets().await.unwrap();
             assert_eq!(store.buckets.usage(&buckets).await.len(), buckets.len());
         })
         .await;
-        charged_to(
-            "DeleteBucket".to_owned(),
-            self.stores[0].delete_bucket(&origin(), drained),
-        )
-        .await
-        .unwrap();
+        charged_to("DeleteBucket".to_owned(), self.stores[0].delete_bucket(&origin(), drained)).await.unwrap();
         self.record("DeleteBucket", "DeleteBucket").await;
     }
 
@@ -347,24 +300,16 @@ impl Cluster {
 }
 
 pub(super) async fn create_bucket(store: &ClusterStore, name: &str) -> BucketInfo {
-    store
-        .create_bucket(&origin(), &BucketName::parse(name).unwrap(), None)
-        .await
-        .unwrap()
+    store.create_bucket(&origin(), &BucketName::parse(name).unwrap(), None).await.unwrap()
 }
 
 pub(super) async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> Option<VersionId> {
     let body = Body::from_bytes(format!("{}/{name}", bucket.name).into_bytes());
-    let object = store
-        .put_object(&origin(), bucket, &key(name), PutObject::default(), body)
-        .await
-        .map(|written| written.info);
+    let object =
+        store.put_object(&origin(), bucket, &key(name), PutObject::default(), body).await.map(|written| written.info);
     VersionId::from_metadata(&object.unwrap().metadata)
 }
 
 async fn delete(store: &ClusterStore, bucket: &BucketInfo, name: &str) {
-    store
-        .delete_object(&origin(), bucket, &key(name), DeleteObject::default())
-        .await
-        .unwrap();
+    store.delete_object(&origin(), bucket, &key(name), DeleteObject::default()).await.unwrap();
 }

@@ -14,10 +14,7 @@ use crate::fixtures::key;
 
 impl Cluster {
     pub(super) async fn annotate(&self, object_name: &str, name: &str, text: &[u8]) -> Result<(), StoreError> {
-        let put = PutAnnotation {
-            name: AnnotationName::parse(name).unwrap(),
-            object: WriteCondition::none(),
-        };
+        let put = PutAnnotation { name: AnnotationName::parse(name).unwrap(), object: WriteCondition::none() };
         let (object_name, text) = (key(object_name), Body::from_bytes(text.to_vec()));
         let put = self.stores[0].put_annotation(
             &self.origin,
@@ -31,10 +28,7 @@ impl Cluster {
 
     pub(super) async fn copy_to(&self, from: &str, to: &str) -> Result<(), StoreError> {
         let from = key(from);
-        let get = GetObject {
-            is_copy_source: true,
-            ..GetObject::current(&self.bucket, &from)
-        };
+        let get = GetObject { is_copy_source: true, ..GetObject::current(&self.bucket, &from) };
         let source = self.stores[1].get_object(get).await.result?;
         let copy = CopyObject::default();
         let to = key(to);
@@ -80,22 +74,11 @@ fn annotations_count_against_the_quota() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         cluster.put("a", b"x").await.unwrap();
-        let quota = Quota {
-            objects: Some(1),
-            bytes: Some(101),
-        };
-        cluster.stores[0]
-            .buckets
-            .set_quota(&cluster.bucket, &quota)
-            .await
-            .unwrap();
+        let quota = Quota { objects: Some(1), bytes: Some(101) };
+        cluster.stores[0].buckets.set_quota(&cluster.bucket, &quota).await.unwrap();
         let full = Err(StoreError::QuotaExceeded(ExceededQuota::Bytes(101)));
         assert_eq!(cluster.annotate("a", "text", &[7; 100]).await, Ok(()));
-        assert_eq!(
-            cluster.annotate("a", "text", &[8; 100]).await,
-            Ok(()),
-            "a replacement of equal size must fit"
-        );
+        assert_eq!(cluster.annotate("a", "text", &[8; 100]).await, Ok(()), "a replacement of equal size must fit");
         assert_eq!(cluster.annotate("a", "more", b"x").await, full);
     });
 }

@@ -25,9 +25,7 @@ fn full_blocks(dir: &Path) -> Vec<PathBuf> {
         true => full_blocks(&path),
         false => vec![path],
     });
-    files
-        .filter(|path| fs::metadata(path).unwrap().len() == BLOCK_BYTES as u64)
-        .collect()
+    files.filter(|path| fs::metadata(path).unwrap().len() == BLOCK_BYTES as u64).collect()
 }
 
 async fn read(
@@ -52,22 +50,10 @@ async fn ranges_are_read_correctly_and_a_corrupt_block_is_not_served() {
     let bucket = node.store.create_bucket(&origin, &name, None).await.unwrap();
     let key = ObjectKey::parse("large").unwrap();
     let body: Vec<u8> = (0_u32..250_000).flat_map(u32::to_le_bytes).collect();
-    let put = node.store.put_object(
-        &origin,
-        &bucket,
-        &key,
-        PutObject::default(),
-        Body::from_bytes(body.clone()),
-    );
+    let put = node.store.put_object(&origin, &bucket, &key, PutObject::default(), Body::from_bytes(body.clone()));
     put.await.unwrap();
     let entire_body = 0..body.len();
-    for range in [
-        entire_body.clone(),
-        0..1,
-        131_071..131_073,
-        299_999..600_001,
-        999_999..1_000_000,
-    ] {
+    for range in [entire_body.clone(), 0..1, 131_071..131_073, 299_999..600_001, 999_999..1_000_000] {
         assert!(read(&node, &bucket, &key, range.clone()).await.unwrap() == body[range]);
     }
     let blocks = full_blocks(&dir.path().join("blocks"));
@@ -75,10 +61,7 @@ async fn ranges_are_read_correctly_and_a_corrupt_block_is_not_served() {
     let mut corrupt = fs::read(&blocks[0]).unwrap();
     corrupt[200_000] ^= 1;
     fs::write(&blocks[0], corrupt).unwrap();
-    assert!(
-        read(&node, &bucket, &key, entire_body).await.is_err(),
-        "the only replica is corrupt"
-    );
+    assert!(read(&node, &bucket, &key, entire_body).await.is_err(), "the only replica is corrupt");
     assert!(!blocks[0].exists(), "the corrupt block must be quarantined");
 }
 
@@ -98,19 +81,11 @@ async fn copy_does_not_share_a_damaged_block() {
         let bucket = node.store.create_bucket(&origin, &name, None).await.unwrap();
         let [source, target] = ["source", "copy"].map(|name| ObjectKey::parse(name).unwrap());
         let body = Body::from_bytes(Vec::from_iter((0_u32..75_000).flat_map(u32::to_le_bytes)));
-        let put = node
-            .store
-            .put_object(&origin, &bucket, &source, PutObject::default(), body);
+        let put = node.store.put_object(&origin, &bucket, &source, PutObject::default(), body);
         put.await.unwrap();
         let copy = async || {
-            let reader = node
-                .store
-                .get_object(GetObject::current(&bucket, &source))
-                .await
-                .result?;
-            node.store
-                .copy_object(&origin, reader, &bucket, &target, CopyObject::default())
-                .await
+            let reader = node.store.get_object(GetObject::current(&bucket, &source)).await.result?;
+            node.store.copy_object(&origin, reader, &bucket, &target, CopyObject::default()).await
         };
         copy().await.unwrap();
 

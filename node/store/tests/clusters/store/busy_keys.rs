@@ -47,10 +47,7 @@ impl Cluster {
     }
 
     fn move_apart(&self, round_trip: Duration) {
-        self.network.set_faults(Faults {
-            delay_min: round_trip / 2,
-            ..Faults::none()
-        });
+        self.network.set_faults(Faults { delay_min: round_trip / 2, ..Faults::none() });
     }
 
     /// Runs a request that must succeed within `limit` times [`ROUND_TRIP`].
@@ -77,10 +74,7 @@ impl Cluster {
     async fn keep_writing(&self, node: usize, condition: WriteCondition, is_done: &Cell<bool>) -> (u32, u32) {
         let (mut successes, mut failures, key) = (0, 0, key("hot"));
         while !is_done.get() {
-            let put = PutObject {
-                condition: condition.clone(),
-                ..PutObject::default()
-            };
+            let put = PutObject { condition: condition.clone(), ..PutObject::default() };
             let body = Body::from_bytes(format!("{node} {successes} {failures}").into_bytes());
             match self.stores[node]
                 .put_object(&self.origin, &self.bucket, &key, put, body)
@@ -107,10 +101,7 @@ impl Cluster {
     }
 
     async fn delete_through(&self, node: usize, version: &VersionId) {
-        let delete = DeleteObject {
-            version: Some(version.clone()),
-            ..DeleteObject::default()
-        };
+        let delete = DeleteObject { version: Some(version.clone()), ..DeleteObject::default() };
         let key = key("key");
         let request = self.stores[node].delete_object(&self.origin, &self.bucket, &key, delete);
         request.await.unwrap();
@@ -139,16 +130,9 @@ impl Cluster {
 
 #[test]
 fn reads_listings_and_tag_changes_finish_beside_steady_writers() {
-    let if_present = WriteCondition {
-        if_match: Some(EtagSet::Any),
-        ..WriteCondition::none()
-    };
+    let if_present = WriteCondition { if_match: Some(EtagSet::Any), ..WriteCondition::none() };
     for (seed, versioning) in (0..6).zip(MODES.into_iter().cycle()) {
-        let condition = if seed < 3 {
-            WriteCondition::none()
-        } else {
-            if_present.clone()
-        };
+        let condition = if seed < 3 { WriteCondition::none() } else { if_present.clone() };
         Simulation::run(seed, |simulation| async move {
             let cluster = &Cluster::with_versioning(simulation, versioning).await;
             cluster.put("hot", b"first").await.unwrap();
@@ -163,9 +147,7 @@ fn reads_listings_and_tag_changes_finish_beside_steady_writers() {
             };
             let (writes, ()) = join(writers, reader).await;
             // One conditional writer can lose every race against the other.
-            let are_unharmed = writes
-                .iter()
-                .all(|(successes, failures)| *successes > 0 && *failures == 0);
+            let are_unharmed = writes.iter().all(|(successes, failures)| *successes > 0 && *failures == 0);
             let has_progress = writes.iter().any(|(successes, _)| *successes > 0);
             assert!(are_unharmed || (seed >= 3 && has_progress), "seed {seed}: {writes:?}");
         });
@@ -213,17 +195,12 @@ fn tag_changes_at_all_sites_take_turns_with_conditional_writes_of_a_null_version
             for number in 0..20 {
                 if client < 3 {
                     let change = InternalMetadataChange::from([(TAGS.to_owned(), Some(format!("{client}={number}")))]);
-                    store
-                        .change_internal_metadata(origin, ObjectAddress::current(bucket, key), change)
-                        .await
-                        .unwrap();
+                    store.change_internal_metadata(origin, ObjectAddress::current(bucket, key), change).await.unwrap();
                 } else {
                     let mut put = PutObject::default();
                     put.condition.if_match = Some(EtagSet::Any);
                     // Writers may fail because of each other.
-                    _ = store
-                        .put_object(origin, bucket, key, put, Body::from_bytes(vec![number]))
-                        .await;
+                    _ = store.put_object(origin, bucket, key, put, Body::from_bytes(vec![number])).await;
                 }
             }
         });
@@ -235,16 +212,10 @@ fn tag_changes_at_all_sites_take_turns_with_conditional_writes_of_a_null_version
 fn write_outlasts_the_hold_of_a_failed_reader() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::with_versioning(simulation, Versioning::Unversioned).await;
-        let (coordinator, row) = (
-            &cluster.stores[1].coordinator,
-            BucketIndex::of(&cluster.bucket).object(&key("hot")),
-        );
+        let (coordinator, row) = (&cluster.stores[1].coordinator, BucketIndex::of(&cluster.bucket).object(&key("hot")));
         let hold = trellis_cluster::Hold::new(coordinator);
         hold.place();
-        coordinator
-            .read_row_holding(&row, Fetch::Metadata, &hold)
-            .await
-            .unwrap();
+        coordinator.read_row_holding(&row, Fetch::Metadata, &hold).await.unwrap();
         cluster.within(1, "another key", cluster.put("other", b"new")).await;
         let start = cluster.simulation.now();
         cluster.within(30, "the held key", cluster.put("hot", b"new")).await;
@@ -284,10 +255,7 @@ fn round_trips_do_not_depend_on_the_number_of_deleted_versions() {
         cluster.nodes[0].crash();
         assert_eq!(cluster.within(14, "GET", cluster.get("key")).await, b"good");
         assert_eq!(cluster.within(5, "keys", cluster.key_names(2)).await, ["key", "other"]);
-        assert_eq!(
-            cluster.within(6, "versions", cluster.version_ids(2)).await,
-            [oldest, other]
-        );
+        assert_eq!(cluster.within(6, "versions", cluster.version_ids(2)).await, [oldest, other]);
     });
 }
 
@@ -349,10 +317,7 @@ fn conditional_put_succeeds_through_a_replica_that_missed_the_current_version() 
             cluster.network.heal();
             cluster.move_apart(ROUND_TRIP);
             let put = PutObject {
-                condition: WriteCondition {
-                    if_match: Some(EtagSet::Any),
-                    ..WriteCondition::none()
-                },
+                condition: WriteCondition { if_match: Some(EtagSet::Any), ..WriteCondition::none() },
                 ..PutObject::default()
             };
             let (key, body) = (key("key"), Body::from_bytes(b"last".to_vec()));

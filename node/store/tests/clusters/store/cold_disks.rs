@@ -31,12 +31,7 @@ use crate::fixtures::{head, key, member, origin};
 /// Makes every read of these disks miss the cache.
 fn cool(disks: &[MemoryDisk], seek: Duration, is_strict: bool) {
     for disk in disks {
-        disk.set_cold_cache(Some(ColdCache {
-            miss_percent: 100,
-            seek,
-            seed: 1,
-            is_strict,
-        }));
+        disk.set_cold_cache(Some(ColdCache { miss_percent: 100, seek, seed: 1, is_strict }));
     }
 }
 
@@ -45,27 +40,13 @@ fn strict_nodes(simulation: &Simulation) -> (Vec<ClusterStore>, [MemoryDisk; 3])
     let network = SimulatedNetwork::new(simulation, Faults::none());
     let members: Vec<Member> = (1..=3).map(member).collect();
     let layout = initial(members.clone(), 3, 16).unwrap();
-    let limits = Limits {
-        block_bytes: 1 << 18,
-        ..Limits::default()
-    };
+    let limits = Limits { block_bytes: 1 << 18, ..Limits::default() };
     let disks = [(); 3].map(|()| MemoryDisk::new());
     let start_node = |(index, name): (usize, &'static str)| {
         let disks = (&disks[index], &MemoryBlockDisk::new());
-        start(
-            &network,
-            &simulation.node(name),
-            &limits,
-            &layout,
-            &members[index],
-            disks,
-        )
+        start(&network, &simulation.node(name), &limits, &layout, &members[index], disks)
     };
-    let stores = ["one", "two", "three"]
-        .into_iter()
-        .enumerate()
-        .map(start_node)
-        .collect();
+    let stores = ["one", "two", "three"].into_iter().enumerate().map(start_node).collect();
     cool(&disks, Duration::from_micros(100), true);
     (stores, disks)
 }
@@ -93,29 +74,16 @@ fn no_search_or_request_for_items_blocks_its_thread() {
         let (stores, _) = strict_nodes(&simulation);
         let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
-        let item_key = |number: usize| ItemKey {
-            partition: "inbox".to_owned(),
-            sort: format!("{number:02}"),
-        };
+        let item_key = |number: usize| ItemKey { partition: "inbox".to_owned(), sort: format!("{number:02}") };
         for number in 0..40 {
-            let write = ItemWrite {
-                key: item_key(number),
-                token: None,
-                value: Some(Bytes::from(vec![7; 1000])),
-            };
+            let write = ItemWrite { key: item_key(number), token: None, value: Some(Bytes::from(vec![7; 1000])) };
             store.write_items(&bucket, vec![write]).await.unwrap();
             let (key, body) = (key(&format!("{number:02}")), Body::from_bytes(vec![1]));
-            store
-                .put_object(&origin, &bucket, &key, tagged("moon"), body)
-                .await
-                .unwrap();
+            store.put_object(&origin, &bucket, &key, tagged("moon"), body).await.unwrap();
         }
         assert!(store.read_item(&bucket, &item_key(0)).await.unwrap().is_some());
         let range = KeyRange::default();
-        let items = store
-            .read_items(&bucket, "inbox", &range, 100, Tombstones::Include)
-            .await
-            .unwrap();
+        let items = store.read_items(&bucket, "inbox", &range, 100, Tombstones::Include).await.unwrap();
         let index = store.read_index(&bucket, &range, 100).await.unwrap();
         let search = Search {
             prefix: String::new(),
@@ -185,22 +153,12 @@ fn an_overloaded_disk_rejects_new_downloads_and_finishes_those_that_have_started
 fn writes_that_overloaded_disks_reject_do_not_enlarge_markers() {
     Simulation::run(1, |simulation| async move {
         // The requests must not wait for the row of their bucket.
-        let limits = Limits {
-            metadata_cache_ttl_ms: 600_000,
-            ..Limits::default()
-        };
+        let limits = Limits { metadata_cache_ttl_ms: 600_000, ..Limits::default() };
         let cluster = Cluster::start_with(simulation, limits).await;
         let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
-        let item_key = ItemKey {
-            partition: "inbox".to_owned(),
-            sort: "wide".to_owned(),
-        };
+        let item_key = ItemKey { partition: "inbox".to_owned(), sort: "wide".to_owned() };
         let insert = |number: u8| {
-            let write = ItemWrite {
-                key: item_key.clone(),
-                token: None,
-                value: Some(vec![number].into()),
-            };
+            let write = ItemWrite { key: item_key.clone(), token: None, value: Some(vec![number].into()) };
             store.write_items(bucket, vec![write])
         };
         let marker_length = || async {
@@ -246,12 +204,7 @@ fn a_slow_disk_shortens_the_pages_of_a_listing() {
         cool(&cluster.rows, Duration::from_millis(50), false);
         let (mut listed, mut from) = (Vec::new(), Some(Bound::Unbounded));
         while let Some(start) = from {
-            let scan = Scan {
-                prefix: String::new(),
-                from: start,
-                limit: 1000,
-                until: None,
-            };
+            let scan = Scan { prefix: String::new(), from: start, limit: 1000, until: None };
             let page = cluster.stores[0].scan(&cluster.bucket, scan).await.unwrap();
             assert!(page.entries.len() < names.len());
             listed.extend(page.entries.iter().map(|object| object.key.to_string()));

@@ -91,19 +91,7 @@ impl Cluster {
         let stores: Vec<ClusterStore> = (0..count).map(boot).collect();
         let name = BucketName::parse("bucket").unwrap();
         let bucket = stores[0].create_bucket(&origin, &name, None).await.unwrap();
-        Cluster {
-            simulation,
-            network,
-            limits,
-            layout,
-            members,
-            nodes,
-            rows,
-            blocks,
-            stores,
-            origin,
-            bucket,
-        }
+        Cluster { simulation, network, limits, layout, members, nodes, rows, blocks, stores, origin, bucket }
     }
 
     /// Crashes a node, and starts it again from its disks.
@@ -117,10 +105,7 @@ impl Cluster {
 
     pub(crate) async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
         let body = Incoming::from_bytes(bytes.to_vec());
-        self.stores[0]
-            .put_object(&self.origin, &self.bucket, &key(name), PutObject::default(), body)
-            .await
-            .map(|_| ())
+        self.stores[0].put_object(&self.origin, &self.bucket, &key(name), PutObject::default(), body).await.map(|_| ())
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<(), StoreError> {
@@ -136,51 +121,30 @@ impl Cluster {
     }
 
     pub(crate) async fn start_upload(&self, name: &str) -> UploadId {
-        self.stores[0]
-            .create_upload(&self.origin, &self.bucket, &key(name), NewUpload::default())
-            .await
-            .unwrap()
+        self.stores[0].create_upload(&self.origin, &self.bucket, &key(name), NewUpload::default()).await.unwrap()
     }
 
     pub(crate) async fn upload_part(&self, name: &str, upload: &UploadId, number: u16, bytes: &[u8]) -> PartInfo {
-        let target = PartTarget {
-            key: key(name),
-            upload: upload.clone(),
-            number,
-        };
+        let target = PartTarget { key: key(name), upload: upload.clone(), number };
         let body = Incoming::from_bytes(bytes.to_vec());
         let request = self.stores[0].put_part(&self.origin, &self.bucket, &target, body);
         request.await.unwrap()
     }
 
     pub(crate) async fn complete(&self, name: &str, upload: &UploadId, parts: &[PartInfo]) {
-        let to_named_part = |part: &PartInfo| NamedPart {
-            number: part.number,
-            etag: part.etag.clone(),
-            checksum: None,
-        };
-        let completion = Completion {
-            parts: parts.iter().map(to_named_part).collect(),
-            ..Completion::default()
-        };
+        let to_named_part =
+            |part: &PartInfo| NamedPart { number: part.number, etag: part.etag.clone(), checksum: None };
+        let completion = Completion { parts: parts.iter().map(to_named_part).collect(), ..Completion::default() };
         let condition = WriteCondition::none();
         let request = CompleteUpload::new(upload, completion, condition);
-        self.stores[0]
-            .complete_upload(&self.origin, &self.bucket, &key(name), request)
-            .await
-            .unwrap();
+        self.stores[0].complete_upload(&self.origin, &self.bucket, &key(name), request).await.unwrap();
     }
 
     /// The first page of an object's manifest.
     async fn first_manifest_page(&self, name: &str) -> Address {
-        let object = self
-            .live_row(BucketIndex::of(&self.bucket).object(&key(name)).address)
-            .await;
+        let object = self.live_row(BucketIndex::of(&self.bucket).object(&key(name)).address).await;
         match object {
-            Some(Row::Object(Object {
-                body: Body::Paged(pages),
-                ..
-            })) => Address::manifest(pages.manifest, 0),
+            Some(Row::Object(Object { body: Body::Paged(pages), .. })) => Address::manifest(pages.manifest, 0),
             other => panic!("no manifest: {other:?}"),
         }
     }
@@ -214,10 +178,8 @@ fn boot(
     let (env, store) = (node.env(), start(network, node, limits, layout, member, disks));
     let collector = Collector::new(store.coordinator.clone());
     env.spawner.spawn("collector", Box::pin(collector.run(drop)));
-    env.spawner
-        .spawn("upload-expiry", Box::pin(store.clone().run_upload_expiry()));
-    env.spawner
-        .spawn("lifecycle", Box::pin(store.clone().run_lifecycle_worker()));
+    env.spawner.spawn("upload-expiry", Box::pin(store.clone().run_upload_expiry()));
+    env.spawner.spawn("lifecycle", Box::pin(store.clone().run_lifecycle_worker()));
     store
 }
 
@@ -242,10 +204,7 @@ fn only_blocks_of_overwritten_or_deleted_objects_are_collected() {
         let (old, new, deleted) = (bytes(1, 3), bytes(2, 3), bytes(3, 2));
         cluster.put("a", &old).await.unwrap();
         cluster.put("a", &new).await.unwrap();
-        cluster
-            .put("shared", &[&old[..BLOCK_BYTES], &new[..BLOCK_BYTES]].concat())
-            .await
-            .unwrap();
+        cluster.put("shared", &[&old[..BLOCK_BYTES], &new[..BLOCK_BYTES]].concat()).await.unwrap();
         cluster.put("b", &deleted).await.unwrap();
         cluster.delete("b").await.unwrap();
         assert!(cluster.stored_blocks(&[0, 1, 2]).is_superset(&block_hashes(&deleted)));
@@ -349,9 +308,7 @@ fn manifest_pages_are_collected_with_their_object() {
         cluster.put("plain", &bytes(1, MANY_BLOCKS)).await.unwrap();
         cluster.put("stays", &bytes(2, MANY_BLOCKS)).await.unwrap();
         let upload = cluster.start_upload("in parts").await;
-        let part = cluster
-            .upload_part("in parts", &upload, 1, &bytes(3, MANY_BLOCKS))
-            .await;
+        let part = cluster.upload_part("in parts", &upload, 1, &bytes(3, MANY_BLOCKS)).await;
         cluster.complete("in parts", &upload, &[part]).await;
         let parts_page = cluster.first_manifest_page("in parts").await;
         let Some(Row::Page(page)) = cluster.live_row(parts_page.clone()).await else {
@@ -366,11 +323,7 @@ fn manifest_pages_are_collected_with_their_object() {
         let Body::Paged(part_pages) = part.body else {
             panic!("the part has no manifest");
         };
-        let pages = [
-            cluster.first_manifest_page("plain").await,
-            parts_page,
-            Address::manifest(part_pages.manifest, 0),
-        ];
+        let pages = [cluster.first_manifest_page("plain").await, parts_page, Address::manifest(part_pages.manifest, 0)];
         let surviving_page = cluster.first_manifest_page("stays").await;
         cluster.sleep(COLLECTION_TIME).await;
         for page in &pages {
@@ -426,9 +379,7 @@ fn parts_are_kept_until_their_upload_is_aborted_or_their_object_is_replaced() {
         assert_eq!(cluster.stored_blocks(&[0]).len(), 84, "open uploads keep their parts");
         cluster.complete("a", &upload, &parts).await;
         let (origin, bucket) = (&cluster.origin, &cluster.bucket);
-        let abort = cluster.stores[0]
-            .abort_upload(origin, bucket, &key("a"), &aborted)
-            .await;
+        let abort = cluster.stores[0].abort_upload(origin, bucket, &key("a"), &aborted).await;
         abort.unwrap();
         cluster.sleep(COLLECTION_TIME).await;
         let entire_body = [first_part, second_part].concat();

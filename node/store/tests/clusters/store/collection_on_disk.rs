@@ -71,25 +71,14 @@ fn start_node(dir: &Path, ahead_us: &Arc<AtomicU64>) -> NodeRun {
 /// Starts a node on the directory. The previous run must have been dropped.
 pub(super) fn start_node_with(dir: &Path, ahead_us: &Arc<AtomicU64>, block_bytes: usize) -> NodeRun {
     let real = Env::real();
-    let clock = Arc::new(ShiftedClock {
-        inner: real.clock.clone(),
-        ahead_us: ahead_us.clone(),
-    });
+    let clock = Arc::new(ShiftedClock { inner: real.clock.clone(), ahead_us: ahead_us.clone() });
     let env = Env { clock, ..real };
     let data = DataDirectory::open(dir).unwrap();
     let (rows, _) = DiskRows::open(&data, RowsConfig::default(), env.random.clone()).unwrap();
     let blocks = Arc::new(BlockFiles::open(&data, &BlockSetup::default(), env.random.as_ref()).unwrap());
     let member = member(1);
-    let peer = Peer {
-        me: member.id,
-        knowledge: Knowledge::of(initial(vec![member], 1, 4).unwrap()),
-    };
-    let limits = Limits {
-        inline_max_bytes: 1 << 10,
-        block_bytes,
-        gc_steps_per_s: 100_000,
-        ..Limits::default()
-    };
+    let peer = Peer { me: member.id, knowledge: Knowledge::of(initial(vec![member], 1, 4).unwrap()) };
+    let limits = Limits { inline_max_bytes: 1 << 10, block_bytes, gc_steps_per_s: 100_000, ..Limits::default() };
     let replica = Arc::new(Replica::new(env.clone(), peer, Arc::new(rows), blocks, limits.clone()).unwrap());
     let coordinator = Arc::new(Coordinator::new(env, limits, replica, Arc::new(NoPeers)));
     NodeRun {
@@ -107,10 +96,7 @@ fn files(dir: &Path) -> usize {
 
 async fn put(node: &NodeRun, origin: &Origin, bucket: &BucketInfo, name: &str, seed: u8) {
     let body: Vec<u8> = (0..3).flat_map(|block| vec![seed + block; BLOCK_BYTES]).collect();
-    node.store
-        .put_object(origin, bucket, &key(name), PutObject::default(), Body::from_bytes(body))
-        .await
-        .unwrap();
+    node.store.put_object(origin, bucket, &key(name), PutObject::default(), Body::from_bytes(body)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -125,18 +111,12 @@ async fn collection_resumes_after_the_process_is_killed() {
     put(&node, &origin, &bucket, "old", 10).await;
     put(&node, &origin, &bucket, "kept", 12).await;
     let condition = WriteCondition::none();
-    node.store
-        .delete_object(&origin, &bucket, &key("old"), DeleteObject::current(condition))
-        .await
-        .unwrap();
+    node.store.delete_object(&origin, &bucket, &key("old"), DeleteObject::current(condition)).await.unwrap();
     assert_eq!(files(&blocks), 5, "one block is shared");
     assert_eq!(node.collector.round().await, CollectionCounts::default(), "too early");
 
     ahead_us.fetch_add(HOUR_US, Ordering::Relaxed);
-    let expected_counts = CollectionCounts {
-        references: 3,
-        ..CollectionCounts::default()
-    };
+    let expected_counts = CollectionCounts { references: 3, ..CollectionCounts::default() };
     assert_eq!(node.collector.round().await, expected_counts);
     assert_eq!(files(&blocks), 5, "blocks stay during the grace period");
     // There is no clean shutdown, so the next start rebuilds its state from the log.

@@ -18,19 +18,10 @@ const BODY_BYTES: usize = 4 << 20;
 
 impl Cluster {
     async fn put_if(&self, invocation: &str, condition: &WriteCondition, body: Body) -> Result<ObjectInfo, StoreError> {
-        let origin = Origin {
-            invocation: Some(invocation.to_owned()),
-            ..self.origin.clone()
-        };
-        let put = PutObject {
-            condition: condition.clone(),
-            ..PutObject::default()
-        };
+        let origin = Origin { invocation: Some(invocation.to_owned()), ..self.origin.clone() };
+        let put = PutObject { condition: condition.clone(), ..PutObject::default() };
         let name = key("object");
-        self.stores[0]
-            .put_object(&origin, &self.bucket, &name, put, body)
-            .await
-            .map(|written| written.info)
+        self.stores[0].put_object(&origin, &self.bucket, &name, put, body).await.map(|written| written.info)
     }
 }
 

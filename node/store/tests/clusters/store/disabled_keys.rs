@@ -40,18 +40,10 @@ fn disabled_owner_and_its_children_are_rejected_everywhere_until_it_is_enabled()
         let store = &stores[0];
         let owner = store.create_key("owner", true).await.unwrap().id;
         let origin = Origin::new(owner.clone());
-        let bucket = store
-            .create_bucket(&origin, &BucketName::parse("photos").unwrap(), None)
-            .await
-            .unwrap();
+        let bucket = store.create_bucket(&origin, &BucketName::parse("photos").unwrap(), None).await.unwrap();
         let create_child = async |name: &str| {
             let provenance = Provenance::child(owner.as_str(), &bucket);
-            store
-                .access_keys
-                .create_key(name, KeyRights::default(), provenance)
-                .await
-                .unwrap()
-                .id
+            store.access_keys.create_key(name, KeyRights::default(), provenance).await.unwrap().id
         };
         let keys = [owner.clone(), create_child("app").await, create_child("leaked").await];
         let accepted = async || {
@@ -71,11 +63,7 @@ fn disabled_owner_and_its_children_are_rejected_everywhere_until_it_is_enabled()
         assert_eq!(accepted().await, [false, false, false], "a child needs its parent");
 
         store.enable_key(owner.as_str(), Authority::Operator).await.unwrap();
-        assert_eq!(
-            accepted().await,
-            [true, true, false],
-            "one child was disabled separately"
-        );
+        assert_eq!(accepted().await, [true, true, false], "one child was disabled separately");
     });
 }
 
@@ -91,10 +79,7 @@ fn other_changes_neither_enable_a_key_nor_are_lost_while_it_is_disabled() {
             network.cut(PeerId(member(3).key), PeerId(member(other).key));
         }
         store.disable_key(id, Authority::Operator).await.unwrap();
-        assert!(
-            stores[2].signer(&key).await.is_err(),
-            "a node without a quorum accepts no key"
-        );
+        assert!(stores[2].signer(&key).await.is_err(), "a node without a quorum accepts no key");
         assert!(store.access_keys.stale_key(&key).unwrap().is_none());
         let report = store.access_keys.list_effective_keys().await.unwrap().remove(0);
         assert_eq!((report.disabled, report.key.ends_ms), (true, first_expiry));
@@ -107,9 +92,6 @@ fn other_changes_neither_enable_a_key_nor_are_lost_while_it_is_disabled() {
 
         store.enable_key(id, Authority::Operator).await.unwrap();
         assert_eq!(store.signer(&key).await.unwrap().unwrap().credential.secret, secret);
-        assert_eq!(
-            store.access_keys.key_uncached(&key).await.unwrap().unwrap().ends_ms,
-            second_expiry
-        );
+        assert_eq!(store.access_keys.key_uncached(&key).await.unwrap().unwrap().ends_ms, second_expiry);
     });
 }

@@ -56,26 +56,17 @@ pub(super) fn completion(parts: &[PartInfo]) -> Completion {
         etag: part.etag.clone(),
         checksum: part.checksums.first().copied(),
     };
-    Completion {
-        parts: parts.iter().map(to_named_part).collect(),
-        ..Completion::default()
-    }
+    Completion { parts: parts.iter().map(to_named_part).collect(), ..Completion::default() }
 }
 
 impl Cluster {
     pub(super) async fn seal(&self, scheme: Scheme, method: Method) -> (Metadata, BodyKey) {
         let wrapping = match method.key_name() {
             Some(name) => self.stores[0].cluster_key(name, None).await.unwrap().unwrap(),
-            None => ClusterKey {
-                version: 0,
-                secret: SecretKey::new(CUSTOMER_KEY),
-            },
+            None => ClusterKey { version: 0, secret: SecretKey::new(CUSTOMER_KEY) },
         };
         let (seal, key) = Seal::new(&self.stores[0], scheme, method, &wrapping);
-        let metadata = Metadata {
-            internal: seal.to_internal_metadata(),
-            ..Metadata::default()
-        };
+        let metadata = Metadata { internal: seal.to_internal_metadata(), ..Metadata::default() };
         (metadata, key)
     }
 
@@ -88,22 +79,13 @@ impl Cluster {
     ) -> Result<ObjectInfo, StoreError> {
         let (metadata, body_key) = self.seal(scheme, method).await;
         let body = Incoming::from_bytes(bytes.to_vec()).encrypted(Some(&body_key));
-        let put = PutObject {
-            metadata,
-            condition,
-            ..PutObject::default()
-        };
-        self.stores[0]
-            .put_object(&self.origin, &self.bucket, &key(name), put, body)
-            .await
-            .map(|written| written.info)
+        let put = PutObject { metadata, condition, ..PutObject::default() };
+        self.stores[0].put_object(&self.origin, &self.bucket, &key(name), put, body).await.map(|written| written.info)
     }
 
     async fn put_with_customer_key(&self, name: &str, bytes: &[u8]) -> ObjectInfo {
         let encryption = (Scheme::Gcm, customer_method());
-        self.put_sealed(name, encryption, WriteCondition::none(), bytes)
-            .await
-            .unwrap()
+        self.put_sealed(name, encryption, WriteCondition::none(), bytes).await.unwrap()
     }
 
     async fn get_with_customer_key(&self, name: &str) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
@@ -123,18 +105,11 @@ impl Cluster {
     ) -> UploadId {
         let (metadata, _) = self.seal(scheme, customer_method()).await;
         let new_upload = NewUpload { metadata, checksum };
-        self.stores[0]
-            .create_upload(&self.origin, &self.bucket, &key(name), new_upload)
-            .await
-            .unwrap()
+        self.stores[0].create_upload(&self.origin, &self.bucket, &key(name), new_upload).await.unwrap()
     }
 
     async fn sealed_part(&self, name: &str, upload: &UploadId, number: u16, bytes: &[u8]) -> PartInfo {
-        let target = PartTarget {
-            key: key(name),
-            upload: upload.clone(),
-            number,
-        };
+        let target = PartTarget { key: key(name), upload: upload.clone(), number };
         let body = Incoming::from_bytes(bytes.to_vec()).with_checksum_algorithm(Some(Algorithm::Crc32));
         let body = body.with_customer_key(Some(customer()));
         let request = self.stores[0].put_part(&self.origin, &self.bucket, &target, body);
@@ -176,9 +151,7 @@ impl Cluster {
     /// Replaces a row on every replica, as someone with access to the disks could.
     async fn overwrite(&self, address: &Address, row: Row) {
         let (store, target) = (&self.stores[2], Target::of(address.clone()));
-        let request = store
-            .coordinator
-            .write_row(&target, store.coordinator.fresh_op(), Content::Value(row), u64::MAX);
+        let request = store.coordinator.write_row(&target, store.coordinator.fresh_op(), Content::Value(row), u64::MAX);
         request.await.unwrap();
     }
 }
@@ -191,11 +164,7 @@ fn is_rejected<T>(result: &Result<T, StoreError>) -> bool {
 fn rows_hold_no_checksum_etag_or_key_digest() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let named_key = Method::Named {
-            id: DEFAULT_KEY.to_owned(),
-            bucket_key: false,
-            context: None,
-        };
+        let named_key = Method::Named { id: DEFAULT_KEY.to_owned(), bucket_key: false, context: None };
         for method in [Method::Cluster, named_key, customer_method()] {
             let customer_key = method.key_name().is_none().then(customer);
             let put = cluster.put_sealed("a", (Scheme::Gcm, method), WriteCondition::none(), b"1234");
@@ -224,14 +193,8 @@ fn listings_and_conditions_use_the_plaintext_etag() {
         let scan = Scan::first_page("", 10);
         let entries = cluster.stores[1].scan(&cluster.bucket, scan).await.unwrap().entries;
         let checksum = Some((Algorithm::Crc64Nvme, ChecksumKind::FullObject));
-        assert_eq!(
-            (&entries[0].etag, entries[0].size, entries[0].checksum),
-            (&etag, 5, checksum)
-        );
-        let if_match = |etag| WriteCondition {
-            if_match: Some(EtagSet::Of(vec![etag])),
-            if_none_match: None,
-        };
+        assert_eq!((&entries[0].etag, entries[0].size, entries[0].checksum), (&etag, 5, checksum));
+        let if_match = |etag| WriteCondition { if_match: Some(EtagSet::Of(vec![etag])), if_none_match: None };
         let other = put(if_match(Etag::of_md5([0; 16]))).await;
         assert_eq!(other, Err(StoreError::PreconditionFailed));
         put(if_match(etag)).await.unwrap();
@@ -333,10 +296,7 @@ fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
             let _endpoints = [0, 2].map(|node| serve(node, node == altering));
             let both = [&large[..], &small].concat();
             for (name, expected) in [("inline", &small), ("blocks", &large), ("parts", &both)] {
-                assert!(
-                    cluster.get_with_customer_key(name).await.unwrap().1 == *expected,
-                    "{name}"
-                );
+                assert!(cluster.get_with_customer_key(name).await.unwrap().1 == *expected, "{name}");
             }
         }
         let _endpoints = [0, 2].map(|node| serve(node, true));
@@ -365,10 +325,7 @@ fn parts_cannot_be_reordered_dropped_or_replaced_by_an_earlier_upload() {
             let first = cluster.sealed_part("a", &upload, 1, &bytes(100, 1)).await;
             let second = cluster.sealed_part("a", &upload, 2, &bytes(100, 2)).await;
             let parts = [first, second];
-            cluster
-                .complete_sealed("a", &upload, &parts, customer_key)
-                .await
-                .unwrap();
+            cluster.complete_sealed("a", &upload, &parts, customer_key).await.unwrap();
             let (_, read) = cluster.get_with_customer_key("a").await.unwrap();
             assert!(read == [bytes(100, 1), bytes(100, 2)].concat());
 
@@ -377,23 +334,11 @@ fn parts_cannot_be_reordered_dropped_or_replaced_by_an_earlier_upload() {
                 panic!("a multipart object has a manifest")
             };
             let address = Address::manifest(pages.manifest, 0);
-            let Row::Page(page) = cluster.row(&address).await else {
-                panic!("a manifest has pages")
-            };
-            let Manifest::Parts(entries) = page.listed.clone() else {
-                panic!("the page lists parts")
-            };
+            let Row::Page(page) = cluster.row(&address).await else { panic!("a manifest has pages") };
+            let Manifest::Parts(entries) = page.listed.clone() else { panic!("the page lists parts") };
             let [first, second] = <[PartRef; 2]>::try_from(entries).unwrap();
-            let replaced = PartRef {
-                part: earlier.address,
-                op: earlier.op,
-                ..first.clone()
-            };
-            for entries in [
-                vec![second.clone(), first.clone()],
-                vec![first.clone()],
-                vec![replaced, second],
-            ] {
+            let replaced = PartRef { part: earlier.address, op: earlier.op, ..first.clone() };
+            for entries in [vec![second.clone(), first.clone()], vec![first.clone()], vec![replaced, second]] {
                 let mut page = page.clone();
                 page.listed = Manifest::Parts(entries);
                 cluster.overwrite(&address, Row::Page(page)).await;

@@ -51,36 +51,20 @@ fn default_key_can_be_rotated_but_not_deleted() {
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
         let first = key(&stores[0], DEFAULT_KEY, None).await;
         assert_eq!(first.as_ref().map(|(version, _)| *version), Some(1));
-        assert!(matches!(
-            stores[0].delete_encryption_key(DEFAULT_KEY).await,
-            Err(SecretError::IsDefault)
-        ));
+        assert!(matches!(stores[0].delete_encryption_key(DEFAULT_KEY).await, Err(SecretError::IsDefault)));
         assert_eq!(stores[0].encryption_keys.rotate(DEFAULT_KEY).await.unwrap().version, 2);
         assert_eq!(stores[0].encryption_keys.rotate(DEFAULT_KEY).await.unwrap().version, 3);
         assert_eq!(key(&stores[1], DEFAULT_KEY, Some(1)).await, first);
-        assert_eq!(
-            key(&stores[1], DEFAULT_KEY, None).await.map(|(version, _)| version),
-            Some(3)
-        );
+        assert_eq!(key(&stores[1], DEFAULT_KEY, None).await.map(|(version, _)| version), Some(3));
         let summaries = stores[2].encryption_keys.list().await.unwrap();
-        assert_eq!(
-            summaries
-                .iter()
-                .map(|key| (&*key.name, key.version))
-                .collect::<Vec<_>>(),
-            [(DEFAULT_KEY, 3)]
-        );
+        assert_eq!(summaries.iter().map(|key| (&*key.name, key.version)).collect::<Vec<_>>(), [(DEFAULT_KEY, 3)]);
     });
 }
 
 /// The rows of an object and of an annotation that were encrypted under the newest version of this key.
 async fn rows_under(store: &ClusterStore, name: &str) -> [Content<Row>; 2] {
     let wrapping = store.cluster_key(name, None).await.unwrap().unwrap();
-    let method = Method::Named {
-        id: name.to_owned(),
-        bucket_key: false,
-        context: None,
-    };
+    let method = Method::Named { id: name.to_owned(), bucket_key: false, context: None };
     let (seal, _) = Seal::new(store, Scheme::Ctr, method, &wrapping);
     let object = Object {
         version: store.coordinator.fresh_version(),
@@ -88,10 +72,7 @@ async fn rows_under(store: &ClusterStore, name: &str) -> [Content<Row>; 2] {
         size: 0,
         etag: String::new(),
         headers: seal.to_internal_metadata(),
-        body: Body::Inline(Inline {
-            digest: BlockName::default(),
-            bytes: None,
-        }),
+        body: Body::Inline(Inline { digest: BlockName::default(), bytes: None }),
     };
     let annotation = Row::Annotation(Annotation {
         needed_by: NeededBy::Version {

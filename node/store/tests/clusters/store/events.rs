@@ -55,46 +55,19 @@ fn each_change_to_an_object_has_its_event_type() {
         store.change_settings(&origin, &bucket, settings).await.unwrap();
 
         let (a, form, body) = (key("a"), key("form"), || Body::from_bytes(vec![7; 5]));
+        store.put_object(&origin, &bucket, &a, PutObject::default(), body()).await.unwrap();
         store
-            .put_object(&origin, &bucket, &a, PutObject::default(), body())
+            .put_object(&origin, &bucket, &form, PutObject { is_form: true, ..PutObject::default() }, body())
             .await
             .unwrap();
-        store
-            .put_object(
-                &origin,
-                &bucket,
-                &form,
-                PutObject {
-                    is_form: true,
-                    ..PutObject::default()
-                },
-                body(),
-            )
-            .await
-            .unwrap();
-        let source = store
-            .get_object(GetObject::current(&bucket, &form))
-            .await
-            .result
-            .unwrap();
+        let source = store.get_object(GetObject::current(&bucket, &form)).await.result.unwrap();
         let copy = CopyObject::default();
         store.copy_object(&origin, source, &bucket, &a, copy).await.unwrap();
-        let upload = store
-            .create_upload(&origin, &bucket, &a, NewUpload::default())
-            .await
-            .unwrap();
-        let target = PartTarget {
-            key: a.clone(),
-            upload: upload.clone(),
-            number: 1,
-        };
+        let upload = store.create_upload(&origin, &bucket, &a, NewUpload::default()).await.unwrap();
+        let target = PartTarget { key: a.clone(), upload: upload.clone(), number: 1 };
         let part = store.put_part(&origin, &bucket, &target, body()).await.unwrap();
         let completion = Completion {
-            parts: vec![NamedPart {
-                number: 1,
-                etag: part.etag,
-                checksum: None,
-            }],
+            parts: vec![NamedPart { number: 1, etag: part.etag, checksum: None }],
             ..Completion::default()
         };
         let request = store.complete_upload(
@@ -111,15 +84,9 @@ fn each_change_to_an_object_has_its_event_type() {
             ("x-other", Some("has no event")),
         ] {
             let change = InternalMetadataChange::from([(header.to_owned(), value.map(str::to_owned))]);
-            store
-                .change_internal_metadata(&origin, ObjectAddress::current(&bucket, &a), change)
-                .await
-                .unwrap();
+            store.change_internal_metadata(&origin, ObjectAddress::current(&bucket, &a), change).await.unwrap();
         }
-        store
-            .delete_object(&origin, &bucket, &a, DeleteObject::default())
-            .await
-            .unwrap();
+        store.delete_object(&origin, &bucket, &a, DeleteObject::default()).await.unwrap();
         let lifecycle = Box::pin(store.clone().run_lifecycle_worker());
         coordinator.env.spawner.spawn("lifecycle", lifecycle);
         simulation.sleep(Duration::from_millis(3 * DAY_MS)).await;
@@ -148,10 +115,7 @@ fn lifecycle_and_upload_expiry_are_listed_from_the_start_and_report_their_runs()
         let stores = three_nodes(&simulation, &network);
         let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
-        store
-            .create_upload(&origin, &bucket, &key("a"), NewUpload::default())
-            .await
-            .unwrap();
+        store.create_upload(&origin, &bucket, &key("a"), NewUpload::default()).await.unwrap();
         let rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration></Rule>";
         let rules = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
         let change = SettingsChange::from([(Setting::Lifecycle, Some(rules))]);

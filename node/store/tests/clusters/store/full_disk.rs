@@ -19,12 +19,7 @@ const COLLECTOR_DELAY: Duration = Duration::from_secs(30);
 
 /// Small blocks, with the default timeouts.
 fn limits() -> Limits {
-    Limits {
-        inline_max_bytes: 1 << 10,
-        block_bytes: BLOCK_BYTES,
-        part_min_bytes: 1,
-        ..Limits::default()
-    }
+    Limits { inline_max_bytes: 1 << 10, block_bytes: BLOCK_BYTES, part_min_bytes: 1, ..Limits::default() }
 }
 
 /// How objects are written.

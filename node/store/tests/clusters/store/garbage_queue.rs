@@ -71,18 +71,12 @@ fn notices_survive_restarts_of_their_senders_and_leave_no_records() {
 fn missed_garbage_waits_for_a_requested_or_scheduled_sweep() {
     for is_requested in [true, false] {
         Simulation::run(2, move |simulation| async move {
-            let limits = Limits {
-                scrub_interval_s: 200,
-                ..limits()
-            };
+            let limits = Limits { scrub_interval_s: 200, ..limits() };
             let mut cluster = Cluster::with_checked_objects(simulation, limits).await;
             cluster.lose_hints(4, Some(DEPENDENTS)).await;
             cluster.delete("old").await.unwrap();
             cluster.restart(4);
-            assert!(
-                !cluster.has_only_kept_blocks_soon().await,
-                "a write or a restart caused a sweep"
-            );
+            assert!(!cluster.has_only_kept_blocks_soon().await, "a write or a restart caused a sweep");
             match is_requested {
                 true => cluster.stores[4].coordinator.replica.repairs().scrub_now(),
                 false => cluster.sleep(110 * SECOND).await,
@@ -97,16 +91,9 @@ fn first_sweep_builds_the_index_although_restarts_interrupt_it() {
     const BLOCKS: usize = 800;
     Simulation::run(4, |simulation| async move {
         // The sweep needs four seconds for each page of 256 references.
-        let limits = Limits {
-            inline_max_bytes: 0,
-            block_bytes: 512,
-            gc_steps_per_s: 4,
-            ..limits()
-        };
+        let limits = Limits { inline_max_bytes: 0, block_bytes: 512, gc_steps_per_s: 4, ..limits() };
         let mut cluster = Cluster::start_with(simulation, limits).await;
-        let body: Vec<u8> = (0..BLOCKS as u64)
-            .flat_map(|number| number.to_le_bytes().repeat(64))
-            .collect();
+        let body: Vec<u8> = (0..BLOCKS as u64).flat_map(|number| number.to_le_bytes().repeat(64)).collect();
         cluster.put("old", &body).await.unwrap();
         cluster.sleep(SETTLING_TIME).await;
         let index = cluster.hints(0, Some(DEPENDENTS));
@@ -150,22 +137,12 @@ fn node_without_space_for_the_index_sweeps_only_after_deletions() {
 #[test]
 fn waiting_space_is_reported_with_its_reason() {
     Simulation::run(5, |simulation| async move {
-        let limits = Limits {
-            gc_grace_ms: 30_000,
-            ..limits()
-        };
+        let limits = Limits { gc_grace_ms: 30_000, ..limits() };
         let mut cluster = Cluster::start_with(simulation, limits).await;
         let (shared, size) = (bytes(1, 1), bytes(1, 2).len() as u64);
         let waiting = |cluster: &Cluster| {
             let reasons = [WaitReason::UploadTimeout, WaitReason::Quorum, WaitReason::Grace];
-            reasons.map(|reason| {
-                cluster.stores[0]
-                    .coordinator
-                    .replica
-                    .repairs()
-                    .reclaimable
-                    .waiting_for(reason)
-            })
+            reasons.map(|reason| cluster.stores[0].coordinator.replica.repairs().reclaimable.waiting_for(reason))
         };
         cluster.put("old", &bytes(1, 3)).await.unwrap();
         cluster.put("shared", &shared).await.unwrap();
@@ -187,11 +164,7 @@ fn waiting_space_is_reported_with_its_reason() {
 #[test]
 fn waiting_space_is_exact_for_objects_of_different_sizes() {
     Simulation::run(5, |simulation| async move {
-        let limits = Limits {
-            upload_timeout_min_s: 25,
-            gc_grace_ms: 30_000,
-            ..limits()
-        };
+        let limits = Limits { upload_timeout_min_s: 25, gc_grace_ms: 30_000, ..limits() };
         let mut cluster = Cluster::start_with(simulation, limits).await;
         let waiting = |cluster: &Cluster, reason| {
             let reclaimable = &cluster.stores[0].coordinator.replica.repairs().reclaimable;

@@ -68,15 +68,9 @@ fn part_of_an_aborted_upload_is_rejected_and_collected() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         let (origin, bucket) = (&cluster.origin, &cluster.bucket);
-        let target = PartTarget {
-            key: key("a"),
-            upload: cluster.start_upload("a").await,
-            number: 1,
-        };
+        let target = PartTarget { key: key("a"), upload: cluster.start_upload("a").await, number: 1 };
         let abort = cluster.stores[0].abort_upload(origin, bucket, &target.key, &target.upload);
-        cluster
-            .while_stale_node_is_cut_off(async { abort.await.unwrap() })
-            .await;
+        cluster.while_stale_node_is_cut_off(async { abort.await.unwrap() }).await;
         let store = &cluster.stores[STALE];
         let part = store.put_part(origin, bucket, &target, Body::from_bytes(bytes(1, 1)));
         assert_eq!(part.await.err(), Some(StoreError::NoSuchUpload));
@@ -91,10 +85,7 @@ fn part_of_an_aborted_upload_is_rejected_and_collected() {
 fn listing_has_exactly_the_current_folders() {
     for seed in 0..6 {
         Simulation::run(seed, |simulation| async move {
-            let limits = Limits {
-                scan_max_rows: 4,
-                ..limits()
-            };
+            let limits = Limits { scan_max_rows: 4, ..limits() };
             let cluster = Cluster::start_with(simulation.clone(), limits).await;
             if seed % 2 == 1 {
                 cluster.configure(Versioning::Enabled, None).await;
@@ -121,15 +112,9 @@ fn listing_has_exactly_the_current_folders() {
                     from: UploadBound::Key(Bound::Unbounded),
                     limit,
                 };
-                let listing = list_objects(&cluster.stores[STALE], &cluster.bucket, query)
-                    .await
-                    .unwrap();
+                let listing = list_objects(&cluster.stores[STALE], &cluster.bucket, query).await.unwrap();
                 let names: Vec<&str> = listing.entries.iter().map(Entry::name).collect();
-                assert_eq!(
-                    names,
-                    Vec::from_iter(expected.iter().copied().take(limit)),
-                    "seed {seed}"
-                );
+                assert_eq!(names, Vec::from_iter(expected.iter().copied().take(limit)), "seed {seed}");
                 assert_eq!(listing.truncated, limit < expected.len(), "seed {seed}");
             }
         });
@@ -144,10 +129,9 @@ fn guess_has_delete_markers_only_for_a_listing_of_versions() {
         cluster.put("kept", b"x").await.unwrap();
         cluster.delete("deleted/a").await.unwrap();
         cluster.sleep(Duration::from_secs(1)).await;
-        for (markers, expected) in [
-            (DeleteMarkers::Omit, &["kept"][..]),
-            (DeleteMarkers::Include, &["deleted/a", "kept"]),
-        ] {
+        for (markers, expected) in
+            [(DeleteMarkers::Omit, &["kept"][..]), (DeleteMarkers::Include, &["deleted/a", "kept"])]
+        {
             let guess = cluster.stores[0].guess_scan(&cluster.bucket, Scan::first_page("", 9), markers);
             assert_eq!(guess.await.unwrap().entries, expected);
         }
@@ -172,10 +156,7 @@ fn scan_of_deleted_keys_stops_where_the_next_scan_starts() {
                 }
             };
             cluster.while_stale_node_is_cut_off(delete_all_but_last).await;
-            let mut scan = Scan {
-                until: Some("010".to_owned()),
-                ..Scan::first_page("", 20)
-            };
+            let mut scan = Scan { until: Some("010".to_owned()), ..Scan::first_page("", 20) };
             let page = cluster.stores[STALE].scan(&cluster.bucket, scan.clone()).await.unwrap();
             assert_eq!(page.entries, [], "{versioning:?}");
 

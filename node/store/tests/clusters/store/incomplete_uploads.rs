@@ -24,15 +24,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 impl Cluster {
     /// Sends one completion request to the node `node`.
     async fn try_to_complete(&self, node: usize, upload: &UploadId, part: &PartInfo) -> Result<(), StoreError> {
-        let named_part = NamedPart {
-            number: part.number,
-            etag: part.etag.clone(),
-            checksum: None,
-        };
-        let completion = Completion {
-            parts: vec![named_part],
-            ..Completion::default()
-        };
+        let named_part = NamedPart { number: part.number, etag: part.etag.clone(), checksum: None };
+        let completion = Completion { parts: vec![named_part], ..Completion::default() };
         let (key, condition) = (key("a"), WriteCondition::none());
         let request = self.stores[node].complete_upload(
             &self.origin,
@@ -48,9 +41,7 @@ impl Cluster {
     }
 
     async fn is_open(&self, upload: &UploadId) -> bool {
-        let parts = self.stores[1]
-            .list_parts(&self.bucket, &key("a"), upload, 0, 10, None)
-            .await;
+        let parts = self.stores[1].list_parts(&self.bucket, &key("a"), upload, 0, 10, None).await;
         match parts {
             Ok(_) => true,
             Err(StoreError::NoSuchUpload) => false,
@@ -123,11 +114,7 @@ fn exactly_one_of_a_completion_and_a_bucket_deletion_succeeds() {
 
 /// The default upload timeouts, with rare collector rounds so that a week is quick to simulate.
 pub(super) fn default_upload_limits() -> Limits {
-    let Limits {
-        upload_timeout_max_s,
-        upload_idle_s,
-        ..
-    } = Limits::default();
+    let Limits { upload_timeout_max_s, upload_idle_s, .. } = Limits::default();
     Limits {
         upload_timeout_max_s,
         upload_idle_s,
@@ -169,23 +156,14 @@ fn upload_is_not_aborted_while_a_part_is_in_flight() {
         cluster.sleep(7 * DAY - HOUR).await;
         let (content, clock) = (bytes(1, 12), cluster.nodes[0].env().clock);
         let size = content.len();
-        let chunks = content
-            .chunks(size / 12)
-            .map(Bytes::copy_from_slice)
-            .collect::<Vec<_>>();
+        let chunks = content.chunks(size / 12).map(Bytes::copy_from_slice).collect::<Vec<_>>();
         let slow_stream = stream::unfold((chunks.into_iter(), clock), |(mut chunks, clock)| async move {
             clock.sleep(HOUR).await;
             chunks.next().map(|chunk| (Ok(chunk), (chunks, clock)))
         });
-        let target = PartTarget {
-            key: key("a"),
-            upload: upload.clone(),
-            number: 1,
-        };
+        let target = PartTarget { key: key("a"), upload: upload.clone(), number: 1 };
         let body = Incoming::from_stream(Box::pin(slow_stream), size as u64);
-        let part = cluster.stores[0]
-            .put_part(&cluster.origin, &cluster.bucket, &target, body)
-            .await;
+        let part = cluster.stores[0].put_part(&cluster.origin, &cluster.bucket, &target, body).await;
         cluster.sleep(HOUR).await;
         cluster.complete("a", &upload, &[part.unwrap()]).await;
         assert_eq!(cluster.get("a").await.unwrap(), content);
@@ -237,10 +215,7 @@ fn idle_upload_is_kept_while_the_lifecycle_rules_are_unreadable() {
 #[test]
 fn idle_uploads_are_kept_if_expiry_is_disabled() {
     Simulation::run(4, |simulation| async move {
-        let no_expiry = Limits {
-            upload_idle_s: 0,
-            ..default_upload_limits()
-        };
+        let no_expiry = Limits { upload_idle_s: 0, ..default_upload_limits() };
         let cluster = Cluster::start_with(simulation, no_expiry).await;
         let upload = cluster.start_upload("a").await;
         cluster.sleep(10 * DAY).await;

@@ -39,28 +39,15 @@ enum Outcome {
 }
 
 fn office_key_method() -> Method {
-    Method::Named {
-        id: "office".to_owned(),
-        bucket_key: false,
-        context: None,
-    }
+    Method::Named { id: "office".to_owned(), bucket_key: false, context: None }
 }
 
 impl Cluster {
     async fn put_with_office_key(&self, condition: WriteCondition) -> Result<(), StoreError> {
         let (metadata, body_key) = self.seal(Scheme::Gcm, office_key_method()).await;
-        let (put, body) = (
-            PutObject {
-                metadata,
-                condition,
-                ..PutObject::default()
-            },
-            Body::from_bytes("new"),
-        );
+        let (put, body) = (PutObject { metadata, condition, ..PutObject::default() }, Body::from_bytes("new"));
         let body = body.encrypted(Some(&body_key));
-        let result = self.stores[0]
-            .put_object(&self.origin, &self.bucket, &key("a"), put, body)
-            .await;
+        let result = self.stores[0].put_object(&self.origin, &self.bucket, &key("a"), put, body).await;
         result.map(drop)
     }
 
@@ -70,15 +57,7 @@ impl Cluster {
         let annotations =
             store.list_annotations(ObjectAddress::current(&self.bucket, &name), AnnotationScan::first(10));
         let count = annotations.await.unwrap().entries.len();
-        (
-            store
-                .head_object(HeadObject::current(&self.bucket, &name))
-                .await
-                .result
-                .unwrap()
-                .etag,
-            count,
-        )
+        (store.head_object(HeadObject::current(&self.bucket, &name)).await.result.unwrap().etag, count)
     }
 }
 
@@ -119,10 +98,7 @@ fn pause_writer(write: Write, polls: usize) -> Outcome {
                     request.await.map(drop)
                 }
                 Write::Annotate => {
-                    let put = PutAnnotation {
-                        name: AnnotationName::parse("note").unwrap(),
-                        object: none,
-                    };
+                    let put = PutAnnotation { name: AnnotationName::parse("note").unwrap(), object: none };
                     let request = store.put_annotation(
                         origin,
                         ObjectAddress::current(bucket, &name),
@@ -174,10 +150,7 @@ fn a_paused_write_takes_effect_before_the_key_is_deleted_or_never() {
         let outcomes = (0..).map(|polls| pause_writer(write, polls));
         let outcomes: Vec<Outcome> = outcomes.take_while(|outcome| *outcome != Outcome::NotPaused).collect();
         assert!(outcomes.contains(&Outcome::NeverApplied), "{write:?}: {outcomes:?}");
-        assert!(
-            outcomes.contains(&Outcome::AppliedBeforeDeletion),
-            "{write:?}: {outcomes:?}"
-        );
+        assert!(outcomes.contains(&Outcome::AppliedBeforeDeletion), "{write:?}: {outcomes:?}");
     }
 }
 

@@ -73,9 +73,7 @@ fn key_deletion_that_loses_a_race_with_a_rotation_reports_failure() {
             let id = stores[0].create_key("leaked", true).await.unwrap().id;
             simulation.sleep(Duration::from_secs(1)).await;
             let delete = async {
-                simulation
-                    .sleep(Duration::from_micros(500) * u32::try_from(*seed).unwrap())
-                    .await;
+                simulation.sleep(Duration::from_micros(500) * u32::try_from(*seed).unwrap()).await;
                 stores[1].access_keys.delete_key(id.as_str()).await
             };
             let (rotation, deleted) = tokio::join!(stores[0].access_keys.rotate_key(id.as_str()), delete);
@@ -95,11 +93,7 @@ fn key_deletion_that_loses_a_race_with_a_rotation_reports_failure() {
 fn rotation_with_an_unknown_outcome_can_be_retried() {
     const ONE_WAY: Duration = Duration::from_millis(500);
     Simulation::run(1, |simulation| async move {
-        let faults = Faults {
-            delay_min: ONE_WAY,
-            jitter_max: Duration::ZERO,
-            ..Faults::none()
-        };
+        let faults = Faults { delay_min: ONE_WAY, jitter_max: Duration::ZERO, ..Faults::none() };
         let network = SimulatedNetwork::new(&simulation, faults);
         let stores = three_nodes(&simulation, &network);
         let id = stores[0].create_key("backups", true).await.unwrap().id;
@@ -125,11 +119,7 @@ fn rotated_secret_does_not_return_through_a_concurrent_import_or_a_node_that_was
     const ONE_WAY: Duration = Duration::from_millis(10);
     for delay in 0..12 {
         Simulation::run(1, move |simulation| async move {
-            let faults = Faults {
-                delay_min: ONE_WAY,
-                jitter_max: Duration::ZERO,
-                ..Faults::none()
-            };
+            let faults = Faults { delay_min: ONE_WAY, jitter_max: Duration::ZERO, ..Faults::none() };
             let network = SimulatedNetwork::new(&simulation, faults);
             let stores = three_nodes(&simulation, &network);
             let old = stores[0].create_key("backups", true).await.unwrap();
@@ -142,10 +132,7 @@ fn rotated_secret_does_not_return_through_a_concurrent_import_or_a_node_that_was
             isolate(3, [1, 2]);
             let import = async {
                 simulation.sleep(delay * ONE_WAY).await;
-                stores[1]
-                    .access_keys
-                    .import_secret(id, &old.secret, Arrival::Local)
-                    .await
+                stores[1].access_keys.import_secret(id, &old.secret, Arrival::Local).await
             };
             let (rotation, _) = tokio::join!(stores[0].access_keys.rotate_key(id), import);
             if rotation.is_err() {
@@ -154,11 +141,7 @@ fn rotated_secret_does_not_return_through_a_concurrent_import_or_a_node_that_was
 
             network.heal();
             isolate(1, [2, 3]);
-            let error = stores[2]
-                .access_keys
-                .import_secret(id, &old.secret, Arrival::Local)
-                .await
-                .unwrap_err();
+            let error = stores[2].access_keys.import_secret(id, &old.secret, Arrival::Local).await.unwrap_err();
             assert!(error.to_string().contains("has replaced"), "{error}");
             assert_ne!(secret(&stores[2], &old.id).await, old.secret, "delay {delay}");
         });
@@ -174,60 +157,34 @@ fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
         let origin = Origin::new(parent.clone());
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let (rights, provenance) = (KeyRights::default(), Provenance::child(parent.as_str(), &bucket));
-        let child = store
-            .access_keys
-            .create_key("child", rights, provenance)
-            .await
-            .unwrap()
-            .id;
+        let child = store.access_keys.create_key("child", rights, provenance).await.unwrap().id;
         // The rate limit of the child, or `None` if the child is rejected. The node that made a change applies it
         // immediately.
         let child_rate = async || {
             let rate =
                 async |store: &ClusterStore| store.signer(&child).await.unwrap().map(|found| found.credential.rate);
             let local = rate(store).await;
-            simulation
-                .sleep(Duration::from_millis(Limits::default().metadata_cache_ttl_ms))
-                .await;
+            simulation.sleep(Duration::from_millis(Limits::default().metadata_cache_ttl_ms)).await;
             for store in &stores {
                 assert_eq!(rate(store).await, local);
-                assert_eq!(
-                    store
-                        .access_keys
-                        .key_uncached(&child)
-                        .await
-                        .unwrap()
-                        .map(|key| key.rate),
-                    local
-                );
+                assert_eq!(store.access_keys.key_uncached(&child).await.unwrap().map(|key| key.rate), local);
             }
             local
         };
         assert_eq!(child_rate().await, Some(Rate::default()));
 
-        let limit = Rate {
-            requests: Some(5),
-            bytes: None,
-        };
+        let limit = Rate { requests: Some(5), bytes: None };
         store.access_keys.set_rate_limit(parent.as_str(), limit).await.unwrap();
         assert_eq!(child_rate().await, Some(limit));
 
-        store
-            .access_keys
-            .set_expiry(child.as_str(), Some(86_400))
-            .await
-            .unwrap();
+        store.access_keys.set_expiry(child.as_str(), Some(86_400)).await.unwrap();
         store.access_keys.set_expiry(parent.as_str(), Some(0)).await.unwrap();
         assert_eq!(child_rate().await, None, "the earlier expiry applies");
         store.access_keys.set_expiry(parent.as_str(), None).await.unwrap();
         assert_eq!(child_rate().await, Some(limit));
 
         let successor = AccessKey("successor".to_owned());
-        store
-            .buckets
-            .change_permission(&name, &successor, RightChange::Own)
-            .await
-            .unwrap();
+        store.buckets.change_permission(&name, &successor, RightChange::Own).await.unwrap();
         assert_eq!(child_rate().await, None, "the parent no longer owns the bucket");
         store.access_keys.delete_key(parent.as_str()).await.unwrap();
         assert_eq!(child_rate().await, None);

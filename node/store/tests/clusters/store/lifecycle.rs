@@ -68,29 +68,20 @@ fn due_objects_and_uploads_expire_and_an_overwrite_resets_the_age() {
         assert!(!cluster.has_object("logs/old").await && cluster.has_object("logs/new").await);
         cluster.sleep(2 * DAY).await;
         assert!(!cluster.has_object("logs/new").await && cluster.has_object("else").await);
-        assert_eq!(
-            cluster.stored_blocks(&[0, 1, 2]),
-            block_hashes(&surviving),
-            "the upload must be aborted too"
-        );
+        assert_eq!(cluster.stored_blocks(&[0, 1, 2]), block_hashes(&surviving), "the upload must be aborted too");
     });
 }
 
 /// Creates a bucket whose objects with these prefixes are due immediately.
 async fn expiring_bucket(store: &ClusterStore, name: &str, versioning: Versioning, prefixes: &[&str]) -> BucketInfo {
-    let bucket = store
-        .create_bucket(&origin(), &BucketName::parse(name).unwrap(), None)
-        .await
-        .unwrap();
+    let bucket = store.create_bucket(&origin(), &BucketName::parse(name).unwrap(), None).await.unwrap();
     let action = "<Status>Enabled</Status><Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration>";
     let rule =
         |prefix| format!("<Rule><ID>rule {prefix}</ID><Filter><Prefix>{prefix}</Prefix></Filter>{action}</Rule>");
     let rules: Vec<String> = prefixes.iter().map(rule).collect();
     let document = format!("<LifecycleConfiguration>{}</LifecycleConfiguration>", rules.concat());
-    let change = SettingsChange::from([
-        (Setting::Lifecycle, Some(document)),
-        (Setting::Versioning, versioning.document()),
-    ]);
+    let change =
+        SettingsChange::from([(Setting::Lifecycle, Some(document)), (Setting::Versioning, versioning.document())]);
     store.change_settings(&origin(), &bucket, change).await.unwrap();
     bucket
 }
@@ -98,14 +89,9 @@ async fn expiring_bucket(store: &ClusterStore, name: &str, versioning: Versionin
 async fn put_keys(store: &ClusterStore, bucket: &BucketInfo, names: impl IntoIterator<Item = impl ToString>) {
     let put = async |name: String| {
         let (key, body) = (key(&name), Body::from_bytes(vec![7]));
-        store
-            .put_object(&origin(), bucket, &key, PutObject::default(), body)
-            .await
-            .unwrap();
+        store.put_object(&origin(), bucket, &key, PutObject::default(), body).await.unwrap();
     };
-    stream::iter(names)
-        .for_each_concurrent(64, |name| put(name.to_string()))
-        .await;
+    stream::iter(names).for_each_concurrent(64, |name| put(name.to_string())).await;
 }
 
 /// Starts the workers of these nodes with 30 ms between them, and returns when their first round starts.
@@ -115,25 +101,16 @@ async fn start_workers(
     stores: &[ClusterStore],
     interval: Duration,
 ) {
-    network.set_faults(Faults {
-        delay_min: Duration::from_millis(15),
-        ..Faults::none()
-    });
+    network.set_faults(Faults { delay_min: Duration::from_millis(15), ..Faults::none() });
     for store in stores {
-        let worker = store
-            .clone()
-            .with_lifecycle_day(24 * interval.as_millis() as u64)
-            .run_lifecycle_worker();
+        let worker = store.clone().with_lifecycle_day(24 * interval.as_millis() as u64).run_lifecycle_worker();
         store.coordinator.env.spawner.spawn("lifecycle", Box::pin(worker));
     }
     simulation.sleep(interval).await;
 }
 
 fn expirations(stores: &[ClusterStore]) -> u64 {
-    stores
-        .iter()
-        .map(|store| store.lifecycle_counters().expirations.load(Ordering::Relaxed))
-        .sum()
+    stores.iter().map(|store| store.lifecycle_counters().expirations.load(Ordering::Relaxed)).sum()
 }
 
 #[test]
@@ -178,11 +155,7 @@ fn rules_apply_to_each_of_several_nested_and_separate_prefixes() {
             start_workers(&simulation, &network, &stores, HOUR).await;
             simulation.sleep(60 * SECOND).await;
             for name in due.iter().chain(&kept) {
-                assert_eq!(
-                    get(&stores[0], &bucket, name).await.is_ok(),
-                    kept.contains(name),
-                    "{name}"
-                );
+                assert_eq!(get(&stores[0], &bucket, name).await.is_ok(), kept.contains(name), "{name}");
             }
         });
     }

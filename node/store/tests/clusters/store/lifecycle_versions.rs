@@ -46,13 +46,7 @@ pub(super) async fn change_setting(
 
 pub(super) async fn enable_object_lock(store: &ClusterStore, bucket: &BucketInfo) {
     change_setting(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
-    change_setting(
-        store,
-        bucket,
-        Setting::ObjectLock,
-        Some(ObjectLock::default().document()),
-    )
-    .await;
+    change_setting(store, bucket, Setting::ObjectLock, Some(ObjectLock::default().document())).await;
 }
 
 /// Sets one rule for objects of any size.
@@ -152,18 +146,12 @@ fn versions_and_then_the_marker_expire_and_their_space_is_reclaimed() {
 #[test]
 fn newest_noncurrent_versions_are_retained_when_a_key_spans_pages() {
     Simulation::run(2, |simulation| async move {
-        let limits = Limits {
-            scan_max_rows: 2,
-            ..default_upload_limits()
-        };
+        let limits = Limits { scan_max_rows: 2, ..default_upload_limits() };
         let cluster = Cluster::start_with(simulation, limits).await;
         let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
         put(store, bucket, "b", 1).await;
         change_setting(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
-        for (name, size) in [("a", 20), ("c", 30)]
-            .into_iter()
-            .chain((2..=9).map(|size| ("b", size)))
-        {
+        for (name, size) in [("a", 20), ("c", 30)].into_iter().chain((2..=9).map(|size| ("b", size))) {
             put(store, bucket, name, size).await;
         }
         cluster.delete("c").await.unwrap();
@@ -188,10 +176,7 @@ fn delete_markers_do_not_displace_retained_versions() {
             put(store, &bucket, "a", size).await;
         }
         for _ in 0..5 {
-            store
-                .delete_object(&origin, &bucket, &name, DeleteObject::default())
-                .await
-                .unwrap();
+            store.delete_object(&origin, &bucket, &name, DeleteObject::default()).await.unwrap();
         }
         let keep_two = "<NoncurrentVersionExpiration><NewerNoncurrentVersions>2</NewerNoncurrentVersions>\
             <NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>";
@@ -213,10 +198,7 @@ fn locked_versions_are_skipped_without_writes_until_their_locks_end() {
         let retention = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
         for (size, lock) in [(1, LockChange::LegalHold(true)), (2, retention)] {
             put(store, &bucket, "a", size).await;
-            store
-                .change_lock(&origin, ObjectAddress::current(&bucket, &name), lock)
-                .await
-                .unwrap();
+            store.change_lock(&origin, ObjectAddress::current(&bucket, &name), lock).await.unwrap();
         }
         put(store, &bucket, "a", 3).await;
         put(store, &bucket, "a", 4).await;
@@ -249,14 +231,8 @@ fn a_version_that_becomes_current_after_the_listing_is_kept() {
         while deleted.load(std::sync::atomic::Ordering::Relaxed) == 0 {
             simulation.sleep(Duration::from_millis(20)).await;
         }
-        let request = DeleteObject {
-            version: Some(current.version),
-            ..DeleteObject::default()
-        };
-        stores[1]
-            .delete_object(&origin(), &bucket, &current.key, request)
-            .await
-            .unwrap();
+        let request = DeleteObject { version: Some(current.version), ..DeleteObject::default() };
+        stores[1].delete_object(&origin(), &bucket, &current.key, request).await.unwrap();
         simulation.sleep(SHORT_DAY).await;
         assert_eq!(sizes(store, &bucket).await, [Some(39)]);
     });
@@ -272,9 +248,7 @@ fn recovered_object_is_not_expired_by_a_slow_worker() {
             let (network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
             let (client, origin, name) = (&stores[1], origin(), key("a"));
             put(client, &bucket, "a", 1).await;
-            let marker = client
-                .delete_object(&origin, &bucket, &name, DeleteObject::default())
-                .await;
+            let marker = client.delete_object(&origin, &bucket, &name, DeleteObject::default()).await;
             set_rule(client, &bucket, EXPIRE_NONCURRENT).await;
             simulation.sleep(3 * SHORT_DAY).await;
             for peer in [2, 3] {
@@ -283,10 +257,7 @@ fn recovered_object_is_not_expired_by_a_slow_worker() {
             spawn_worker(&stores[0]);
             // The client removes the delete marker at some point during the worker's first round.
             simulation.sleep(SHORT_DAY / 24 + STEP * delay).await;
-            let request = DeleteObject {
-                version: marker.unwrap().version,
-                ..DeleteObject::default()
-            };
+            let request = DeleteObject { version: marker.unwrap().version, ..DeleteObject::default() };
             client.delete_object(&origin, &bucket, &name, request).await.unwrap();
             let is_recovered = get(client, &bucket, "a").await.is_ok();
             simulation.sleep(SHORT_DAY / 4).await;

@@ -31,16 +31,9 @@ async fn start(simulation: Simulation) -> Cluster {
 }
 
 async fn put_encrypted(cluster: &Cluster, encryption_key: &str) -> Result<(), StoreError> {
-    let method = Method::Named {
-        id: encryption_key.to_owned(),
-        bucket_key: false,
-        context: None,
-    };
+    let method = Method::Named { id: encryption_key.to_owned(), bucket_key: false, context: None };
     let (metadata, body_key) = cluster.seal(Scheme::Gcm, method).await;
-    let put = PutObject {
-        metadata,
-        ..PutObject::default()
-    };
+    let put = PutObject { metadata, ..PutObject::default() };
     let (name, body) = (key("a"), Body::from_bytes("text").encrypted(Some(&body_key)));
     let request = cluster.stores[0].put_object(&cluster.origin, &cluster.bucket, &name, put, body);
     request.await.map(drop)
@@ -75,13 +68,9 @@ fn the_key_of_a_retained_noncurrent_version_is_kept_until_retention_and_clock_sk
             let expected = format!("of object \"a\" in bucket bucket is retained in {name} mode until ");
             assert!(message.contains(&expected), "{message}");
 
-            cluster
-                .sleep(Duration::from_millis(until.ms() + 100 - coordinator.now_ms()))
-                .await;
+            cluster.sleep(Duration::from_millis(until.ms() + 100 - coordinator.now_ms())).await;
             rejection(&cluster).await;
-            cluster
-                .sleep(Duration::from_millis(coordinator.limits.clock_skew_max_ms))
-                .await;
+            cluster.sleep(Duration::from_millis(coordinator.limits.clock_skew_max_ms)).await;
             cluster.stores[1].delete_encryption_key("office").await.unwrap();
         });
     }
@@ -112,11 +101,7 @@ fn a_lock_that_races_with_the_deletion_either_keeps_the_key_or_fails() {
             poll_fn(|context| {
                 assert!(deletion.as_mut().poll(context).is_pending());
                 remaining_polls -= 1;
-                if remaining_polls < 0 {
-                    Poll::Ready(())
-                } else {
-                    Poll::Pending
-                }
+                if remaining_polls < 0 { Poll::Ready(()) } else { Poll::Pending }
             })
             .await;
             let is_locked = lock(&cluster, HOLD).await.is_ok();
@@ -154,16 +139,10 @@ fn a_noncurrent_version_keeps_its_bucket_and_its_public_acl_is_found() {
         let (store, origin, bucket) = (&cluster.stores[0], &cluster.origin, &cluster.bucket);
         assert_eq!(store.buckets.find_public_object(bucket).await, Ok(PublicObjects::None));
         let public = InternalMetadataChange::from([("x-amz-acl".to_owned(), Some("public-read".to_owned()))]);
-        store
-            .change_internal_metadata(origin, ObjectAddress::current(bucket, &key("a")), public)
-            .await
-            .unwrap();
+        store.change_internal_metadata(origin, ObjectAddress::current(bucket, &key("a")), public).await.unwrap();
         cluster.delete("a").await.unwrap();
         let found = store.buckets.find_public_object(bucket).await;
         assert_eq!(found, Ok(PublicObjects::Found("a".to_owned())));
-        assert_eq!(
-            store.delete_bucket(origin, bucket).await,
-            Err(StoreError::BucketNotEmpty)
-        );
+        assert_eq!(store.delete_bucket(origin, bucket).await, Err(StoreError::BucketNotEmpty));
     });
 }

@@ -62,15 +62,9 @@ fn start(
     (rows, blocks): (&MemoryDisk, &MemoryBlockDisk),
 ) -> ClusterStore {
     let env = node.env();
-    let flush = Flush::After {
-        least: Duration::from_micros(100),
-        most: Duration::from_millis(3),
-    };
+    let flush = Flush::After { least: Duration::from_micros(100), most: Duration::from_millis(3) };
     let (rows, _) = MemoryRows::open(rows, env.clone(), flush).unwrap();
-    let peer = Peer {
-        me: member.id,
-        knowledge: Knowledge::of(layout.clone()),
-    };
+    let peer = Peer { me: member.id, knowledge: Knowledge::of(layout.clone()) };
     let blocks = Arc::new(MemoryBlocks::open(blocks, env.clone(), Duration::from_millis(2)));
     let replica = Arc::new(Replica::new(env.clone(), peer, Arc::new(rows), blocks, limits.clone()).unwrap());
     let service = Arc::new(ReplicaService::new(replica.clone(), None));
@@ -84,10 +78,7 @@ fn start(
 
 /// Three nodes, each in a separate zone.
 fn three_nodes(simulation: &Simulation, network: &SimulatedNetwork) -> Vec<ClusterStore> {
-    let limits = Limits {
-        block_bytes: 1 << 18,
-        ..Limits::default()
-    };
+    let limits = Limits { block_bytes: 1 << 18, ..Limits::default() };
     three_nodes_with(simulation, network, &limits)
 }
 
@@ -107,11 +98,7 @@ fn three_nodes_on(
         let disks = (&new_disk(), &MemoryBlockDisk::new());
         start(network, &simulation.node(name), limits, &layout, member, disks)
     };
-    ["one", "two", "three"]
-        .into_iter()
-        .zip(&members)
-        .map(start_empty)
-        .collect()
+    ["one", "two", "three"].into_iter().zip(&members).map(start_empty).collect()
 }
 
 #[test]

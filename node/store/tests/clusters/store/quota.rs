@@ -32,10 +32,7 @@ async fn bucket_with(store: &ClusterStore, quota: Quota) -> BucketInfo {
 }
 
 fn bytes_quota(bytes: u64) -> Quota {
-    Quota {
-        objects: None,
-        bytes: Some(bytes),
-    }
+    Quota { objects: None, bytes: Some(bytes) }
 }
 
 async fn create_upload(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> PartTarget {
@@ -46,16 +43,10 @@ async fn create_upload(store: &ClusterStore, bucket: &BucketInfo, name: &str) ->
 }
 
 async fn put_part(store: &ClusterStore, bucket: &BucketInfo, upload: &PartTarget, number: u16, bytes: usize) -> bool {
-    let target = PartTarget {
-        number,
-        ..upload.clone()
-    };
+    let target = PartTarget { number, ..upload.clone() };
     let body = Body::from_bytes(Bytes::from(vec![7; bytes]));
     let stored = store.put_part(&origin(), bucket, &target, body).await;
-    assert!(
-        matches!(stored, Ok(_) | Err(StoreError::QuotaExceeded(_))),
-        "{stored:?}"
-    );
+    assert!(matches!(stored, Ok(_) | Err(StoreError::QuotaExceeded(_))), "{stored:?}");
     stored.is_ok()
 }
 
@@ -68,10 +59,8 @@ fn parts_of_all_uploads_count_until_their_upload_is_aborted() {
             let store = &stores[0];
             let bucket = bucket_with(store, bytes_quota(5 * PART as u64)).await;
             put(store, &bucket, "object", PART).await.unwrap();
-            let (first, second) = (
-                create_upload(store, &bucket, "one").await,
-                create_upload(store, &bucket, "other").await,
-            );
+            let (first, second) =
+                (create_upload(store, &bucket, "one").await, create_upload(store, &bucket, "other").await);
             assert!(put_part(store, &bucket, &first, 1, PART).await);
             let results = join_all((1..=8).map(|number| put_part(store, &bucket, &second, number, PART))).await;
             assert_eq!(results.iter().filter(|stored| **stored).count(), 3, "{results:?}");
@@ -80,14 +69,8 @@ fn parts_of_all_uploads_count_until_their_upload_is_aborted() {
                 assert!(!put_part(store, &bucket, &first, 2, 1).await);
                 assert!(put(store, &bucket, "more", 1).await.is_err());
             }
-            assert!(
-                put_part(store, &bucket, &first, 1, PART).await,
-                "a retried part counts once"
-            );
-            store
-                .abort_upload(&origin(), &bucket, &second.key, &second.upload)
-                .await
-                .unwrap();
+            assert!(put_part(store, &bucket, &first, 1, PART).await, "a retried part counts once");
+            store.abort_upload(&origin(), &bucket, &second.key, &second.upload).await.unwrap();
             assert!(put_part(store, &bucket, &first, 2, 3 * PART).await);
             assert!(!put_part(store, &bucket, &first, 3, 1).await);
         });
@@ -114,10 +97,7 @@ fn concurrent_writes_fill_a_bucket_without_exceeding_its_quota() {
         Simulation::run(seed, |simulation| async move {
             let network = SimulatedNetwork::new(&simulation, Faults::none());
             let store = three_nodes(&simulation, &network).remove(0);
-            let quota = Quota {
-                objects: Some(20),
-                bytes: Some(1_000),
-            };
+            let quota = Quota { objects: Some(20), bytes: Some(1_000) };
             let bucket = bucket_with(&store, quota).await;
             let names: Vec<String> = (0..WRITES).map(|number| format!("object {number}")).collect();
             let results = join_all(names.iter().map(|name| put(&store, &bucket, name, 100))).await;
@@ -126,16 +106,9 @@ fn concurrent_writes_fill_a_bucket_without_exceeding_its_quota() {
             assert!(results.iter().all(|put| put.is_ok() || *put == full), "{results:?}");
 
             let existing_key = &names[results.iter().position(Result::is_ok).unwrap()];
-            assert_eq!(
-                put(&store, &bucket, existing_key, 100).await,
-                Ok(()),
-                "a replacement of equal size must fit"
-            );
+            assert_eq!(put(&store, &bucket, existing_key, 100).await, Ok(()), "a replacement of equal size must fit");
             assert_eq!(put(&store, &bucket, existing_key, 101).await, full);
-            store
-                .delete_object(&origin(), &bucket, &key(existing_key), DeleteObject::default())
-                .await
-                .unwrap();
+            store.delete_object(&origin(), &bucket, &key(existing_key), DeleteObject::default()).await.unwrap();
             assert_eq!(put(&store, &bucket, "instead", 100).await, Ok(()));
             store.buckets.set_quota(&bucket, &Quota::default()).await.unwrap();
             assert_eq!(put(&store, &bucket, "more", 100).await, Ok(()));
@@ -155,29 +128,15 @@ fn multipart_upload_is_checked_against_the_quota_on_completion() {
         let upload = upload.await.unwrap();
         let mut parts: Vec<PartInfo> = Vec::new();
         for number in [1, 2] {
-            let target = PartTarget {
-                key: key("parts"),
-                upload: upload.clone(),
-                number,
-            };
+            let target = PartTarget { key: key("parts"), upload: upload.clone(), number };
             let body = Body::from_bytes(Bytes::from(vec![7; PART]));
             parts.push(store.put_part(&origin, &bucket, &target, body).await.unwrap());
         }
-        store
-            .buckets
-            .set_quota(&bucket, &bytes_quota(PART as u64 + 1))
-            .await
-            .unwrap();
+        store.buckets.set_quota(&bucket, &bytes_quota(PART as u64 + 1)).await.unwrap();
         let complete = |parts: &[PartInfo]| {
-            let to_named_part = |part: &PartInfo| NamedPart {
-                number: part.number,
-                etag: part.etag.clone(),
-                checksum: None,
-            };
-            let completion = Completion {
-                parts: parts.iter().map(to_named_part).collect(),
-                ..Completion::default()
-            };
+            let to_named_part =
+                |part: &PartInfo| NamedPart { number: part.number, etag: part.etag.clone(), checksum: None };
+            let completion = Completion { parts: parts.iter().map(to_named_part).collect(), ..Completion::default() };
             let (store, bucket, upload, origin, name) = (&store, &bucket, &upload, &origin, &name);
             async move {
                 let condition = WriteCondition::none();

@@ -31,20 +31,13 @@ const MAX_STALE: Duration = Duration::from_secs(120);
 const SITE: usize = 2;
 
 fn bounded() -> Consistency {
-    Consistency {
-        mode: ReadMode::Bounded,
-        ..Consistency::default()
-    }
+    Consistency { mode: ReadMode::Bounded, ..Consistency::default() }
 }
 
 impl Cluster {
     async fn with_local_reads(simulation: Simulation, consistency: Consistency) -> Self {
         let cluster = Cluster::start(simulation).await;
-        cluster.network.set_faults(Faults {
-            delay_min: ROUND_TRIP / 2,
-            jitter_max: Duration::ZERO,
-            ..Faults::none()
-        });
+        cluster.network.set_faults(Faults { delay_min: ROUND_TRIP / 2, jitter_max: Duration::ZERO, ..Faults::none() });
         cluster.put("old", b"from before").await.unwrap();
         for (node, store) in cluster.nodes.iter().zip(&cluster.stores) {
             let migration = Migration::new(store.coordinator.clone(), Arc::new(store.clone()));
@@ -80,9 +73,7 @@ impl Cluster {
             let store = &self.stores[SITE];
             let observed = match store.bucket(&self.bucket.name).await {
                 Ok(bucket) => {
-                    store
-                        .get_object(GetObject::current(&bucket, &key(name)).with_guarantee(Some(guarantee)))
-                        .await
+                    store.get_object(GetObject::current(&bucket, &key(name)).with_guarantee(Some(guarantee))).await
                 }
                 Err(error) => Observed::linearizable(Err(error)),
             };
@@ -91,11 +82,7 @@ impl Cluster {
                 let size = reader.info().size;
                 Ok(reader.read(0..size).try_collect::<Vec<_>>().await?.concat())
             };
-            Observed {
-                result: content.await,
-                token: observed.token,
-                staleness: observed.staleness,
-            }
+            Observed { result: content.await, token: observed.token, staleness: observed.staleness }
         };
         offline::scope(vec![self.bucket.name.clone()], read).await
     }
@@ -109,10 +96,7 @@ fn assert_local(observed: &Observed<Vec<u8>>, expected: &[u8]) {
 
 #[track_caller]
 fn assert_unavailable(observed: &Observed<Vec<u8>>) {
-    assert!(
-        matches!(observed.result, Err(StoreError::Unavailable(_))),
-        "{observed:?}"
-    );
+    assert!(matches!(observed.result, Err(StoreError::Unavailable(_))), "{observed:?}");
 }
 
 #[test]
@@ -180,10 +164,7 @@ fn only_a_bounded_read_trusts_a_missing_row_or_ignores_the_token_of_another_key(
 #[test]
 fn a_site_without_a_quorum_serves_until_its_limits() {
     Simulation::run(4, |simulation| async move {
-        let consistency = Consistency {
-            offline_s: 300,
-            ..bounded()
-        };
+        let consistency = Consistency { offline_s: 300, ..bounded() };
         let cluster = Cluster::with_local_reads(simulation, consistency).await;
         let (content, upload) = (bytes(1, 3), cluster.start_upload("parts").await);
         let part = cluster.upload_part("parts", &upload, 1, &content).await;
@@ -192,10 +173,7 @@ fn a_site_without_a_quorum_serves_until_its_limits() {
         cluster.disconnect(&[0, 1]);
 
         cluster.sleep(SETTLE_TIME).await;
-        assert_local(
-            &cluster.read_at_site("old", Guarantee::Session(None)).await,
-            b"from before",
-        );
+        assert_local(&cluster.read_at_site("old", Guarantee::Session(None)).await, b"from before");
         assert_unavailable(&cluster.read_at_site("old", Guarantee::Linearizable).await);
 
         cluster.sleep(MAX_STALE).await;
@@ -215,10 +193,7 @@ fn a_site_without_a_quorum_serves_until_its_limits() {
 #[test]
 fn site_without_a_quorum_applies_the_policies_in_its_own_replica() {
     Simulation::run(5, |simulation| async move {
-        let consistency = Consistency {
-            offline_signed: true,
-            ..bounded()
-        };
+        let consistency = Consistency { offline_signed: true, ..bounded() };
         let cluster = Cluster::with_local_reads(simulation, consistency).await;
         let (store, site) = (&cluster.stores[0], &cluster.stores[SITE]);
         let key = store.create_key("anna", false).await.unwrap().id;
@@ -244,10 +219,7 @@ fn site_without_a_quorum_applies_the_policies_in_its_own_replica() {
 fn signed_requests_are_served_offline_only_if_the_bucket_allows_it() {
     for offline_signed in [false, true] {
         Simulation::run(5, |simulation| async move {
-            let consistency = Consistency {
-                offline_signed,
-                ..bounded()
-            };
+            let consistency = Consistency { offline_signed, ..bounded() };
             let cluster = Cluster::with_local_reads(simulation, consistency).await;
             cluster.disconnect(&[0, 1]);
             cluster.sleep(SETTLE_TIME).await;

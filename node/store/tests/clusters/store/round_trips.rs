@@ -47,21 +47,12 @@ fn with_client<F: Future<Output = ()>>(seed: u64, scenario: impl FnOnce(Client) 
 
 fn with_latency<F: Future<Output = ()>>(seed: u64, round_trip: Duration, scenario: impl FnOnce(Client) -> F) {
     Simulation::run(seed, |simulation| async move {
-        let faults = Faults {
-            delay_min: round_trip / 2,
-            jitter_max: Duration::ZERO,
-            ..Faults::none()
-        };
+        let faults = Faults { delay_min: round_trip / 2, jitter_max: Duration::ZERO, ..Faults::none() };
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, faults));
         let origin = origin();
         let name = BucketName::parse("far-away").unwrap();
         let bucket = stores[0].create_bucket(&origin, &name, None).await.unwrap();
-        let client = Client {
-            simulation,
-            stores,
-            origin,
-            bucket,
-        };
+        let client = Client { simulation, stores, origin, bucket };
         scenario(client).await;
     });
 }
@@ -84,17 +75,9 @@ impl Client {
     }
 
     async fn put(&self, name: &str, length: usize, condition: WriteCondition) -> u128 {
-        let put = PutObject {
-            condition,
-            ..PutObject::default()
-        };
+        let put = PutObject { condition, ..PutObject::default() };
         let body = Body::from_bytes(bytes(length));
-        self.count_round_trips(
-            self.store()
-                .put_object(&self.origin, &self.bucket, &key(name), put, body),
-        )
-        .await
-        .0
+        self.count_round_trips(self.store().put_object(&self.origin, &self.bucket, &key(name), put, body)).await.0
     }
 
     async fn get(&self, name: &str) -> (u128, usize) {
@@ -122,11 +105,7 @@ impl Client {
             let target = PartTarget { key, upload, number };
             let body = Body::from_bytes(bytes(usize::try_from(PART_MIN_BYTES).unwrap()));
             let part = store.put_part(&self.origin, &self.bucket, &target, body).await;
-            request.parts.push(NamedPart {
-                number,
-                etag: part.unwrap().etag,
-                checksum: None,
-            });
+            request.parts.push(NamedPart { number, etag: part.unwrap().etag, checksum: None });
         }
         (upload, request)
     }
@@ -141,22 +120,14 @@ impl Client {
         let request = request.clone();
         let (store, key) = (self.store(), key(name));
         store
-            .complete_upload(
-                &self.origin,
-                &self.bucket,
-                &key,
-                CompleteUpload::new(upload, request, condition),
-            )
+            .complete_upload(&self.origin, &self.bucket, &key, CompleteUpload::new(upload, request, condition))
             .await
             .map(drop)
     }
 }
 
 fn if_absent() -> WriteCondition {
-    WriteCondition {
-        if_none_match: Some(EtagSet::Any),
-        ..WriteCondition::none()
-    }
+    WriteCondition { if_none_match: Some(EtagSet::Any), ..WriteCondition::none() }
 }
 
 #[test]
@@ -178,9 +149,7 @@ fn basic_operations_take_the_minimum_number_of_round_trips() {
         let name = key("small");
         let condition = WriteCondition::none();
         let delete =
-            client
-                .store()
-                .delete_object(&client.origin, &client.bucket, &name, DeleteObject::current(condition));
+            client.store().delete_object(&client.origin, &client.bucket, &name, DeleteObject::current(condition));
         assert_eq!(client.count_round_trips(delete).await.0, 1, "DELETE");
     });
 }
@@ -201,23 +170,16 @@ fn list_after_tombstones(deleted: u32, key_bytes: usize, round_trips: u128) {
         let delete = async |number: u32| {
             let (name, condition) = (key(&format!("{number:0key_bytes$}")), WriteCondition::none());
             let store = client.store();
-            store
-                .delete_object(&client.origin, &client.bucket, &name, DeleteObject::current(condition))
-                .await
-                .unwrap();
+            store.delete_object(&client.origin, &client.bucket, &name, DeleteObject::current(condition)).await.unwrap();
         };
         join_all((0..deleted).map(delete)).await;
         client.put("last", 1, WriteCondition::none()).await;
         let scan = Scan::first_page("", 1_000);
-        let (cost, page) = client
-            .count_round_trips(client.store().scan(&client.bucket, scan.clone()))
-            .await;
+        let (cost, page) = client.count_round_trips(client.store().scan(&client.bucket, scan.clone())).await;
         assert_eq!((cost, page.entries.len()), (round_trips, 1));
         let rewritten_key = format!("{:0key_bytes$}", deleted / 2);
         client.put(&rewritten_key, 1, WriteCondition::none()).await;
-        let (cost, page) = client
-            .count_round_trips(client.store().scan(&client.bucket, scan))
-            .await;
+        let (cost, page) = client.count_round_trips(client.store().scan(&client.bucket, scan)).await;
         assert_eq!((cost, &page.entries[0].key), (round_trips, &key(&rewritten_key)));
     });
 }
@@ -226,15 +188,8 @@ fn list_after_tombstones(deleted: u32, key_bytes: usize, round_trips: u128) {
 #[test]
 fn listing_skips_tombstones_after_a_short_page() {
     Simulation::run(5, |simulation| async move {
-        let faults = Faults {
-            delay_min: ROUND_TRIP / 2,
-            jitter_max: Duration::ZERO,
-            ..Faults::none()
-        };
-        let limits = Limits {
-            scan_max_bytes: 1 << 10,
-            ..Limits::default()
-        };
+        let faults = Faults { delay_min: ROUND_TRIP / 2, jitter_max: Duration::ZERO, ..Faults::none() };
+        let limits = Limits { scan_max_bytes: 1 << 10, ..Limits::default() };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
         let (store, origin, name) = (&stores[0], origin(), BucketName::parse("far-away").unwrap());
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
@@ -303,11 +258,7 @@ fn rejected_retry_of_a_completion_does_not_let_an_abort_overtake_the_first_reque
         assert_eq!(retry, Err(StoreError::PreconditionFailed));
 
         let name = key("film");
-        let abort = || {
-            client
-                .store()
-                .abort_upload(&client.origin, &client.bucket, &name, &upload)
-        };
+        let abort = || client.store().abort_upload(&client.origin, &client.bucket, &name, &upload);
         // The first request can still write the object.
         assert_eq!(abort().await, Err(StoreError::SlowDown));
         client.simulation.sleep(Duration::from_secs(120)).await;
@@ -321,11 +272,7 @@ fn rejected_retry_of_a_completion_does_not_let_an_abort_overtake_the_first_reque
 async fn leave_claim(client: &Client, upload: &UploadId, request: &CompletionBody, page_bytes: Vec<u64>) {
     let store = client.store();
     let id = parse_upload_id(upload).unwrap();
-    let stored_upload = store
-        .uploads
-        .stored_upload(&client.bucket, &key("film"), id)
-        .await
-        .unwrap();
+    let stored_upload = store.uploads.stored_upload(&client.bucket, &key("film"), id).await.unwrap();
     let (stamp, manifest) = (store.coordinator.stamp(Stamp::ZERO), store.coordinator.fresh_version());
     let object = Object {
         version: manifest,
@@ -343,10 +290,7 @@ async fn leave_claim(client: &Client, upload: &UploadId, request: &CompletionBod
         until: stamp.time + 10_000_000,
     };
     let state = UploadState::Completing(completion);
-    let result = store
-        .uploads
-        .change_state(&stored_upload, store.coordinator.fresh_op(), state)
-        .await;
+    let result = store.uploads.change_state(&stored_upload, store.coordinator.fresh_op(), state).await;
     assert!(result.unwrap().is_some());
 }
 
@@ -354,24 +298,12 @@ async fn leave_claim(client: &Client, upload: &UploadId, request: &CompletionBod
 fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
     // The bucket stays cached for the whole test, as it does for S3 requests.
     Simulation::run(1, |simulation| async move {
-        let faults = Faults {
-            delay_min: ROUND_TRIP / 2,
-            jitter_max: Duration::ZERO,
-            ..Faults::none()
-        };
-        let limits = Limits {
-            metadata_cache_ttl_ms: 600_000,
-            ..Limits::default()
-        };
+        let faults = Faults { delay_min: ROUND_TRIP / 2, jitter_max: Duration::ZERO, ..Faults::none() };
+        let limits = Limits { metadata_cache_ttl_ms: 600_000, ..Limits::default() };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
         let (origin, name) = (origin(), BucketName::parse("far-away").unwrap());
         let bucket = stores[0].create_bucket(&origin, &name, None).await.unwrap();
-        let client = Client {
-            simulation,
-            stores,
-            origin,
-            bucket,
-        };
+        let client = Client { simulation, stores, origin, bucket };
         let (store, origin, bucket) = (client.store(), &client.origin, &client.bucket);
         client.put("legacy", 10, WriteCondition::none()).await;
         let enable = [(Setting::Versioning, Versioning::Enabled.document())].into();
@@ -384,41 +316,20 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
         assert_eq!(client.put("large", 100_000, WriteCondition::none()).await, 2);
         assert_eq!(client.put("new", 10, WriteCondition::create()).await, 3);
         let (key, marker) = (key("a"), DeleteObject::default());
-        let (cost, marker) = client
-            .count_round_trips(store.delete_object(origin, bucket, &key, marker))
-            .await;
+        let (cost, marker) = client.count_round_trips(store.delete_object(origin, bucket, &key, marker)).await;
         assert_eq!(cost, 1);
 
         let (prefix, from, limit) = (String::new(), Bound::Unbounded, 100);
-        let (cost, objects) = client
-            .count_round_trips(store.scan(
-                bucket,
-                Scan {
-                    prefix,
-                    from,
-                    limit,
-                    until: None,
-                },
-            ))
-            .await;
+        let (cost, objects) =
+            client.count_round_trips(store.scan(bucket, Scan { prefix, from, limit, until: None })).await;
         assert_eq!((cost, objects.entries.len()), (1, 3));
         let (prefix, from) = (String::new(), VersionBound::Key(Bound::Unbounded));
-        let (cost, versions) = client
-            .count_round_trips(store.scan_versions(bucket, VersionScan::new(prefix, from, limit)))
-            .await;
+        let (cost, versions) =
+            client.count_round_trips(store.scan_versions(bucket, VersionScan::new(prefix, from, limit))).await;
         assert_eq!((cost, versions.entries.len()), (1, 6));
 
-        let by_id = DeleteObject {
-            version: marker.version,
-            ..DeleteObject::default()
-        };
-        assert_eq!(
-            client
-                .count_round_trips(store.delete_object(origin, bucket, &key, by_id))
-                .await
-                .0,
-            2
-        );
+        let by_id = DeleteObject { version: marker.version, ..DeleteObject::default() };
+        assert_eq!(client.count_round_trips(store.delete_object(origin, bucket, &key, by_id)).await.0, 2);
 
         let (upload, parts) = client.upload("film").await;
         let completion = client.complete("film", &upload, &parts, WriteCondition::none());

@@ -36,12 +36,8 @@ impl Cluster {
     pub(super) async fn search_keys(&self, node: usize, prefix: &str, limit: usize) -> Vec<String> {
         let (mut keys, mut next) = (Vec::new(), Some(String::new()));
         while let Some(from) = next {
-            let search = Search {
-                prefix: prefix.to_owned(),
-                from,
-                limit,
-                filter: Some(Filter::parse(MOON_FILTER).unwrap()),
-            };
+            let search =
+                Search { prefix: prefix.to_owned(), from, limit, filter: Some(Filter::parse(MOON_FILTER).unwrap()) };
             let page = self.stores[node].search(&self.bucket, search).await.unwrap();
             assert!(page.objects.len() <= limit);
             keys.extend(page.objects.iter().map(|object| object.listed.key.to_string()));
@@ -53,12 +49,7 @@ impl Cluster {
     /// The number of sections in a first round, and of those that are disputed; `None` if pages must be read instead.
     pub(super) async fn sections(&self, node: usize) -> Option<(usize, usize)> {
         let range = BucketIndex::of(&self.bucket).keys(GateState::default(), "", Vec::new(), 1000);
-        let sections = self.stores[node]
-            .coordinator
-            .search(&range, MOON_FILTER)
-            .await
-            .unwrap()?
-            .sections;
+        let sections = self.stores[node].coordinator.search(&range, MOON_FILTER).await.unwrap()?.sections;
         let disputed = sections.iter().filter(|section| section.matches.is_none());
         Some((sections.len(), disputed.count()))
     }
@@ -130,14 +121,8 @@ fn a_failed_write_on_one_replica_does_not_hide_an_object_from_only_one_search() 
             cluster.network.cut(first, second);
             let (key, body) = (key("key"), Body::from_bytes(vec![1]));
             let failed = match is_delete {
-                true => store
-                    .delete_object(origin, bucket, &key, DeleteObject::default())
-                    .await
-                    .map(drop),
-                false => store
-                    .put_object(origin, bucket, &key, tagged("mars"), body)
-                    .await
-                    .map(drop),
+                true => store.delete_object(origin, bucket, &key, DeleteObject::default()).await.map(drop),
+                false => store.put_object(origin, bucket, &key, tagged("mars"), body).await.map(drop),
             };
             assert_eq!(failed, Err(StoreError::OutcomeUnknown));
             for (isolated, node) in [(1, 0), (0, 1)] {
@@ -162,11 +147,7 @@ fn only_the_chunk_that_differs_is_read_and_repaired() {
         cluster.isolate_only(0).await;
         let (sections, disputed) = cluster.sections(2).await.unwrap();
         assert!(sections > 2 && disputed == 1, "{disputed} of {sections}");
-        let expected: Vec<_> = (0..1500)
-            .step_by(100)
-            .filter(|number| *number != 700)
-            .map(name)
-            .collect();
+        let expected: Vec<_> = (0..1500).step_by(100).filter(|number| *number != 700).map(name).collect();
         assert_eq!(cluster.search_keys(2, "", 1000).await, expected);
         assert_eq!(cluster.sections(2).await, Some((sections, 0)));
         assert_eq!(cluster.search_keys(2, "", 4).await, expected);

@@ -46,11 +46,7 @@ impl Cluster {
         let next = Layout {
             version: self.layout.version.next(),
             previous: self.layout.hash(),
-            forced: Some(Forced::assess(
-                &coordinator.layouts().knowledge(),
-                Epoch(1),
-                BTreeSet::new(),
-            )),
+            forced: Some(Forced::assess(&coordinator.layouts().knowledge(), Epoch(1), BTreeSet::new())),
             ..self.layout.clone()
         };
         force(coordinator, &next).await.unwrap();

@@ -40,11 +40,7 @@ impl Cluster {
             self.configure(Versioning::Enabled, None).await;
         }
         self.put("slow", b"old").await.unwrap();
-        let target = PartTarget {
-            key: key("slow"),
-            upload: self.start_upload("slow").await,
-            number: 1,
-        };
+        let target = PartTarget { key: key("slow"), upload: self.start_upload("slow").await, number: 1 };
         let mut head = Bytes::copy_from_slice(data);
         let tail = head.split_off(data.len() - 1);
         let pause = self.nodes[0].env().clock.sleep(delay);
@@ -62,17 +58,10 @@ impl Cluster {
             }
             Kind::Part => store.put_part(origin, bucket, &target, body).await.map(drop),
             Kind::Annotation => {
-                let put = PutAnnotation {
-                    name: AnnotationName::parse("note").unwrap(),
-                    object: WriteCondition::none(),
-                };
-                let request = store.put_annotation(
-                    origin,
-                    ObjectAddress::current(bucket, &target.key),
-                    put,
-                    body,
-                    Bypass::None,
-                );
+                let put =
+                    PutAnnotation { name: AnnotationName::parse("note").unwrap(), object: WriteCondition::none() };
+                let request =
+                    store.put_annotation(origin, ObjectAddress::current(bucket, &target.key), put, body, Bypass::None);
                 request.await.map(drop)
             }
         };
@@ -138,10 +127,7 @@ fn error_names_the_maximum_timeout_if_a_lower_rate_would_not_help() {
 #[test]
 fn copy_fails_when_its_timeout_expires() {
     Simulation::run(5, |simulation| async move {
-        let limits = Limits {
-            upload_timeout_max_s: 3,
-            ..limits()
-        };
+        let limits = Limits { upload_timeout_max_s: 3, ..limits() };
         let cluster = Cluster::start_with(simulation, limits).await;
         cluster.put("source", &bytes(1, 2)).await.unwrap();
         // Each request of the copying node takes longer than the whole timeout.

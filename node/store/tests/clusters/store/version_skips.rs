@@ -24,15 +24,8 @@ const PAGE_ROWS: usize = 4;
 #[test]
 fn listing_has_a_latest_version_if_one_is_created_during_a_skip() {
     Simulation::run(1, |simulation| async move {
-        let faults = Faults {
-            delay_min: ONE_WAY,
-            jitter_max: Duration::ZERO,
-            ..Faults::none()
-        };
-        let limits = Limits {
-            scan_max_rows: PAGE_ROWS,
-            ..Limits::default()
-        };
+        let faults = Faults { delay_min: ONE_WAY, jitter_max: Duration::ZERO, ..Faults::none() };
+        let limits = Limits { scan_max_rows: PAGE_ROWS, ..Limits::default() };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
         let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
@@ -50,13 +43,8 @@ fn listing_has_a_latest_version_if_one_is_created_during_a_skip() {
             };
             put("").await;
             for _ in 0..2 * PAGE_ROWS {
-                let marker = store
-                    .delete_object(&origin, &bucket, &key, DeleteObject::default())
-                    .await;
-                let by_id = DeleteObject {
-                    version: marker.unwrap().version,
-                    ..DeleteObject::default()
-                };
+                let marker = store.delete_object(&origin, &bucket, &key, DeleteObject::default()).await;
+                let by_id = DeleteObject { version: marker.unwrap().version, ..DeleteObject::default() };
                 store.delete_object(&origin, &bucket, &key, by_id).await.unwrap();
             }
             let (from, limit) = (VersionBound::Key(Bound::Unbounded), 100);

@@ -29,11 +29,7 @@ fn open(inputs: Inputs, text: &str) -> Result<Session, Rejection> {
 
 fn session() -> Session {
     let text = str::to_owned;
-    let source = Source::Provider {
-        name: text("ci"),
-        id: text("id"),
-        subject: text("alice"),
-    };
+    let source = Source::Provider { name: text("ci"), id: text("id"), subject: text("alice") };
     let mut session = Session::new(AccessKey(text("TR1")), text("job"), source);
     (session.policy, session.groups) = (Some(text("{}")), vec![text("staff")]);
     session.claims.insert(text("sub"), vec![text("alice")]);

@@ -11,23 +11,13 @@ const MIB: u64 = 1 << 20;
 /// Nodes with these relative capacities, spread over three zones.
 fn layout(capacities: &[u64]) -> Layout {
     let member = |(number, capacity): (u8, &u64)| {
-        Member::storage(
-            [number; 32],
-            [number; 16],
-            format!("zone{}", number % 3),
-            capacity << 40,
-        )
+        Member::storage([number; 32], [number; 16], format!("zone{}", number % 3), capacity << 40)
     };
     initial((0..).zip(capacities).map(member).collect(), 3, 256).unwrap()
 }
 
 fn shard(partition: u16, bytes: u64) -> ShardLoad {
-    ShardLoad {
-        partition: Partition(partition),
-        bytes,
-        growth: 0,
-        is_new: false,
-    }
+    ShardLoad { partition: Partition(partition), bytes, growth: 0, is_new: false }
 }
 
 /// Applies plans until there is none, and returns the bytes that were moved.
@@ -37,11 +27,9 @@ fn converge(layout: &Layout, shards: &mut Vec<ShardLoad>) -> u64 {
         let (index, destination, bytes) = match next_move(layout, shards, 16 * MIB, random) {
             None => return moved,
             Some(Plan::Merge { index }) => (index, None, shards[index].bytes),
-            Some(Plan::Move {
-                index,
-                partition,
-                permille,
-            }) => (index, Some(partition), shards[index].bytes * u64::from(permille) / 1000),
+            Some(Plan::Move { index, partition, permille }) => {
+                (index, Some(partition), shards[index].bytes * u64::from(permille) / 1000)
+            }
         };
         match destination {
             Some(partition) => shards.insert(index + 1, shard(partition.0, bytes)),
@@ -67,10 +55,7 @@ fn every_node_ends_near_its_share_by_capacity() {
         for (excess, share) in balance.excess.iter().zip(&balance.share) {
             assert!(excess.abs() <= share * TOLERANCE, "{capacities:?}: {excess} of {share}");
         }
-        assert!(
-            moved < 2 * total && shards.len() <= 3 * capacities.len(),
-            "{capacities:?}: {shards:?}"
-        );
+        assert!(moved < 2 * total && shards.len() <= 3 * capacities.len(), "{capacities:?}: {shards:?}");
     }
 }
 

@@ -12,13 +12,7 @@ fn version_ids_have_exactly_one_spelling() {
         assert_eq!(stored_id(&client_id(id)), Ok(id));
     }
     let upper_case = "00000000000000ABFFFFFFFFFFFFFFFF";
-    for invalid in [
-        "abffffffffffffffff",
-        upper_case,
-        &"0".repeat(32),
-        &"1".repeat(33),
-        "NULL",
-    ] {
+    for invalid in ["abffffffffffffffff", upper_case, &"0".repeat(32), &"1".repeat(33), "NULL"] {
         let id = S3VersionId::parse(invalid).unwrap();
         assert_eq!(stored_id(&id), Err(StoreError::InvalidVersionId), "{invalid}");
     }

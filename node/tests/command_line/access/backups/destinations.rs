@@ -123,10 +123,7 @@ fn setup_does_not_replace_the_missing_key_of_another_destination() {
     node.backup(0, "init ./other --key-file other.key");
     fs::rename(node.path("backup.key"), disk.path().join("moved.key")).unwrap();
     for arguments in ["./other --key-file other.key", "./new"] {
-        assert!(
-            node.backup(1, &format!("init {arguments} --nightly"))
-                .contains("usb needs it")
-        );
+        assert!(node.backup(1, &format!("init {arguments} --nightly")).contains("usb needs it"));
     }
     node.backup(0, "init ./usb --key-file moved.key --nightly");
     assert!(succeeds(&night));
@@ -138,10 +135,8 @@ fn setup_rejects_a_profile_that_the_schedule_would_not_use_as_given() {
     let node = Machine::start(&disk, &OLD_FIRST_KEY);
     let profile = |secret: &str, more: &str| {
         let url = node.read("endpoints.txt").replace("http:", "https:");
-        let settings = format!(
-            "endpoint_url = {}\naws_access_key_id = a\naws_secret_access_key = {secret}",
-            url.trim()
-        );
+        let settings =
+            format!("endpoint_url = {}\naws_access_key_id = a\naws_secret_access_key = {secret}", url.trim());
         format!("[profile offsite]\n{settings}\n{more}")
     };
     let stored = profile("old-secret", "ca_bundle = ca.pem");
@@ -152,22 +147,12 @@ fn setup_rejects_a_profile_that_the_schedule_would_not_use_as_given() {
     fs::create_dir(node.path(".aws")).unwrap();
     fs::write(node.path(".aws/config"), profile("new-secret", "")).unwrap();
     let error = node.backup(1, init);
-    assert!(
-        error.contains("in aws_secret_access_key, ca_bundle;") && error.contains("backup.conf"),
-        "{error}"
-    );
-    assert!(
-        !error.contains("old-secret") && !error.contains("new-secret"),
-        "{error}"
-    );
+    assert!(error.contains("in aws_secret_access_key, ca_bundle;") && error.contains("backup.conf"), "{error}");
+    assert!(!error.contains("old-secret") && !error.contains("new-secret"), "{error}");
     assert_eq!(node.read("backup.conf"), stored);
 
     fs::remove_file(node.path("backup.conf")).unwrap();
-    fs::write(
-        node.path(".aws/config"),
-        profile("secret", "").replace("https:", "http:"),
-    )
-    .unwrap();
+    fs::write(node.path(".aws/config"), profile("secret", "").replace("https:", "http:")).unwrap();
     assert!(node.backup(1, init).contains("has the endpoint of this node"));
     assert!(node.backups("name").is_empty() && !node.path("backup.key").exists());
 }

@@ -48,10 +48,7 @@ fn nightly_run_replaces_the_damage_outside_its_sample() {
     // Neither command reads the packs, and both must state that.
     for command in ["check ./usb", "create cluster ./usb --record other --check-limit 0"] {
         let output = node.backup(0, command);
-        assert!(
-            output.contains("--read-data 100") && !output.contains("intact"),
-            "{output}"
-        );
+        assert!(output.contains("--read-data 100") && !output.contains("intact"), "{output}");
     }
     node.send(&node.key_in("credentials.env"), "PUT /photos/d", "d");
     node.backup(0, "create cluster ./usb");
@@ -63,10 +60,7 @@ fn nightly_run_replaces_the_damage_outside_its_sample() {
     assert!(node.problem_subjects().is_empty());
     assert_eq!(states(&node, "./usb")[4..], ["damaged", "complete"]);
     let output = node.backup(0, "restore ./usb ./files");
-    assert!(
-        output.contains("restore of the current objects is complete"),
-        "{output}"
-    );
+    assert!(output.contains("restore of the current objects is complete"), "{output}");
     assert_eq!(disk.path().join("files/photos").read_dir().unwrap().count(), 4);
 }
 
@@ -134,10 +128,7 @@ fn backup_that_misses_a_hidden_bucket_is_not_called_complete() {
     }
 
     let output = without_node("./usb");
-    assert!(
-        output.contains("that the profile's key can list is complete"),
-        "{output}"
-    );
+    assert!(output.contains("that the profile's key can list is complete"), "{output}");
     assert!(node.backup(1, "create app ./usb").contains("hidden"));
     // Now the previous snapshot shows that the bucket exists.
     assert!(without_node("./usb").contains("is incomplete"));
@@ -147,10 +138,7 @@ fn backup_that_misses_a_hidden_bucket_is_not_called_complete() {
 
     let admin_url = node.admin("status")["console"].as_str().unwrap().to_owned();
     let output = without_node(&format!("./nas --record nas --admin-url {admin_url}"));
-    assert!(
-        output.contains("hidden") && output.contains("is incomplete"),
-        "{output}"
-    );
+    assert!(output.contains("hidden") && output.contains("is incomplete"), "{output}");
     assert_eq!(node.problem_subjects(), ["nas.create"]);
     node.send(&ben, "DELETE /hidden", "");
     without_node("./nas");

@@ -37,17 +37,12 @@ fn sharing() {
             }),
             ("See who has access", |recipe| {
                 let laptop = recipe.create_key("laptop");
-                let file = recipe
-                    .node
-                    .input_file("uploads.json", &policy("Allow", "s3:PutObject", "photos/inbox/*"));
+                let file = recipe.node.input_file("uploads.json", &policy("Allow", "s3:PutObject", "photos/inbox/*"));
                 recipe.node.run(&format!("policy set uploads {file}"));
                 recipe.node.run("group create family --policy uploads");
                 recipe.node.run("group add family laptop");
                 let output = recipe.run_all();
-                assert!(
-                    recipe.block("text", 0).lines().all(|line| output.contains(line)),
-                    "{output}"
-                );
+                assert!(recipe.block("text", 0).lines().all(|line| output.contains(line)), "{output}");
                 recipe.separates(&laptop, &recipe.key("backups"), "PUT /photos/inbox/a");
             }),
             ("Make a bucket public", |recipe| {
@@ -67,10 +62,7 @@ fn sharing() {
                 recipe.node.as_owner(WRITE, &public, "");
                 recipe.separates(&recipe.key("anna"), &Anonymous, READ);
                 recipe.take("aws s3api delete-public-access-block --bucket photos");
-                let removal = recipe
-                    .node
-                    .s3
-                    .send(&recipe.key("anna"), "DELETE /photos?publicAccessBlock", "");
+                let removal = recipe.node.s3.send(&recipe.key("anna"), "DELETE /photos?publicAccessBlock", "");
                 assert_eq!(removal.status, 204);
                 recipe.node.as_owner(WRITE, &public, "");
                 assert_eq!(recipe.node.s3.send(&Anonymous, READ, "").status, 200);
@@ -101,10 +93,7 @@ fn put_block(recipe: &mut Recipe) {
         settings += &format!("<{name}>{value}</{name}>");
     }
     let document = format!("<PublicAccessBlockConfiguration>{settings}</PublicAccessBlockConfiguration>");
-    let response = recipe
-        .node
-        .s3
-        .send(&recipe.key("anna"), "PUT /photos?publicAccessBlock", &document);
+    let response = recipe.node.s3.send(&recipe.key("anna"), "PUT /photos?publicAccessBlock", &document);
     assert_eq!(response.status, 200, "{}", response.body);
 }
 
@@ -130,10 +119,7 @@ fn bucket_policies() {
             ("", |recipe| {
                 let document = recipe.node.as_owner("GET /photos?policy", &[], "");
                 for (method, body) in [("PUT", document.as_str()), ("GET", ""), ("DELETE", "")] {
-                    recipe.take(&format!(
-                        "aws s3api {}-bucket-policy --bucket photos",
-                        method.to_lowercase()
-                    ));
+                    recipe.take(&format!("aws s3api {}-bucket-policy --bucket photos", method.to_lowercase()));
                     let send = |caller: &Caller| recipe.node.s3.send(caller, &format!("{method} /photos?policy"), body);
                     let (denied, allowed) = (send(&recipe.key("anna")), send(&recipe.node.owner));
                     recipe.compare(&allowed, &denied);
@@ -145,28 +131,16 @@ fn bucket_policies() {
 }
 
 fn bucket_policy_examples(recipe: &mut Recipe) {
-    let (owner, [anna, ben]) = (
-        recipe.node.owner.clone(),
-        ["anna", "ben"].map(|name| recipe.create_key(name)),
-    );
+    let (owner, [anna, ben]) = (recipe.node.owner.clone(), ["anna", "ben"].map(|name| recipe.create_key(name)));
     assert_eq!(recipe.blocks.len(), 3);
-    recipe
-        .node
-        .as_owner("PUT /photos?policy", &[], &recipe.block("json", 0));
+    recipe.node.as_owner("PUT /photos?policy", &[], &recipe.block("json", 0));
     for request in ["PUT /photos/public/a", WRITE, READ] {
         recipe.separates(&owner, &Anonymous, request);
     }
     assert_eq!(recipe.node.s3.send(&Anonymous, "GET /photos/public/a", "").status, 200);
 
-    recipe
-        .node
-        .as_owner("PUT /photos?policy", &[], &recipe.block("json", 1));
-    let add = |caller| {
-        recipe
-            .node
-            .s3
-            .send_with(caller, "PUT /photos/inbox/a", &[("if-none-match", "*")], "")
-    };
+    recipe.node.as_owner("PUT /photos?policy", &[], &recipe.block("json", 1));
+    let add = |caller| recipe.node.s3.send_with(caller, "PUT /photos/inbox/a", &[("if-none-match", "*")], "");
     let [denied, allowed] = [&ben, &anna].map(add);
     recipe.compare(&allowed, &denied);
     recipe.separates(&owner, &anna, "PUT /photos/inbox/a");

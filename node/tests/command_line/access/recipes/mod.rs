@@ -48,13 +48,8 @@ fn check_page(page: &str, checks: &[Check], unrelated: &[&str]) {
         assert!(recipe.has_denied, "no user was denied");
     }
     for (heading, blocks) in sections {
-        let is_recipe = blocks
-            .iter()
-            .any(|(language, _)| language == "sh" || language == "json");
-        assert!(
-            !is_recipe || unrelated.contains(&heading.as_str()),
-            "{page}: {heading:?} has no test"
-        );
+        let is_recipe = blocks.iter().any(|(language, _)| language == "sh" || language == "json");
+        assert!(!is_recipe || unrelated.contains(&heading.as_str()), "{page}: {heading:?} has no test");
     }
 }
 
@@ -79,10 +74,7 @@ fn sections(page: &str) -> BTreeMap<String, Blocks> {
 fn commands(blocks: &Blocks) -> VecDeque<String> {
     let scripts = blocks.iter().filter(|(language, _)| language == "sh");
     let (mut commands, mut command) = (VecDeque::new(), String::new());
-    for line in scripts
-        .flat_map(|(_, script)| script.lines())
-        .filter(|line| !line.starts_with('#'))
-    {
+    for line in scripts.flat_map(|(_, script)| script.lines()).filter(|line| !line.starts_with('#')) {
         let line = line.split(" #").next().unwrap().trim();
         let line = line.strip_prefix("sudo ").unwrap_or(line);
         command += line.trim_end_matches('\\');

@@ -20,12 +20,7 @@ fn user(recipe: &Recipe, subject: &str, group: &str) -> Caller {
 }
 
 fn assume_reports(recipe: &Recipe, key: &str) -> Response {
-    recipe.node.call(
-        "sts",
-        &recipe.key(key),
-        "AssumeRole",
-        &[("RoleArn", "arn:aws:iam:::role/reports")],
-    )
+    recipe.node.call("sts", &recipe.key(key), "AssumeRole", &[("RoleArn", "arn:aws:iam:::role/reports")])
 }
 
 fn exchange(recipe: &Recipe, issuer: &Issuer, role: &str, mut claims: Value) -> Response {
@@ -69,33 +64,22 @@ fn single_sign_on() {
                 recipe.separates(&key, &anna, &format!("PUT /{bucket}/anna/a"));
             }),
             ("Give a group more access", |recipe| {
-                let file = recipe
-                    .node
-                    .input_file("documents.json", &policy("Allow", "s3:PutObject", "photos/*"));
+                let file = recipe.node.input_file("documents.json", &policy("Allow", "s3:PutObject", "photos/*"));
                 recipe.node.run(&format!("policy set documents {file}"));
                 recipe.run_all();
-                recipe.separates(
-                    &user(recipe, "anna", "staff"),
-                    &user(recipe, "ben", "editors"),
-                    "PUT /photos/a",
-                );
+                recipe.separates(&user(recipe, "anna", "staff"), &user(recipe, "ben", "editors"), "PUT /photos/a");
             }),
             ("Let operators sign in", |recipe| {
                 recipe.run_all();
                 let users = [user(recipe, "anna", "it"), user(recipe, "ben", "admins")];
                 let [anna, ben] = users.map(|user| recipe.node.admin.send(&user, "GET /v1/keys", ""));
                 recipe.compare(&anna, &ben);
-                assert_eq!(
-                    exchange(recipe, &COMPANY.issuer, "admins", json!({ "sub": "ben" })).status,
-                    403
-                );
+                assert_eq!(exchange(recipe, &COMPANY.issuer, "admins", json!({ "sub": "ben" })).status, 403);
             }),
             ("Lock a user out", |recipe| {
                 let [members, operators] =
                     ["staff", "it"].map(|group| ["anna", "7f3a9c"].map(|name| user(recipe, name, group)));
-                let locked = recipe
-                    .block("json", 0)
-                    .replace("https://auth.example.org", &COMPANY.url);
+                let locked = recipe.block("json", 0).replace("https://auth.example.org", &COMPANY.url);
                 recipe.save("locked.json", &locked);
                 recipe.run_all();
                 recipe.separates(&members[0], &members[1], "PUT /photos/a");
@@ -124,13 +108,9 @@ fn roles() {
                 let url = "https://auth.example.org/realms/home";
                 let (issuer, trust) = (Issuer::new(url), recipe.block("json", 0));
                 let keys = recipe.node.input_file("keys.json", &issuer.key_set().to_string());
-                recipe.node.run(&format!(
-                    "provider add home --issuer {url} --audience trellis --keys-file {keys}"
-                ));
+                recipe.node.run(&format!("provider add home --issuer {url} --audience trellis --keys-file {keys}"));
                 for (network, expected) in [("192.168.1.0", [403, 403]), ("127.0.0.0", [200, 403])] {
-                    let file = recipe
-                        .node
-                        .input_file("trust.json", &trust.replace("192.168.1.0", network));
+                    let file = recipe.node.input_file("trust.json", &trust.replace("192.168.1.0", network));
                     recipe.node.run(&format!("role set reports --trust-policy {file}"));
                     assert_eq!(["anna", "ben"].map(|key| assume_reports(recipe, key).status), expected);
                 }
@@ -159,25 +139,13 @@ fn web_identity() {
                 recipe.take("kubectl get");
                 let pods =
                     ["gallery", "other"].map(|name| json!({ "sub": format!("system:serviceaccount:web:{name}") }));
-                check_workloads(
-                    recipe,
-                    "https://kubernetes.default.svc.cluster.local",
-                    "gallery",
-                    "photos",
-                    pods,
-                );
+                check_workloads(recipe, "https://kubernetes.default.svc.cluster.local", "gallery", "photos", pods);
             }),
             ("GitHub Actions", |recipe| {
                 recipe.node.run("bucket create site --owner owner");
                 let jobs = ["acme/site", "other/site"]
                     .map(|name| json!({ "sub": format!("repo:{name}"), "repository": name, "ref": "refs/heads/main" }));
-                check_workloads(
-                    recipe,
-                    "https://token.actions.githubusercontent.com",
-                    "deploy",
-                    "site",
-                    jobs,
-                );
+                check_workloads(recipe, "https://token.actions.githubusercontent.com", "deploy", "site", jobs);
             }),
             ("GitLab", |recipe| {
                 let jobs = ["main", "draft"]

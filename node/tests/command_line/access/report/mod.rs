@@ -21,18 +21,13 @@ fn warnings(node: &Node, command: &str) -> String {
 
 /// Returns the warnings about the policy.
 fn set_policy(node: &Node, name: &str, document: &str) -> String {
-    warnings(
-        node,
-        &format!("policy set {name} {}", node.input_file("policy.json", document)),
-    )
+    warnings(node, &format!("policy set {name} {}", node.input_file("policy.json", document)))
 }
 
 fn add_provider(node: &Node, options: &str) -> Issuer {
     let issuer = Issuer::new(ISSUER);
     let keys = node.input_file("keys.json", &issuer.key_set().to_string());
-    node.run(&format!(
-        "provider add sso --issuer {ISSUER} --audience trellis --keys-file {keys} {options}"
-    ));
+    node.run(&format!("provider add sso --issuer {ISSUER} --audience trellis --keys-file {keys} {options}"));
     issuer
 }
 
@@ -47,11 +42,7 @@ fn assert_contains(text: &str, parts: &[&str]) {
 fn commands_name_the_access_through_groups_and_roles_even_of_a_disabled_key() {
     let node = Node::start();
     node.key("laptop");
-    set_policy(
-        &node,
-        "uploads",
-        &policy("Allow", "s3:PutObject", "photos/${aws:username}/*"),
-    );
+    set_policy(&node, "uploads", &policy("Allow", "s3:PutObject", "photos/${aws:username}/*"));
     node.run("group create family --policy uploads");
     node.run("group add family laptop");
     node.run("role create admins --trust-key laptop --operator");
@@ -59,19 +50,13 @@ fn commands_name_the_access_through_groups_and_roles_even_of_a_disabled_key() {
     assert_contains(&summary, &["laptop (without a grant)"]);
     let writes = r#"write under laptop/: Statement 1 of the policy "uploads" of the group "family""#;
     let reads = "list, read as the role admins: the access key has a grant";
-    assert_contains(
-        &warnings(&node, "bucket deny photos --key laptop"),
-        &[writes, reads, "operator access"],
-    );
+    assert_contains(&warnings(&node, "bucket deny photos --key laptop"), &[writes, reads, "operator access"]);
     assert!(!warnings(&node, "bucket deny photos --key laptop --write").contains(reads));
 
     node.run("key disable laptop");
     node.run("bucket deny photos --everyone --block-public-access");
     assert_contains(&node.run("key show laptop"), &[writes, reads, "assumes   admins"]);
-    assert_contains(
-        &node.run("bucket show photos"),
-        &[writes, "laptop (inactive)", "cannot be public"],
-    );
+    assert_contains(&node.run("bucket show photos"), &[writes, "laptop (inactive)", "cannot be public"]);
 
     // A Deny of everything leaves nothing to report.
     let denial = json!({ "Statement": { "Effect": "Deny", "Action": "*", "Resource": "*" } });
@@ -104,10 +89,7 @@ fn deny_has_a_warning_only_if_it_cannot_match() {
         assert_eq!(text.contains("cannot match"), is_unmatchable, "{denial}: {text}");
     }
     node.run("role create job --trust-provider sso");
-    assert_contains(
-        &warnings(&node, "policy attach locked --key job"),
-        &["--keep-claim email"],
-    );
+    assert_contains(&warnings(&node, "policy attach locked --key job"), &["--keep-claim email"]);
 
     let denial = json!({ "Effect": "Deny", "Principal": { "AWS": "job" }, "Action": "s3:*", "Resource": "*" });
     let set_bucket_policy = || node.as_owner("PUT /photos?policy", &[], &json!({ "Statement": denial }).to_string());
@@ -144,11 +126,7 @@ fn quota_warns_about_writers_that_create_buckets_and_is_shown_to_grantees() {
 fn personal_folders_hide_neither_a_mapped_group_nor_a_key_with_the_name_of_a_user() {
     let node = Node::start();
     for (name, folder) in [("home", "${aws:username}"), ("mail", "${jwt:email}"), ("docs", "docs")] {
-        set_policy(
-            &node,
-            name,
-            &policy("Allow", "s3:GetObject", &format!("photos/{folder}/*")),
-        );
+        set_policy(&node, name, &policy("Allow", "s3:GetObject", &format!("photos/{folder}/*")));
     }
     node.run("group create editors --policy docs");
     add_provider(&node, "--map-group staff=editors --keep-claim email");
@@ -160,10 +138,7 @@ fn personal_folders_hide_neither_a_mapped_group_nor_a_key_with_the_name_of_a_use
     ];
     assert_contains(&node.run("bucket show photos"), &expected);
     node.key("sso:anna");
-    assert_contains(
-        &warnings(&node, "policy attach home --key sso:anna"),
-        &["shares that user's folders"],
-    );
+    assert_contains(&warnings(&node, "policy attach home --key sso:anna"), &["shares that user's folders"]);
 
     let check = "key check people s3:GetObject photos/a@b/c --context jwt:sub=anna --context jwt:email=a@b";
     fails(3, &node.arguments(check));
@@ -205,11 +180,7 @@ fn bucket_report_names_the_keys_that_can_destroy_history() {
     assert_eq!(["owner", "laptop", "reader"].map(can_destroy), [true, false, false]);
     let statement = json!({"Effect": "Allow", "Principal": {"AWS": "laptop"}, "Action": "s3:DeleteObjectVersion",
         "Resource": "arn:aws:s3:::photos/*"});
-    node.as_owner(
-        "PUT /photos?policy",
-        &[],
-        &json!({ "Statement": statement }).to_string(),
-    );
+    node.as_owner("PUT /photos?policy", &[], &json!({ "Statement": statement }).to_string());
     assert_eq!(["owner", "laptop", "reader"].map(can_destroy), [true, true, false]);
     assert_contains(&node.run("bucket show photos"), &["keys that can destroy history"]);
 }

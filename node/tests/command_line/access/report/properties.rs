@@ -58,20 +58,11 @@ impl Fixture {
             let claims = json!({ "sub": subject, "aud": "trellis", "exp": u32::MAX, "groups": [group] });
             session_of(&node.assume_with_token("people", &issuer.sign(&claims)))
         });
-        Fixture {
-            node,
-            operator,
-            anna,
-            users,
-        }
+        Fixture { node, operator, anna, users }
     }
 
     fn admin(&self, request: &str, body: &Value) -> Value {
-        let body = if body.is_null() {
-            String::new()
-        } else {
-            body.to_string()
-        };
+        let body = if body.is_null() { String::new() } else { body.to_string() };
         let response = self.node.admin.send(&self.operator, request, &body);
         assert_eq!(response.status, 200, "{request} {body}: {}", response.body);
         serde_json::from_str(&response.body).unwrap()
@@ -81,20 +72,13 @@ impl Fixture {
         let response = self.node.s3.send(caller, &request.replace(':', "%3A"), "");
         // The empty policy is malformed, so that the probe changes nothing.
         let is_allowed = response.status < 300 || element(&response, "Code") == "MalformedPolicy";
-        assert!(
-            is_allowed || element(&response, "Code") == "AccessDenied",
-            "{request}: {}",
-            response.body
-        );
+        assert!(is_allowed || element(&response, "Code") == "AccessDenied", "{request}: {}", response.body);
         is_allowed
     }
 
     fn grant(&self, key: &str, change: &str) {
         for change in ["deny-all", change] {
-            self.admin(
-                "POST /v1/buckets/photos/rights",
-                &json!({ "key": key, "change": change }),
-            );
+            self.admin("POST /v1/buckets/photos/rights", &json!({ "key": key, "change": change }));
         }
     }
 
@@ -111,32 +95,14 @@ impl Fixture {
         }
         self.grant("*", if rng.u8(..6) == 0 { "allow-read" } else { "deny-all" });
         for key in ["anna", "people"] {
-            self.grant(
-                key,
-                rng.choice(["deny-all", "deny-all", "allow-read", "allow-write"])
-                    .unwrap(),
-            );
+            self.grant(key, rng.choice(["deny-all", "deny-all", "allow-read", "allow-write"]).unwrap());
         }
-        let acl = rng.choice([
-            "private",
-            "private",
-            "private",
-            "authenticated-read",
-            "public-read-write",
-        ]);
-        self.node
-            .as_owner("PUT /photos?acl", &[("x-amz-acl", acl.unwrap())], "");
+        let acl = rng.choice(["private", "private", "private", "authenticated-read", "public-read-write"]);
+        self.node.as_owner("PUT /photos?acl", &[("x-amz-acl", acl.unwrap())], "");
         for name in POLICIES {
-            self.admin(
-                &format!("POST /v1/policies/{name}"),
-                &json!({ "document": random_policy(rng, false) }),
-            );
+            self.admin(&format!("POST /v1/policies/{name}"), &json!({ "document": random_policy(rng, false) }));
         }
-        let limit = if rng.bool() {
-            random_policy(rng, false)
-        } else {
-            String::new()
-        };
+        let limit = if rng.bool() { random_policy(rng, false) } else { String::new() };
         self.admin("POST /v1/keys/laptop/policies", &json!({ "limit": limit }));
         let role_id = self.node.json("role show people")["id"].as_str().unwrap().to_owned();
         for folder in FOLDERS {
@@ -184,20 +150,10 @@ fn random_policy(rng: &mut Rng, is_of_bucket: bool) -> String {
 }
 
 fn probes() -> Vec<Probe> {
-    let probe = |request, operation, action, key| Probe {
-        request,
-        operation,
-        action,
-        key,
-    };
+    let probe = |request, operation, action, key| Probe { request, operation, action, key };
     let mut probes = vec![
         probe("GET /photos".to_owned(), "list", "ListBucket", String::new()),
-        probe(
-            "PUT /photos?policy".to_owned(),
-            "manage",
-            "PutBucketPolicy",
-            String::new(),
-        ),
+        probe("PUT /photos?policy".to_owned(), "manage", "PutBucketPolicy", String::new()),
     ];
     for folder in FOLDERS {
         for (method, operation, action, name) in [
@@ -231,12 +187,7 @@ fn compare_report_with_requests(seeds: Range<u64>) {
     let (laptop, child) = (node.key("laptop"), node.bucket_key(&node.owner, "app"));
     node.run("key inherit laptop --from anna");
     node.run("role create job --trust-key anna --policy role");
-    let job = session_of(&node.call(
-        "sts",
-        &fixture.anna,
-        "AssumeRole",
-        &[("RoleArn", "arn:aws:iam:::role/job")],
-    ));
+    let job = session_of(&node.call("sts", &fixture.anna, "AssumeRole", &[("RoleArn", "arn:aws:iam:::role/job")]));
     for folder in FOLDERS {
         assert!(fixture.is_allowed(&node.owner, &format!("PUT /photos/{folder}r")));
     }
@@ -247,12 +198,7 @@ fn compare_report_with_requests(seeds: Range<u64>) {
         (&fixture.anna, "anna", None, json!({})),
         (&laptop, "laptop", None, json!({})),
         (&job, "anna", Some("job"), json!({})),
-        (
-            &fixture.users[0],
-            "people",
-            None,
-            json!({ "jwt:sub": "one", "jwt:groups": "other\nstaff" }),
-        ),
+        (&fixture.users[0], "people", None, json!({ "jwt:sub": "one", "jwt:groups": "other\nstaff" })),
         (&fixture.users[1], "people", None, json!({ "jwt:sub": "two" })),
     ];
     let (mut exact, mut total) = (0, 0);
@@ -263,10 +209,7 @@ fn compare_report_with_requests(seeds: Range<u64>) {
         let report = fixture.admin("GET /v1/buckets/photos/access", &Value::Null);
         let report: BucketAccess = serde_json::from_value(report).unwrap();
         let of_anna = report.permissions.iter().filter(|permission| permission.name == "anna");
-        assert_eq!(
-            fixture.admin("GET /v1/keys/anna", &Value::Null)["permissions"],
-            json!(Vec::from_iter(of_anna))
-        );
+        assert_eq!(fixture.admin("GET /v1/keys/anna", &Value::Null)["permissions"], json!(Vec::from_iter(of_anna)));
         let report = fixture.admin("GET /v1/buckets/photos/access/objects", &Value::Null);
         let report: BucketAccess = serde_json::from_value(report).unwrap();
         for (caller, name, role, claims) in &callers {
@@ -274,10 +217,7 @@ fn compare_report_with_requests(seeds: Range<u64>) {
                 let case = format!("seed {seed}: {name} {role:?} {claims}: {}", probe.request);
                 let is_allowed = fixture.is_allowed(caller, &probe.request);
                 let (is_certain, is_possible) = bounds(&report, name, *role, &probe);
-                assert!(
-                    if is_allowed { is_possible } else { !is_certain },
-                    "{case}: {report:#?}"
-                );
+                assert!(if is_allowed { is_possible } else { !is_certain }, "{case}: {report:#?}");
                 (exact, total) = (exact + u32::from(is_certain == is_possible), total + 1);
                 if *name != "*" && rng.u8(..4) == 0 {
                     let mut check = json!({ "action": probe.action, "resource": format!("photos/{}", probe.key), "context": claims });
@@ -297,99 +237,52 @@ fn compare_users_of_one_role(seeds: Range<u64>) {
     let (node, mut outcomes) = (&fixture.node, BTreeSet::new());
     let role_id = node.json("role show people")["id"].as_str().unwrap().to_owned();
     let allow = |action: &str, folder: &str| json!({ "Effect": "Allow", "Action": action, "Resource": format!("arn:aws:s3:::photos/{folder}/*") });
-    let variables = [
-        ("aws:username", "sso:".to_owned()),
-        ("aws:userid", format!("{role_id}:sso:")),
-        ("jwt:sub", String::new()),
-    ];
+    let variables =
+        [("aws:username", "sso:".to_owned()), ("aws:userid", format!("{role_id}:sso:")), ("jwt:sub", String::new())];
     for seed in seeds {
         let mut rng = Rng::with_seed(seed);
         let (variable, stem) = rng.choice(&variables).unwrap();
         let (mut of_role, mut of_bucket) = (vec![allow("s3:*", "shared")], vec![allow("s3:PutObject", "inbox")]);
-        let home = if *variable == "jwt:sub" || rng.bool() {
-            &mut of_role
-        } else {
-            &mut of_bucket
-        };
+        let home = if *variable == "jwt:sub" || rng.bool() { &mut of_role } else { &mut of_bucket };
         home.push(allow("s3:*", &format!("${{{variable}}}")));
         for statement in &mut of_bucket {
             statement["Principal"] = json!({ "AWS": "people" });
         }
         node.as_owner("PUT /photos?policy", &[], &document(&of_bucket));
         for (name, statements) in [("role", of_role), ("group", vec![allow("s3:*", "staff")])] {
-            fixture.admin(
-                &format!("POST /v1/policies/{name}"),
-                &json!({ "document": document(&statements) }),
-            );
+            fixture.admin(&format!("POST /v1/policies/{name}"), &json!({ "document": document(&statements) }));
         }
-        let grant = rng
-            .choice(["deny-all", "deny-all", "deny-all", "allow-read", "allow-write"])
-            .unwrap();
+        let grant = rng.choice(["deny-all", "deny-all", "deny-all", "allow-read", "allow-write"]).unwrap();
         fixture.grant("people", grant);
-        let ownership = rng
-            .choice(["ObjectWriter", "BucketOwnerPreferred", "BucketOwnerEnforced"])
-            .unwrap();
+        let ownership = rng.choice(["ObjectWriter", "BucketOwnerPreferred", "BucketOwnerEnforced"]).unwrap();
         let rule = format!("<Rule><ObjectOwnership>{ownership}</ObjectOwnership></Rule>");
-        node.as_owner(
-            "PUT /photos?ownershipControls",
-            &[],
-            &format!("<OwnershipControls>{rule}</OwnershipControls>"),
-        );
+        node.as_owner("PUT /photos?ownershipControls", &[], &format!("<OwnershipControls>{rule}</OwnershipControls>"));
 
-        let (homes, session_id) = (
-            ["one", "two"].map(|subject| format!("{stem}{subject}")),
-            format!("{role_id}:job"),
-        );
+        let (homes, session_id) = (["one", "two"].map(|subject| format!("{stem}{subject}")), format!("{role_id}:job"));
         let writer = rng.usize(..2);
-        for folder in [
-            "shared",
-            "staff",
-            "inbox",
-            "people",
-            &role_id,
-            &session_id,
-            &homes[0],
-            &homes[1],
-        ] {
+        for folder in ["shared", "staff", "inbox", "people", &role_id, &session_id, &homes[0], &homes[1]] {
             let is_given = |user: usize| {
                 grant == "allow-write"
                     || folder == "shared"
                     || folder == homes[user]
                     || (folder == "staff" && user == 0)
             };
-            let (object, case) = (
-                format!("/photos/{folder}/{seed}"),
-                format!("seed {seed}: {variable}, {grant}, {ownership}"),
-            );
+            let (object, case) =
+                (format!("/photos/{folder}/{seed}"), format!("seed {seed}: {variable}, {grant}, {ownership}"));
             let writes = fixture.is_allowed(&fixture.users[writer], &format!("PUT {object}"));
             assert_eq!(writes, is_given(writer) || folder == "inbox", "{case}: PUT {object}");
             if !writes {
                 continue;
             }
-            let upload = node.s3.send(
-                &fixture.users[writer],
-                &format!("POST {object}?uploads").replace(':', "%3A"),
-                "",
-            );
+            let upload =
+                node.s3.send(&fixture.users[writer], &format!("POST {object}?uploads").replace(':', "%3A"), "");
             let upload = format!("?uploadId={}", element(&upload, "UploadId"));
-            assert!(
-                fixture.is_allowed(&fixture.users[writer], &format!("GET {object}{upload}")),
-                "{case}"
-            );
-            for (method, query) in [
-                ("GET", ""),
-                ("GET", "?acl"),
-                ("GET", &upload),
-                ("DELETE", &upload),
-                ("DELETE", ""),
-            ] {
+            assert!(fixture.is_allowed(&fixture.users[writer], &format!("GET {object}{upload}")), "{case}");
+            for (method, query) in [("GET", ""), ("GET", "?acl"), ("GET", &upload), ("DELETE", &upload), ("DELETE", "")]
+            {
                 let request = format!("{method} {object}{query}");
                 let is_shared = is_given(1 - writer) || (grant == "allow-read" && method == "GET");
-                assert_eq!(
-                    fixture.is_allowed(&fixture.users[1 - writer], &request),
-                    is_shared,
-                    "{case}: {request}"
-                );
+                assert_eq!(fixture.is_allowed(&fixture.users[1 - writer], &request), is_shared, "{case}: {request}");
                 outcomes.insert(is_shared);
             }
         }

@@ -76,12 +76,7 @@ fn sessions(node: &Node) -> Vec<Session> {
         };
         let mut parameters = vec![("RoleArn", arn.as_str())];
         parameters.extend(document.as_deref().map(|document| ("Policy", document)));
-        Session {
-            parent,
-            is_of_role: role != "self",
-            policy: kind,
-            caller: node.assume_role(key, &parameters),
-        }
+        Session { parent, is_of_role: role != "self", policy: kind, caller: node.assume_role(key, &parameters) }
     };
     let sessions = [
         (Role::Owner, &node.owner, "self", Policy::AllowsNothing),
@@ -130,11 +125,7 @@ fn each_session_can_use_exactly_the_routes_that_its_parent_and_its_policy_allow(
             let equivalent = if is_write { "PutObject" } else { "GetObject" };
             let is_allowed = session.may_use_objects() && allows(S3_OPERATIONS, equivalent, session.parent);
             let response = k2v.send_with(&session.caller, request, &headers, body);
-            assert!(
-                response.status < 300 || response.status == 403,
-                "{request}: {}",
-                response.body
-            );
+            assert!(response.status < 300 || response.status == 403, "{request}: {}", response.body);
             check(request, session, is_allowed, response);
         }
     }

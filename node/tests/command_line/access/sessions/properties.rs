@@ -35,23 +35,13 @@ fn random_policy(rng: &mut Rng) -> String {
 fn assert_cannot_escalate(node: &Node, session: &Caller, parent_name: &str, context: &str) {
     let everything = r#"{"Statement":[{"Effect":"Allow","Action":"*","Resource":"*"}]}"#;
     let trust = r#"{"Statement":[{"Effect":"Allow","Action":"sts:AssumeRole","Principal":{"AWS":"*"}}]}"#;
-    let inline = |kind| {
-        [
-            (kind, parent_name),
-            ("PolicyName", "all"),
-            ("PolicyDocument", everything),
-        ]
-    };
+    let inline = |kind| [(kind, parent_name), ("PolicyName", "all"), ("PolicyDocument", everything)];
     let calls: [(_, _, &[_]); 7] = [
         ("sts", "GetSessionToken", &[]),
         ("sts", "AssumeRole", &[]),
         ("sts", "AssumeRole", &[("Policy", everything)]),
         ("sts", "AssumeRole", &[("RoleArn", "arn:aws:iam:::role/admins")]),
-        (
-            "iam",
-            "CreateRole",
-            &[("RoleName", "new"), ("AssumeRolePolicyDocument", trust)],
-        ),
+        ("iam", "CreateRole", &[("RoleName", "new"), ("AssumeRolePolicyDocument", trust)]),
         ("iam", "PutUserPolicy", &inline("UserName")),
         ("iam", "PutRolePolicy", &inline("RoleName")),
     ];
@@ -114,8 +104,5 @@ fn session_neither_exceeds_its_parent_nor_creates_a_credential() {
             assert_cannot_escalate(&node, &session, name, &context);
         }
     }
-    assert!(
-        allowed_probes >= SESSIONS / 4,
-        "the policies allow too little: {allowed_probes}"
-    );
+    assert!(allowed_probes >= SESSIONS / 4, "the policies allow too little: {allowed_probes}");
 }

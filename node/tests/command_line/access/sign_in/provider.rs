@@ -35,11 +35,7 @@ impl MockProvider {
                 serve(&stream.unwrap(), &server_script);
             }
         });
-        let provider = MockProvider {
-            issuer: Issuer::new(&url),
-            url,
-            script,
-        };
+        let provider = MockProvider { issuer: Issuer::new(&url), url, script };
         provider.publish(&["client_secret_post", "client_secret_basic"]);
         provider
     }
@@ -78,11 +74,7 @@ impl MockProvider {
 
     /// Has the provider respond with this ID token.
     pub(crate) fn offer(&self, id_token: &str) {
-        self.respond(
-            "/token",
-            200,
-            &json!({ "id_token": id_token, "access_token": ACCESS_TOKEN }),
-        );
+        self.respond("/token", 200, &json!({ "id_token": id_token, "access_token": ACCESS_TOKEN }));
     }
 }
 

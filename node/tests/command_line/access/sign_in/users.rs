@@ -19,10 +19,7 @@ impl Fixture {
 
     /// Replaces the policy of the role `people`.
     fn allow(&self, action: &str, resource: &str) {
-        self.change(
-            "/v1/policies/home",
-            &json!({ "document": policy("Allow", action, resource) }),
-        );
+        self.change("/v1/policies/home", &json!({ "document": policy("Allow", action, resource) }));
     }
 }
 
@@ -33,31 +30,21 @@ fn object_belongs_to_the_user_who_wrote_it_in_all_of_their_sessions() {
     let controls =
         "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>";
     fixture.node.as_owner("PUT /photos?ownershipControls", &[], controls);
-    fixture
-        .node
-        .run("role set people --trust-provider sso --trust-key operator");
+    fixture.node.run("role set people --trust-provider sso --trust-key operator");
     let role = [("RoleArn", "arn:aws:iam:::role/people")];
     let job = session_of(&fixture.node.call("sts", &fixture.operator, "AssumeRole", &role));
     assert_eq!(fixture.status(&fixture.user(json!({})), "PUT /photos/of-anna"), 200);
     assert_eq!(fixture.status(&job, "PUT /photos/of-role"), 200);
     // Both sessions have the same name.
     let [anna, otto] = ["anna", "otto"].map(|name| {
-        session_of(
-            &fixture
-                .node
-                .assume_with_token("people", &fixture.provider.id_token(&json!({ "sub": name }))),
-        )
+        session_of(&fixture.node.assume_with_token("people", &fixture.provider.id_token(&json!({ "sub": name }))))
     });
     for (request, expected) in [
         ("GET /photos/of-anna", [200, 403, 403]),
         ("GET /photos/of-anna?acl", [200, 403, 403]),
         ("GET /photos/of-role", [403, 403, 200]),
     ] {
-        assert_eq!(
-            [&anna, &otto, &job].map(|caller| fixture.status(caller, request)),
-            expected,
-            "{request}"
-        );
+        assert_eq!([&anna, &otto, &job].map(|caller| fixture.status(caller, request)), expected, "{request}");
     }
 
     let identity = fixture.node.call("sts", &job, "GetCallerIdentity", &[]);
@@ -66,10 +53,7 @@ fn object_belongs_to_the_user_who_wrote_it_in_all_of_their_sessions() {
         "Condition": { "StringEquals": { "aws:userid": element(&identity, "UserId") } },
     } });
     fixture.node.as_owner("PUT /photos?policy", &[], &denial.to_string());
-    assert_eq!(
-        [&anna, &job].map(|caller| fixture.status(caller, "PUT /photos/a")),
-        [200, 403]
-    );
+    assert_eq!([&anna, &job].map(|caller| fixture.status(caller, "PUT /photos/a")), [200, 403]);
 }
 
 #[test]
@@ -77,16 +61,9 @@ fn sessions_gain_new_mappings_and_end_when_they_lose_one() {
     let fixture = Fixture::start();
     let node = &fixture.node;
     node.as_owner("PUT /photos/shared/plan", &[], "");
-    let many: Vec<String> = (0..2000)
-        .map(|number| format!("team-{number}"))
-        .chain(["staff".to_owned()])
-        .collect();
+    let many: Vec<String> = (0..2000).map(|number| format!("team-{number}")).chain(["staff".to_owned()]).collect();
     let users = [json!(many), json!(["guests"]), json!([])].map(|groups| fixture.user(json!({ "groups": groups })));
-    let reads = || {
-        users
-            .each_ref()
-            .map(|user| fixture.status(user, "GET /photos/shared/plan"))
-    };
+    let reads = || users.each_ref().map(|user| fixture.status(user, "GET /photos/shared/plan"));
     assert_eq!(reads(), [200, 403, 403]);
     for (options, expected) in [
         ("--map-group staff=readers --map-group guests=readers", [200, 200, 403]),
@@ -110,17 +87,11 @@ fn sessions_gain_new_mappings_and_end_when_they_lose_one() {
 fn tokens_of_other_clients_and_unverified_addresses_grant_nothing() {
     let fixture = Fixture::start();
     let Fixture { node, provider, .. } = &fixture;
-    for (audience, party, expected) in [
-        ("console", "console", 200),
-        ("console", "wiki", 400),
-        ("workloads", "wiki", 200),
-    ] {
+    for (audience, party, expected) in
+        [("console", "console", 200), ("console", "wiki", 400), ("workloads", "wiki", 200)]
+    {
         let token = provider.id_token(&json!({ "aud": ["wiki", audience], "azp": party }));
-        assert_eq!(
-            node.assume_with_token("people", &token).status,
-            expected,
-            "{audience}, {party}"
-        );
+        assert_eq!(node.assume_with_token("people", &token).status, expected, "{audience}, {party}");
     }
 
     let email = "anna@example.org";
@@ -129,9 +100,7 @@ fn tokens_of_other_clients_and_unverified_addresses_grant_nothing() {
     node.run("provider set sso --keep-claim email");
     let write = |is_verified| fixture.status(&fixture.user(claims(is_verified)), "PUT /photos/anna%40example.org/a");
     assert_eq!([true, false].map(write), [200, 403]);
-    node.run(&format!(
-        "provider set sso --keep-claim= --groups-claim email --map-group {email}=readers"
-    ));
+    node.run(&format!("provider set sso --keep-claim= --groups-claim email --map-group {email}=readers"));
     assert_fails(&fixture.sign_in(&claims(false)), 403, "has not verified");
 
     // The userinfo is optional until the trust policy needs one of its claims.
@@ -142,17 +111,9 @@ fn tokens_of_other_clients_and_unverified_addresses_grant_nothing() {
     assert_fails(&fixture.sign_in(&json!({})), 502, "401");
     provider.respond("/userinfo", 200, &claims(true));
     fixture.user(json!({ "email": email }));
-    assert_fails(
-        &fixture.sign_in(&json!({ "email": "otto@example.org" })),
-        403,
-        "has not verified",
-    );
+    assert_fails(&fixture.sign_in(&json!({ "email": "otto@example.org" })), 403, "has not verified");
     provider.respond("/userinfo", 200, &json!({ "sub": "anna", "email": email }));
-    assert_fails(
-        &fixture.sign_in(&json!({ "email_verified": true })),
-        403,
-        "has not verified",
-    );
+    assert_fails(&fixture.sign_in(&json!({ "email_verified": true })), 403, "has not verified");
 }
 
 /// A trust policy for the users of the provider `sso` whose group matches a pattern.
@@ -182,12 +143,7 @@ fn no_change_opens_an_operator_role_or_a_mapped_role_to_all_users() {
     node.run("role create admins --trust-provider sso --claim groups=it --operator");
     node.run("role create accounting --trust-provider sso --claim groups=finance");
     node.run("provider set sso --map-role finance=accounting --map-role hr=later");
-    let state = || {
-        [
-            node.json("role list"),
-            node.json("provider show sso")["settings"].take(),
-        ]
-    };
+    let state = || [node.json("role list"), node.json("provider show sso")["settings"].take()];
     let before = state();
     let assert_rejected = |command: &str| {
         let error = node.error(command);
@@ -212,10 +168,9 @@ fn no_change_opens_an_operator_role_or_a_mapped_role_to_all_users() {
     ] {
         assert_rejected(&node.apply_command(&format!("[[key]]\nname = 'unapplied'\n{declaration}")));
     }
-    for (action, name, parameter) in [
-        ("CreateRole", "later", "AssumeRolePolicyDocument"),
-        ("UpdateAssumeRolePolicy", "admins", "PolicyDocument"),
-    ] {
+    for (action, name, parameter) in
+        [("CreateRole", "later", "AssumeRolePolicyDocument"), ("UpdateAssumeRolePolicy", "admins", "PolicyDocument")]
+    {
         let parameters = [("RoleName", name), (parameter, everyone.as_str())];
         let response = node.call("iam", &fixture.operator, action, &parameters);
         assert_fails(&response, 400, "lets every user of");

@@ -7,10 +7,7 @@ use tokio::time::Instant;
 
 use super::{Limits, State, now};
 
-const LIMITS: Limits = Limits {
-    headers: Duration::from_secs(30),
-    idle: Duration::from_secs(180),
-};
+const LIMITS: Limits = Limits { headers: Duration::from_secs(30), idle: Duration::from_secs(180) };
 
 /// Returns a new connection, and a function that converts seconds since its start to an instant.
 fn connection() -> (State, impl Fn(u64) -> Instant) {
@@ -23,11 +20,7 @@ fn first_request_must_arrive_within_the_header_timeout() {
     let (mut state, at) = connection();
     assert_eq!(state.deadline(LIMITS), at(30));
     state.record_received(at(29));
-    assert_eq!(
-        state.deadline(LIMITS),
-        at(30),
-        "received bytes do not extend the deadline"
-    );
+    assert_eq!(state.deadline(LIMITS), at(30), "received bytes do not extend the deadline");
 }
 
 #[test]

@@ -19,25 +19,13 @@ const NOT_CERTIFICATES: [(&str, &str); 3] = [
         "CERTIFICATE REQUEST-----",
         "is a certificate signing request; use the certificate that the authority issued for it",
     ),
-    (
-        "PKCS7-----",
-        "is a PKCS #7 bundle; convert it with `openssl pkcs7 -print_certs`",
-    ),
-    (
-        "TRUSTED CERTIFICATE-----",
-        "is a certificate with OpenSSL trust settings; remove them with `openssl x509`",
-    ),
+    ("PKCS7-----", "is a PKCS #7 bundle; convert it with `openssl pkcs7 -print_certs`"),
+    ("TRUSTED CERTIFICATE-----", "is a certificate with OpenSSL trust settings; remove them with `openssl x509`"),
 ];
 /// PEM labels of files that are mistaken for a private key, each with the error message.
 const NOT_KEYS: [(&str, &str); 2] = [
-    (
-        "OPENSSH PRIVATE KEY-----",
-        "is an SSH key; use the private key of the certificate",
-    ),
-    (
-        "PUBLIC KEY-----",
-        "is a public key; use the private key of the certificate",
-    ),
+    ("OPENSSH PRIVATE KEY-----", "is an SSH key; use the private key of the certificate"),
+    ("PUBLIC KEY-----", "is a public key; use the private key of the certificate"),
 ];
 
 /// A certificate with its key, both in PEM.
@@ -150,9 +138,7 @@ impl CertificateFiles {
         let matches_from = |index: usize| pair_with_key(chain[index..].to_vec()).is_ok();
         match paired {
             Err(UnusableCertificate::Mismatch { .. }) if (1..chain.len()).any(matches_from) => {
-                Err(UnusableCertificate::Order {
-                    path: self.certificate.clone(),
-                })
+                Err(UnusableCertificate::Order { path: self.certificate.clone() })
             }
             paired => paired,
         }
@@ -186,18 +172,12 @@ impl CertificateFiles {
 
     fn classify_error(&self, error: Error) -> UnusableCertificate {
         if error == Error::InconsistentKeys(InconsistentKeys::KeyMismatch) {
-            return UnusableCertificate::Mismatch {
-                certificate: self.certificate.clone(),
-                key: self.key.clone(),
-            };
+            return UnusableCertificate::Mismatch { certificate: self.certificate.clone(), key: self.key.clone() };
         }
         if matches!(error, Error::InvalidCertificate(_)) {
             return corrupt(&self.certificate, &error);
         }
-        UnusableCertificate::Key {
-            path: self.key.clone(),
-            problem: error.to_string(),
-        }
+        UnusableCertificate::Key { path: self.key.clone(), problem: error.to_string() }
     }
 }
 
@@ -220,10 +200,7 @@ fn fingerprint(metadata: &Metadata) -> FileFingerprint {
 
 /// Reads a PEM file into the strict form that the parser requires.
 fn read_pem(path: &Path) -> Result<String, UnusableCertificate> {
-    let bytes = fs::read(path).map_err(|source| UnusableCertificate::Io {
-        path: path.to_owned(),
-        source,
-    })?;
+    let bytes = fs::read(path).map_err(|source| UnusableCertificate::Io { path: path.to_owned(), source })?;
     let text = normalize(&bytes);
     let sections = text.matches("-----BEGIN ").count();
     // DER starts with the tag of an ASN.1 sequence.
@@ -281,8 +258,5 @@ fn missing_section(path: &Path, what: &'static str, label: &'static str) -> Unus
 }
 
 fn corrupt(path: &Path, error: &impl ToString) -> UnusableCertificate {
-    UnusableCertificate::Damaged {
-        path: path.to_owned(),
-        problem: error.to_string(),
-    }
+    UnusableCertificate::Damaged { path: path.to_owned(), problem: error.to_string() }
 }

@@ -99,29 +99,17 @@ impl Certificates {
             config.ticketer = ticketer;
         }
         let shared = Shared {
-            state: Mutex::new(WatchState {
-                loaded: fingerprints.clone(),
-                last_polled: fingerprints,
-            }),
-            reports: Mutex::new(Reports {
-                validities: vec![Validity::Valid; files.len()],
-                failure: None,
-            }),
+            state: Mutex::new(WatchState { loaded: fingerprints.clone(), last_polled: fingerprints }),
+            reports: Mutex::new(Reports { validities: vec![Validity::Valid; files.len()], failure: None }),
             files,
             keys,
         };
-        Ok(Certificates {
-            shared: Arc::new(shared),
-            config: Arc::new(config),
-        })
+        Ok(Certificates { shared: Arc::new(shared), config: Arc::new(config) })
     }
 
     /// The same certificates, for a port that uses HTTP/2 only if the client does not offer HTTP/1.1.
     pub(crate) fn preferring_http1(&self) -> Certificates {
-        Certificates {
-            shared: Arc::clone(&self.shared),
-            config: self.config_with(&[HTTP1, HTTP2]),
-        }
+        Certificates { shared: Arc::clone(&self.shared), config: self.config_with(&[HTTP1, HTTP2]) }
     }
 
     /// The configuration with these ALPN protocols, in order of preference.
@@ -241,9 +229,7 @@ impl Certificates {
             return None;
         }
         let accepted = TlsAcceptor::from(config).accept(stream).await;
-        accepted
-            .inspect_err(|error| debug!(%error, "a TLS handshake failed"))
-            .ok()
+        accepted.inspect_err(|error| debug!(%error, "a TLS handshake failed")).ok()
     }
 }
 

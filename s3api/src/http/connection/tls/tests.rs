@@ -19,10 +19,7 @@ fn pair(names: &[&str]) -> (String, String) {
 }
 
 fn write(directory: &Path, (certificate, key): &(String, String)) -> CertificateFiles {
-    let files = CertificateFiles {
-        certificate: directory.join("fullchain.pem"),
-        key: directory.join("privkey.pem"),
-    };
+    let files = CertificateFiles { certificate: directory.join("fullchain.pem"), key: directory.join("privkey.pem") };
     fs::write(&files.certificate, certificate).unwrap();
     fs::write(&files.key, key).unwrap();
     files
@@ -40,14 +37,8 @@ fn selected_certificate(certificates: &Certificates, name: &str) -> Vec<u8> {
 #[test]
 fn certificate_is_selected_by_server_name() {
     let directories = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let names = [
-        ["s3.example.org", "*.s3.example.org"],
-        ["example.net", "www.example.net"],
-    ];
-    let files = directories
-        .iter()
-        .zip(names)
-        .map(|(directory, names)| write(directory.path(), &pair(&names)));
+    let names = [["s3.example.org", "*.s3.example.org"], ["example.net", "www.example.net"]];
+    let files = directories.iter().zip(names).map(|(directory, names)| write(directory.path(), &pair(&names)));
     let certificates = Certificates::load(files.collect()).unwrap();
     let [first, second] = ["s3.example.org", "www.example.net"].map(|name| selected_certificate(&certificates, name));
     assert_ne!(first, second);
@@ -66,16 +57,10 @@ fn handshake_of_a_current_client_takes_one_round_trip() {
     let certificates = Certificates::load(vec![write(directory.path(), &pair(&["a.example"]))]).unwrap();
     let mut provider = aws_lc_rs::default_provider();
     // Like Go and OpenSSL 3.5, the client sends key shares for the first two groups, and only offers the third.
-    provider.kx_groups = vec![
-        aws_lc_rs::kx_group::X25519MLKEM768,
-        aws_lc_rs::kx_group::X25519,
-        aws_lc_rs::kx_group::SECP384R1,
-    ];
+    provider.kx_groups =
+        vec![aws_lc_rs::kx_group::X25519MLKEM768, aws_lc_rs::kx_group::X25519, aws_lc_rs::kx_group::SECP384R1];
     let builder = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
-    let config = builder
-        .unwrap()
-        .with_root_certificates(RootCertStore::empty())
-        .with_no_client_auth();
+    let config = builder.unwrap().with_root_certificates(RootCertStore::empty()).with_no_client_auth();
     let mut client = ClientConnection::new(Arc::new(config), "a.example".try_into().unwrap()).unwrap();
     let mut hello = Vec::new();
     client.write_tls(&mut hello).unwrap();
@@ -151,10 +136,7 @@ fn file_in_another_format_is_rejected_with_its_cause() {
     let traditional = "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nAAAA";
     let without_begin_line = format!("{certificate}{}", certificate.replacen("-----", "", 1));
     for (bad, cause) in [
-        (
-            (certificate.clone(), section("RSA PRIVATE KEY", traditional)),
-            "password",
-        ),
+        ((certificate.clone(), section("RSA PRIVATE KEY", traditional)), "password"),
         ((certificate.clone(), section("PUBLIC KEY", "AAAA")), "is a public key"),
         ((section("CERTIFICATE REQUEST", "AAAA"), key.clone()), "signing request"),
         ((section("PKCS7", "AAAA"), key.clone()), "openssl pkcs7"),
@@ -178,10 +160,7 @@ fn renewed_certificates_are_used_once_both_files_are_replaced() {
         fs::create_dir(path_of(version)).unwrap();
         write(&path_of(version), &pair(&["a.example"]))
     });
-    let live = CertificateFiles {
-        certificate: path_of("fullchain.pem"),
-        key: path_of("privkey.pem"),
-    };
+    let live = CertificateFiles { certificate: path_of("fullchain.pem"), key: path_of("privkey.pem") };
     symlink(&versions[0].certificate, &live.certificate).unwrap();
     symlink(&versions[0].key, &live.key).unwrap();
     let certificates = Certificates::load(vec![live.clone()]).unwrap();
@@ -193,18 +172,10 @@ fn renewed_certificates_are_used_once_both_files_are_replaced() {
     link(&versions[1].certificate, &live.certificate);
     certificates.reload_if_changed();
     certificates.reload_if_changed();
-    assert_eq!(
-        selected_certificate(&certificates, "a.example"),
-        old,
-        "the new certificate has no key yet"
-    );
+    assert_eq!(selected_certificate(&certificates, "a.example"), old, "the new certificate has no key yet");
     link(&versions[1].key, &live.key);
     certificates.reload_if_changed();
-    assert_eq!(
-        selected_certificate(&certificates, "a.example"),
-        old,
-        "the files may still be changing"
-    );
+    assert_eq!(selected_certificate(&certificates, "a.example"), old, "the files may still be changing");
     certificates.reload_if_changed();
     let new = selected_certificate(&certificates, "a.example");
     assert_ne!(new, old);
@@ -249,10 +220,7 @@ fn expiring_and_invalid_certificates_cause_warnings() {
     ] {
         let warnings = certificates.warnings(WallTime::from_seconds(time));
         assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
-        assert!(
-            warnings.iter().all(|warning| warning.contains(expected.unwrap())),
-            "{warnings:?}"
-        );
+        assert!(warnings.iter().all(|warning| warning.contains(expected.unwrap())), "{warnings:?}");
     }
 }
 

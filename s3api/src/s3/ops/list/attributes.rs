@@ -39,12 +39,8 @@ pub(super) async fn read(
 ) -> Result<BTreeMap<String, ObjectAttributes>, S3Error> {
     let objects = listing.entries.iter().filter_map(Entry::item);
     let keys: Vec<ObjectKey> = objects.map(|object| object.key.clone()).collect();
-    let head = |key: ObjectKey| async move {
-        (
-            server.store.head_object(HeadObject::current(bucket, &key)).await.result,
-            key,
-        )
-    };
+    let head =
+        |key: ObjectKey| async move { (server.store.head_object(HeadObject::current(bucket, &key)).await.result, key) };
     let mut results = stream::iter(keys).map(head).buffer_unordered(PARALLELISM);
     let mut attributes = BTreeMap::new();
     while let Some((result, key)) = results.next().await {
@@ -69,11 +65,7 @@ impl ObjectAttributes {
         let may_read_headers =
             authorizer.may_read("GetObject", key, &info) && !info.metadata.internal.contains_key(CUSTOMER_ALGORITHM);
         let tags = info.metadata.internal.remove(tags::HEADER).filter(|_| may_read_tags);
-        let headers = if may_read_headers {
-            headers(info.metadata)
-        } else {
-            Vec::new()
-        };
+        let headers = if may_read_headers { headers(info.metadata) } else { Vec::new() };
         ObjectAttributes { headers, tags }
     }
 
@@ -104,13 +96,8 @@ fn headers(metadata: Metadata) -> Vec<(String, String)> {
         ("content-language", metadata.content_language),
         ("expires", metadata.expires),
     ];
-    let standard = standard
-        .into_iter()
-        .filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    let is_xml_name = |name: &str| {
-        name.bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-    };
+    let standard = standard.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+    let is_xml_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     let user = metadata.user.into_iter().filter(|(name, _)| is_xml_name(name));
     let user = user.map(|(name, value)| (format!("X-Amz-Meta-{}", capitalized(&name)), value));
     standard.chain(user).collect()

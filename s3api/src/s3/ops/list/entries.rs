@@ -48,11 +48,7 @@ impl XmlEntry for ListedObject {
 
 impl XmlEntry for ListedVersion {
     fn element(&self) -> &'static str {
-        if self.object.is_some() {
-            "Version"
-        } else {
-            "DeleteMarker"
-        }
+        if self.object.is_some() { "Version" } else { "DeleteMarker" }
     }
 
     /// SDKs return versions and delete markers in separate lists, which clients merge by time. The time therefore has
@@ -140,17 +136,8 @@ mod tests {
     use crate::object::{Etag, ObjectKey, Timestamp};
 
     fn format_listing(entry: impl XmlEntry, encoding: KeyEncoding, owner: Option<&str>) -> String {
-        let listing = &Listing {
-            entries: vec![Entry::Item(entry)],
-            truncated: false,
-        };
-        ListingPage {
-            listing,
-            encoding,
-            owner,
-            attributes: None,
-        }
-        .finish(Writer::new("List"))
+        let listing = &Listing { entries: vec![Entry::Item(entry)], truncated: false };
+        ListingPage { listing, encoding, owner, attributes: None }.finish(Writer::new("List"))
     }
 
     #[test]
@@ -177,18 +164,12 @@ mod tests {
         let plain = format!(
             "<Contents><Key>a &lt;&apos;&#xd;</Key><LastModified>2013-05-24T00:00:00.000Z{common}{class}</Contents>"
         );
-        assert_eq!(
-            format_listing(object, KeyEncoding::Plain, None),
-            document("List", &plain)
-        );
+        assert_eq!(format_listing(object, KeyEncoding::Plain, None), document("List", &plain));
         let version = format!(
             "<Version><Key>a%20%3C%27%0D</Key><VersionId>null</VersionId><IsLatest>true</IsLatest>\
              <LastModified>2013-05-24T00:00:00.999Z{common}\
              <Owner><DisplayName>o&amp;</DisplayName><ID>o&amp;</ID></Owner>{class}</Version>"
         );
-        assert_eq!(
-            format_listing(listed, KeyEncoding::Url, Some("o&")),
-            document("List", &version)
-        );
+        assert_eq!(format_listing(listed, KeyEncoding::Url, Some("o&")), document("List", &version));
     }
 }

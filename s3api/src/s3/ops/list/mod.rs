@@ -24,41 +24,21 @@ use entries::ListingPage;
 
 pub(crate) async fn list_objects_v1(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
-    let (query, encoding) = (
-        parse_query(&request.query, request.query.text("marker"))?,
-        encoding(&request.query)?,
-    );
+    let (query, encoding) = (parse_query(&request.query, request.query.text("marker"))?, encoding(&request.query)?);
     let limit = query.limit;
     let listing = list_objects_until(&*server.store, &bucket, query, page_timer()).await?;
-    let next = listing
-        .entries
-        .last()
-        .filter(|_| listing.truncated && request.query.text("delimiter").is_some());
+    let next = listing.entries.last().filter(|_| listing.truncated && request.query.text("delimiter").is_some());
     let mut writer = Writer::new("ListBucketResult");
     writer
         .text("Name", bucket.name.as_str())
-        .text(
-            "Prefix",
-            encoding.apply(request.query.get("prefix").unwrap_or_default()),
-        )
-        .text(
-            "Marker",
-            encoding.apply(request.query.get("marker").unwrap_or_default()),
-        )
+        .text("Prefix", encoding.apply(request.query.get("prefix").unwrap_or_default()))
+        .text("Marker", encoding.apply(request.query.get("marker").unwrap_or_default()))
         .value("MaxKeys", limit)
         .value("IsTruncated", listing.truncated)
-        .optional(
-            "Delimiter",
-            request.query.text("delimiter").map(|text| encoding.apply(text)),
-        )
+        .optional("Delimiter", request.query.text("delimiter").map(|text| encoding.apply(text)))
         .optional("NextMarker", next.map(|entry| encoding.apply(entry.name())))
         .optional("EncodingType", encoding.name());
-    let page = ListingPage {
-        listing: &listing,
-        encoding,
-        owner: Some(bucket.owner.as_str()),
-        attributes: None,
-    };
+    let page = ListingPage { listing: &listing, encoding, owner: Some(bucket.owner.as_str()), attributes: None };
     Ok(S3Response::xml(page.render(writer).await))
 }
 
@@ -87,44 +67,23 @@ pub(crate) async fn list_objects_v2(server: &ServerState, request: &S3Request) -
     let mut writer = Writer::new("ListBucketResult");
     writer
         .text("Name", bucket.name.as_str())
-        .text(
-            "Prefix",
-            encoding.apply(request.query.get("prefix").unwrap_or_default()),
-        )
+        .text("Prefix", encoding.apply(request.query.get("prefix").unwrap_or_default()))
         .value("MaxKeys", limit)
         .value("KeyCount", listing.entries.len())
         .optional("ContinuationToken", request.query.get("continuation-token"))
         .value("IsTruncated", listing.truncated)
         .optional("NextContinuationToken", next)
-        .optional(
-            "Delimiter",
-            request.query.text("delimiter").map(|text| encoding.apply(text)),
-        )
+        .optional("Delimiter", request.query.text("delimiter").map(|text| encoding.apply(text)))
         .optional("EncodingType", encoding.name())
-        .optional(
-            "StartAfter",
-            request.query.text("start-after").map(|text| encoding.apply(text)),
-        );
-    let page = ListingPage {
-        listing: &listing,
-        encoding,
-        owner,
-        attributes: attributes.as_ref(),
-    };
+        .optional("StartAfter", request.query.text("start-after").map(|text| encoding.apply(text)));
+    let page = ListingPage { listing: &listing, encoding, owner, attributes: attributes.as_ref() };
     let response = S3Response::xml(page.render(writer).await);
-    Ok(if is_search {
-        search::with_applied_header(response)
-    } else {
-        response
-    })
+    Ok(if is_search { search::with_applied_header(response) } else { response })
 }
 
 pub(crate) async fn versions(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
-    let (key_marker, version_marker) = (
-        request.query.text("key-marker"),
-        request.query.text("version-id-marker"),
-    );
+    let (key_marker, version_marker) = (request.query.text("key-marker"), request.query.text("version-id-marker"));
     let (mut query, encoding) = (parse_query(&request.query, key_marker)?, encoding(&request.query)?);
     if let Some(version) = version_marker {
         let text = "A version-id marker cannot be specified without a key marker.";
@@ -141,10 +100,7 @@ pub(crate) async fn versions(server: &ServerState, request: &S3Request) -> Resul
     };
     let mut writer = Writer::new("ListVersionsResult");
     writer
-        .optional(
-            "Delimiter",
-            request.query.text("delimiter").map(|text| encoding.apply(text)),
-        )
+        .optional("Delimiter", request.query.text("delimiter").map(|text| encoding.apply(text)))
         .optional("EncodingType", encoding.name())
         .value("IsTruncated", listing.truncated)
         .text("KeyMarker", encoding.apply(key_marker.unwrap_or_default()))
@@ -152,17 +108,9 @@ pub(crate) async fn versions(server: &ServerState, request: &S3Request) -> Resul
         .text("Name", bucket.name.as_str())
         .optional("NextKeyMarker", next.map(|entry| encoding.apply(entry.name())))
         .optional("NextVersionIdMarker", next.and_then(Entry::item).map(|_| next_version))
-        .text(
-            "Prefix",
-            encoding.apply(request.query.get("prefix").unwrap_or_default()),
-        )
+        .text("Prefix", encoding.apply(request.query.get("prefix").unwrap_or_default()))
         .text("VersionIdMarker", version_marker.unwrap_or_default());
-    let page = ListingPage {
-        listing: &listing,
-        encoding,
-        owner: Some(bucket.owner.as_str()),
-        attributes: None,
-    };
+    let page = ListingPage { listing: &listing, encoding, owner: Some(bucket.owner.as_str()), attributes: None };
     Ok(S3Response::xml(page.render(writer).await))
 }
 
@@ -186,11 +134,7 @@ pub(crate) fn encoding(parameters: &Parameters) -> Result<KeyEncoding, S3Error> 
     match parameters.text("encoding-type") {
         None => Ok(KeyEncoding::Plain),
         Some("url") => Ok(KeyEncoding::Url),
-        Some(other) => Err(S3Error::argument(
-            "encoding-type",
-            other,
-            "Invalid Encoding Method specified in Request",
-        )),
+        Some(other) => Err(S3Error::argument("encoding-type", other, "Invalid Encoding Method specified in Request")),
     }
 }
 
@@ -209,13 +153,7 @@ pub(crate) fn encode_token(name: &str) -> String {
 pub(crate) fn decode_token(token: &str) -> Result<String, S3Error> {
     let bytes = base64_simd::URL_SAFE_NO_PAD.decode_to_vec(token).ok();
     let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok());
-    text.ok_or_else(|| {
-        S3Error::argument(
-            "continuation-token",
-            token,
-            "The continuation token provided is incorrect",
-        )
-    })
+    text.ok_or_else(|| S3Error::argument("continuation-token", token, "The continuation token provided is incorrect"))
 }
 
 #[cfg(test)]

@@ -40,9 +40,7 @@ pub(super) fn filter(request: &S3Request) -> Result<Option<Filter>, S3Error> {
     let excerpt = String::from_utf8_lossy(value.get(..QUERY_MAX_BYTES).unwrap_or(value));
     let invalid = |message: String| S3Error::argument(name, &excerpt, message);
     if let Some((other, _)) = candidates.find(|(_, other)| *other != value) {
-        return Err(invalid(format!(
-            "The request has different queries in {name} and {other}."
-        )));
+        return Err(invalid(format!("The request has different queries in {name} and {other}.")));
     }
     if let Some(delimiter) = request.query.text("delimiter") {
         let message = "A search does not support a delimiter. Remove it, and restrict the search with a prefix.";
@@ -67,10 +65,7 @@ pub(super) async fn page(
     limit: usize,
 ) -> Result<(Listing<ListedObject>, Option<String>), S3Error> {
     let key = token_key(&*server.store, bucket).await?;
-    let from = match (
-        request.query.text("continuation-token"),
-        request.query.text("start-after"),
-    ) {
+    let from = match (request.query.text("continuation-token"), request.query.text("start-after")) {
         (Some(token), _) => open_token(&key, token)?,
         (None, Some(after)) => format!("{after}\0"),
         (None, None) => String::new(),
@@ -78,31 +73,21 @@ pub(super) async fn page(
     let prefix = request.query.get("prefix").unwrap_or_default().to_owned();
     let is_readable = |group| !filter.uses(group) || may_read_all(request, bucket, group, &prefix);
     let is_unrestricted = GROUPS.into_iter().all(is_readable);
-    let search = Search {
-        prefix,
-        from,
-        limit,
-        filter: is_unrestricted.then(|| filter.clone()),
-    };
+    let search = Search { prefix, from, limit, filter: is_unrestricted.then(|| filter.clone()) };
     let page = match limit {
         0 => SearchPage::default(),
         _ if is_unrestricted => server.store.search(bucket, search).await?,
         _ => filter_locally(server, request, bucket, search, &filter).await?,
     };
     let entries = page.objects.into_iter().map(|object| Entry::Item(object.listed));
-    let listing = Listing {
-        entries: entries.collect(),
-        truncated: page.next.is_some(),
-    };
+    let listing = Listing { entries: entries.collect(), truncated: page.next.is_some() };
     let token = page.next.map(|next| key.seal(&*server.store, &[], next.as_bytes()));
     Ok((listing, token))
 }
 
 /// Confirms that the query was applied. A cache that ignores the query's header must not serve the result as a listing.
 pub(super) fn with_applied_header(response: S3Response) -> S3Response {
-    response
-        .header(HeaderName::from_static("x-trellis-query-applied"), "true")
-        .header(CACHE_CONTROL, "no-store")
+    response.header(HeaderName::from_static("x-trellis-query-applied"), "true").header(CACHE_CONTROL, "no-store")
 }
 
 /// Reads all objects from the store, and keeps those that match on attributes that the caller may read.
@@ -113,10 +98,7 @@ async fn filter_locally(
     mut search: Search,
     filter: &Filter,
 ) -> Result<SearchPage, StoreError> {
-    let (limit, deadline) = (
-        std::mem::replace(&mut search.limit, PAGE_MAX_ENTRIES),
-        now() + FILTER_TIME,
-    );
+    let (limit, deadline) = (std::mem::replace(&mut search.limit, PAGE_MAX_ENTRIES), now() + FILTER_TIME);
     let mut objects = Vec::new();
     loop {
         let page = server.store.search(bucket, search.clone()).await?;
@@ -141,10 +123,7 @@ async fn filter_locally(
 
 fn matches_readable(request: &S3Request, bucket: &BucketInfo, filter: &Filter, object: &FoundObject) -> bool {
     // Each object gets its own evaluation budget, as it would in a request for that object.
-    let (authorizer, info) = (
-        Authorizer::for_authorized(request, bucket),
-        placeholder_object(object.metadata.clone()),
-    );
+    let (authorizer, info) = (Authorizer::for_authorized(request, bucket), placeholder_object(object.metadata.clone()));
     let may_read = |group| filter.uses(group) && authorizer.may_read(action(group), &object.listed.key, &info);
     let [metadata, tags] = GROUPS.map(may_read);
     filter.matches_visible(object, &|group| match group {
@@ -159,10 +138,7 @@ fn may_read_all(request: &S3Request, bucket: &BucketInfo, group: Protected, pref
     let has_grant = access(&request.caller, bucket).allows(Action::Read);
     let start = format!("{}/{prefix}", bucket.name);
     let policy = authorizer.rules().parsed_policy();
-    let parent = authorizer
-        .identity()
-        .and_then(Identity::inherits_from)
-        .map(Identity::caller);
+    let parent = authorizer.identity().and_then(Identity::inherits_from).map(Identity::caller);
     let is_uniform = policy.is_none_or(|policy| {
         policy.is_uniform(&request.caller, action(group), &start, has_grant)
             && parent.is_none_or(|parent| policy.is_uniform(&parent, action(group), &start, true))
@@ -197,10 +173,7 @@ fn placeholder_object(metadata: Metadata) -> ObjectInfo {
 async fn token_key(store: &dyn ObjectStore, bucket: &BucketInfo) -> Result<AttributeKey, StoreError> {
     let key = store.cluster_key(DEFAULT_KEY, Some(1)).await?;
     let key = key.ok_or_else(|| StoreError::Internal("the default encryption key is missing".to_owned()))?;
-    Ok(AttributeKey::derive(
-        &key.secret,
-        &[&b"search token"[..], &bucket.id.0].concat(),
-    ))
+    Ok(AttributeKey::derive(&key.secret, &[&b"search token"[..], &bucket.id.0].concat()))
 }
 
 fn open_token(key: &AttributeKey, token: &str) -> Result<String, S3Error> {

@@ -7,10 +7,8 @@ use crate::http::xml::{self, Element, Schema};
 use crate::object::Etag;
 use crate::store::multipart::{NamedPart, PART_NUMBER_MAX};
 
-const COMPLETION: Schema = group(
-    "CompleteMultipartUpload",
-    &[group("Part", &PART).required().at_most(PART_NUMBER_MAX as usize)],
-);
+const COMPLETION: Schema =
+    group("CompleteMultipartUpload", &[group("Part", &PART).required().at_most(PART_NUMBER_MAX as usize)]);
 
 /// The children of a `Part` element. `LastModified` and `Size` are ignored: clients that resume an upload copy them
 /// from the response of ListParts.
@@ -29,37 +27,25 @@ const PART: [Schema; 4 + Algorithm::ALL.len()] = {
 
 /// Parses the list of parts.
 pub(crate) fn parse_parts(document: &[u8]) -> Result<Vec<NamedPart>, S3Error> {
-    xml::read(document, &COMPLETION)?
-        .children("Part")
-        .map(parse_part)
-        .collect()
+    xml::read(document, &COMPLETION)?.children("Part").map(parse_part).collect()
 }
 
 fn parse_part(part: &Element) -> Result<NamedPart, S3Error> {
     let number = part.integer("PartNumber").and_then(|number| u16::try_from(number).ok());
     let number = number.ok_or(Code::MalformedXML)?;
     let invalid = |message: String| S3Error::with(Code::InvalidPart, message).field("PartNumber", number.to_string());
-    let mut checksums = Algorithm::ALL
-        .into_iter()
-        .filter_map(|algorithm| Some((algorithm, part.text(algorithm.element())?)));
+    let mut checksums =
+        Algorithm::ALL.into_iter().filter_map(|algorithm| Some((algorithm, part.text(algorithm.element())?)));
     let checksum = match (checksums.next(), checksums.next()) {
         (None, _) => None,
         (Some((algorithm, text)), None) => {
-            let malformed = || {
-                invalid(format!(
-                    "The {} of part {number} is not a valid Base64 checksum.",
-                    algorithm.element()
-                ))
-            };
+            let malformed =
+                || invalid(format!("The {} of part {number} is not a valid Base64 checksum.", algorithm.element()));
             Some(Checksum::from_base64(algorithm, text).ok_or_else(malformed)?)
         }
         (Some(_), Some(_)) => return Err(invalid(format!("Part {number} has more than one checksum."))),
     };
-    Ok(NamedPart {
-        number,
-        etag: Etag::parse(part.text("ETag").unwrap_or_default()),
-        checksum,
-    })
+    Ok(NamedPart { number, etag: Etag::parse(part.text("ETag").unwrap_or_default()), checksum })
 }
 
 #[cfg(test)]

@@ -35,10 +35,7 @@ pub(crate) async fn create(server: &ServerState, request: S3Request) -> Result<S
     let (key, origin) = (request.object_key()?, request.initiator()?);
     content_addressing::check_multipart(&request.context.settings())?;
     let checksum = requested_checksum(&request)?;
-    let mut new_upload = NewUpload {
-        metadata: metadata::parse(&request.headers)?,
-        checksum,
-    };
+    let mut new_upload = NewUpload { metadata: metadata::parse(&request.headers)?, checksum };
     acl::record_owner(&request, &bucket, &mut new_upload.metadata)?;
     lock::apply_headers(server, &request, &bucket, &mut new_upload.metadata).await?;
     import::apply_time(server, &request, &mut new_upload.metadata).await?;
@@ -47,17 +44,11 @@ pub(crate) async fn create(server: &ServerState, request: S3Request) -> Result<S
     let metadata = new_upload.metadata.clone();
     let upload = server.store.create_upload(&origin, &bucket, &key, new_upload).await?;
     let mut writer = Writer::new("InitiateMultipartUploadResult");
-    writer
-        .text("Bucket", bucket.name.as_str())
-        .text("Key", key.as_str())
-        .text("UploadId", &upload.0);
+    writer.text("Bucket", bucket.name.as_str()).text("Key", key.as_str()).text("UploadId", &upload.0);
     let response = with_encryption(S3Response::xml(writer.finish()), &metadata);
     let name = HeaderName::from_static;
     Ok(response
-        .opt_header(
-            name("x-amz-checksum-algorithm"),
-            checksum.map(|(algorithm, _)| algorithm.name()),
-        )
+        .opt_header(name("x-amz-checksum-algorithm"), checksum.map(|(algorithm, _)| algorithm.name()))
         .opt_header(name("x-amz-checksum-type"), checksum.map(|(_, kind)| kind.name())))
 }
 
@@ -77,11 +68,7 @@ fn requested_checksum(request: &S3Request) -> Result<Option<(Algorithm, Checksum
                 kind.name(),
                 algorithm.name().to_lowercase()
             );
-            if algorithm.supports(kind) {
-                Ok(Some((algorithm, kind)))
-            } else {
-                Err(invalid(message))
-            }
+            if algorithm.supports(kind) { Ok(Some((algorithm, kind))) } else { Err(invalid(message)) }
         }
     }
 }
@@ -90,16 +77,9 @@ fn requested_checksum(request: &S3Request) -> Result<Option<(Algorithm, Checksum
 pub(crate) fn target(request: &S3Request) -> Result<PartTarget, S3Error> {
     let text = request.query.get("partNumber").unwrap_or_default();
     let message = format!("Part number must be an integer between 1 and {PART_NUMBER_MAX}, inclusive");
-    let number = text
-        .parse::<u16>()
-        .ok()
-        .filter(|number| (1..=PART_NUMBER_MAX).contains(number));
+    let number = text.parse::<u16>().ok().filter(|number| (1..=PART_NUMBER_MAX).contains(number));
     let number = number.ok_or_else(|| S3Error::argument("partNumber", text, message))?;
-    Ok(PartTarget {
-        key: request.object_key()?,
-        upload: upload_id(request),
-        number,
-    })
+    Ok(PartTarget { key: request.object_key()?, upload: upload_id(request), number })
 }
 
 pub(crate) fn upload_id(request: &S3Request) -> UploadId {
@@ -110,19 +90,12 @@ pub(crate) async fn part(server: &ServerState, request: S3Request) -> Result<S3R
     let bucket = request.authorize(server, Action::Write).await?;
     let (origin, target) = (request.origin()?, target(&request)?);
     let customer_key = encryption::customer_key(server, &request, "")?;
-    let body = request
-        .body
-        .into_sized_body(&request.headers)
-        .await?
-        .with_customer_key(customer_key);
+    let body = request.body.into_sized_body(&request.headers).await?.with_customer_key(customer_key);
     let part = server.store.put_part(&origin, &bucket, &target, body).await?;
     let response = S3Response::empty(StatusCode::OK).header(ETAG, part.etag.to_string());
     let response = encryption::with_part_encryption(response, &part);
     Ok(match part.checksums.first() {
-        Some(checksum) => response.header(
-            HeaderName::from_static(checksum.algorithm().header()),
-            checksum.to_base64(),
-        ),
+        Some(checksum) => response.header(HeaderName::from_static(checksum.algorithm().header()), checksum.to_base64()),
         None => response,
     })
 }
@@ -146,10 +119,7 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         document_headers.remove(algorithm.header());
     }
     let account = request.account();
-    let document = request
-        .body
-        .document(&document_headers, server.config.xml_max_bytes)
-        .await?;
+    let document = request.body.document(&document_headers, server.config.xml_max_bytes).await?;
     let parts = parse_parts(&document)?;
     let _memory = budget::reserve_for_stream(account, parts.len() * COMPLETION_BYTES_PER_PART).await?;
     let numbers: Vec<u16> = parts.iter().map(|part| part.number).collect();
@@ -161,12 +131,7 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         customer_md5: customer_key.as_ref().map(|key| key.md5().to_owned()),
         rejects_public_acl,
     };
-    let complete_upload = CompleteUpload {
-        upload: upload.clone(),
-        completion,
-        condition,
-        customer_key,
-    };
+    let complete_upload = CompleteUpload { upload: upload.clone(), completion, condition, customer_key };
     let write = server.store.complete_upload(&origin, &bucket, &key, complete_upload);
     let Written { info, token, .. } = with_early_response(write, predictor.completion(&upload, &numbers)).await?;
     let mut writer = Writer::new("CompleteMultipartUploadResult");
@@ -178,12 +143,7 @@ pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result
         .text("Location", location);
     write_object_checksum(&mut writer, &info);
     let response = with_token(S3Response::xml(writer.finish()), token);
-    let response = with_expiration(
-        with_new_version(response, &info),
-        &request.context.settings(),
-        &key,
-        &info,
-    );
+    let response = with_expiration(with_new_version(response, &info), &request.context.settings(), &key, &info);
     Ok(with_encryption(response, &info.metadata))
 }
 
@@ -204,26 +164,12 @@ fn declared_size(request: &S3Request) -> Result<Option<u64>, S3Error> {
     let Some(text) = headers::text(&request.headers, "x-amz-mp-object-size")? else {
         return Ok(None);
     };
-    let invalid = || {
-        S3Error::argument(
-            "x-amz-mp-object-size",
-            text,
-            "The object size must be a non-negative integer.",
-        )
-    };
+    let invalid = || S3Error::argument("x-amz-mp-object-size", text, "The object size must be a non-negative integer.");
     text.parse().map(Some).map_err(|_| invalid())
 }
 
 pub(crate) async fn abort(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
-    server
-        .store
-        .abort_upload(
-            &request.origin()?,
-            &bucket,
-            &request.object_key()?,
-            &upload_id(&request),
-        )
-        .await?;
+    server.store.abort_upload(&request.origin()?, &bucket, &request.object_key()?, &upload_id(&request)).await?;
     Ok(S3Response::empty(StatusCode::NO_CONTENT))
 }

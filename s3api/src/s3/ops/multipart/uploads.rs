@@ -35,19 +35,13 @@ pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3
     writer.text("Bucket", bucket.name.as_str());
     write_common_prefixes(&mut writer, &listing.entries, encoding);
     writer
-        .optional(
-            "Delimiter",
-            request.query.text("delimiter").map(|text| encoding.apply(text)),
-        )
+        .optional("Delimiter", request.query.text("delimiter").map(|text| encoding.apply(text)))
         .optional("EncodingType", encoding.name())
         .value("IsTruncated", listing.truncated)
         .text("KeyMarker", encoding.apply(parameter("key-marker")))
         .value("MaxUploads", max_uploads)
         .optional("NextKeyMarker", next.map(|entry| encoding.apply(entry.name())))
-        .optional(
-            "NextUploadIdMarker",
-            next.and_then(Entry::item).map(|upload| &upload.id.0),
-        )
+        .optional("NextUploadIdMarker", next.and_then(Entry::item).map(|upload| &upload.id.0))
         .text("Prefix", encoding.apply(parameter("prefix")))
         .text("UploadIdMarker", parameter("upload-id-marker"));
     for upload in listing.entries.iter().filter_map(Entry::item) {
@@ -79,35 +73,24 @@ fn write_upload(writer: &mut Writer, upload: &UploadInfo, encoding: KeyEncoding,
     write_identity(writer, "Initiator", initiator);
     writer.text("Key", encoding.apply(upload.key.as_str()));
     write_identity(writer, "Owner", owner);
-    writer
-        .text("StorageClass", upload.storage_class.as_deref().unwrap_or(STANDARD))
-        .text("UploadId", &upload.id.0);
+    writer.text("StorageClass", upload.storage_class.as_deref().unwrap_or(STANDARD)).text("UploadId", &upload.id.0);
 }
 
 pub(crate) async fn parts(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
     let (key, upload, encoding) = (request.object_key()?, upload_id(request), encoding(&request.query)?);
     let max_parts = limit(&request.query, "max-parts")?;
-    let marker = request
-        .query
-        .number("part-number-marker", i32::MAX.unsigned_abs())?
-        .unwrap_or(0);
+    let marker = request.query.number("part-number-marker", i32::MAX.unsigned_abs())?.unwrap_or(0);
     let after = u16::try_from(marker).unwrap_or(PART_NUMBER_MAX);
     let customer_key = customer_key(server, request, "")?;
-    let page = server
-        .store
-        .list_parts(&bucket, &key, &upload, after, max_parts, customer_key.as_ref())
-        .await?;
+    let page = server.store.list_parts(&bucket, &key, &upload, after, max_parts, customer_key.as_ref()).await?;
     let truncated = page.rest == Rest::More;
     let (initiator, owner) = initiator_and_owner(&page.upload, &bucket);
     let mut writer = Writer::new("ListPartsResult");
     writer.text("Bucket", bucket.name.as_str());
     write_checksum_kind(&mut writer, page.upload.checksum);
     write_identity(&mut writer, "Initiator", initiator);
-    writer
-        .value("IsTruncated", truncated)
-        .text("Key", encoding.apply(key.as_str()))
-        .value("MaxParts", max_parts);
+    writer.value("IsTruncated", truncated).text("Key", encoding.apply(key.as_str())).value("MaxParts", max_parts);
     if let Some(last) = page.parts.last().filter(|_| truncated) {
         writer.value("NextPartNumberMarker", last.number);
     }
@@ -128,8 +111,5 @@ fn write_part(writer: &mut Writer, part: &PartInfo, upload: &UploadInfo) {
         .time("LastModified", part.modified)
         .value("PartNumber", part.number)
         .value("Size", part.size);
-    write_part_checksum(
-        writer,
-        upload.checksum.and_then(|(algorithm, _)| part.checksum(algorithm)),
-    );
+    write_part_checksum(writer, upload.checksum.and_then(|(algorithm, _)| part.checksum(algorithm)));
 }

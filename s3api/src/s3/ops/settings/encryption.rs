@@ -67,10 +67,7 @@ pub(crate) async fn handle(
 /// The bucket's default encryption, or else the server's.
 fn defaults(server: &ServerState, request: &S3Request, bucket: &BucketInfo) -> Option<Defaults> {
     let authorizer = Authorizer::for_authorized(request, bucket);
-    let bucket_defaults = authorizer
-        .settings
-        .get(Setting::Encryption)
-        .and_then(Defaults::from_stored);
+    let bucket_defaults = authorizer.settings.get(Setting::Encryption).and_then(Defaults::from_stored);
     bucket_defaults.or_else(|| server.config.default_encryption.clone())
 }
 
@@ -140,9 +137,7 @@ fn requested_method(request_headers: &HeaderMap, customer: Option<&CustomerKey>)
             "Server Side Encryption with AWS KMS managed key requires HTTP header x-amz-server-side-encryption : aws:kms",
         ),
         (Some(other), None) => invalid(ALGORITHM, other, "The encryption method specified is not supported"),
-        (None, Some(customer)) => Ok(Some(Method::Customer {
-            md5: customer.md5().to_owned(),
-        })),
+        (None, Some(customer)) => Ok(Some(Method::Customer { md5: customer.md5().to_owned() })),
         (None, None) => Ok(None),
     }
 }
@@ -202,9 +197,7 @@ pub(crate) fn customer_key(
     let key =
         CustomerKey::new(bytes.ok_or_else(|| invalid("The secret key was invalid for the specified algorithm."))?);
     if key.md5() != md5 {
-        return Err(invalid(
-            "The calculated MD5 hash of the key did not match the hash that was provided.",
-        ));
+        return Err(invalid("The calculated MD5 hash of the key did not match the hash that was provided."));
     }
     Ok(Some(key))
 }
@@ -220,9 +213,7 @@ pub(crate) async fn unlock(
     let Some(mut seal) = find_seal(&reader.info().metadata, customer.as_ref())? else {
         return Ok(None);
     };
-    let key = Box::pin(seal.open(&*server.store, customer.as_ref()))
-        .await
-        .map_err(decryption_error)?;
+    let key = Box::pin(seal.open(&*server.store, customer.as_ref())).await.map_err(decryption_error)?;
     reader.unlock(key.clone())?;
     if let Some(customer) = customer {
         // The MD5 is not always stored, and `seal` compares it.
@@ -241,9 +232,7 @@ pub(crate) async fn head(
     read_with_mode: Option<&ReadWithMode>,
 ) -> Result<ObjectInfo, StoreError> {
     let customer = customer_key(server, request, "").ok().flatten();
-    let head = head
-        .with_guarantee(ReadWithMode::guarantee_of(read_with_mode))
-        .with_checksums(customer.as_ref());
+    let head = head.with_guarantee(ReadWithMode::guarantee_of(read_with_mode)).with_checksums(customer.as_ref());
     ReadWithMode::record(read_with_mode, server.store.head_object(head).await)
 }
 
@@ -257,9 +246,7 @@ pub(crate) async fn verify_customer_key(
     let customer = customer_key(server, request, "")?;
     match find_seal(&info.metadata, customer.as_ref())? {
         Some(seal) if seal.method.key_name().is_none() => {
-            Box::pin(seal.open(&*server.store, customer.as_ref()))
-                .await
-                .map_err(decryption_error)?;
+            Box::pin(seal.open(&*server.store, customer.as_ref())).await.map_err(decryption_error)?;
         }
         Some(_) | None => {}
     }
@@ -286,9 +273,8 @@ pub(crate) fn check_read(request: &S3Request) -> Result<(), S3Error> {
 
 /// Adds the headers that describe an object's encryption.
 pub(crate) fn with_encryption(response: S3Response, metadata: &Metadata) -> S3Response {
-    response_headers(metadata).fold(response, |response, (name, value)| {
-        response.header(HeaderName::from_static(name), value)
-    })
+    response_headers(metadata)
+        .fold(response, |response, (name, value)| response.header(HeaderName::from_static(name), value))
 }
 
 /// Adds the MD5 of the request's customer key to a response about an SSE-C object, because the MD5 is not always
@@ -301,9 +287,9 @@ pub(crate) fn echo_key_md5(response: &mut S3Response, md5: HeaderValue) {
 
 /// Adds the headers that describe the encryption of an uploaded part.
 pub(crate) fn with_part_encryption(response: S3Response, part: &PartInfo) -> S3Response {
-    part.encryption.iter().fold(response, |response, (name, value)| {
-        response.header(HeaderName::from_static(name), value)
-    })
+    part.encryption
+        .iter()
+        .fold(response, |response, (name, value)| response.header(HeaderName::from_static(name), value))
 }
 
 fn no_such_key(name: &str) -> S3Error {
@@ -315,10 +301,7 @@ fn decryption_error(error: UnsealError) -> S3Error {
         UnsealError::NeedsKey | UnsealError::NotApplicable => S3Error::with(Code::InvalidRequest, error.to_string()),
         UnsealError::OtherKey => Code::AccessDenied.into(),
         UnsealError::NoSuchKey(name) => no_such_key(&name),
-        UnsealError::Broken => S3Error {
-            detail: Some(error.to_string()),
-            ..S3Error::new(Code::InternalError)
-        },
+        UnsealError::Broken => S3Error { detail: Some(error.to_string()), ..S3Error::new(Code::InternalError) },
         UnsealError::Store(error) => error.into(),
     }
 }

@@ -37,12 +37,7 @@ pub(crate) fn expiration(
     (size, modified, metadata): (u64, Timestamp, &Metadata),
 ) -> Option<String> {
     let rules = settings.lifecycle()?;
-    let subject = Subject::Object {
-        key: key.as_str(),
-        size,
-        modified,
-        tags: &Tags::from_metadata(metadata),
-    };
+    let subject = Subject::Object { key: key.as_str(), size, modified, tags: &Tags::from_metadata(metadata) };
     let (expiration, rule) = rules.expiration_time(subject, DAY_MS)?;
     let id = encode(rule.id.as_bytes(), b"");
     Some(format!("expiry-date=\"{}\", rule-id=\"{id}\"", clock::http(expiration)))
@@ -59,9 +54,7 @@ pub(crate) async fn handle(
     };
     if operation.method == "GET" {
         let settings = server.store.settings(&bucket).await?;
-        let text = settings
-            .get(Setting::Lifecycle)
-            .ok_or(Code::NoSuchLifecycleConfiguration)?;
+        let text = settings.get(Setting::Lifecycle).ok_or(Code::NoSuchLifecycleConfiguration)?;
         let (document, size) = MinimumSize::split(text);
         return Ok(with_size(S3Response::xml(document.to_owned()), size));
     }
@@ -71,10 +64,7 @@ pub(crate) async fn handle(
     } else {
         let size = headers::text(&request.headers, TRANSITION_SIZE)?.map(MinimumSize::parse);
         let size = size.transpose()?.unwrap_or_default();
-        let document = request
-            .body
-            .document(&request.headers, server.config.xml_max_bytes)
-            .await?;
+        let document = request.body.document(&request.headers, server.config.xml_max_bytes).await?;
         let stored = size.append_to(lifecycle::accept(&document)?);
         (Some(stored), with_size(S3Response::empty(StatusCode::OK), size))
     };

@@ -14,10 +14,8 @@ use crate::s3::server::ServerState;
 
 const STATUS: Schema = choice("Status", &["Enabled", "Suspended"]).required();
 const ACCELERATE: Schema = group("AccelerateConfiguration", &[STATUS]);
-const PAYMENT: Schema = group(
-    "RequestPaymentConfiguration",
-    &[choice("Payer", &["BucketOwner", "Requester"]).required()],
-);
+const PAYMENT: Schema =
+    group("RequestPaymentConfiguration", &[choice("Payer", &["BucketOwner", "Requester"]).required()]);
 const LOGGING: Schema = group("BucketLoggingStatus", &[opaque("LoggingEnabled")]);
 
 pub(crate) async fn handle(
@@ -29,10 +27,7 @@ pub(crate) async fn handle(
     if operation.method == "DELETE" {
         return Ok(S3Response::empty(StatusCode::NO_CONTENT));
     }
-    let document = request
-        .body
-        .document(&request.headers, server.config.xml_max_bytes)
-        .await?;
+    let document = request.body.document(&request.headers, server.config.xml_max_bytes).await?;
     if !is_unchanged(operation.name, &document)? {
         let feature = format!("Changing this setting with {}", operation.name);
         return Err(S3Error::not_implemented(&feature));

@@ -20,22 +20,12 @@ pub(crate) async fn handle(
     if operation.method == "GET" {
         let settings = server.store.settings(&bucket).await?;
         let stored = settings.get(Setting::Notification).map(str::to_owned);
-        return Ok(S3Response::xml(
-            stored.unwrap_or_else(|| document("NotificationConfiguration", "")),
-        ));
+        return Ok(S3Response::xml(stored.unwrap_or_else(|| document("NotificationConfiguration", ""))));
     }
     let origin = request.origin()?;
-    let requested = request
-        .body
-        .document(&request.headers, server.config.xml_max_bytes)
-        .await?;
+    let requested = request.body.document(&request.headers, server.config.xml_max_bytes).await?;
     let stored = events::accept(&requested, &server.config.webhooks)?;
-    let is_set = server
-        .store
-        .settings(&bucket)
-        .await?
-        .get(Setting::Notification)
-        .is_some();
+    let is_set = server.store.settings(&bucket).await?.get(Setting::Notification).is_some();
     // Many clients clear a configuration that was never set. The write is skipped in that case, so that the request
     // succeeds even if the store cannot save settings yet.
     if stored.is_some() || is_set {

@@ -14,14 +14,8 @@ use crate::s3::request::S3Request;
 use crate::s3::server::ServerState;
 use crate::settings::{Setting, SettingsChange};
 
-const OWNERSHIP: Schema = choice(
-    "ObjectOwnership",
-    &["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"],
-);
-const CONTROLS: Schema = group(
-    "OwnershipControls",
-    &[group("Rule", &[OWNERSHIP.required()]).required()],
-);
+const OWNERSHIP: Schema = choice("ObjectOwnership", &["BucketOwnerEnforced", "BucketOwnerPreferred", "ObjectWriter"]);
+const CONTROLS: Schema = group("OwnershipControls", &[group("Rule", &[OWNERSHIP.required()]).required()]);
 
 pub(crate) async fn handle(
     server: &ServerState,
@@ -39,10 +33,7 @@ pub(crate) async fn handle(
     let origin = request.origin()?;
     let (requested, status) = match operation.method {
         "PUT" => {
-            let document = request
-                .body
-                .document(&request.headers, server.config.xml_max_bytes)
-                .await?;
+            let document = request.body.document(&request.headers, server.config.xml_max_bytes).await?;
             let controls = xml::read(&document, &CONTROLS)?;
             let requested = controls.child("Rule").and_then(|rule| rule.text("ObjectOwnership"));
             let requested = requested.and_then(Ownership::parse).ok_or(Code::MalformedXML)?;

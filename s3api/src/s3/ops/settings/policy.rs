@@ -50,10 +50,7 @@ pub(crate) async fn handle(
             response.content = Content::Short(body.into());
             return Ok(response);
         }
-        let is_public = matches!(
-            &settings.rules(&bucket).policy,
-            PolicyRule::Parsed { is_public: true, .. }
-        );
+        let is_public = matches!(&settings.rules(&bucket).policy, PolicyRule::Parsed { is_public: true, .. });
         let status = format!("<IsPublic>{is_public}</IsPublic>");
         return Ok(S3Response::xml(document("PolicyStatus", &status)));
     }
@@ -65,26 +62,15 @@ pub(crate) async fn handle(
         }
         _ => change(&*server.store, &bucket, &settings, None).await?,
     };
-    if change
-        .iter()
-        .any(|(setting, text)| text.as_deref() != settings.get(*setting))
-    {
+    if change.iter().any(|(setting, text)| text.as_deref() != settings.get(*setting)) {
         server.store.change_settings(&origin, &bucket, change.clone()).await?;
     }
-    Ok(with_warning(
-        S3Response::empty(StatusCode::NO_CONTENT),
-        &bucket,
-        &settings,
-        &change,
-    ))
+    Ok(with_warning(S3Response::empty(StatusCode::NO_CONTENT), &bucket, &settings, &change))
 }
 
 /// A stored policy with the IDs that its principals were resolved to when it was set.
 fn resolved(text: &str, bucket: &BucketInfo, settings: &Settings) -> ResolvedPolicy {
-    let names = settings
-        .get(Setting::PolicyKeys)
-        .and_then(Tags::decode)
-        .unwrap_or_default();
+    let names = settings.get(Setting::PolicyKeys).and_then(Tags::decode).unwrap_or_default();
     let policy = Policy::parse(text, &bucket.name);
     let principals = policy.iter().flat_map(Policy::keys);
     let key_ids = principals.map(|key| (key.to_owned(), names.get(key).unwrap_or(key).to_owned()));
@@ -94,11 +80,7 @@ fn resolved(text: &str, bucket: &BucketInfo, settings: &Settings) -> ResolvedPol
 /// Reads the body of PutBucketPolicy.
 async fn receive(request: S3Request, has_key_ids: bool) -> Result<ResolvedPolicy, S3Error> {
     let malformed = |reason: String| S3Error::with(Code::MalformedPolicy, reason);
-    let max_bytes = if has_key_ids {
-        RESOLVED_MAX_BYTES
-    } else {
-        POLICY_MAX_BYTES
-    };
+    let max_bytes = if has_key_ids { RESOLVED_MAX_BYTES } else { POLICY_MAX_BYTES };
     let document = match request.body.document(&request.headers, max_bytes as u64).await {
         Err(error) if error.code == Code::MaxMessageLengthExceeded => {
             return Err(malformed(format!("The policy is larger than {POLICY_MAX_BYTES} bytes")));
@@ -107,11 +89,8 @@ async fn receive(request: S3Request, has_key_ids: bool) -> Result<ResolvedPolicy
     };
     let text = String::from_utf8(document.into()).map_err(|_| malformed("The policy is not valid UTF-8".to_owned()))?;
     match has_key_ids {
-        true => serde_json::from_str(&text).map_err(|error| {
-            malformed(format!(
-                "With {INSPECT}, the body must have policy and key_ids: {error}"
-            ))
-        }),
+        true => serde_json::from_str(&text)
+            .map_err(|error| malformed(format!("With {INSPECT}, the body must have policy and key_ids: {error}"))),
         false => Ok(ResolvedPolicy::new(text, BTreeMap::new())),
     }
 }
@@ -169,10 +148,7 @@ async fn change_with_ids(
         }
     }
     let names = (!names.is_empty()).then(|| names.encode());
-    Ok(SettingsChange::from([
-        (Setting::Policy, text),
-        (Setting::PolicyKeys, names),
-    ]))
+    Ok(SettingsChange::from([(Setting::Policy, text), (Setting::PolicyKeys, names)]))
 }
 
 /// Rejects an alias in `s3:x-amz-copy-source`, because a request could evade the condition with another name of the
@@ -220,10 +196,7 @@ async fn resolve_key_names(
             return Err(invalid("another access key has the"));
         }
         if id != key {
-            names.push(Tag {
-                key: key.to_owned(),
-                value: id.to_owned(),
-            });
+            names.push(Tag { key: key.to_owned(), value: id.to_owned() });
         }
     }
     Ok(names.into_iter().collect())

@@ -34,19 +34,13 @@ pub(crate) async fn handle(
     if operation.method == "GET" {
         stored.ok_or(Code::NoSuchPublicAccessBlockConfiguration)?;
         let parts = settings.rules(&bucket).block.parts();
-        let parts: String = parts
-            .iter()
-            .map(|(name, is_enabled)| format!("<{name}>{is_enabled}</{name}>"))
-            .collect();
+        let parts: String = parts.iter().map(|(name, is_enabled)| format!("<{name}>{is_enabled}</{name}>")).collect();
         return Ok(S3Response::xml(document("PublicAccessBlockConfiguration", &parts)));
     }
     let origin = request.origin()?;
     let (text, status) = match operation.method {
         "PUT" => {
-            let document = request
-                .body
-                .document(&request.headers, server.config.xml_max_bytes)
-                .await?;
+            let document = request.body.document(&request.headers, server.config.xml_max_bytes).await?;
             let requested = xml::read(&document, &CONFIGURATION)?;
             let block = PublicAccessBlock::from_fn(|name| requested.boolean(name) == Some(true));
             (Some(block.to_text()), StatusCode::OK)

@@ -14,18 +14,14 @@ use crate::common::GUEST;
 
 fn with_document(text: &str) -> Identity {
     let mut identity = with_policies(GUEST, &[]);
-    identity.policies.push(Attached {
-        source: String::new(),
-        policy: Some(Arc::new(IdentityPolicy::parse(text).unwrap())),
-    });
+    identity
+        .policies
+        .push(Attached { source: String::new(), policy: Some(Arc::new(IdentityPolicy::parse(text).unwrap())) });
     identity
 }
 
 fn warnings(statements: &[Value]) -> String {
-    IdentityPolicy::parse(&document(statements))
-        .unwrap()
-        .warnings()
-        .join("\n")
+    IdentityPolicy::parse(&document(statements)).unwrap().warnings().join("\n")
 }
 
 #[test]
@@ -53,11 +49,7 @@ fn canned_policies_of_minio_have_their_meaning() {
         (&write_only[..], [false, true, false], false),
     ] {
         let identity = with_document(&document(statements));
-        let requests = [
-            ("GetObject", "bucket/a"),
-            ("PutObject", "bucket/a"),
-            ("ListBucket", "bucket"),
-        ];
+        let requests = [("GetObject", "bucket/a"), ("PutObject", "bucket/a"), ("ListBucket", "bucket")];
         assert_eq!(requests.map(|request| world.allows(&identity, request)), expected);
         assert_eq!(identity.is_restricted(), is_restricted);
     }
@@ -68,10 +60,7 @@ fn canned_policies_of_minio_have_their_meaning() {
 fn what_cannot_be_honoured_is_rejected_if_it_would_narrow_access() {
     let with = |effect: &str, element: &str, value: &Value| {
         let mut statement = statement(effect, "GetObject", "bucket/*");
-        statement
-            .as_object_mut()
-            .unwrap()
-            .remove(element.trim_start_matches("Not"));
+        statement.as_object_mut().unwrap().remove(element.trim_start_matches("Not"));
         statement[element] = value.clone();
         IdentityPolicy::parse(&document(&[statement]))
     };
@@ -86,14 +75,8 @@ fn what_cannot_be_honoured_is_rejected_if_it_would_narrow_access() {
     ] {
         for effect in ["Allow", "Deny"] {
             match with(effect, element, &value) {
-                Ok(policy) => assert!(
-                    effect != narrowing_effect && !policy.warnings().is_empty(),
-                    "{effect} {value}"
-                ),
-                Err(error) => assert!(
-                    effect == narrowing_effect && error.0.starts_with("Statement 1"),
-                    "{error}"
-                ),
+                Ok(policy) => assert!(effect != narrowing_effect && !policy.warnings().is_empty(), "{effect} {value}"),
+                Err(error) => assert!(effect == narrowing_effect && error.0.starts_with("Statement 1"), "{error}"),
             }
         }
     }
@@ -104,10 +87,7 @@ fn what_cannot_be_honoured_is_rejected_if_it_would_narrow_access() {
         ("Conditions", json!({})),
         ("Condition", json!({"StringEquals": {"aws:SourceVpc": "vpc-1"}})),
     ] {
-        assert!(
-            with("Allow", element, &value).is_err() && with("Deny", element, &value).is_err(),
-            "{value}"
-        );
+        assert!(with("Allow", element, &value).is_err() && with("Deny", element, &value).is_err(), "{value}");
     }
 }
 
@@ -120,10 +100,7 @@ fn differences_between_aws_and_minio_are_reported_or_converted() {
     assert!(!world.allows(&with_document(&text), list));
     assert!(world.allows(&with_document(&from_minio(&text).unwrap()), list));
 
-    let denials = [
-        statement("Allow", "*", "*"),
-        statement("Deny", "ListBucket GetObject", "bucket/*"),
-    ];
+    let denials = [statement("Allow", "*", "*"), statement("Deny", "ListBucket GetObject", "bucket/*")];
     assert!(warnings(&denials).contains("but not s3:GetObjectVersion"));
     let (text, version) = (document(&denials), ("GetObjectVersion", "bucket/a"));
     assert!(!world.allows(&with_document(&text), list));
@@ -171,13 +148,8 @@ fn denial_of_another_service_applies_to_its_actions() {
     let deny = |action: &str, resource: &str| json!({"Effect": "Deny", "Action": action, "Resource": resource});
     assert!(!assumes(deny("sts:*", "arn:aws:iam::123456789012:role/c?")));
     assert!(!assumes(deny("*", "*")));
-    assert!(!assumes(
-        json!({"Effect": "Deny", "NotAction": "s3:*", "Resource": "*"})
-    ));
-    assert!(!assumes(when(
-        deny("sts:AssumeRole", "*"),
-        json!({"Null": {"sts:ExternalId": "true"}})
-    )));
+    assert!(!assumes(json!({"Effect": "Deny", "NotAction": "s3:*", "Resource": "*"})));
+    assert!(!assumes(when(deny("sts:AssumeRole", "*"), json!({"Null": {"sts:ExternalId": "true"}}))));
     assert!(assumes(deny("sts:*", "arn:aws:iam:::role/other")) && assumes(deny("s3:*", "*")));
 }
 

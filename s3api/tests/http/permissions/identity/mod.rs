@@ -35,10 +35,7 @@ fn parsed(statements: &[Value]) -> Arc<IdentityPolicy> {
 }
 
 fn attached(statements: &[Value]) -> Attached {
-    Attached {
-        source: "the policy \"test\"".to_owned(),
-        policy: Some(parsed(statements)),
-    }
+    Attached { source: "the policy \"test\"".to_owned(), policy: Some(parsed(statements)) }
 }
 
 /// A key named `anna` that has one policy for each statement.
@@ -53,10 +50,7 @@ pub(crate) fn with_policies(key: &str, statements: &[Value]) -> Identity {
 
 /// A session of a key without policies.
 pub(crate) fn with_session_policy(key: &str, statements: &[Value]) -> Identity {
-    with_policies(key, &[]).with_session(Session {
-        policy: Some(parsed(statements)),
-        ..Session::default()
-    })
+    with_policies(key, &[]).with_session(Session { policy: Some(parsed(statements)), ..Session::default() })
 }
 
 pub(crate) fn set_identity(server: &Server, identity: Identity) {
@@ -107,9 +101,7 @@ async fn policy_opens_a_home_folder_and_yields_to_the_bucket_policy() {
     let mut denial = statement("Deny", "GetObject", "bucket/*");
     denial["Principal"] = json!({"AWS": GUEST});
     set_policy(&server, json!([denial])).await;
-    guest(&server, "GET", "/bucket/anna/a")
-        .await
-        .expect(403, "AccessDenied");
+    guest(&server, "GET", "/bucket/anna/a").await.expect(403, "AccessDenied");
 }
 
 #[tokio::test]
@@ -148,10 +140,7 @@ async fn inherited_allow_yields_to_a_bucket_policy_that_denies_the_parent() {
 #[tokio::test]
 async fn deny_binds_the_owner_in_copies_forms_batches_and_searches() {
     let server = with_objects(&["open", "secret/a"]).await;
-    let statements = [
-        statement("Deny", "*", "bucket/secret/*"),
-        statement("Deny", "PutBucketPolicy", "bucket"),
-    ];
+    let statements = [statement("Deny", "*", "bucket/secret/*"), statement("Deny", "PutBucketPolicy", "bucket")];
     set_identity(&server, with_policies(KEY, &statements));
     let copy = |from: &str, to: &str| Request::new("PUT", to).header("x-amz-copy-source", from);
     for request in [
@@ -181,21 +170,12 @@ async fn conditions_see_tags_locks_and_the_headers_of_an_upload() {
     server.put("/bucket/plain", "").await.expect(200, "");
     let deny = |action, condition| when(statement("Deny", action, "*"), condition);
     let statements = [
-        deny(
-            "GetObject",
-            json!({"StringEquals": {"s3:ExistingObjectTag/project": "moon"}}),
-        ),
+        deny("GetObject", json!({"StringEquals": {"s3:ExistingObjectTag/project": "moon"}})),
         // These conditions are at the same position of their policies, and must not share a cached result.
         deny("PutObject", json!({"StringEquals": {"aws:username": "ben"}})),
         deny("PutObject", json!({"Null": {"s3:x-amz-storage-class": "true"}})),
-        deny(
-            "PutObjectTagging",
-            json!({"StringEquals": {"s3:RequestObjectTag/project": "mars"}}),
-        ),
-        deny(
-            "PutObjectLegalHold",
-            json!({"StringEquals": {"s3:object-lock-legal-hold": "OFF"}}),
-        ),
+        deny("PutObjectTagging", json!({"StringEquals": {"s3:RequestObjectTag/project": "mars"}})),
+        deny("PutObjectLegalHold", json!({"StringEquals": {"s3:object-lock-legal-hold": "OFF"}})),
     ];
     set_identity(&server, with_policies(KEY, &statements));
     server.get("/bucket/tagged").await.expect(403, "AccessDenied");
@@ -215,10 +195,7 @@ async fn conditions_see_tags_locks_and_the_headers_of_an_upload() {
 #[tokio::test]
 async fn bucket_creation_and_listing_follow_the_policies() {
     let server = Server::start().await;
-    let statements = [
-        statement("Allow", "CreateBucket", "anna-*"),
-        statement("Deny", "PutBucketAcl", "*"),
-    ];
+    let statements = [statement("Allow", "CreateBucket", "anna-*"), statement("Deny", "PutBucketAcl", "*")];
     set_identity(&server, with_policies(GUEST, &statements));
     let public = Request::new("PUT", "/anna-public").header("x-amz-acl", "public-read");
     by_guest(public).send(&server).await.expect(403, "AccessDenied");
@@ -227,13 +204,8 @@ async fn bucket_creation_and_listing_follow_the_policies() {
     assert_eq!(guest(&server, "GET", "/").await.elements("Name"), ["anna-photos"]);
 
     set_identity(&server, with_policies(GUEST, &[statement("Allow", "*", "*")]));
-    assert_eq!(
-        guest(&server, "GET", "/").await.elements("Name"),
-        ["anna-photos", "bucket"]
-    );
-    guest(&server, "PUT", "/bucket")
-        .await
-        .expect(409, "BucketAlreadyOwnedByYou");
+    assert_eq!(guest(&server, "GET", "/").await.elements("Name"), ["anna-photos", "bucket"]);
+    guest(&server, "PUT", "/bucket").await.expect(409, "BucketAlreadyOwnedByYou");
 
     let denial = statement("Deny", "CreateBucket ListAllMyBuckets", "*");
     set_identity(&server, with_policies(KEY, &[denial]));
@@ -252,10 +224,7 @@ async fn session_policy_narrows_even_what_the_bucket_allows() {
     };
     let statements = json!([everyone("Allow", "*Object"), everyone("Deny", "AbortMultipartUpload")]);
     set_policy(&server, statements).await;
-    set_identity(
-        &server,
-        with_session_policy(KEY, &[statement("Allow", "PutObject", "*")]),
-    );
+    set_identity(&server, with_session_policy(KEY, &[statement("Allow", "PutObject", "*")]));
     server.put("/bucket/b", "").await.expect(200, "");
     let with_acl = Request::new("PUT", "/bucket/b").header("x-amz-acl", "public-read");
     with_acl.send(&server).await.expect(403, "AccessDenied");
@@ -271,10 +240,7 @@ async fn session_policy_narrows_even_what_the_bucket_allows() {
 async fn missing_policy_denies_everything() {
     let server = with_objects(&["a"]).await;
     let mut identity = with_policies(KEY, &[statement("Allow", "*", "*")]);
-    identity.policies.push(Attached {
-        source: "the policy \"lost\"".to_owned(),
-        policy: None,
-    });
+    identity.policies.push(Attached { source: "the policy \"lost\"".to_owned(), policy: None });
     assert!(identity.is_restricted());
     set_identity(&server, identity);
     for path in ["/", "/bucket/a", "/bucket?policy"] {

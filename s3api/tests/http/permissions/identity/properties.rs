@@ -64,19 +64,14 @@ impl World {
         }
         let policy = (!statements.is_empty()).then(|| document(&statements));
         let change = SettingsChange::from([(Setting::Policy, policy)]);
-        world
-            .runtime
-            .block_on(store.change_settings(&origin(), bucket, change))
-            .unwrap();
+        world.runtime.block_on(store.change_settings(&origin(), bucket, change)).unwrap();
         world
     }
 
     pub(super) fn allows(&self, identity: &Identity, (action, resource): (&str, &str)) -> bool {
         let (key, context) = (AccessKey(identity.id.clone()), Context::default());
         self.store.set_identity(&key, identity.clone());
-        let explanation = self
-            .runtime
-            .block_on(explain(&self.store, &key, None, action, resource, &context));
+        let explanation = self.runtime.block_on(explain(&self.store, &key, None, action, resource, &context));
         explanation.unwrap().is_allowed
     }
 }
@@ -111,10 +106,7 @@ fn statements(count: std::ops::Range<usize>) -> impl Strategy<Value = Vec<Value>
 }
 
 fn rules() -> impl Strategy<Value = (Access, Vec<Value>)> {
-    (
-        select(vec![Access::None, Access::Read, Access::ReadWrite]),
-        statements(0..3),
-    )
+    (select(vec![Access::None, Access::Read, Access::ReadWrite]), statements(0..3))
 }
 
 proptest! {

@@ -11,11 +11,7 @@ use super::{statement, when, with_policies};
 use crate::common::GUEST;
 
 fn role(statements: &[Value]) -> Identity {
-    Identity {
-        name: "people".to_owned(),
-        is_role: true,
-        ..with_policies(GUEST, statements)
-    }
+    Identity { name: "people".to_owned(), is_role: true, ..with_policies(GUEST, statements) }
 }
 
 /// A session named `job`, with an unverified email address.
@@ -35,11 +31,7 @@ fn outside(effect: &str, action: &str, resource: &str) -> Value {
 
 #[test]
 fn variables_open_only_the_folders_of_the_user() {
-    let home = vec![statement(
-        "Allow",
-        "GetObject",
-        "bucket/${aws:username}/* bucket/${aws:userid}/*",
-    )];
+    let home = vec![statement("Allow", "GetObject", "bucket/${aws:username}/* bucket/${aws:userid}/*")];
     let (own_id, session_id) = (format!("{GUEST}:sso:anna"), format!("{GUEST}:job"));
     for (in_role, in_bucket) in [(home.clone(), Vec::new()), (Vec::new(), home)] {
         let world = World::with_rules(Access::None, in_bucket);
@@ -66,54 +58,30 @@ fn statement_that_excludes_the_role_excludes_its_users() {
     let deny_if = |condition| when(statement("Deny", "GetObject", "bucket/*"), condition);
     let (sessions, shared) = (format!("{GUEST}:*"), format!("bucket/{GUEST}/a"));
     for (denial, resource) in [
-        (
-            statement("Deny", "GetObject", "bucket/${aws:username}/*"),
-            shared.as_str(),
-        ),
-        (
-            statement("Deny", "GetObject", "bucket/${aws:userid}/*"),
-            shared.as_str(),
-        ),
-        (
-            outside("Deny", "GetObject", "bucket/${aws:username}/*"),
-            "bucket/sso:anna/a",
-        ),
+        (statement("Deny", "GetObject", "bucket/${aws:username}/*"), shared.as_str()),
+        (statement("Deny", "GetObject", "bucket/${aws:userid}/*"), shared.as_str()),
+        (outside("Deny", "GetObject", "bucket/${aws:username}/*"), "bucket/sso:anna/a"),
         (deny_if(json!({"StringEquals": {"aws:username": GUEST}})), "bucket/a"),
         (deny_if(json!({"StringNotLike": {"aws:username": "sso:*"}})), "bucket/a"),
         (deny_if(json!({"StringNotLike": {"aws:userid": sessions}})), "bucket/a"),
     ] {
         let (statements, request) = (vec![allow.clone(), denial], ("GetObject", resource));
         for caller in [role(&statements), user("anna", &statements)] {
-            assert!(
-                !World::new().allows(&caller, request) && caller.is_restricted(),
-                "{statements:?}"
-            );
+            assert!(!World::new().allows(&caller, request) && caller.is_restricted(), "{statements:?}");
         }
         assert!(!World::with_rules(Access::None, statements).allows(&user("anna", &[]), request));
     }
     let allow_if = |condition| vec![when(allow.clone(), condition)];
     let unless = |condition| vec![allow.clone(), deny_if(condition)];
     for (statements, expected) in [
-        (
-            allow_if(json!({"StringNotEquals": {"aws:username": "people"}})),
-            [false, false],
-        ),
+        (allow_if(json!({"StringNotEquals": {"aws:username": "people"}})), [false, false]),
         (allow_if(json!({"StringLike": {"aws:userid": sessions}})), [true, true]),
         (allow_if(json!({"StringLike": {"jwt:Email": "anna@*"}})), [false, false]),
-        (
-            allow_if(json!({"StringLikeIfExists": {"jwt:email": "ben@*"}})),
-            [false, false],
-        ),
+        (allow_if(json!({"StringLikeIfExists": {"jwt:email": "ben@*"}})), [false, false]),
         (unless(json!({"StringLike": {"jwt:email": "anna@*"}})), [false, false]),
-        (
-            unless(json!({"StringNotLike": {"jwt:email": "anna@*"}})),
-            [false, false],
-        ),
+        (unless(json!({"StringNotLike": {"jwt:email": "anna@*"}})), [false, false]),
         (unless(json!({"StringNotEquals": {"aws:userid": GUEST}})), [true, true]),
-        (
-            unless(json!({"StringNotEquals": {"aws:username": ["people", "sso:anna"]}})),
-            [true, false],
-        ),
+        (unless(json!({"StringNotEquals": {"aws:username": ["people", "sso:anna"]}})), [true, false]),
     ] {
         let reads = |subject| World::new().allows(&user(subject, &statements), ("GetObject", "bucket/a"));
         assert_eq!(["anna", "ben"].map(reads), expected, "{statements:?}");
@@ -128,14 +96,8 @@ fn permission_that_depends_on_the_user_creates_no_bucket() {
         (vec![statement("Allow", "CreateBucket", "${jwt:sub}-*")], false),
         (vec![statement("Allow", "CreateBucket", "${jwt:sub}-* *-files")], true),
         (vec![when(allow.clone(), subject("StringEquals", "anna"))], false),
-        (
-            vec![allow.clone(), outside("Deny", "CreateBucket", "${jwt:sub}-*")],
-            false,
-        ),
-        (
-            vec![allow.clone(), when(deny.clone(), subject("StringNotEquals", "anna"))],
-            false,
-        ),
+        (vec![allow.clone(), outside("Deny", "CreateBucket", "${jwt:sub}-*")], false),
+        (vec![allow.clone(), when(deny.clone(), subject("StringNotEquals", "anna"))], false),
         (vec![allow, when(deny, subject("StringEquals", "ben"))], true),
     ] {
         let creates = World::new().allows(&user("anna", &statements), ("CreateBucket", "anna-files"));

@@ -11,11 +11,7 @@ async fn redirect_takes_precedence_over_ranges_and_conditions() {
     for header in [("range", "bytes=0-"), ("if-none-match", "*"), ("if-match", "\"other\"")] {
         for method in ["GET", "HEAD"] {
             let response = site.send(method, "bucket.localhost", "/latest", &[header]).await;
-            assert_eq!(
-                (response.status, response.header("location")),
-                (301, Some("/")),
-                "{header:?}"
-            );
+            assert_eq!((response.status, response.header("location")), (301, Some("/")), "{header:?}");
         }
     }
 }
@@ -52,11 +48,7 @@ async fn redirects_keep_the_port_and_never_loop() {
     for key in ["docs/v2/a", "ping", "old/index.html", "tls/a"] {
         site.put(key, key, &[]).await;
     }
-    for (key, target) in [
-        ("self", "http://bucket.localhost:3902/self"),
-        ("a", "/b"),
-        ("b", "/a?x"),
-    ] {
+    for (key, target) in [("self", "http://bucket.localhost:3902/self"), ("a", "/b"), ("b", "/a?x")] {
         site.put(key, key, &[("x-amz-website-redirect-location", target)]).await;
     }
     for (path, expected) in [
@@ -75,15 +67,11 @@ async fn redirects_keep_the_port_and_never_loop() {
     }
     assert_eq!(site.get("/app/missing").await.status, 404);
     let tls = [("x-forwarded-proto", "https")];
-    assert_eq!(
-        site.send("GET", "bucket.localhost", "/tls/a", &tls).await.text(),
-        "tls/a"
-    );
+    assert_eq!(site.send("GET", "bucket.localhost", "/tls/a", &tls).await.text(), "tls/a");
     let default_port = site.send("GET", "bucket.localhost:80", "/tls/a", &[]).await;
     assert_eq!(default_port.header("location"), Some("https://bucket.localhost/tls/a"));
 
-    site.set("<RedirectAllRequestsTo><HostName>bucket.localhost</HostName></RedirectAllRequestsTo>")
-        .await;
+    site.set("<RedirectAllRequestsTo><HostName>bucket.localhost</HostName></RedirectAllRequestsTo>").await;
     assert_eq!(site.send("GET", "bucket.localhost", "/", &[]).await.status, 400);
     assert_eq!(site.send("GET", "bucket.web.example", "/", &[]).await.status, 301);
 }

@@ -52,13 +52,9 @@ pub(super) fn allowed_sets(instance: &Instance, partition: u16) -> Option<Vec<Se
 /// The maximum partition size and the number of *moves*, or replicas that must be copied, of a placement.
 pub(super) fn size_and_moves(instance: &Instance, replicas: &[Set]) -> (u64, u64) {
     let load = |node: &NodeId| replicas.iter().filter(|set| set.contains(node)).count() as u64;
-    let loads = capacity(&instance.requirements)
-        .into_keys()
-        .map(|node| (node, load(&node)));
+    let loads = capacity(&instance.requirements).into_keys().map(|node| (node, load(&node)));
     let sets = replicas.iter().enumerate();
-    let moves = sets
-        .map(|(partition, set)| move_count(&instance.history, partition, set))
-        .sum();
+    let moves = sets.map(|(partition, set)| move_count(&instance.history, partition, set)).sum();
     (size(&instance.requirements, &loads.collect()), moves)
 }
 
@@ -92,9 +88,8 @@ pub(super) fn optimum(instance: &Instance, candidates: &[Vec<Set>]) -> (u64, u64
         }
         fewest_by_loads = next;
     }
-    let sized = fewest_by_loads
-        .into_iter()
-        .map(|(loads, moves)| (size(&instance.requirements, &loads), Reverse(moves)));
+    let sized =
+        fewest_by_loads.into_iter().map(|(loads, moves)| (size(&instance.requirements, &loads), Reverse(moves)));
     sized.max().map_or((0, 0), |(size, Reverse(moves))| (size, moves))
 }
 

@@ -9,10 +9,7 @@ fn nodes(ids: &[u64]) -> Vec<NodeSpec> {
 
 /// Requires four partitions on these nodes.
 fn four_partitions_on(ids: &[u64]) -> Requirements {
-    Requirements {
-        partitions: 4,
-        ..requirements(nodes(ids))
-    }
+    Requirements { partitions: 4, ..requirements(nodes(ids)) }
 }
 
 fn ids(ids: &[u64]) -> Vec<NodeId> {
@@ -30,11 +27,7 @@ fn nodes_that_left_in_an_active_layout_are_barred() {
 #[test]
 fn barred_node_does_not_get_the_partition() {
     let barred = BTreeMap::from([(Partition(1), BTreeSet::from([NodeId(4)]))]);
-    let history = History {
-        previous: vec![ids(&[1, 2, 3]); 4],
-        barred,
-        ..History::default()
-    };
+    let history = History { previous: vec![ids(&[1, 2, 3]); 4], barred, ..History::default() };
     let (placement, _) = solve(&[], &history, &four_partitions_on(&[1, 2, 4, 5]));
     assert_eq!(placement.replicas[1], ids(&[1, 2, 5]));
     assert_eq!(placement.proof.left, BTreeSet::new());
@@ -45,9 +38,7 @@ fn partition_without_a_legal_set_stays_unchanged() {
     // Layout 2 replaced node 3 with node 4. Before that transition has finished, node 3 should replace node 1.
     let history = History {
         previous: vec![ids(&[1, 2, 4]); 4],
-        barred: (0..2)
-            .map(|number| (Partition(number), barred(&[ids(&[1, 2, 3]), ids(&[1, 2, 4])])))
-            .collect(),
+        barred: (0..2).map(|number| (Partition(number), barred(&[ids(&[1, 2, 3]), ids(&[1, 2, 4])]))).collect(),
         ..History::default()
     };
     let mut requirements = four_partitions_on(&[1, 2, 3, 4]);
@@ -78,26 +69,14 @@ fn partition_that_can_neither_move_nor_stay_is_stuck() {
         barred: BTreeMap::from([(Partition(2), BTreeSet::from([NodeId(3)]))]),
         ..History::default()
     };
-    assert_eq!(
-        assign(&four_partitions_on(&[1, 2, 3]), &history),
-        Err(AssignError::Stuck(Partition(2)))
-    );
-    let first = History {
-        pinned: BTreeSet::from([Partition(1)]),
-        ..History::default()
-    };
-    assert_eq!(
-        assign(&four_partitions_on(&[1, 2, 3]), &first),
-        Err(AssignError::Stuck(Partition(1)))
-    );
+    assert_eq!(assign(&four_partitions_on(&[1, 2, 3]), &history), Err(AssignError::Stuck(Partition(2))));
+    let first = History { pinned: BTreeSet::from([Partition(1)]), ..History::default() };
+    assert_eq!(assign(&four_partitions_on(&[1, 2, 3]), &first), Err(AssignError::Stuck(Partition(1))));
 }
 
 #[test]
 fn number_of_partitions_cannot_change() {
-    let history = History {
-        previous: vec![ids(&[1, 2, 3]); 8],
-        ..History::default()
-    };
+    let history = History { previous: vec![ids(&[1, 2, 3]); 8], ..History::default() };
     assert_eq!(
         assign(&four_partitions_on(&[1, 2, 3]), &history),
         Err(AssignError::PartitionsChanged { before: 8, now: 4 })

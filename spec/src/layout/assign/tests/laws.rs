@@ -34,12 +34,7 @@ pub(super) fn instances(
             0 => ZoneRedundancy::Maximum,
             zones => ZoneRedundancy::AtLeast(zones),
         };
-        let requirements = Requirements {
-            nodes,
-            partitions: 1 << partitions_log,
-            replication_factor,
-            redundancy,
-        };
+        let requirements = Requirements { nodes, partitions: 1 << partitions_log, replication_factor, redundancy };
         match assign(&requirements, &History::default()) {
             Ok(_) | Err(AssignError::CapacityTooSmall { .. }) => Some(requirements),
             Err(_) => None,
@@ -166,13 +161,8 @@ fn clusters() -> impl Strategy<Value = (Requirements, Requirements)> {
         let specs = vectors((0..zones, 1..=16_u64), nodes + 5);
         (specs, 0..=nodes / 4).prop_map(move |(specs, removed)| {
             let specs = (1..).zip(specs);
-            let specs: Vec<NodeSpec> = specs
-                .map(|(id, (index, tib))| storage(id, zone(index), tib * TIB))
-                .collect();
-            (
-                requirements(specs[..nodes].to_vec()),
-                requirements(specs[removed..].to_vec()),
-            )
+            let specs: Vec<NodeSpec> = specs.map(|(id, (index, tib))| storage(id, zone(index), tib * TIB)).collect();
+            (requirements(specs[..nodes].to_vec()), requirements(specs[removed..].to_vec()))
         })
     })
 }

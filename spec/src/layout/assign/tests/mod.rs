@@ -14,36 +14,20 @@ use super::*;
 const TIB: u64 = 1 << 40;
 
 fn storage(id: u64, zone: &str, capacity_bytes: u64) -> NodeSpec {
-    NodeSpec {
-        node: NodeId(id),
-        zone: zone.to_string(),
-        role: Role::Storage { capacity_bytes },
-        tags: vec![],
-    }
+    NodeSpec { node: NodeId(id), zone: zone.to_string(), role: Role::Storage { capacity_bytes }, tags: vec![] }
 }
 
 fn gateway(id: u64, zone: &str) -> NodeSpec {
-    NodeSpec {
-        role: Role::Gateway,
-        ..storage(id, zone, 0)
-    }
+    NodeSpec { role: Role::Gateway, ..storage(id, zone, 0) }
 }
 
 /// Requires 256 partitions with three replicas, in as many zones as possible.
 fn requirements(nodes: Vec<NodeSpec>) -> Requirements {
-    Requirements {
-        nodes,
-        partitions: 256,
-        replication_factor: 3,
-        redundancy: ZoneRedundancy::Maximum,
-    }
+    Requirements { nodes, partitions: 256, replication_factor: 3, redundancy: ZoneRedundancy::Maximum }
 }
 
 fn history_of(placement: &Placement) -> History {
-    History {
-        previous: placement.replicas.clone(),
-        ..History::default()
-    }
+    History { previous: placement.replicas.clone(), ..History::default() }
 }
 
 /// Computes and verifies a placement, and returns it with its plan. `before` lists the previous nodes.

@@ -10,22 +10,12 @@ use crate::layout::{initial, successor};
 
 /// Requires four partitions on equal nodes, each of which is given as the letter of its zone.
 fn cluster(zones: &str, replication_factor: u8) -> Requirements {
-    let nodes = (0..)
-        .zip(zones.chars())
-        .map(|(id, zone)| storage(id, &zone.to_string(), TIB));
-    Requirements {
-        partitions: 4,
-        replication_factor,
-        ..requirements(nodes.collect())
-    }
+    let nodes = (0..).zip(zones.chars()).map(|(id, zone)| storage(id, &zone.to_string(), TIB));
+    Requirements { partitions: 4, replication_factor, ..requirements(nodes.collect()) }
 }
 
 fn survives_any_zone(zones: &str, set: &[NodeId]) -> bool {
-    let outside = |zone: u8| {
-        set.iter()
-            .filter(|node| zones.as_bytes()[node.0 as usize] != zone)
-            .count()
-    };
+    let outside = |zone: u8| set.iter().filter(|node| zones.as_bytes()[node.0 as usize] != zone).count();
     zones.bytes().all(|zone| outside(zone) > set.len() / 2)
 }
 
@@ -50,18 +40,11 @@ fn limit_applies_only_if_it_is_possible_and_needed() {
 #[test]
 fn initial_layout_has_no_limit_and_its_successor_survives_any_zone() {
     let zones = "aaabbcc";
-    let members = (0..)
-        .zip(zones.chars())
-        .map(|(id, zone)| Member::test(id, &zone.to_string()));
+    let members = (0..).zip(zones.chars()).map(|(id, zone)| Member::test(id, &zone.to_string()));
     let first = initial(members.collect(), 5, 64).unwrap();
     let second = successor(&first, first.requirements(), BTreeMap::new()).unwrap();
-    let survives = [&first, &second].map(|layout| {
-        layout
-            .placement()
-            .replicas
-            .iter()
-            .all(|set| survives_any_zone(zones, set))
-    });
+    let survives =
+        [&first, &second].map(|layout| layout.placement().replicas.iter().all(|set| survives_any_zone(zones, set)));
     assert_eq!(survives, [false, true]);
     assert_eq!((first.check(None), second.check(Some(&first))), (Ok(()), Ok(())));
 }

@@ -10,10 +10,8 @@ use super::*;
 
 /// A layout in which the nodes 1 to `width` replicate one partition.
 fn plain(width: u8) -> Layout {
-    let member = |id: u8| Member {
-        id: NodeId(id.into()),
-        ..Member::storage([id; 32], [id; 16], format!("zone-{id}"), 1 << 40)
-    };
+    let member =
+        |id: u8| Member { id: NodeId(id.into()), ..Member::storage([id; 32], [id; 16], format!("zone-{id}"), 1 << 40) };
     initial((1..=width).map(member).collect(), width, 1).unwrap()
 }
 
@@ -38,28 +36,14 @@ fn status_with(
     faults: &[Reason],
     report: impl Fn(NodeId) -> ConversionReport,
 ) -> Option<SharesStatus> {
-    let replicas: Vec<_> = (1..)
-        .zip(faults)
-        .map(|(id, reason)| (NodeId(id), *reason, Missing::default()))
-        .collect();
+    let replicas: Vec<_> = (1..).zip(faults).map(|(id, reason)| (NodeId(id), *reason, Missing::default())).collect();
     let is_online = |member: &&Member| faults.get(member.id.0 as usize - 1) != Some(&Reason::Offline);
     let online = layout.members.iter().filter(is_online);
-    let reply = |node| {
-        ConditionReply::Condition(Condition {
-            conversion: Some(report(node)),
-            ..Condition::default()
-        })
-    };
+    let reply = |node| ConditionReply::Condition(Condition { conversion: Some(report(node)), ..Condition::default() });
     let survey = ShareSurvey {
-        snapshot: &LayoutSnapshot::begin(Peer {
-            me: NodeId(3),
-            knowledge: Knowledge::of(layout.clone()),
-        }),
+        snapshot: &LayoutSnapshot::begin(Peer { me: NodeId(3), knowledge: Knowledge::of(layout.clone()) }),
         redundancy: &Redundancy {
-            below: vec![UnderReplicated {
-                partition: Partition(1),
-                replicas,
-            }],
+            below: vec![UnderReplicated { partition: Partition(1), replicas }],
             conditions: online.clone().map(|member| (member.id, reply(member.id))).collect(),
             nodes: (online.clone().map(|member| (member.id, ReplicaReport::default()))).collect(),
             ..Redundancy::default()
@@ -104,10 +88,8 @@ fn witness_does_not_count_as_a_copy() {
 #[test]
 fn nothing_is_waiting_only_if_all_owners_have_counted_under_the_same_settings() {
     let is_finished = |faults: &[Reason], hashes: [Option<u64>; 3]| {
-        let report = |node: NodeId| ConversionReport {
-            counted_for: hashes[node.0 as usize - 1],
-            ..ConversionReport::default()
-        };
+        let report =
+            |node: NodeId| ConversionReport { counted_for: hashes[node.0 as usize - 1], ..ConversionReport::default() };
         let status = status_with(&coded(Code::TwoOne), faults, report).unwrap();
         assert_eq!(status.summary[0].contains("nothing is waiting"), status.is_counted);
         assert_eq!(status.known_backlog(), status.is_counted.then_some(0));
@@ -123,11 +105,7 @@ fn nothing_is_waiting_only_if_all_owners_have_counted_under_the_same_settings() 
 #[test]
 fn owners_that_missed_a_change_through_a_gateway_have_not_counted() {
     let (mut layout, gateway) = (coded(Code::TwoOne), NodeId(4));
-    layout.members.push(Member {
-        id: gateway,
-        role: Role::Gateway,
-        ..Member::storage([4; 32], [4; 16], "zone-4", 0)
-    });
+    layout.members.push(Member { id: gateway, role: Role::Gateway, ..Member::storage([4; 32], [4; 16], "zone-4", 0) });
     let is_counted = |gateway_hash| {
         let report = |node| ConversionReport {
             counted_for: Some(if node == gateway { gateway_hash } else { 1 }),

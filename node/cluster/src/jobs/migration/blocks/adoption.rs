@@ -52,15 +52,8 @@ impl<S: Scope> PartitionSync<'_, S> {
         let found = search.may_be_coded.then_some(search.found);
         let repliers = repliers(&search, reporters);
         let must_wait = |is_live| must_wait_for_block::<NodeRules>(has_holders, found, repliers, is_live);
-        let Search {
-            unreachable, failing, ..
-        } = search;
-        let unavailable = UnavailableBlock {
-            reference,
-            unreachable,
-            failing,
-            is_live: false,
-        };
+        let Search { unreachable, failing, .. } = search;
+        let unavailable = UnavailableBlock { reference, unreachable, failing, is_live: false };
         self.adopt_without_data(unavailable, refers, must_wait).await
     }
 
@@ -153,9 +146,7 @@ impl<S: Scope> PartitionSync<'_, S> {
             Purpose::Repair => SpaceClass::New,
         };
         let block_store = self.block_store();
-        block_store
-            .store_within(self.place.partition, reference.clone(), block, class)
-            .await
+        block_store.store_within(self.place.partition, reference.clone(), block, class).await
     }
 
     /// Whether a repair must skip this missing reference, because its version is dead.

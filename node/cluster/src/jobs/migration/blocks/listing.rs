@@ -88,12 +88,7 @@ impl<'a, S: Scope> Listing<'a, S> {
         for node in sync.sources.pull_nodes() {
             sources.insert(node, Source::default());
         }
-        Listing {
-            sync,
-            position,
-            sources,
-            requests: FuturesUnordered::new(),
-        }
+        Listing { sync, position, sources, requests: FuturesUnordered::new() }
     }
 
     /// Waits for the next range. Returns `None` after the last one.
@@ -189,11 +184,8 @@ impl<S: Scope> PartitionSync<'_, S> {
             Position::After(block, version) => Some((block, version)),
             Position::End => unreachable!("no page follows the end"),
         };
-        let envelope = self.place.envelope(Call::PullReferences {
-            extent: self.scope.extent(),
-            after,
-            limit: PAGE_REFERENCES,
-        });
+        let envelope =
+            self.place.envelope(Call::PullReferences { extent: self.scope.extent(), after, limit: PAGE_REFERENCES });
         let pending_reply = self.coordinator.call(node, Lane::Bulk, envelope, Payload::Nothing);
         let pending_reply = (self.coordinator.calls).transfer(node, Lane::Bulk, self.step_timeout(), pending_reply);
         let (CallReply::References { found, next }, _) = pending_reply.await? else {

@@ -53,10 +53,7 @@ impl<'a, S: Scope> Search<'a, S> {
         let is_likely = |node| holders.contains(&node) || !reporters.contains(&node);
         let sources = self.sources(&holders);
         let retired = self.sync.retired_owners();
-        let memory = coordinator
-            .scheduler
-            .reserve_sync_memory(coordinator.limits.block_bytes)
-            .await;
+        let memory = coordinator.scheduler.reserve_sync_memory(coordinator.limits.block_bytes).await;
         let mut fetched = self.fetch_copy(&sources, &retired, is_likely).await?;
         // Fragments are requested after copies, so a concurrent conversion cannot hide the block.
         if fetched.is_none() && self.may_be_coded {

@@ -64,11 +64,7 @@ fn restrictions_precede_the_objects() {
     ];
     for (facts, rejected, expected) in table {
         let steps = trace(&mut plan(facts), Stage::BeforeObjects, rejected);
-        assert_eq!(
-            steps,
-            expected + "CheckRestrictions CheckCurrentRules",
-            "{facts}; {rejected}"
-        );
+        assert_eq!(steps, expected + "CheckRestrictions CheckCurrentRules", "{facts}; {rejected}");
     }
 }
 
@@ -92,11 +88,7 @@ fn acl_and_website_follow_only_a_policy_that_is_in_place() {
     for (facts, rejected, expected) in table {
         let mut plan = plan(facts);
         trace(&mut plan, Stage::BeforeObjects, rejected);
-        assert_eq!(
-            trace(&mut plan, Stage::AfterObjects, rejected),
-            expected,
-            "{facts}; {rejected}"
-        );
+        assert_eq!(trace(&mut plan, Stage::AfterObjects, rejected), expected, "{facts}; {rejected}");
     }
 }
 
@@ -120,11 +112,7 @@ fn policy_that_may_deny_the_restore_is_last_and_waits_for_all_objects() {
         let mut plan = plan(facts);
         trace(&mut plan, Stage::BeforeObjects, rejected);
         trace(&mut plan, Stage::AfterObjects, rejected);
-        assert_eq!(
-            trace(&mut plan, Stage::Final, rejected),
-            expected,
-            "{facts}; {rejected}"
-        );
+        assert_eq!(trace(&mut plan, Stage::Final, rejected), expected, "{facts}; {rejected}");
     }
 }
 

@@ -29,11 +29,7 @@ pub struct Mappings {
 
 impl Default for Mappings {
     fn default() -> Self {
-        Mappings {
-            groups_claim: Self::DEFAULT_CLAIM.to_owned(),
-            groups: BTreeMap::new(),
-            roles: Vec::new(),
-        }
+        Mappings { groups_claim: Self::DEFAULT_CLAIM.to_owned(), groups: BTreeMap::new(), roles: Vec::new() }
     }
 }
 
@@ -43,11 +39,7 @@ impl Mappings {
 
     /// The groups for these values, in order.
     pub fn groups_for(&self, values: &[String]) -> Vec<String> {
-        let groups: BTreeSet<&String> = values
-            .iter()
-            .filter_map(|value| self.groups.get(value))
-            .flatten()
-            .collect();
+        let groups: BTreeSet<&String> = values.iter().filter_map(|value| self.groups.get(value)).flatten().collect();
         groups.into_iter().cloned().collect()
     }
 
@@ -92,18 +84,11 @@ impl Mappings {
         };
         let values: &[String] = if claim == self.groups_claim { values } else { &[] };
         let groups = self.groups_for(values);
-        let has_role = session
-            .claims
-            .get(ROLE)
-            .into_iter()
-            .flatten()
-            .all(|role| self.leads_to(role, values));
+        let has_role = session.claims.get(ROLE).into_iter().flatten().all(|role| self.leads_to(role, values));
         (has_role && session.groups.iter().all(|group| groups.contains(group))).then_some(groups)
     }
 
     fn leads_to(&self, role: &str, values: &[String]) -> bool {
-        self.roles
-            .iter()
-            .any(|(value, mapped)| mapped == role && values.contains(value))
+        self.roles.iter().any(|(value, mapped)| mapped == role && values.contains(value))
     }
 }

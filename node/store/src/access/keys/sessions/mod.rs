@@ -62,10 +62,7 @@ pub(crate) struct SessionCaches {
 
 impl SessionCaches {
     pub(crate) fn new(coordinator: &Arc<Coordinator>) -> Self {
-        SessionCaches {
-            tokens: TokenCache::default(),
-            providers: Arc::new(Cache::new(coordinator)),
-        }
+        SessionCaches { tokens: TokenCache::default(), providers: Arc::new(Cache::new(coordinator)) }
     }
 }
 
@@ -88,10 +85,7 @@ impl ClusterStore {
 
     /// The source of a session for which `key` has signed the request with `secret`.
     pub fn calling_key(&self, key: &AccessKey, secret: &Secret) -> Source {
-        Source::CallingKey {
-            key: key.clone(),
-            fingerprint: fingerprint(secret),
-        }
+        Source::CallingKey { key: key.clone(), fingerprint: fingerprint(secret) }
     }
 
     /// Makes this node read an identity provider again before it accepts a session of that provider.
@@ -154,12 +148,7 @@ impl ClusterStore {
         if token.len() > TOKEN_MAX_BYTES {
             return Err(IssueError::TooLarge { bytes: token.len() });
         }
-        Ok(TemporaryCredentials {
-            key,
-            secret,
-            token: Secret(token),
-            expires_ms: session.expires_ms,
-        })
+        Ok(TemporaryCredentials { key, secret, token: Secret(token), expires_ms: session.expires_ms })
     }
 
     /// The expiry of a new session. Clients renew their credentials by it, so it is not later than that of the keys.

@@ -79,9 +79,7 @@ impl SessionKeys<'_> {
 
     /// Like [`Self::seal`], for any header and content.
     pub fn seal_bytes(&self, header: &[u8], mut content: Vec<u8>) -> String {
-        let result = self
-            .cipher()
-            .seal_in_place_append_tag(nonce(), Aad::from(header), &mut content);
+        let result = self.cipher().seal_in_place_append_tag(nonce(), Aad::from(header), &mut content);
         result.expect("a session is far below the limit of the cipher");
         URL_SAFE_NO_PAD.encode_to_string([header, &content].concat())
     }
@@ -89,10 +87,8 @@ impl SessionKeys<'_> {
     /// Authenticates and decrypts a token.
     pub fn open(&self, mut token: Token) -> Result<Session, Rejection> {
         let (header, sealed) = token.bytes.split_at_mut(token.header_bytes);
-        let content = self
-            .cipher()
-            .open_in_place(nonce(), Aad::from(&*header), sealed)
-            .map_err(|_| Rejection::NotAuthentic)?;
+        let content =
+            self.cipher().open_in_place(nonce(), Aad::from(&*header), sealed).map_err(|_| Rejection::NotAuthentic)?;
         let Ok((content, [])) = postcard::take_from_bytes::<Content>(content) else {
             return Err(Rejection::Malformed);
         };
@@ -132,12 +128,7 @@ impl Token {
         if parent.is_empty() || sealed.len() < CHACHA20_POLY1305.tag_len() {
             return Err(Rejection::Malformed);
         }
-        Ok(Token {
-            generation,
-            parent: AccessKey(parent),
-            header_bytes: bytes.len() - sealed.len(),
-            bytes,
-        })
+        Ok(Token { generation, parent: AccessKey(parent), header_bytes: bytes.len() - sealed.len(), bytes })
     }
 }
 
@@ -149,10 +140,7 @@ impl Content {
             name: session.name.clone(),
             source: match session.source.clone() {
                 Source::Parent => SealedSource::Parent,
-                Source::CallingKey { key, fingerprint } => SealedSource::CallingKey {
-                    key: key.0,
-                    fingerprint,
-                },
+                Source::CallingKey { key, fingerprint } => SealedSource::CallingKey { key: key.0, fingerprint },
                 Source::Provider { name, id, subject } => SealedSource::Provider { name, id, subject },
             },
             packed_policy: session.policy.as_deref().map(pack),
@@ -164,16 +152,11 @@ impl Content {
     fn into_session(self, parent: AccessKey) -> Result<Session, Rejection> {
         let source = match self.source {
             SealedSource::Parent => Source::Parent,
-            SealedSource::CallingKey { key, fingerprint } => Source::CallingKey {
-                key: AccessKey(key),
-                fingerprint,
-            },
+            SealedSource::CallingKey { key, fingerprint } => Source::CallingKey { key: AccessKey(key), fingerprint },
             SealedSource::Provider { name, id, subject } => Source::Provider { name, id, subject },
         };
         let mut session = Session::new(parent, self.name, source);
-        let policy = self
-            .packed_policy
-            .map(|packed| unpack(&packed).ok_or(Rejection::Malformed));
+        let policy = self.packed_policy.map(|packed| unpack(&packed).ok_or(Rejection::Malformed));
         (session.policy, session.claims, session.groups) = (policy.transpose()?, self.claims, self.groups);
         session.issued_ms = self.issued_ms;
         session.expires_ms = self.issued_ms.saturating_add(self.lifetime_ms);

@@ -55,10 +55,7 @@ impl ClusterStore {
         let session = &token.session;
         self.check_lifetime(session)?;
         let parent = self.session_parent(&session.parent).await?;
-        let Signer {
-            mut credential,
-            identity,
-        } = parent.ok_or(Rejection::NoParent)?;
+        let Signer { mut credential, identity } = parent.ok_or(Rejection::NoParent)?;
         if credential.secret != token.parent_secret {
             return Err(Rejection::NotAuthentic.into());
         }
@@ -77,10 +74,7 @@ impl ClusterStore {
         }
         credential.secret.0.clone_from(&token.secret.0);
         let identity = Some(token.identity(identity, group_names, groups));
-        Ok(SessionSigner {
-            signer: Signer { credential, identity },
-            session: Arc::clone(session),
-        })
+        Ok(SessionSigner { signer: Signer { credential, identity }, session: Arc::clone(session) })
     }
 
     #[boxed]
@@ -112,11 +106,7 @@ impl ClusterStore {
                 false => Rejection::NotAuthentic.into(),
             });
         };
-        let keys = SessionKeys {
-            cluster_key: &derived_keys.sessions,
-            parent_secret: &parent_secret,
-            key,
-        };
+        let keys = SessionKeys { cluster_key: &derived_keys.sessions, parent_secret: &parent_secret, key };
         let (session, secret) = (keys.open(token)?, keys.secret());
         let token = Arc::new(OpenedToken::new(text, generation, (parent_secret, secret), session)?);
         self.sessions.tokens.insert(Arc::clone(&token));
@@ -147,13 +137,8 @@ impl ClusterStore {
             }
             Source::Provider { name, id, .. } => {
                 let groups = |provider: Option<Arc<ProviderEntry>>| {
-                    let provider = provider
-                        .filter(|provider| provider.id == *id)
-                        .ok_or(Rejection::ProviderRemoved)?;
-                    provider
-                        .settings
-                        .resolve(&token.session)
-                        .ok_or(Rejection::MappingRemoved)
+                    let provider = provider.filter(|provider| provider.id == *id).ok_or(Rejection::ProviderRemoved)?;
+                    provider.settings.resolve(&token.session).ok_or(Rejection::MappingRemoved)
                 };
                 match groups(self.cached_provider(name).await) {
                     Ok(groups) => Ok(groups),
@@ -180,12 +165,8 @@ impl ClusterStore {
     #[boxed]
     async fn look_up_provider<'a>(&'a self, name: &'a str) -> Result<Option<Arc<ProviderEntry>>, StoreError> {
         let (providers, name) = (&self.sessions.providers, name.to_owned());
-        let (entry, reading) = providers
-            .read(entries::get(&self.coordinator, PROVIDERS, &name))
-            .await?;
-        let provider = entry
-            .and_then(|entry| serde_json::from_slice::<ProviderEntry>(&entry.text).ok())
-            .map(Arc::new);
+        let (entry, reading) = providers.read(entries::get(&self.coordinator, PROVIDERS, &name)).await?;
+        let provider = entry.and_then(|entry| serde_json::from_slice::<ProviderEntry>(&entry.text).ok()).map(Arc::new);
         match &provider {
             Some(provider) => providers.insert(name, Arc::clone(provider), reading),
             None => providers.remove(&name),

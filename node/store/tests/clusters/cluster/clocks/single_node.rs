@@ -109,12 +109,7 @@ fn scrub_that_is_due_starts_within_a_minute_of_waking() {
         for (suspended_us, passes) in [(0, 1), (WEEK_US, 1), (4 * WEEK_US, 2)] {
             node.process.jump_clock(suspended_us);
             simulation.sleep(Duration::from_secs(60)).await;
-            let report = node
-                .coordinator
-                .replica
-                .repairs()
-                .workers
-                .of(&node.process.env(), Job::Scrub);
+            let report = node.coordinator.replica.repairs().workers.of(&node.process.env(), Job::Scrub);
             assert_eq!(report.unwrap().runs, passes);
         }
     });

@@ -14,17 +14,10 @@ use crate::fixtures::origin;
 #[test]
 fn multipart_object_is_converted_without_sending_data_and_returns_to_copies() {
     Simulation::run(1, |simulation| async move {
-        let (cluster, body) = (
-            Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await,
-            content(1),
-        );
+        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await, content(1));
         let (store, origin) = (&cluster.nodes[3].store, origin());
-        let upload = async |part| {
-            store
-                .put_part(&origin, &cluster.bucket, &part, Body::from_bytes(body.clone()))
-                .await
-                .unwrap()
-        };
+        let upload =
+            async |part| store.put_part(&origin, &cluster.bucket, &part, Body::from_bytes(body.clone())).await.unwrap();
         cluster.assemble("object", 1, upload).await;
         simulation.sleep(10 * SECOND).await;
         cluster.await_files(&simulation, &body, false).await;
@@ -60,11 +53,7 @@ fn reference_from_a_bucket_with_copies_keeps_a_block_whole_until_it_is_dropped()
     Simulation::run(3, |simulation| async move {
         let (mut cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
         let name = BucketName::parse("copies").unwrap();
-        cluster.bucket = cluster.nodes[0]
-            .store
-            .create_bucket(&origin(), &name, None)
-            .await
-            .unwrap();
+        cluster.bucket = cluster.nodes[0].store.create_bucket(&origin(), &name, None).await.unwrap();
         cluster.put(1, "same", &body).await.unwrap();
         simulation.sleep(20 * SECOND).await;
         cluster.await_files(&simulation, &body, false).await;
@@ -76,19 +65,13 @@ fn reference_from_a_bucket_with_copies_keeps_a_block_whole_until_it_is_dropped()
 #[test]
 fn conversion_pauses_without_an_owner_and_resumes_after_restarts() {
     Simulation::run(4, |simulation| async move {
-        let (mut cluster, body) = (
-            Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await,
-            content(1),
-        );
+        let (mut cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await, content(1));
         cluster.nodes[2].process.crash();
         cluster.set_coded(true).await;
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(60 * SECOND).await;
         let (report, offline) = (cluster.conversion(0), cluster.nodes[2].member.id);
-        assert_eq!(
-            (report.waiting_blocks, report.paused),
-            (3, Some(ConversionPause::Offline(offline)))
-        );
+        assert_eq!((report.waiting_blocks, report.paused), (3, Some(ConversionPause::Offline(offline))));
         assert!(report.waiting_bytes.abs_diff(body.len() as u64) < 3);
         for node in 0..3 {
             cluster.restart(node, cluster.nodes[node].durable.rows.clone());
@@ -137,24 +120,15 @@ fn bucket_is_formerly_coded_only_after_a_switch_back_to_copies() {
 #[test]
 fn full_disks_convert_with_their_reserve_and_keep_fragments_if_copies_do_not_fit() {
     Simulation::run(5, |simulation| async move {
-        let (cluster, body) = (
-            Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await,
-            content(1),
-        );
+        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await, content(1));
         cluster.put(0, "object", &body).await.unwrap();
         cluster.await_files(&simulation, &body, false).await;
-        cluster
-            .nodes
-            .iter()
-            .for_each(|node| node.durable.blocks.set_capacity(0));
+        cluster.nodes.iter().for_each(|node| node.durable.blocks.set_capacity(0));
         cluster.set_coded(true).await;
         cluster.await_files(&simulation, &body, true).await;
         cluster.set_coded(false).await;
         simulation.sleep(20 * SECOND).await;
-        assert_eq!(
-            cluster.conversion(1).paused,
-            Some(ConversionPause::Full(cluster.nodes[1].member.id))
-        );
+        assert_eq!(cluster.conversion(1).paused, Some(ConversionPause::Full(cluster.nodes[1].member.id)));
         cluster.assert_readable_everywhere(&simulation, "object", &body).await;
     });
 }
@@ -174,14 +148,9 @@ fn code_and_nodes_change_together_and_the_code_can_be_removed() {
 #[test]
 fn upload_to_six_sites_uses_most_of_a_slow_uplink_and_a_download_uses_the_local_fragment() {
     Simulation::run(5, |simulation| async move {
-        let limits = Limits {
-            block_bytes: MIB,
-            ..Limits::default()
-        };
-        let (cluster, body) = (
-            Cluster::with_code(&simulation, Code::FourTwo, 0, limits).await,
-            distinct_body(1, 24 * MIB),
-        );
+        let limits = Limits { block_bytes: MIB, ..Limits::default() };
+        let (cluster, body) =
+            (Cluster::with_code(&simulation, Code::FourTwo, 0, limits).await, distinct_body(1, 24 * MIB));
         cluster.set_coded(true).await;
         // The comparisons that follow the layout change finish first.
         simulation.sleep(20 * SECOND).await;
@@ -211,12 +180,7 @@ fn upload_to_pairs_of_nodes_enters_each_zone_once_and_bypasses_a_hung_neighbour(
         simulation.sleep(20 * SECOND).await;
         cluster.slow_down_uplinks();
         let sent_to_other_zones = |from: usize| -> usize {
-            let sent = |to| {
-                cluster
-                    .world
-                    .network
-                    .sent_bytes(cluster.peer_id(from), cluster.peer_id(to)) as usize
-            };
+            let sent = |to| cluster.world.network.sent_bytes(cluster.peer_id(from), cluster.peer_id(to)) as usize;
             (0..6).filter(|to| to / 2 != from / 2).map(sent).sum()
         };
         let before = [0, 1, 2, 3, 4, 5].map(sent_to_other_zones);
@@ -234,10 +198,6 @@ fn upload_to_pairs_of_nodes_enters_each_zone_once_and_bypasses_a_hung_neighbour(
         }
         let started = simulation.now();
         cluster.put(0, "other", &distinct_body(2, 2 * MIB)).await.unwrap();
-        assert!(
-            simulation.now() - started < 55 * SECOND,
-            "{:?}",
-            simulation.now() - started
-        );
+        assert!(simulation.now() - started < 55 * SECOND, "{:?}", simulation.now() - started);
     });
 }

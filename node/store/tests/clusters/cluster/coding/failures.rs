@@ -46,11 +46,7 @@ fn former_owner_replaces_a_failed_node_that_stalls_the_transition() {
             cluster.decide_layout(stalled.clone()).await;
             simulation.sleep(60 * SECOND).await;
             let knowledge = cluster.nodes[0].coordinator.layouts().knowledge();
-            assert!(
-                stalled
-                    .block_partitions()
-                    .all(|blocks| knowledge.view(blocks).lo < stalled.version)
-            );
+            assert!(stalled.block_partitions().all(|blocks| knowledge.view(blocks).lo < stalled.version));
 
             cluster.change_code(&simulation, &owners, Some(Code::TwoOne)).await;
             cluster.await_files(&simulation, &body, true).await;
@@ -78,10 +74,7 @@ fn corrupt_and_missing_fragments_are_bypassed_and_rebuilt() {
 #[test]
 fn last_intact_copy_is_not_trimmed() {
     Simulation::run(3, |simulation| async move {
-        let (cluster, body) = (
-            Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await,
-            content(1),
-        );
+        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await, content(1));
         cluster.put(0, "object", &body).await.unwrap();
         cluster.await_files(&simulation, &body, false).await;
         for disk in cluster.nodes[1..].iter().map(|node| &node.durable.blocks) {
@@ -97,10 +90,7 @@ fn last_intact_copy_is_not_trimmed() {
 #[test]
 fn one_copy_suffices_for_a_block_that_has_not_been_converted() {
     Simulation::run(4, |simulation| async move {
-        let (cluster, body) = (
-            Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await,
-            content(1),
-        );
+        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await, content(1));
         cluster.set_coded(true).await;
         cluster.nodes[2].durable.blocks.set_full(true);
         cluster.put(0, "object", &body).await.unwrap();
@@ -119,27 +109,17 @@ fn forced_layout_finishes_with_too_few_fragments_and_a_dead_disk_restores_them()
         cluster.force_code(&simulation, &[2, 3, 4], Code::TwoOne).await;
         simulation.sleep(30 * SECOND).await;
         let coordinator = &cluster.nodes[3].coordinator;
-        let block = Block {
-            name: BlockName::of(&body[..BLOCK_BYTES]),
-            length: BLOCK_BYTES as u32,
-        };
+        let block = Block { name: BlockName::of(&body[..BLOCK_BYTES]), length: BLOCK_BYTES as u32 };
         assert_eq!(coordinator.has_block(block).await, Ok(false));
         assert!(cluster.get(3, "object").await.is_err());
         assert_eq!(cluster.nodes[2].durable.blocks.names(), remaining);
 
-        for (node, expected) in [
-            (2, Imported::TooFewFragments),
-            (0, Imported::Restored),
-            (1, Imported::NotNeeded),
-        ] {
+        for (node, expected) in [(2, Imported::TooFewFragments), (0, Imported::Restored), (1, Imported::NotNeeded)] {
             let disk = cluster.nodes[node].durable.blocks.copy();
             let files = MemoryBlocks::open(&disk, coordinator.env.clone(), Duration::ZERO);
             for name in disk.names() {
                 let file = files.get(name).await.unwrap().unwrap();
-                assert_eq!(
-                    import_block(coordinator, name, vec![file.slice(1..)]).await,
-                    Ok(Imported::Corrupt)
-                );
+                assert_eq!(import_block(coordinator, name, vec![file.slice(1..)]).await, Ok(Imported::Corrupt));
                 assert_eq!(import_block(coordinator, name, vec![file]).await, Ok(expected));
             }
         }
@@ -170,18 +150,13 @@ fn former_owner_keeps_only_the_fragments_of_lost_blocks_until_they_are_restored_
 
             if is_restored {
                 let file = old_disk.get(names[0]).await.unwrap().unwrap();
-                assert_eq!(
-                    import_block(coordinator, block, vec![file]).await,
-                    Ok(Imported::Restored)
-                );
+                assert_eq!(import_block(coordinator, block, vec![file]).await, Ok(Imported::Restored));
                 cluster.await_files(&simulation, &body, true).await;
                 assert!(cluster.get(3, "object").await.unwrap() == body);
             } else {
                 cluster.delete(0, "object").await.unwrap();
             }
-            simulation
-                .sleep(Duration::from_millis(limits().repair_interval_ms))
-                .await;
+            simulation.sleep(Duration::from_millis(limits().repair_interval_ms)).await;
             assert_eq!(disks[2].names(), []);
         });
     }
@@ -193,10 +168,7 @@ fn short_ranges_wait_for_the_memory_to_reconstruct_their_blocks() {
     const ACCESS_TIME: Duration = Duration::from_millis(1);
     Simulation::run(9, |simulation| async move {
         let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 0).await;
-        let block = Block {
-            name: BlockName::of(&body[..BLOCK_BYTES]),
-            length: BLOCK_BYTES as u32,
-        };
+        let block = Block { name: BlockName::of(&body[..BLOCK_BYTES]), length: BLOCK_BYTES as u32 };
         let knowledge = cluster.nodes[0].coordinator.layouts().knowledge();
         let layout = knowledge.newest().unwrap();
         let owners = layout.shares(layout.block_partition_of(&block.name.0));
@@ -219,10 +191,7 @@ fn short_ranges_wait_for_the_memory_to_reconstruct_their_blocks() {
         assert!(Vec::from_iter(ranges.into_iter().flat_map(Result::unwrap)) == body[..READS as usize]);
         // Every read first looks for a local copy.
         let busy_time = busy_time.saturating_sub(ACCESS_TIME * READS);
-        assert!(
-            (ACCESS_TIME..ACCESS_TIME * READS / 2).contains(&busy_time),
-            "{busy_time:?}"
-        );
+        assert!((ACCESS_TIME..ACCESS_TIME * READS / 2).contains(&busy_time), "{busy_time:?}");
     });
 }
 
@@ -251,10 +220,7 @@ fn too_few_fragments_delay_a_replacement_only_while_a_row_uses_them() {
         // The version cannot be proven dead during the test.
         let mut limits = limits();
         limits.upload_timeout_max_s = 86_400;
-        let (cluster, body) = (
-            Cluster::with_code(&simulation, Code::TwoOne, 1, limits).await,
-            content(1),
-        );
+        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 1, limits).await, content(1));
         cluster.set_coded(true).await;
         cluster.put(0, "object", &body).await.unwrap();
         cluster.await_files(&simulation, &body, true).await;
@@ -279,11 +245,7 @@ fn repair_fetches_no_copies_for_a_deleted_bucket() {
         let disk = &cluster.nodes[0].durable.blocks;
         let files = disk.names();
         cluster.delete(0, "object").await.unwrap();
-        cluster.nodes[0]
-            .store
-            .delete_bucket(&origin(), &cluster.bucket)
-            .await
-            .unwrap();
+        cluster.nodes[0].store.delete_bucket(&origin(), &cluster.bucket).await.unwrap();
         assert!(disk.lose(files[0]));
         simulation.sleep(90 * SECOND).await;
         assert!(disk.names().iter().all(|name| files.contains(name)));
@@ -306,10 +268,7 @@ fn listing_accepts_only_the_fragment_of_its_own_node() {
         let open = |disk| MemoryBlocks::open(disk, env.clone(), Duration::ZERO);
         let name = other_disk.names()[0];
         let other_fragment = open(other_disk).get(name).await.unwrap().unwrap();
-        open(disk)
-            .put(trellis_storage::Block::verified(name, other_fragment))
-            .await
-            .unwrap();
+        open(disk).put(trellis_storage::Block::verified(name, other_fragment)).await.unwrap();
         assert_eq!(list().await, (2, 1));
     });
 }

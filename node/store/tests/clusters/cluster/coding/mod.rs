@@ -44,18 +44,13 @@ impl Cluster {
     async fn with_code(simulation: &Simulation, code: Code, gateways: u8, limits: Limits) -> Self {
         let width = usize::from(code.width());
         let cluster = Cluster::start_with_limits(simulation, code.width() + gateways, width, limits).await;
-        cluster
-            .change_code(simulation, &Vec::from_iter(0..width), Some(code))
-            .await;
+        cluster.change_code(simulation, &Vec::from_iter(0..width), Some(code)).await;
         cluster
     }
 
     /// A cluster whose coded bucket has a converted `object`.
     async fn with_coded_object(simulation: &Simulation, code: Code, gateways: u8) -> (Self, Bytes) {
-        let (cluster, body) = (
-            Cluster::with_code(simulation, code, gateways, limits()).await,
-            content(1),
-        );
+        let (cluster, body) = (Cluster::with_code(simulation, code, gateways, limits()).await, content(1));
         cluster.set_coded(true).await;
         cluster.put(0, "object", &body).await.unwrap();
         cluster.await_files(simulation, &body, true).await;
@@ -67,12 +62,7 @@ impl Cluster {
     }
 
     async fn set_coded(&self, is_coded: bool) {
-        self.nodes[self.running()]
-            .store
-            .buckets
-            .set_coded("bucket", is_coded)
-            .await
-            .unwrap();
+        self.nodes[self.running()].store.buckets.set_coded("bucket", is_coded).await.unwrap();
     }
 
     /// The next layout, in which each of `owners` has every partition.
@@ -85,12 +75,7 @@ impl Cluster {
             ..newest.requirements()
         };
         change(&mut requirements);
-        successor(
-            newest,
-            requirements,
-            barred(&knowledge, |partition| knowledge.view(partition).lo),
-        )
-        .unwrap()
+        successor(newest, requirements, barred(&knowledge, |partition| knowledge.view(partition).lo)).unwrap()
     }
 
     async fn elect_and_await(&self, simulation: &Simulation, layout: Layout) {
@@ -101,9 +86,7 @@ impl Cluster {
     pub(super) async fn decide_layout(&self, layout: Layout) {
         let coordinator = &self.nodes[self.running()].coordinator;
         let known = (0..self.nodes.len()).map(|node| (self.nodes[node].member.id, self.peer_id(node)));
-        self.nodes
-            .iter()
-            .for_each(|node| node.coordinator.calls.set_known_nodes(known.clone()));
+        self.nodes.iter().for_each(|node| node.coordinator.calls.set_known_nodes(known.clone()));
         let result = match layout.forced {
             Some(_) => force(coordinator, &layout).await,
             None => elect(coordinator, layout).await,
@@ -119,11 +102,7 @@ impl Cluster {
     /// Forces a layout that declares all stopped nodes lost.
     async fn force_code(&self, simulation: &Simulation, owners: &[usize], code: Code) {
         let mut layout = self.layout_on(owners, |requirements| requirements.set_code(Some(code)));
-        let lost = self
-            .nodes
-            .iter()
-            .filter(|node| !node.process.is_up())
-            .map(|node| node.member.id);
+        let lost = self.nodes.iter().filter(|node| !node.process.is_up()).map(|node| node.member.id);
         let knowledge = self.nodes[self.running()].coordinator.layouts().knowledge();
         layout.forced = Some(Forced::assess(&knowledge, Epoch(1), lost.collect()));
         self.elect_and_await(simulation, layout).await;
@@ -169,20 +148,10 @@ impl Cluster {
     /// Reads an object at every running node: in full, and in ranges within and across fragments and blocks.
     async fn assert_readable_everywhere(&self, simulation: &Simulation, name: &str, body: &Bytes) {
         for node in self.nodes.iter().filter(|node| node.process.is_up()) {
-            for range in [
-                0..body.len(),
-                5..6,
-                30_000..100_000,
-                100_000..140_000,
-                body.len() - 9..body.len(),
-            ] {
+            for range in [0..body.len(), 5..6, 30_000..100_000, 100_000..140_000, body.len() - 9..body.len()] {
                 let started = simulation.now();
                 let reader = open(&node.store, &self.bucket, name).await.unwrap();
-                let chunks: Vec<Bytes> = reader
-                    .read(range.start as u64..range.end as u64)
-                    .try_collect()
-                    .await
-                    .unwrap();
+                let chunks: Vec<Bytes> = reader.read(range.start as u64..range.end as u64).try_collect().await.unwrap();
                 assert!(chunks.concat() == body[range.clone()], "{range:?}");
                 assert!(simulation.now() - started < 3 * SECOND, "the read waited for a timeout");
             }

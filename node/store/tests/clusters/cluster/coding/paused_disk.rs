@@ -111,12 +111,8 @@ async fn convert_until(simulation: &Simulation, step: Step) -> (Cluster, Arc<Pau
     // No conversion starts while an owner is offline.
     cluster.nodes[PAUSED].process.crash();
     cluster.set_coded(true).await;
-    let pause = Arc::new(Pause {
-        step,
-        block: BlockName::of(&body()),
-        started: Notify::new(),
-        ended: Semaphore::new(0),
-    });
+    let pause =
+        Arc::new(Pause { step, block: BlockName::of(&body()), started: Notify::new(), ended: Semaphore::new(0) });
     let wrap = |blocks: MemoryBlocks| -> Arc<dyn Blocks> {
         let pause = pause.clone();
         Arc::new(PausingBlocks { blocks, pause })

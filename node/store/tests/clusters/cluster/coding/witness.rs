@@ -60,10 +60,7 @@ fn full_witness_rejects_uploads_only_while_a_site_is_off() {
         cluster.nodes[2].durable.blocks.set_full(true);
         cluster.put(0, "object", &body).await.unwrap();
         cluster.nodes[1].process.crash();
-        assert_eq!(
-            cluster.put(0, "rejected", &content(2)).await,
-            Err(StoreError::StorageFull)
-        );
+        assert_eq!(cluster.put(0, "rejected", &content(2)).await, Err(StoreError::StorageFull));
         cluster.assert_readable_everywhere(&simulation, "object", &body).await;
     });
 }
@@ -86,10 +83,7 @@ fn dead_site_is_replaced_and_a_witness_can_become_a_storage_node() {
 fn former_owner_that_returns_as_the_witness_deletes_its_uncollected_copies_and_fragments() {
     for is_coded in [false, true] {
         Simulation::run(6, move |simulation| async move {
-            let (cluster, body) = (
-                Cluster::start_with_limits(&simulation, 4, 3, limits()).await,
-                content(1),
-            );
+            let (cluster, body) = (Cluster::start_with_limits(&simulation, 4, 3, limits()).await, content(1));
             cluster.put(0, "object", &body).await.unwrap();
             if is_coded {
                 cluster.change_code(&simulation, &[0, 1, 2], Some(Code::TwoOne)).await;

@@ -30,10 +30,7 @@ impl Cluster {
 
     /// The sort keys that `trellis repair lost` lists, and whether each loss is confirmed.
     async fn lost_items(&self, node: usize) -> Vec<(String, bool)> {
-        let rows = report_losses(&self.nodes[node].coordinator, 10)
-            .await
-            .corrupt
-            .into_iter();
+        let rows = report_losses(&self.nodes[node].coordinator, 10).await.corrupt.into_iter();
         rows.map(|row| (row.sort_key.unwrap(), row.is_confirmed)).collect()
     }
 
@@ -62,12 +59,8 @@ fn a_value_without_an_intact_copy_moves_as_lost_and_can_be_replaced() {
         }
         let (store, key) = (&cluster.nodes[3].store, item_key(INBOX, "a"));
         let read = store.read_item(&cluster.bucket, &key).await;
-        let Err(StoreError::Unavailable(message)) = read else {
-            panic!("{read:?}")
-        };
-        cluster
-            .write_item(3, "a", message.rsplit(' ').next(), Some("new"))
-            .await;
+        let Err(StoreError::Unavailable(message)) = read else { panic!("{read:?}") };
+        cluster.write_item(3, "a", message.rsplit(' ').next(), Some("new")).await;
         assert_eq!(texts(&cluster.read_item(4, "a").await.unwrap()), ["new"]);
         simulation.sleep(MINUTE).await;
         assert_eq!(cluster.lost_items(5).await, []);
@@ -136,10 +129,7 @@ fn objects_and_items_stay_readable_and_deletable_while_half_of_the_replicas_are_
         for node in [0, 3] {
             cluster.put(node, "first failure", &new).await.unwrap_err();
             let write = write_of(item_key(INBOX, "item"), None, Some("new"));
-            assert_eq!(
-                cluster.write_items(node, vec![write]).await,
-                Err(StoreError::StorageFull)
-            );
+            assert_eq!(cluster.write_items(node, vec![write]).await, Err(StoreError::StorageFull));
             assert_eq!(cluster.put(node, "object", &new).await, Err(StoreError::StorageFull));
         }
         assert_eq!(cluster.get(1, "object").await.unwrap(), old);
@@ -155,9 +145,7 @@ fn objects_and_items_stay_readable_and_deletable_while_half_of_the_replicas_are_
 fn a_full_replica_receives_missed_deletions_and_keeps_values_whose_successors_do_not_fit() {
     Simulation::run(5, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        cluster
-            .insert_items(&simulation, &["deleted", "kept", "replaced"])
-            .await;
+        cluster.insert_items(&simulation, &["deleted", "kept", "replaced"]).await;
         cluster.exhaust_reserve(&simulation, 2).await;
         cluster.isolate(2);
         cluster.replace_item(0, "deleted", None).await;
@@ -188,16 +176,9 @@ fn a_value_whose_entry_is_corrupt_too_is_copied_or_reported_but_not_omitted() {
             }
             simulation.sleep(MINUTE).await;
             if damaged == 3 {
-                let read = cluster.nodes[0]
-                    .store
-                    .read_item(&cluster.bucket, &item_key(INBOX, "a"))
-                    .await;
-                let Err(StoreError::Unavailable(message)) = read else {
-                    panic!("{read:?}")
-                };
-                cluster
-                    .write_item(0, "a", message.rsplit(' ').next(), Some("value of a"))
-                    .await;
+                let read = cluster.nodes[0].store.read_item(&cluster.bucket, &item_key(INBOX, "a")).await;
+                let Err(StoreError::Unavailable(message)) = read else { panic!("{read:?}") };
+                cluster.write_item(0, "a", message.rsplit(' ').next(), Some("value of a")).await;
             }
             assert_eq!(texts(&cluster.read_item(1, "a").await.unwrap()), ["value of a"]);
         });

@@ -34,11 +34,7 @@ impl Client {
             ..Faults::none()
         });
         simulation.sleep(30 * SECOND).await;
-        Client {
-            simulation,
-            cluster,
-            key,
-        }
+        Client { simulation, cluster, key }
     }
 
     /// Authorises and runs an operation after a pause, and returns the number of round trips.
@@ -58,11 +54,7 @@ impl Client {
     /// Sends the requests after which the node keeps the key and the bucket cached.
     async fn become_active(&self) {
         assert_eq!(self.read_after(Duration::ZERO).await, UNCACHED);
-        assert_eq!(
-            self.read_after(5 * SECOND).await,
-            EXPIRED,
-            "one request starts no refreshes"
-        );
+        assert_eq!(self.read_after(5 * SECOND).await, EXPIRED, "one request starts no refreshes");
     }
 }
 
@@ -78,11 +70,7 @@ fn requests_take_one_round_trip_after_short_pauses() {
             assert_eq!(client.request_after(pause, range).await, 1);
             assert_eq!(client.read_after(pause).await, 1);
         }
-        assert_eq!(
-            client.read_after(25 * SECOND).await,
-            EXPIRED,
-            "the refreshes have ended"
-        );
+        assert_eq!(client.read_after(25 * SECOND).await, EXPIRED, "the refreshes have ended");
     });
 }
 
@@ -122,12 +110,7 @@ fn active_key_is_not_used_beyond_the_ttl() {
                 client.cluster.isolate(0);
             }
             let nodes = &client.cluster.nodes;
-            let (_, secret) = nodes[1]
-                .store
-                .access_keys
-                .rotate_key(client.key.as_str())
-                .await
-                .unwrap();
+            let (_, secret) = nodes[1].store.access_keys.rotate_key(client.key.as_str()).await.unwrap();
             client.simulation.sleep(2 * SECOND).await;
             let credential = nodes[0]
                 .store
@@ -136,10 +119,7 @@ fn active_key_is_not_used_beyond_the_ttl() {
                 .map(|signer| signer.map(|signer| signer.credential))
                 .ok()
                 .flatten();
-            assert_eq!(
-                credential.map(|credential| credential.secret),
-                (!is_isolated).then_some(secret)
-            );
+            assert_eq!(credential.map(|credential| credential.secret), (!is_isolated).then_some(secret));
         });
     }
 }
@@ -147,24 +127,12 @@ fn active_key_is_not_used_beyond_the_ttl() {
 #[test]
 fn refresh_in_flight_does_not_restore_a_secret_that_the_same_node_has_rotated() {
     Simulation::run(1, |simulation| async move {
-        let Client {
-            simulation,
-            cluster,
-            key,
-        } = Client::start(simulation).await;
+        let Client { simulation, cluster, key } = Client::start(simulation).await;
         let (store, origin) = (&cluster.nodes[0].store, Origin::new(key.clone()));
-        let bucket = store
-            .create_bucket(&origin, &BucketName::parse("owned").unwrap(), None)
-            .await
-            .unwrap();
+        let bucket = store.create_bucket(&origin, &BucketName::parse("owned").unwrap(), None).await.unwrap();
         // The lookup of a child key continues for a round trip after it has read the secret.
         let (rights, provenance) = (KeyRights::default(), Provenance::child(key.as_str(), &bucket));
-        let child = store
-            .access_keys
-            .create_key("child", rights, provenance)
-            .await
-            .unwrap()
-            .id;
+        let child = store.access_keys.create_key("child", rights, provenance).await.unwrap().id;
         for delay in (0..14).map(|step| step * ROUND_TRIP / 2) {
             store.signer(&child).await.unwrap();
             simulation.sleep(SECOND).await;
@@ -174,10 +142,7 @@ fn refresh_in_flight_does_not_restore_a_secret_that_the_same_node_has_rotated() 
             };
             let (rotation, ()) = tokio::join!(store.access_keys.rotate_key(child.as_str()), start_refresh);
             simulation.sleep(2 * ROUND_TRIP).await;
-            assert_eq!(
-                store.signer(&child).await.unwrap().unwrap().credential.secret,
-                rotation.unwrap().1
-            );
+            assert_eq!(store.signer(&child).await.unwrap().unwrap().credential.secret, rotation.unwrap().1);
         }
     });
 }

@@ -19,17 +19,12 @@ impl Cluster {
 
     async fn fill_item(&self, sort: &str) {
         for letter in ["a", "b"] {
-            self.insert(0, sort, &letter.repeat(ITEM_VALUE_MAX_BYTES))
-                .await
-                .unwrap();
+            self.insert(0, sort, &letter.repeat(ITEM_VALUE_MAX_BYTES)).await.unwrap();
         }
     }
 
     async fn marker_length(&self) -> usize {
-        let range = KeyRange {
-            prefix: "none".to_owned(),
-            ..KeyRange::default()
-        };
+        let range = KeyRange { prefix: "none".to_owned(), ..KeyRange::default() };
         let poll = all_changes((self.nodes[0].store).poll_range(&self.bucket, INBOX, &range, None, SECOND));
         poll.await.unwrap().unwrap().marker.len()
     }
@@ -44,10 +39,7 @@ fn equal_values_count_once_towards_the_size_of_an_item() {
             cluster.insert(node % 4, "k", &value).await.unwrap();
             simulation.sleep(SECOND).await;
         }
-        assert!(matches!(
-            cluster.insert(3, "k", "c").await,
-            Err(StoreError::InvalidRequest(_))
-        ));
+        assert!(matches!(cluster.insert(3, "k", "c").await, Err(StoreError::InvalidRequest(_))));
         assert_eq!(cluster.read_item(3, "k").await.unwrap().values.len(), 2);
     });
 }
@@ -71,10 +63,7 @@ fn rejected_writes_do_not_enlarge_markers() {
         // No write can be cancelled while a replica is offline, but only the first rejected write leaves a gap.
         cluster.nodes[2].process.crash();
         for number in 0..10 {
-            assert!(matches!(
-                cluster.insert(0, "full", "x").await,
-                Err(StoreError::Unavailable(_))
-            ));
+            assert!(matches!(cluster.insert(0, "full", "x").await, Err(StoreError::Unavailable(_))));
             cluster.insert(0, &format!("item-{number}"), "y").await.unwrap();
         }
         assert!(cluster.marker_length().await <= before + 3);

@@ -32,10 +32,7 @@ const INBOX: &str = "inbox";
 const SECOND: Duration = Duration::from_secs(1);
 
 fn item_key(partition: &str, sort: &str) -> ItemKey {
-    ItemKey {
-        partition: partition.to_owned(),
-        sort: sort.to_owned(),
-    }
+    ItemKey { partition: partition.to_owned(), sort: sort.to_owned() }
 }
 
 fn write_of(key: ItemKey, token: Option<&str>, value: Option<&str>) -> ItemWrite {
@@ -76,9 +73,7 @@ impl Cluster {
     async fn sort_keys(&self, node: usize, mut range: KeyRange, limit: usize) -> Vec<String> {
         let mut keys = Vec::new();
         loop {
-            let page = self.nodes[node]
-                .store
-                .read_items(&self.bucket, INBOX, &range, limit, Tombstones::Include);
+            let page = self.nodes[node].store.read_items(&self.bucket, INBOX, &range, limit, Tombstones::Include);
             let page = page.await.unwrap();
             assert!(page.entries.len() <= limit);
             keys.extend(page.entries.into_iter().map(|(key, _)| key));
@@ -93,11 +88,7 @@ impl Cluster {
         let (mut entries, mut range) = (Vec::new(), KeyRange::default());
         range.reverse = reverse;
         loop {
-            let page = self.nodes[node]
-                .store
-                .read_index(&self.bucket, &range, limit)
-                .await
-                .unwrap();
+            let page = self.nodes[node].store.read_index(&self.bucket, &range, limit).await.unwrap();
             assert!(page.entries.len() <= limit);
             entries.extend(page.entries);
             match page.next {
@@ -124,11 +115,9 @@ fn a_write_replaces_exactly_the_values_of_its_token() {
         assert_eq!(cluster.read_item(1, "k").await, None);
         cluster.write_item(0, "k", None, Some("A")).await;
         let first = cluster.read_item(1, "k").await.unwrap().token;
-        for (node, value, expected) in [
-            (1, Some("B"), &["B"][..]),
-            (2, Some("C"), &["B", "C"]),
-            (0, None, &["B", "C", "-"]),
-        ] {
+        for (node, value, expected) in
+            [(1, Some("B"), &["B"][..]), (2, Some("C"), &["B", "C"]), (0, None, &["B", "C", "-"])]
+        {
             simulation.sleep(SECOND).await;
             cluster.write_item(node, "k", Some(&first), value).await;
             assert_eq!(texts(&cluster.read_item((node + 1) % 3, "k").await.unwrap()), expected);
@@ -151,10 +140,7 @@ fn a_batch_with_a_malformed_token_writes_nothing() {
         let writes = [("a", None), ("b", Some("AAAAAAAAAAA"))];
         let writes = writes.map(|(sort, token)| write_of(item_key(INBOX, sort), token, Some("x")));
         let write_result = cluster.write_items(0, writes.to_vec()).await;
-        assert!(
-            matches!(write_result, Err(StoreError::InvalidRequest(_))),
-            "{write_result:?}"
-        );
+        assert!(matches!(write_result, Err(StoreError::InvalidRequest(_))), "{write_result:?}");
         assert_eq!(cluster.read_item(0, "a").await, None);
     });
 }
@@ -165,14 +151,9 @@ fn a_token_of_another_item_replaces_nothing() {
         let cluster = Cluster::three_nodes(&simulation).await;
         for number in 0..20 {
             let (store, other) = (&cluster.nodes[0].store, item_key(&format!("other-{number}"), "k"));
-            cluster
-                .write_items(0, vec![write_of(other.clone(), None, Some("x"))])
-                .await
-                .unwrap();
+            cluster.write_items(0, vec![write_of(other.clone(), None, Some("x"))]).await.unwrap();
             let token = store.read_item(&cluster.bucket, &other).await.unwrap().unwrap().token;
-            cluster
-                .write_item(0, "k", Some(&token), Some(&number.to_string()))
-                .await;
+            cluster.write_item(0, "k", Some(&token), Some(&number.to_string())).await;
         }
         assert_eq!(cluster.read_item(1, "k").await.unwrap().values.len(), 20);
     });
@@ -207,13 +188,10 @@ fn writes_reads_and_pages_take_one_round_trip_from_any_node() {
 fn ranges_are_paged_in_both_directions_while_a_replica_is_behind() {
     Simulation::run(5, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let keys: Vec<String> = (0..40)
-            .map(|number| format!("{}{number:02}", ["a", "é"][number / 20]))
-            .collect();
+        let keys: Vec<String> = (0..40).map(|number| format!("{}{number:02}", ["a", "é"][number / 20])).collect();
         let writes = |parity| {
             let keys = keys.iter().skip(parity).step_by(2);
-            keys.map(|key| write_of(item_key(INBOX, key), None, Some("x")))
-                .collect()
+            keys.map(|key| write_of(item_key(INBOX, key), None, Some("x"))).collect()
         };
         cluster.write_items(0, writes(0)).await.unwrap();
         cluster.isolate(2);
@@ -228,19 +206,10 @@ fn ranges_are_paged_in_both_directions_while_a_replica_is_behind() {
             reverse,
         };
         let reversed = |keys: &[String]| keys.iter().rev().cloned().collect::<Vec<_>>();
-        assert_eq!(
-            cluster.sort_keys(2, range("a", None, true), 3).await,
-            reversed(&keys[..20])
-        );
+        assert_eq!(cluster.sort_keys(2, range("a", None, true), 3).await, reversed(&keys[..20]));
         assert_eq!(cluster.sort_keys(2, range("", None, false), 7).await, keys);
-        assert_eq!(
-            cluster.sort_keys(1, range("é", Some("é25"), false), 100).await,
-            keys[20..25]
-        );
-        assert_eq!(
-            cluster.sort_keys(1, range("", Some("a17"), true), 100).await,
-            reversed(&keys[18..])
-        );
+        assert_eq!(cluster.sort_keys(1, range("é", Some("é25"), false), 100).await, keys[20..25]);
+        assert_eq!(cluster.sort_keys(1, range("", Some("a17"), true), 100).await, reversed(&keys[18..]));
     });
 }
 
@@ -256,23 +225,14 @@ fn the_index_and_the_usage_count_live_values_even_if_replicas_differ() {
         for (sort, value) in [("one", "12345"), ("one", "12345"), ("two", "1"), ("two", "22")] {
             cluster.write_item(1, sort, None, Some(value)).await;
         }
-        let usage = cluster.nodes[1]
-            .store
-            .buckets
-            .usage(std::slice::from_ref(&cluster.bucket))
-            .await;
+        let usage = cluster.nodes[1].store.buckets.usage(std::slice::from_ref(&cluster.bucket)).await;
         let usage = usage[&cluster.bucket.id];
         assert_eq!((usage.objects, usage.bytes, usage.is_exact), (62, 188, true));
         simulation.sleep(4 * SECOND).await;
         cluster.world.network.heal();
         cluster.nodes[0].process.crash();
         let mut index = cluster.item_index(2, false, 25).await;
-        let inbox = PartitionCounts {
-            entries: 2,
-            conflicts: 1,
-            values: 3,
-            bytes: 8,
-        };
+        let inbox = PartitionCounts { entries: 2, conflicts: 1, values: 3, bytes: 8 };
         assert_eq!((index.len(), &index[0]), (61, &(INBOX.to_owned(), inbox)));
         assert!(index.is_sorted_by_key(|(key, _)| key.clone()));
         index.reverse();
@@ -307,12 +267,7 @@ fn a_full_bucket_accepts_only_writes_that_do_not_grow_it() {
     Simulation::run(8, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
         let (objects, bytes) = (Some(3), Some(10));
-        cluster.nodes[0]
-            .store
-            .buckets
-            .set_quota(&cluster.bucket, &Quota { objects, bytes })
-            .await
-            .unwrap();
+        cluster.nodes[0].store.buckets.set_quota(&cluster.bucket, &Quota { objects, bytes }).await.unwrap();
         cluster.put(0, "object", &Bytes::from_static(b"1234")).await.unwrap();
         let insert =
             |sort: String, value| cluster.write_items(0, vec![write_of(item_key(INBOX, &sort), None, Some(value))]);
@@ -333,19 +288,11 @@ fn writes_with_the_same_token_cannot_exceed_a_quota_together() {
     Simulation::run(11, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
         let (objects, bytes) = (None, Some(5));
-        cluster.nodes[0]
-            .store
-            .buckets
-            .set_quota(&cluster.bucket, &Quota { objects, bytes })
-            .await
-            .unwrap();
+        cluster.nodes[0].store.buckets.set_quota(&cluster.bucket, &Quota { objects, bytes }).await.unwrap();
         cluster.write_item(0, "k", None, Some("1234")).await;
         let token = cluster.read_item(0, "k").await.unwrap().token;
         let writes = ["aaaa", "bbbb", "cccc"].map(|value| write_of(item_key(INBOX, "k"), Some(&token), Some(value)));
-        assert_eq!(
-            cluster.write_items(0, writes.to_vec()).await,
-            Err(ExceededQuota::Bytes(5).into())
-        );
+        assert_eq!(cluster.write_items(0, writes.to_vec()).await, Err(ExceededQuota::Bytes(5).into()));
         let results = join_all(writes.map(|write| cluster.write_items(0, vec![write]))).await;
         assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 1);
     });
@@ -355,12 +302,7 @@ fn writes_with_the_same_token_cannot_exceed_a_quota_together() {
 fn only_live_values_prevent_the_deletion_of_a_bucket() {
     Simulation::run(9, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let delete = async |node: usize| {
-            cluster.nodes[node]
-                .store
-                .delete_bucket(&origin(), &cluster.bucket)
-                .await
-        };
+        let delete = async |node: usize| cluster.nodes[node].store.delete_bucket(&origin(), &cluster.bucket).await;
         cluster.write_item(0, "k", None, Some("x")).await;
         assert_eq!(delete(1).await, Err(StoreError::BucketNotEmpty));
         cluster.replace_item(2, "k", Some("y")).await;
@@ -371,14 +313,8 @@ fn only_live_values_prevent_the_deletion_of_a_bucket() {
             let write_result = cluster.write_items(0, vec![write_of(key.clone(), None, value)]).await;
             assert_eq!(write_result, Err(StoreError::NoSuchBucket));
         }
-        assert_eq!(
-            stale.read_item(&cluster.bucket, &key).await,
-            Err(StoreError::NoSuchBucket)
-        );
-        let recreated = stale
-            .create_bucket(&origin(), &cluster.bucket.name, None)
-            .await
-            .unwrap();
+        assert_eq!(stale.read_item(&cluster.bucket, &key).await, Err(StoreError::NoSuchBucket));
+        let recreated = stale.create_bucket(&origin(), &cluster.bucket.name, None).await.unwrap();
         assert_eq!(stale.read_item(&recreated, &key).await, Ok(None));
     });
 }
@@ -394,9 +330,7 @@ fn a_write_and_a_deletion_of_its_bucket_never_both_succeed() {
             let after = |delay: u64| simulation.sleep(Duration::from_millis(delay));
             let write = async {
                 after(seed * 3).await;
-                cluster
-                    .write_items(0, vec![write_of(item_key(INBOX, "k"), None, Some("x"))])
-                    .await
+                cluster.write_items(0, vec![write_of(item_key(INBOX, "k"), None, Some("x"))]).await
             };
             let deletion = async {
                 after(20).await;
@@ -408,10 +342,7 @@ fn a_write_and_a_deletion_of_its_bucket_never_both_succeed() {
     };
     let outcomes: Vec<(bool, bool)> = (0..24).map(race).collect();
     assert!(!outcomes.contains(&(true, true)), "{outcomes:?}");
-    assert!(
-        outcomes.contains(&(true, false)) && outcomes.contains(&(false, true)),
-        "{outcomes:?}"
-    );
+    assert!(outcomes.contains(&(true, false)) && outcomes.contains(&(false, true)), "{outcomes:?}");
 }
 
 #[test]
@@ -424,10 +355,7 @@ fn requests_fail_without_a_quorum() {
         let (store, key, start) = (&cluster.nodes[0].store, item_key(INBOX, "k"), simulation.now());
         let polled: Result<PolledItem, _> = store.poll_item(&cluster.bucket, &key, &token, 600 * SECOND).await;
         assert!(matches!(polled, Err(StoreError::Unavailable(_))) && simulation.now() - start < 10 * SECOND);
-        assert!(matches!(
-            store.read_item(&cluster.bucket, &key).await,
-            Err(StoreError::Unavailable(_))
-        ));
+        assert!(matches!(store.read_item(&cluster.bucket, &key).await, Err(StoreError::Unavailable(_))));
         let write_result = cluster.write_items(0, vec![write_of(key, None, Some("y"))]).await;
         assert_eq!(write_result, Err(StoreError::OutcomeUnknown));
     });

@@ -16,21 +16,14 @@ impl Cluster {
     /// Starts to poll an item that exists, with the token of its current values.
     async fn start_poll(&self, node: usize, sort: &str, timeout: Duration) -> impl Future<Output = PolledItem> + use<> {
         let token = self.read_item(node, sort).await.unwrap().token;
-        let (store, bucket, key) = (
-            self.nodes[node].store.clone(),
-            self.bucket.clone(),
-            item_key(INBOX, sort),
-        );
+        let (store, bucket, key) = (self.nodes[node].store.clone(), self.bucket.clone(), item_key(INBOX, sort));
         async move { store.poll_item(&bucket, &key, &token, timeout).await.unwrap() }
     }
 }
 
 #[track_caller]
 fn assert_changed(result: &PolledItem, value: &str) {
-    assert!(
-        matches!(result, PolledItem::Changed(item) if texts(item) == [value]),
-        "{result:?}"
-    );
+    assert!(matches!(result, PolledItem::Changed(item) if texts(item) == [value]), "{result:?}");
 }
 
 #[test]
@@ -44,10 +37,7 @@ fn a_poll_returns_promptly_after_a_change_and_otherwise_at_its_timeout() {
                 simulation.sleep(SECOND).await;
                 cluster.write_item(1, "other", None, Some("x")).await;
             });
-            assert_eq!(
-                (result, (simulation.now() - start).as_secs()),
-                (PolledItem::Unchanged, 20)
-            );
+            assert_eq!((result, (simulation.now() - start).as_secs()), (PolledItem::Unchanged, 20));
             let (result, written_at) = tokio::join!(cluster.start_poll(node, "k", LONG_TIMEOUT).await, async {
                 simulation.sleep(100 * SECOND).await;
                 cluster.replace_item(1, "k", Some("next")).await;
@@ -65,18 +55,12 @@ fn more_polls_can_wait_than_a_link_serves_requests() {
         let cluster = Cluster::start(&simulation, 4, 3).await;
         cluster.write_item(0, "k", None, Some("first")).await;
         let (token, key) = (cluster.read_item(3, "k").await.unwrap().token, item_key(INBOX, "k"));
-        let polls = (0..1_000).map(|_| {
-            cluster.nodes[3]
-                .store
-                .poll_item(&cluster.bucket, &key, &token, LONG_TIMEOUT)
-        });
+        let polls = (0..1_000).map(|_| cluster.nodes[3].store.poll_item(&cluster.bucket, &key, &token, LONG_TIMEOUT));
         let (result, ()) = tokio::join!(join_all(polls), async {
             simulation.sleep(10 * SECOND).await;
             cluster.replace_item(3, "k", Some("next")).await;
         });
-        result
-            .into_iter()
-            .for_each(|result| assert_changed(&result.unwrap(), "next"));
+        result.into_iter().for_each(|result| assert_changed(&result.unwrap(), "next"));
     });
 }
 
@@ -121,17 +105,10 @@ fn a_poll_follows_its_item_to_new_replicas() {
 fn a_loop_of_range_polls_sees_every_write_in_its_range() {
     Simulation::run(5, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
-        let range = KeyRange {
-            prefix: "in-".to_owned(),
-            ..KeyRange::default()
-        };
+        let range = KeyRange { prefix: "in-".to_owned(), ..KeyRange::default() };
         let poll = async |marker: Option<&str>| {
             let request =
-                all_changes(
-                    cluster.nodes[3]
-                        .store
-                        .poll_range(&cluster.bucket, INBOX, &range, marker, 5 * SECOND),
-                );
+                all_changes(cluster.nodes[3].store.poll_range(&cluster.bucket, INBOX, &range, marker, 5 * SECOND));
             request.await.unwrap()
         };
         let first = poll(None).await.unwrap();
@@ -182,11 +159,7 @@ fn a_range_poll_is_paged_and_then_reads_only_the_changes() {
         let writes = (0..3_500).map(|number| write_of(item_key(INBOX, &format!("{number:04}")), None, Some("x")));
         cluster.write_items(0, writes.collect()).await.unwrap();
         simulation.sleep(5 * SECOND).await;
-        let (store, bucket, range) = (
-            cluster.nodes[0].store.clone(),
-            cluster.bucket.clone(),
-            KeyRange::default(),
-        );
+        let (store, bucket, range) = (cluster.nodes[0].store.clone(), cluster.bucket.clone(), KeyRange::default());
         let first = store.poll_range(&bucket, INBOX, &range, None, SECOND);
         let (mut page, mut lengths) = (first.await.unwrap().unwrap(), Vec::new());
         let marker = loop {

@@ -35,9 +35,7 @@ impl Cluster {
 
     /// All rows of a node's items, apart from the bookkeeping row of each partition, which has no logical key.
     pub(super) fn item_rows(&self, node: usize) -> Vec<ItemRow> {
-        let rows = ITEM_TABLES
-            .into_iter()
-            .flat_map(|table| self.physical_rows(node, table));
+        let rows = ITEM_TABLES.into_iter().flat_map(|table| self.physical_rows(node, table));
         let rows = rows.filter(|(key, _)| key.len() > PREFIX_BYTES);
         (rows.map(|(key, value)| (key.slice(..3), key.slice(PREFIX_BYTES..), value))).collect()
     }
@@ -97,9 +95,7 @@ fn items_move_to_new_owners_while_they_are_written() {
         cluster.elect_owners(0, &[4, 5, 6]).await;
         let writer = async {
             for number in 2..150 {
-                cluster
-                    .replace_item(number % 2, &format!("{:04}", number * 8), Some("second"))
-                    .await;
+                cluster.replace_item(number % 2, &format!("{:04}", number * 8), Some("second")).await;
             }
         };
         tokio::join!(writer, cluster.await_transition(&simulation, 0));
@@ -112,11 +108,7 @@ fn items_move_to_new_owners_while_they_are_written() {
         }
         let index = cluster.item_index(5, false, 1000).await;
         assert_eq!((index.len(), index[0].1.values), (31, 1_199));
-        assert!(
-            [4, 5]
-                .iter()
-                .all(|node_index| cluster.physical_rows(*node_index, ITEM_VALUES).len() == 1_230)
-        );
+        assert!([4, 5].iter().all(|node_index| cluster.physical_rows(*node_index, ITEM_VALUES).len() == 1_230));
     });
 }
 
@@ -138,13 +130,7 @@ fn old_tombstones_are_purged_even_while_a_replica_is_offline() {
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
         simulation.sleep(REPAIR_TIME).await;
         for node in 0..3 {
-            assert!(
-                cluster
-                    .item_rows(node)
-                    .iter()
-                    .all(|(table, ..)| table[0] == ITEM_VECTORS),
-                "{node}"
-            );
+            assert!(cluster.item_rows(node).iter().all(|(table, ..)| table[0] == ITEM_VECTORS), "{node}");
         }
     });
 }
@@ -173,11 +159,7 @@ fn the_tombstones_of_a_deleted_bucket_are_removed_before_they_are_old() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::start_purging(&simulation, 3, 3, TOMBSTONE_AGE).await;
         cluster.write_item(0, "k", None, None).await;
-        cluster.nodes[1]
-            .store
-            .delete_bucket(&origin(), &cluster.bucket)
-            .await
-            .unwrap();
+        cluster.nodes[1].store.delete_bucket(&origin(), &cluster.bucket).await.unwrap();
         simulation.sleep(TOMBSTONE_AGE / 4).await;
         assert!((0..3).all(|node| cluster.physical_rows(node, ITEMS).is_empty()));
     });
@@ -204,12 +186,7 @@ fn the_loss_of_any_row_is_repaired_and_never_spreads() {
                 }
                 simulation.sleep(REPAIR_TIME).await;
                 for node in 0..3 {
-                    assert_eq!(
-                        cluster.item_rows(node),
-                        intact,
-                        "table {}, {change:?}, node {node}",
-                        table as char
-                    );
+                    assert_eq!(cluster.item_rows(node), intact, "table {}, {change:?}, node {node}", table as char);
                 }
                 assert_eq!(cluster.nodes[0].coordinator.replica.repairs().corrupt.get().count, 0);
             });
@@ -262,10 +239,7 @@ fn a_failed_write_whose_only_copy_is_corrupt_is_discarded() {
         cluster.write_item(0, "other", None, Some("x")).await;
         cluster.isolate(0);
         let write = write_of(item_key(INBOX, "k"), None, Some("unacknowledged"));
-        assert_eq!(
-            cluster.write_items(0, vec![write]).await,
-            Err(StoreError::OutcomeUnknown)
-        );
+        assert_eq!(cluster.write_items(0, vec![write]).await, Err(StoreError::OutcomeUnknown));
         simulation.sleep(5 * SECOND).await;
         cluster.corrupt_first_row(0, ITEM_VALUES, corrupt());
         cluster.world.network.heal();
@@ -289,20 +263,10 @@ fn a_single_node_rebuilds_an_item_row_and_lets_a_corrupt_value_be_replaced() {
         cluster.corrupt_first_row(0, ITEM_VALUES, corrupt());
         simulation.sleep(REPAIR_TIME).await;
         let corrupt_rows = || cluster.nodes[0].coordinator.replica.repairs().corrupt.get().first;
-        assert_eq!(
-            corrupt_rows(),
-            [r#"the K2V item with partition key "inbox" and sort key "k" in bucket bucket"#]
-        );
-        let read = cluster.nodes[0]
-            .store
-            .read_item(&cluster.bucket, &item_key(INBOX, "k"))
-            .await;
-        let Err(StoreError::Unavailable(message)) = read else {
-            panic!("{read:?}")
-        };
-        cluster
-            .write_item(0, "k", message.rsplit(' ').next(), Some("new"))
-            .await;
+        assert_eq!(corrupt_rows(), [r#"the K2V item with partition key "inbox" and sort key "k" in bucket bucket"#]);
+        let read = cluster.nodes[0].store.read_item(&cluster.bucket, &item_key(INBOX, "k")).await;
+        let Err(StoreError::Unavailable(message)) = read else { panic!("{read:?}") };
+        cluster.write_item(0, "k", message.rsplit(' ').next(), Some("new")).await;
         assert_eq!(texts(&cluster.read_item(0, "k").await.unwrap()), ["new"]);
         simulation.sleep(REPAIR_TIME).await;
         assert!(corrupt_rows().is_empty());
@@ -334,12 +298,7 @@ fn repair_with_cold_cache(miss_percent: u8, corrupt_tables: &'static [u8]) {
         simulation.sleep(5 * SECOND).await;
         (corrupt_tables.iter()).for_each(|table| cluster.corrupt_first_row(1, *table, corrupt()));
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
-        let cache = ColdCache {
-            miss_percent,
-            seek: Duration::from_micros(100),
-            seed: 1,
-            is_strict: false,
-        };
+        let cache = ColdCache { miss_percent, seek: Duration::from_micros(100), seed: 1, is_strict: false };
         (cluster.nodes.iter()).for_each(|node| node.durable.rows.set_cold_cache(Some(cache)));
         simulation.sleep(2 * REPAIR_TIME).await;
         if corrupt_tables.len() > 1 {
@@ -370,12 +329,7 @@ fn an_audit_during_writes_reports_no_corruption() {
         let key = partition_prefix(BucketId(cluster.bucket.id.0), INBOX);
         let context = coordinator.place(&placement_of(&key)).sync_context();
         for step in 0.. {
-            let audit = coordinator
-                .replica
-                .items()
-                .audit_items(context, step == 0)
-                .await
-                .unwrap();
+            let audit = coordinator.replica.items().audit_items(context, step == 0).await.unwrap();
             assert!(!audit.found_damage && audit.incomplete.is_empty());
             if audit.is_finished {
                 assert!(step >= 5);

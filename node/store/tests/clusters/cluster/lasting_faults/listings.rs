@@ -23,9 +23,7 @@ const PLACEHOLDER: u64 = 1;
 
 async fn object_sizes(cluster: &Cluster, node: usize) -> Vec<u64> {
     let query = Query::first_page("", 10);
-    let listing = list_objects(&cluster.nodes[node].store, &cluster.bucket, query)
-        .await
-        .unwrap();
+    let listing = list_objects(&cluster.nodes[node].store, &cluster.bucket, query).await.unwrap();
     listing.entries.iter().map(|entry| entry.item().unwrap().size).collect()
 }
 
@@ -34,11 +32,7 @@ pub(super) async fn version_sizes(cluster: &Cluster, node: usize) -> Vec<u64> {
     let (mut sizes, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
     while let Some(from) = next {
         let scan = VersionScan::new(String::new(), from, 1);
-        let page = cluster.nodes[node]
-            .store
-            .scan_versions(&cluster.bucket, scan)
-            .await
-            .unwrap();
+        let page = cluster.nodes[node].store.scan_versions(&cluster.bucket, scan).await.unwrap();
         next = page.resume;
         for entry in page.entries {
             sizes.push(entry.object.unwrap().size);
@@ -73,17 +67,9 @@ fn corrupt_key_is_listed_as_a_placeholder_until_the_offline_replica_returns() {
             simulation.sleep(2 * HALF_MINUTE).await;
             for node in [0, 2] {
                 let started = simulation.now();
-                assert_eq!(
-                    object_sizes(&cluster, node).await,
-                    [INTACT, PLACEHOLDER, INTACT],
-                    "{kind}"
-                );
+                assert_eq!(object_sizes(&cluster, node).await, [INTACT, PLACEHOLDER, INTACT], "{kind}");
                 assert!(simulation.now() - started < 2 * SECOND, "{kind}");
-                assert_eq!(
-                    version_sizes(&cluster, node).await,
-                    [INTACT, PLACEHOLDER, INTACT],
-                    "{kind}"
-                );
+                assert_eq!(version_sizes(&cluster, node).await, [INTACT, PLACEHOLDER, INTACT], "{kind}");
                 let error = cluster.get(node, "middle").await.unwrap_err().to_string();
                 assert!(error.contains("corrupt"), "{kind}: {error}");
                 // The placeholder does not match, but the object does.
@@ -115,10 +101,7 @@ fn version_whose_only_reachable_copy_is_corrupt_is_listed_but_stops_a_restore() 
             put_all(&simulation, &cluster).await;
             // The coordinator stops resending the writes to node 2.
             simulation.sleep(HALF_MINUTE).await;
-            let request = RestoreRequest {
-                to_ms: cluster.nodes[0].coordinator.now_ms(),
-                ..RestoreRequest::default()
-            };
+            let request = RestoreRequest { to_ms: cluster.nodes[0].coordinator.now_ms(), ..RestoreRequest::default() };
             cluster.nodes[1].process.crash();
             corrupt_key(&cluster, table);
             cluster.restart(2, cluster.nodes[2].durable.rows.clone());

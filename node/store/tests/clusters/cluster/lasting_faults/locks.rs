@@ -35,10 +35,7 @@ async fn start(simulation: &Simulation, is_last_copy: bool) -> (Cluster, [Versio
 }
 
 async fn assert_locked(cluster: &Cluster, id: &VersionId) {
-    assert_eq!(
-        cluster.delete_version("a", id, true).await,
-        Err(StoreError::ObjectLocked)
-    );
+    assert_eq!(cluster.delete_version("a", id, true).await, Err(StoreError::ObjectLocked));
 }
 
 #[test]
@@ -47,10 +44,7 @@ fn placeholder_cannot_be_deleted_while_an_offline_member_may_have_the_version() 
         let (mut cluster, [older, _]) = start(&simulation, true).await;
         assert_eq!(version_sizes(&cluster, 2).await, [5, 1]);
         assert!(cluster.delete_version("a", &older, true).await.is_err());
-        let discarded = cluster.nodes[0]
-            .store
-            .discard_version(&cluster.bucket, &key("a"), &older)
-            .await;
+        let discarded = cluster.nodes[0].store.discard_version(&cluster.bucket, &key("a"), &older).await;
         assert_eq!(discarded, Ok(false));
         cluster.restart(1, cluster.nodes[1].durable.rows.clone());
         simulation.sleep(HALF_MINUTE).await;
@@ -82,26 +76,18 @@ fn stalled_migration_names_the_procedure_that_replicates_the_intact_copy_with_it
         let coordinator = &cluster.nodes[3].coordinator;
         let report = coordinator.worker_progress().of(&coordinator.env, Job::Migration);
         let message = report.unwrap().last_error.unwrap().what;
-        assert!(
-            message.contains("s3://bucket/a") && message.contains("docs/operate/corrupt-files.md"),
-            "{message}"
-        );
+        assert!(message.contains("s3://bucket/a") && message.contains("docs/operate/corrupt-files.md"), "{message}");
 
         // An earlier force, as for a missing block, does not accept the loss of rows.
         let for_blocks = cluster.forced_layout(0, 1, &[1], &[1, 3, 4]);
-        trellis_cluster::force(&cluster.nodes[0].coordinator, &for_blocks)
-            .await
-            .unwrap();
+        trellis_cluster::force(&cluster.nodes[0].coordinator, &for_blocks).await.unwrap();
         simulation.sleep(HALF_MINUTE).await;
         assert_eq!(cluster.corrupt_rows(0).len(), 1);
 
         force_without_second_node(&simulation, &cluster).await;
         for node in [0, 2, 3] {
             let bodies = cluster.physical_rows(node, INLINE_BODIES);
-            assert_eq!(
-                bodies.iter().filter(|(row, _)| is_in(row, INLINE_BODIES, b'v')).count(),
-                2
-            );
+            assert_eq!(bodies.iter().filter(|(row, _)| is_in(row, INLINE_BODIES, b'v')).count(), 2);
             assert_eq!(cluster.corrupt_rows(node), [""; 0]);
         }
         assert_eq!(version_sizes(&cluster, 3).await, [5, 3000]);

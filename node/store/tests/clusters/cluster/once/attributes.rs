@@ -76,11 +76,7 @@ fn change_whose_replies_are_lost_survives_a_change_of_another_attribute() {
             let set_acl = async {
                 sites.set_attribute(1, ACL, Some("private")).await.unwrap();
             };
-            assert_eq!(
-                sites.set_without_replies(TAGS, set_acl).await,
-                Ok(None),
-                "{versioning:?}"
-            );
+            assert_eq!(sites.set_without_replies(TAGS, set_acl).await, Ok(None), "{versioning:?}");
             assert_eq!(sites.attribute(2, TAGS).await.as_deref(), Some("set"));
             assert_eq!(sites.attribute(2, ACL).await.as_deref(), Some("private"));
         });

@@ -15,10 +15,7 @@ fn no_racing_put_or_delete_fails_while_all_nodes_are_up() {
                 let write = async |writer, round| sites.put_or_delete(writer % usize::from(nodes), writer, round).await;
                 let responses = sites.race(writers, 8, write).await;
                 let errors = errors(&responses);
-                assert!(
-                    errors.is_empty(),
-                    "{writers} writers, {nodes} nodes, {versioning:?}: {errors:?}"
-                );
+                assert!(errors.is_empty(), "{writers} writers, {nodes} nodes, {versioning:?}: {errors:?}");
                 if versioning == Versioning::Enabled {
                     sites.assert_one_version_each(0, &responses).await;
                 }

@@ -46,10 +46,7 @@ fn assert_no_value_returns(readers: Vec<Vec<Result<Bytes, StoreError>>>) {
         assert!(values.len() > 5, "too few changes were read: {values:?}");
         let mut replaced = BTreeSet::new();
         for value in &values {
-            assert!(
-                replaced.insert(value),
-                "{value:?} returned after its successor: {values:?}"
-            );
+            assert!(replaced.insert(value), "{value:?} returned after its successor: {values:?}");
         }
     }
 }
@@ -62,10 +59,7 @@ fn racing_put_takes_effect_once() {
             sites.put(0, "first".to_owned()).await.unwrap();
             let put = async |writer: usize, round| sites.put(writer % 3, format!("{writer} {round}")).await;
             let create = async |node| {
-                let if_absent = WriteCondition {
-                    if_none_match: Some(EtagSet::Any),
-                    ..WriteCondition::none()
-                };
+                let if_absent = WriteCondition { if_none_match: Some(EtagSet::Any), ..WriteCondition::none() };
                 let created = sites.cluster.put_if(node, KEY, &Bytes::new(), if_absent).await;
                 assert!(created.is_err(), "the object exists");
             };
@@ -101,9 +95,7 @@ fn racing_completion_takes_effect_once() {
                 false => sites.upload(writer % 3, format!("upload {writer} {round}")).await,
             };
             let read = async |node| sites.cluster.get(node, KEY).await;
-            let (responses, readers) = sites
-                .observe_during(sites.race(9 + put_writers, 20, write), 9, read)
-                .await;
+            let (responses, readers) = sites.observe_during(sites.race(9 + put_writers, 20, write), 9, read).await;
             assert_few_errors(&responses);
             assert_no_value_returns(readers);
         });

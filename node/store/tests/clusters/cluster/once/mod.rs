@@ -55,10 +55,7 @@ impl Sites {
         let member =
             |index: u8| Member::storage([index + 1; 32], [index + 1; 16], format!("zone-{}", index % 3), 1 << 40);
         let members: Vec<Member> = (0..nodes).map(member).collect();
-        let faults = Faults {
-            delay_min: round_trip / 2,
-            ..Faults::none()
-        };
+        let faults = Faults { delay_min: round_trip / 2, ..Faults::none() };
         let world = World {
             network: SimulatedNetwork::new(&simulation, faults),
             layout: initial(members.clone(), 3, 16).unwrap(),
@@ -67,18 +64,13 @@ impl Sites {
             starts_all_workers: false,
         };
         for (first, second) in members.iter().zip(&members[3..]) {
-            world
-                .network
-                .set_distance(PeerId(first.key), PeerId(second.key), LAN / 2);
+            world.network.set_distance(PeerId(first.key), PeerId(second.key), LAN / 2);
         }
         let mut nodes = Vec::new();
         for (member, clock_error_us) in members.iter().zip(CLOCK_ERRORS_US.into_iter().cycle()) {
             let process = simulation.node("site");
             process.jump_clock(clock_error_us);
-            let durable = DurableState {
-                rows: large_disk(),
-                ..DurableState::default()
-            };
+            let durable = DurableState { rows: large_disk(), ..DurableState::default() };
             nodes.push(start_node(&world, process, member, durable));
         }
         let store = &nodes[0].store;
@@ -99,17 +91,13 @@ impl Sites {
     async fn put(&self, node: usize, content: String) -> Response {
         let store = &self.cluster.nodes[node].store;
         let body = Body::from_bytes(content.into_bytes());
-        let written = store
-            .put_object(&origin(), &self.cluster.bucket, &key(KEY), PutObject::default(), body)
-            .await?;
+        let written = store.put_object(&origin(), &self.cluster.bucket, &key(KEY), PutObject::default(), body).await?;
         Ok(VersionId::from_metadata(&written.info.metadata))
     }
 
     async fn delete(&self, node: usize) -> Response {
         let store = &self.cluster.nodes[node].store;
-        let deletion = store
-            .delete_object(&origin(), &self.cluster.bucket, &key(KEY), DeleteObject::default())
-            .await?;
+        let deletion = store.delete_object(&origin(), &self.cluster.bucket, &key(KEY), DeleteObject::default()).await?;
         Ok(deletion.version)
     }
 
@@ -117,22 +105,12 @@ impl Sites {
     async fn upload(&self, node: usize, content: String) -> Response {
         let store = &self.cluster.nodes[node].store;
         let bucket = &self.cluster.bucket;
-        let upload = store
-            .create_upload(&origin(), bucket, &key(KEY), NewUpload::default())
-            .await;
-        let target = PartTarget {
-            key: key(KEY),
-            upload: upload.unwrap(),
-            number: 1,
-        };
+        let upload = store.create_upload(&origin(), bucket, &key(KEY), NewUpload::default()).await;
+        let target = PartTarget { key: key(KEY), upload: upload.unwrap(), number: 1 };
         let body = Body::from_bytes(content.into_bytes());
         let part = store.put_part(&origin(), bucket, &target, body).await.unwrap();
         let completion = Completion {
-            parts: vec![NamedPart {
-                number: 1,
-                etag: part.etag,
-                checksum: None,
-            }],
+            parts: vec![NamedPart { number: 1, etag: part.etag, checksum: None }],
             ..Completion::default()
         };
         let request = CompleteUpload::new(&target.upload, completion, WriteCondition::none());
@@ -169,12 +147,8 @@ impl Sites {
 
     /// The IDs of all versions and markers.
     async fn versions(&self, node: usize) -> Result<Vec<VersionId>, StoreError> {
-        let query = Query {
-            prefix: String::new(),
-            delimiter: None,
-            from: UploadBound::Key(Bound::Unbounded),
-            limit: 1000,
-        };
+        let query =
+            Query { prefix: String::new(), delimiter: None, from: UploadBound::Key(Bound::Unbounded), limit: 1000 };
         let page = list_versions(&self.cluster.nodes[node].store, &self.cluster.bucket, query).await?;
         assert!(!page.truncated);
         let listed = page.entries.iter().filter_map(Entry::item);
@@ -193,10 +167,7 @@ impl Sites {
 }
 
 fn errors(responses: &[Response]) -> Vec<&StoreError> {
-    responses
-        .iter()
-        .filter_map(|response| response.as_ref().err())
-        .collect()
+    responses.iter().filter_map(|response| response.as_ref().err()).collect()
 }
 
 /// Asserts that fewer than 1% of the writes have failed.
@@ -204,9 +175,5 @@ fn errors(responses: &[Response]) -> Vec<&StoreError> {
 fn assert_few_errors(responses: &[Response]) {
     let errors = errors(responses);
     let total = responses.len();
-    assert!(
-        100 * errors.len() < total,
-        "{} of {total} writes failed: {errors:?}",
-        errors.len()
-    );
+    assert!(100 * errors.len() < total, "{} of {total} writes failed: {errors:?}", errors.len());
 }

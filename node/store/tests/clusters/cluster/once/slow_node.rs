@@ -25,10 +25,7 @@ impl Sites {
     async fn set_flush_delay(&mut self, flush_delay: Duration) {
         let node = &mut self.cluster.nodes[SLOW_NODE];
         node.process.crash();
-        let durable = DurableState {
-            flush_delay,
-            ..node.durable.clone()
-        };
+        let durable = DurableState { flush_delay, ..node.durable.clone() };
         *node = start_node(&self.cluster.world, self.simulation.node("site"), &node.member, durable);
         self.simulation.sleep(SETTLE_TIME + 10 * flush_delay).await;
         // A write shows each coordinator how long a flush takes.
@@ -48,15 +45,9 @@ impl Sites {
             response
         };
         let read = async |_| self.cluster.get(0, KEY).await;
-        let (responses, _) = self
-            .observe_during(self.race(nodes.len(), 60, put), readers, read)
-            .await;
+        let (responses, _) = self.observe_during(self.race(nodes.len(), 60, put), readers, read).await;
         assert_eq!(errors(&responses).first(), None, "through {nodes:?}");
-        assert!(
-            slowest.get() < LATENCY_MAX,
-            "a write through {nodes:?} took {:?}",
-            slowest.get()
-        );
+        assert!(slowest.get() < LATENCY_MAX, "a write through {nodes:?} took {:?}", slowest.get());
     }
 }
 

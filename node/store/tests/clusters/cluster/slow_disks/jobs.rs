@@ -119,10 +119,7 @@ impl SlowCluster {
             is_finished.set(true);
         };
         let (failed_requests, ()) = join(client, work).await;
-        let busy = busy_times()
-            .into_iter()
-            .zip(busy_before)
-            .map(|(now, before)| now - before);
+        let busy = busy_times().into_iter().zip(busy_before).map(|(now, before)| now - before);
         Cost {
             job,
             elapsed: self.simulation.now() - started,
@@ -223,11 +220,7 @@ impl SlowCluster {
         self.cluster.decide_layout(layout).await;
         let store = &self.cluster.nodes[0].store;
         store.buckets.set_coded("bucket0", true).await.unwrap();
-        let has_copy = |node: usize| {
-            copies
-                .iter()
-                .any(|copy| self.cluster.nodes[node].durable.blocks.has(*copy))
-        };
+        let has_copy = |node: usize| copies.iter().any(|copy| self.cluster.nodes[node].durable.blocks.has(*copy));
         let is_converted = async || !OWNERS.into_iter().any(has_copy);
         self.measure_until("conversion", is_converted).await
     }
@@ -242,10 +235,7 @@ impl SlowCluster {
             }
             let started = self.simulation.now();
             let report = report_losses(coordinator, usize::MAX).await.blocks;
-            assert!(
-                self.simulation.now() - started < 60 * SECOND,
-                "the command has timed out"
-            );
+            assert!(self.simulation.now() - started < 60 * SECOND, "the command has timed out");
             !report.objects.is_empty() && report.objects.len() + report.more as usize >= objects
         };
         self.measure_until("repair lost", is_listed).await
@@ -313,18 +303,13 @@ fn rebuild_stalls_if_pages_do_not_end_by_time() {
         return;
     }
     let bug = Some(Bug::Driver(NodeFlaw::FixedBlockDeadline));
-    seeded::select(Defects {
-        bug,
-        ..Defects::default()
-    })
-    .unwrap();
+    seeded::select(Defects { bug, ..Defects::default() }).unwrap();
     Simulation::run(1, |simulation| async move {
         let slow = SlowCluster::filled(&simulation, MANY_BLOCKS, SEEK).await;
         slow.replace_failed_node().await;
         slow.measure("rebuild", simulation.sleep(300 * SECOND)).await;
         assert!(slow.files(NEW) < MANY_BLOCKS / 2, "{} blocks", slow.files(NEW));
         slow.set_seek(Duration::ZERO);
-        slow.wait_until("rebuild", async || slow.files(NEW) == MANY_BLOCKS)
-            .await;
+        slow.wait_until("rebuild", async || slow.files(NEW) == MANY_BLOCKS).await;
     });
 }

@@ -55,18 +55,11 @@ impl SlowCluster {
             network: SimulatedNetwork::new(simulation, Faults::none()),
             layout: initial(members[..3].to_vec(), 3, partitions).unwrap(),
             members,
-            limits: Limits {
-                inline_max_bytes: INLINE_MAX_BYTES,
-                upload_timeout_max_s: 30,
-                ..Limits::default()
-            },
+            limits: Limits { inline_max_bytes: INLINE_MAX_BYTES, upload_timeout_max_s: 30, ..Limits::default() },
             starts_all_workers: false,
         };
         let start = |member| {
-            let durable = DurableState {
-                rows: large_disk(),
-                ..DurableState::default()
-            };
+            let durable = DurableState { rows: large_disk(), ..DurableState::default() };
             start_node(&world, simulation.node("site"), member, durable)
         };
         let nodes: Vec<_> = world.members.iter().map(start).collect();
@@ -122,8 +115,7 @@ impl SlowCluster {
     }
 
     fn restart(&mut self, node: usize) {
-        self.cluster
-            .restart(node, self.cluster.nodes[node].durable.rows.clone());
+        self.cluster.restart(node, self.cluster.nodes[node].durable.rows.clone());
     }
 
     fn lose_all_blocks(&self, node: usize) {
@@ -146,11 +138,7 @@ impl SlowCluster {
         let deadline = self.simulation.now() + JOB_TIMEOUT;
         while !is_done().await {
             let workers = || Vec::from_iter(self.cluster.nodes.iter().map(|node| worker_reports(&node.coordinator)));
-            assert!(
-                self.simulation.now() < deadline,
-                "{what} has not finished: {:?}",
-                workers()
-            );
+            assert!(self.simulation.now() < deadline, "{what} has not finished: {:?}", workers());
             self.simulation.sleep(SECOND / 2).await;
         }
     }

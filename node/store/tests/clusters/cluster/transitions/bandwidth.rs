@@ -19,10 +19,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(200);
 impl Cluster {
     /// Four nodes, of which the last has no role yet, with `objects` objects of this size.
     async fn with_objects(simulation: &Simulation, objects: usize, bytes: usize) -> Self {
-        let limits = Limits {
-            sync_busy_bytes_per_s: BUSY_BYTES_PER_S as u64,
-            ..Limits::default()
-        };
+        let limits = Limits { sync_busy_bytes_per_s: BUSY_BYTES_PER_S as u64, ..Limits::default() };
         let cluster = Self::start_with_limits(simulation, 4, 3, limits).await;
         cluster.put_objects(objects, bytes).await;
         cluster
@@ -38,9 +35,7 @@ impl Cluster {
     /// Sends client requests forever.
     async fn send_client_requests(&self, simulation: &Simulation) {
         loop {
-            self.put(0, "again and again", &Bytes::from_static(b"small"))
-                .await
-                .unwrap();
+            self.put(0, "again and again", &Bytes::from_static(b"small")).await.unwrap();
             simulation.sleep(Duration::from_millis(200)).await;
         }
     }
@@ -114,10 +109,7 @@ fn rows_do_not_wait_for_blocks() {
             cluster.put_objects(BLOCKS, INLINE_MAX_BYTES + 1).await;
             let (rows, all_data) = cluster.replace_while_serving(&simulation).await;
             let min_duration = min_duration(BLOCKS, INLINE_MAX_BYTES + 1);
-            assert!(
-                rows < min_duration / 2 && all_data > min_duration / 2,
-                "{seed}: {rows:?} {all_data:?}"
-            );
+            assert!(rows < min_duration / 2 && all_data > min_duration / 2, "{seed}: {rows:?} {all_data:?}");
         });
     }
 }

@@ -30,18 +30,9 @@ impl Cluster {
         let layouts = self.nodes[node].coordinator.layouts().now();
         let lost: BTreeSet<NodeId> = lost.iter().map(|index| self.nodes[*index].member.id).collect();
         let elected = self.next_layout(node, owners);
-        let members: Vec<_> = elected
-            .members
-            .iter()
-            .filter(|member| !lost.contains(&member.id))
-            .cloned()
-            .collect();
+        let members: Vec<_> = elected.members.iter().filter(|member| !lost.contains(&member.id)).cloned().collect();
         let position_of = |id: &NodeId| members.iter().position(|member| member.id == *id).unwrap();
-        let positions = elected
-            .replicas(Partition(0))
-            .iter()
-            .map(|id| position_of(id) as u16)
-            .collect();
+        let positions = elected.replicas(Partition(0)).iter().map(|id| position_of(id) as u16).collect();
         Layout {
             assignment: vec![positions; elected.assignment.len()],
             forced: Some(Forced::assess(&layouts.peer.knowledge, Epoch(epoch), lost)),
@@ -108,11 +99,7 @@ fn sole_survivor_of_three_continues_with_its_own_data() {
         for (name, body) in &expected {
             assert_eq!(read(&cluster, 0, name).await, *body, "{name} was on the survivor");
         }
-        assert_eq!(
-            cluster.get(0, "object").await.unwrap(),
-            old,
-            "the older version is back"
-        );
+        assert_eq!(cluster.get(0, "object").await.unwrap(), old, "the older version is back");
         assert_eq!(cluster.get(0, "large").await, Err(StoreError::NoSuchKey));
         cluster.put(0, "object", &large).await.unwrap();
         assert_eq!(cluster.get(0, "object").await.unwrap(), large);
@@ -120,10 +107,7 @@ fn sole_survivor_of_three_continues_with_its_own_data() {
         // One of the lost nodes returns.
         cluster.restart_with_same_disk(1);
         simulation.sleep(SETTLE_TIME).await;
-        assert_eq!(
-            cluster.reason_not_to_serve(1),
-            Some(Fenced::Lost(LayoutVersion(2), Epoch(1)))
-        );
+        assert_eq!(cluster.reason_not_to_serve(1), Some(Fenced::Lost(LayoutVersion(2), Epoch(1))));
         assert!(cluster.get(1, "object").await.is_err());
         assert!(cluster.put(1, "object", &new).await.is_err());
         assert_eq!(cluster.reason_not_to_serve(0), None);
@@ -152,34 +136,17 @@ fn sync_that_waits_for_a_dead_node_finishes_when_it_is_declared_lost() {
         cluster.elect_owners(1, &[2, 3, 5]).await;
         simulation.sleep(Duration::from_secs(60)).await;
         let layouts = cluster.nodes[4].coordinator.layouts().now();
-        let block_partition = layouts
-            .peer
-            .knowledge
-            .newest()
-            .unwrap()
-            .block_partition_of(&BlockName::of(&body).0);
+        let block_partition = layouts.peer.knowledge.newest().unwrap().block_partition_of(&BlockName::of(&body).0);
         assert!(layouts.peer.knowledge.view(block_partition).lo < layouts.newest());
         let workers = worker_reports(&cluster.nodes[4].coordinator);
         let mover = workers.iter().find(|report| report.worker == Job::Migration);
         let message = mover.unwrap().last_error.clone().unwrap().what;
-        let dead = format!(
-            "{:.16} can be reached, so keep the disks",
-            PeerId(cluster.nodes[3].member.key)
-        );
-        assert!(
-            message.contains(r#"object "object" in bucket "bucket""#) && message.contains(&dead),
-            "{message}"
-        );
+        let dead = format!("{:.16} can be reached, so keep the disks", PeerId(cluster.nodes[3].member.key));
+        assert!(message.contains(r#"object "object" in bucket "bucket""#) && message.contains(&dead), "{message}");
 
         let expected = cluster.forced_layout(1, 1, &[3], &[2, 3, 5]).forced.unwrap();
-        assert_eq!(
-            (expected.doubtful, expected.gone),
-            (BTreeSet::from([block_partition]), BTreeSet::new())
-        );
-        assert_eq!(
-            cluster.force(1, 1, &[3], &[2, 3, 5]).await.unwrap(),
-            ElectionResult::Won
-        );
+        assert_eq!((expected.doubtful, expected.gone), (BTreeSet::from([block_partition]), BTreeSet::new()));
+        assert_eq!(cluster.force(1, 1, &[3], &[2, 3, 5]).await.unwrap(), ElectionResult::Won);
         cluster.await_transition(&simulation, 1).await;
         simulation.sleep(SETTLE_TIME).await;
         assert!(cluster.get(4, "object").await.is_err(), "the object is lost");
@@ -251,16 +218,9 @@ fn force_after_an_unfinished_election_creates_no_conflicting_layout() {
         simulation.sleep(SETTLE_TIME).await;
         cluster.world.network.heal();
         let retry = cluster.force(2, 1, &[0, 1], &[3, 4, 5]).await;
-        assert_eq!(
-            retry.unwrap(),
-            ElectionResult::Lost(Box::new(candidate)),
-            "it was elected meanwhile"
-        );
+        assert_eq!(retry.unwrap(), ElectionResult::Lost(Box::new(candidate)), "it was elected meanwhile");
 
-        assert_eq!(
-            cluster.force(2, 1, &[0, 1], &[3, 4]).await.unwrap(),
-            ElectionResult::Won
-        );
+        assert_eq!(cluster.force(2, 1, &[0, 1], &[3, 4]).await.unwrap(), ElectionResult::Won);
         cluster.await_transition(&simulation, 2).await;
         for node in 2..5 {
             assert_eq!(cluster.reason_not_to_serve(node), None);
@@ -287,10 +247,7 @@ fn force_may_lose_less_than_it_declares_but_not_more() {
         costlier.forced.as_mut().unwrap().doubtful.clear();
         let result = trellis_cluster::force(coordinator, &costlier).await;
         assert!(matches!(result, Err(ElectError::Changed)), "{result:?}");
-        assert_eq!(
-            trellis_cluster::force(coordinator, &draft).await.unwrap(),
-            ElectionResult::Won
-        );
+        assert_eq!(trellis_cluster::force(coordinator, &draft).await.unwrap(), ElectionResult::Won);
     });
 }
 
@@ -309,10 +266,7 @@ fn force_fails_if_the_surviving_electors_are_unreachable() {
         for node in 0..3 {
             assert_eq!(cluster.reason_not_to_serve(node), None);
             let layouts = cluster.nodes[node].coordinator.layouts().now();
-            assert_eq!(
-                (layouts.newest(), layouts.peer.knowledge.epoch()),
-                (LayoutVersion(2), Epoch(0))
-            );
+            assert_eq!((layouts.newest(), layouts.peer.knowledge.epoch()), (LayoutVersion(2), Epoch(0)));
         }
     });
 }
@@ -361,10 +315,7 @@ fn exactly_one_of_two_forces_with_the_same_epoch_wins() {
         assert_eq!(elected.unwrap(), ElectionResult::Won);
         simulation.sleep(SETTLE_TIME).await;
         for node in [0, 1] {
-            cluster
-                .put(node, "object", &Bytes::from_static(b"forced"))
-                .await
-                .unwrap();
+            cluster.put(node, "object", &Bytes::from_static(b"forced")).await.unwrap();
         }
         cluster.world.network.heal();
         simulation.sleep(SETTLE_TIME).await;
@@ -374,10 +325,7 @@ fn exactly_one_of_two_forces_with_the_same_epoch_wins() {
         let reason = cluster.reason_not_to_serve(loser).unwrap().to_string();
         assert!(reason.contains("with the same epoch 5"), "{reason}");
         assert!(cluster.get(loser, "object").await.is_err());
-        assert_eq!(
-            cluster.get(winner, "object").await.unwrap(),
-            Bytes::from_static(b"forced")
-        );
+        assert_eq!(cluster.get(winner, "object").await.unwrap(), Bytes::from_static(b"forced"));
     });
 }
 
@@ -399,11 +347,7 @@ fn nodes_that_were_wrongly_declared_lost_yield_to_the_higher_epoch() {
         for _ in 0..2 {
             let forced = cluster.forced_layout(0, 2, &[1, 2, 3], &[1]);
             let elected = elect(&cluster.nodes[0].coordinator, Layout { forced: None, ..forced });
-            assert_eq!(
-                elected.await.unwrap(),
-                ElectionResult::Won,
-                "the forced side reaches a higher version"
-            );
+            assert_eq!(elected.await.unwrap(), ElectionResult::Won, "the forced side reaches a higher version");
             simulation.sleep(SETTLE_TIME).await;
         }
         cluster.world.network.heal();

@@ -143,10 +143,7 @@ fn block_is_kept_and_reported_while_the_owners_cannot_store_it() {
         cluster.put(0, "lost", &large(1)).await.unwrap();
         cluster.put(0, "intact", &large(2)).await.unwrap();
         cluster.replace_offline_node(&simulation).await;
-        let (name, disks) = (
-            BlockName::of(&large(1)),
-            OWNERS.map(|owner| cluster.nodes[owner].durable.blocks.clone()),
-        );
+        let (name, disks) = (BlockName::of(&large(1)), OWNERS.map(|owner| cluster.nodes[owner].durable.blocks.clone()));
         for disk in &disks {
             assert!(disk.lose(name));
             disk.set_full(true);
@@ -155,10 +152,7 @@ fn block_is_kept_and_reported_while_the_owners_cannot_store_it() {
         assert_eq!(cluster.nodes[0].durable.blocks.names(), [name]);
         let report = cluster.handover().await;
         assert_eq!(report.needed, 1);
-        assert_eq!(
-            report.example.unwrap(),
-            r#"a block of object "lost" in bucket "bucket""#
-        );
+        assert_eq!(report.example.unwrap(), r#"a block of object "lost" in bucket "bucket""#);
 
         disks.iter().for_each(|disk| disk.set_full(false));
         simulation.sleep(3 * MINUTE).await;
@@ -179,10 +173,7 @@ fn body_that_the_owners_have_lost_is_restored_from_the_former_owner() {
             cluster.replace_offline_node(&simulation).await;
             cluster.corrupt_named(&OWNERS, INLINE_BODIES, "object");
             simulation.sleep(10 * MINUTE).await;
-            assert!(matches!(
-                cluster.get(1, "object").await,
-                Err(StoreError::Unavailable(_))
-            ));
+            assert!(matches!(cluster.get(1, "object").await, Err(StoreError::Unavailable(_))));
             cluster.start_former_owner(&simulation).await;
             assert_eq!(cluster.get(1, "object").await, Ok(SMALL));
             cluster.assert_handed_over().await;
@@ -225,17 +216,11 @@ fn row_behind_a_placeholder_is_kept_but_not_restored() {
         cluster.corrupt_named(&OWNERS, HEADS, "deleted");
         simulation.sleep(2 * MINUTE).await;
         cluster.start_former_owner(&simulation).await;
-        assert!(matches!(
-            cluster.get(1, "deleted").await,
-            Err(StoreError::Unavailable(_))
-        ));
+        assert!(matches!(cluster.get(1, "deleted").await, Err(StoreError::Unavailable(_))));
         assert_eq!(cluster.keys_named(0, INLINE_BODIES, "deleted").len(), 1);
         assert_eq!(cluster.keys_named(0, HEADS, "other").len(), 0);
         let report = cluster.handover().await;
-        assert_eq!(
-            (report.unidentified, report.example.unwrap().as_str()),
-            (1, "s3://bucket/deleted")
-        );
+        assert_eq!((report.unidentified, report.example.unwrap().as_str()), (1, "s3://bucket/deleted"));
 
         cluster.delete(1, "deleted").await.unwrap();
         simulation.sleep(2 * MINUTE).await;
@@ -288,11 +273,7 @@ fn former_owner_without_a_quorum_names_the_offline_owners() {
 #[test]
 fn blocks_behind_a_placeholder_are_kept_until_the_object_is_deleted() {
     Simulation::run(10, |simulation| async move {
-        let limits = Limits {
-            upload_timeout_max_s: 30,
-            gc_grace_ms: 1_000,
-            ..Limits::default()
-        };
+        let limits = Limits { upload_timeout_max_s: 30, gc_grace_ms: 1_000, ..Limits::default() };
         let cluster = Cluster::start_with_limits(&simulation, 3, 3, limits).await;
         cluster.put(0, "object", &large(1)).await.unwrap();
         simulation.sleep(MINUTE).await;
@@ -349,10 +330,6 @@ fn replica_that_missed_a_move_supplies_a_body_that_the_new_shard_has_lost() {
         cluster.start_sharding(offline);
         simulation.sleep(5 * MINUTE).await;
         assert_eq!(cluster.get(others[0], "stern").await, Ok(SMALL));
-        assert!(
-            !cluster
-                .keys_named(offline, INLINE_BODIES, "stern")
-                .contains(&departed[0])
-        );
+        assert!(!cluster.keys_named(offline, INLINE_BODIES, "stern").contains(&departed[0]));
     });
 }

@@ -10,10 +10,7 @@ use crate::cluster::{Cluster, INLINE_MAX_BYTES, Simulation};
 
 /// Limits under which a node is left out after ten seconds of absence.
 fn short_absence_limits() -> Limits {
-    Limits {
-        absent_after_s: 10,
-        ..Limits::default()
-    }
+    Limits { absent_after_s: 10, ..Limits::default() }
 }
 
 #[test]
@@ -24,31 +21,19 @@ fn node_can_be_added_and_redundancy_restored_before_a_dead_node_is_removed() {
         cluster.await_transition(&simulation, 0).await;
         let body = |number: u8| Bytes::from(vec![number; INLINE_MAX_BYTES + 1]);
         for number in 0..20 {
-            cluster
-                .put(0, &format!("object {number}"), &body(number))
-                .await
-                .unwrap();
+            cluster.put(0, &format!("object {number}"), &body(number)).await.unwrap();
         }
         let dead = cluster.nodes[4].member.id;
         cluster.nodes[4].process.crash();
         simulation.sleep(Duration::from_secs(20)).await;
         let report = assess_redundancy(&cluster.nodes[0].coordinator).await;
-        assert!(
-            report
-                .lacks
-                .iter()
-                .any(|entry| (entry.node, entry.why) == (dead, Reason::Offline))
-        );
+        assert!(report.lacks.iter().any(|entry| (entry.node, entry.why) == (dead, Reason::Offline)));
         for members in [&[1, 2, 3, 4, 5, 6][..], &[1, 2, 3, 4, 6]] {
             cluster.elect_members(1, members).await;
             cluster.await_transition(&simulation, 1).await;
             simulation.sleep(Duration::from_secs(100)).await;
             let report = assess_redundancy(&cluster.nodes[5].coordinator).await;
-            assert!(
-                report.lacks.is_empty() && report.full_until_us.is_some(),
-                "{:?}",
-                report.lacks
-            );
+            assert!(report.lacks.is_empty() && report.full_until_us.is_some(), "{:?}", report.lacks);
         }
         for number in 0..20 {
             let read = cluster.get(5, &format!("object {number}")).await;
@@ -80,9 +65,8 @@ fn left_out_node_serves_clients_on_return_and_stores_data_after_the_next_layout(
         cluster.await_transition(&simulation, 0).await;
         let layouts = cluster.nodes[3].coordinator.layouts().now();
         let newest = layouts.peer.knowledge.newest().unwrap();
-        let own_partitions = newest
-            .partitions()
-            .filter(|partition| newest.holds(cluster.nodes[3].member.id, *partition));
+        let own_partitions =
+            newest.partitions().filter(|partition| newest.holds(cluster.nodes[3].member.id, *partition));
         assert!(own_partitions.count() > 0);
         cluster.nodes[0].process.crash();
         assert_eq!(cluster.get(3, "before").await.unwrap(), body(2));

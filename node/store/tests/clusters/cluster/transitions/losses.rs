@@ -42,13 +42,7 @@ fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
         let mut buckets = vec![cluster.bucket.clone()];
         for number in 1..BUCKETS {
             let name = BucketName::parse(&format!("bucket-{number}")).unwrap();
-            buckets.push(
-                cluster.nodes[0]
-                    .store
-                    .create_bucket(&origin(), &name, None)
-                    .await
-                    .unwrap(),
-            );
+            buckets.push(cluster.nodes[0].store.create_bucket(&origin(), &name, None).await.unwrap());
         }
         for (number, bucket) in buckets.iter().enumerate() {
             cluster.bucket = bucket.clone();
@@ -64,16 +58,8 @@ fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
         }
 
         let (partition, sort) = ("inbox".to_owned(), "k".to_owned());
-        let item = ItemWrite {
-            key: ItemKey { partition, sort },
-            token: None,
-            value: Some(Bytes::new()),
-        };
-        cluster.nodes[0]
-            .store
-            .write_items(&buckets[0], vec![item])
-            .await
-            .unwrap();
+        let item = ItemWrite { key: ItemKey { partition, sort }, token: None, value: Some(Bytes::new()) };
+        cluster.nodes[0].store.write_items(&buckets[0], vec![item]).await.unwrap();
 
         let layout = cluster.world.layout.clone();
         let owner = layout.replicas(Placement::System.partition(&layout))[0];
@@ -101,23 +87,14 @@ fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
                 _ => LossOutcome::SomeLost,
             };
             assert_eq!(loss.objects, expected);
-            assert_eq!(
-                loss.items,
-                (bucket.id == buckets[0].id).then_some(LossOutcome::SomeLost)
-            );
+            assert_eq!(loss.items, (bucket.id == buckets[0].id).then_some(LossOutcome::SomeLost));
             outcomes.insert(expected);
             indexed_elsewhere += u64::from(unreadable < OBJECTS);
         }
-        assert!(
-            outcomes.contains(&LossOutcome::Lost) && outcomes.contains(&LossOutcome::SomeLost),
-            "{outcomes:?}"
-        );
+        assert!(outcomes.contains(&LossOutcome::Lost) && outcomes.contains(&LossOutcome::SomeLost), "{outcomes:?}");
 
         // Without the node that stores the bucket names, the remaining buckets are nameless.
-        assert_eq!(
-            (without_names.names_and_keys, without_names.buckets),
-            (LossOutcome::Lost, Vec::new())
-        );
+        assert_eq!((without_names.names_and_keys, without_names.buckets), (LossOutcome::Lost, Vec::new()));
         assert!(without_names.nameless_buckets > 0 && without_names.nameless_buckets < BUCKETS as u64);
         assert!(indexed_elsewhere > 0);
     });
@@ -140,10 +117,7 @@ fn unsynced_survivor_loses_objects_and_the_former_owner_is_named() {
             let connected = BTreeSet::from([cluster.nodes[3].member.id]);
             let survivors = Survivors::survey(coordinator, &forced).await;
             let report = losses(coordinator, knowledge.newest().unwrap(), &survivors, &connected).await;
-            (
-                report.buckets[0].objects,
-                unused_former_owners(coordinator, &forced).await,
-            )
+            (report.buckets[0].objects, unused_former_owners(coordinator, &forced).await)
         };
         let former_owner = BTreeSet::from([cluster.nodes[0].member.id]);
         assert_eq!(preview().await, (LossOutcome::SomeLost, former_owner.clone()));

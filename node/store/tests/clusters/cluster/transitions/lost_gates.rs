@@ -22,10 +22,7 @@ const GATEWAY: usize = 3;
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn start(simulation: &Simulation) -> Cluster {
-    let limits = Limits {
-        request_deadline_ms: 60_000,
-        ..Limits::default()
-    };
+    let limits = Limits { request_deadline_ms: 60_000, ..Limits::default() };
     let cluster = Cluster::start_with_limits(simulation, 4, 3, limits).await;
     simulation.sleep(SECOND).await;
     cluster
@@ -38,20 +35,12 @@ fn bucket_id(cluster: &Cluster) -> BucketId {
 fn cell(cluster: &Cluster, node: usize, address: &Address) -> Cell<Row> {
     let coordinator = &cluster.nodes[node].coordinator;
     let epoch = coordinator.replica.epoch(coordinator.partition_of(&address.placement));
-    let stored = coordinator
-        .replica
-        .cells()
-        .load(epoch.unwrap(), &address.key, Fetch::Full);
+    let stored = coordinator.replica.cells().load(epoch.unwrap(), &address.key, Fetch::Full);
     stored.unwrap().value
 }
 
 fn surviving_gate(cluster: &Cluster, address: &Address) -> Option<Gate> {
-    cell(cluster, SURVIVOR, address)
-        .accepted?
-        .content
-        .live()?
-        .gate()
-        .copied()
+    cell(cluster, SURVIVOR, address).accepted?.content.live()?.gate().copied()
 }
 
 fn isolate_survivor(cluster: &Cluster) {
@@ -65,14 +54,8 @@ fn isolate_survivor(cluster: &Cluster) {
 /// Loses two replicas. Of all that the survivor has missed, it receives only this value of the bucket's row.
 async fn lose_majority(cluster: &Cluster, bucket_row: &Accepted<Row>) {
     cluster.nodes[1..GATEWAY].iter().for_each(|node| node.process.crash());
-    let (survivor, address) = (
-        &cluster.nodes[SURVIVOR].coordinator,
-        Address::bucket(bucket_id(cluster)),
-    );
-    let (rows, context) = (
-        survivor.replica.rows(),
-        survivor.place(&address.placement).sync_context(),
-    );
+    let (survivor, address) = (&cluster.nodes[SURVIVOR].coordinator, Address::bucket(bucket_id(cluster)));
+    let (rows, context) = (survivor.replica.rows(), survivor.place(&address.placement).sync_context());
     rows.copy(context, &address.key, bucket_row).await.unwrap();
     assert_eq!(surviving_gate(cluster, &Address::gate(bucket_id(cluster), 0)), None);
     cluster.world.network.heal();
@@ -93,19 +76,9 @@ async fn await_reconciliation(cluster: &Cluster) {
 }
 
 async fn write_item(cluster: &Cluster, value: Option<Bytes>) -> Result<(), StoreError> {
-    let key = ItemKey {
-        partition: "partition".to_owned(),
-        sort: "item".to_owned(),
-    };
-    let write = ItemWrite {
-        key,
-        token: None,
-        value,
-    };
-    cluster.nodes[GATEWAY]
-        .store
-        .write_items(&cluster.bucket, vec![write])
-        .await
+    let key = ItemKey { partition: "partition".to_owned(), sort: "item".to_owned() };
+    let write = ItemWrite { key, token: None, value };
+    cluster.nodes[GATEWAY].store.write_items(&cluster.bucket, vec![write]).await
 }
 
 #[test]
@@ -126,10 +99,7 @@ fn no_write_is_acknowledged_in_a_deleted_bucket_that_has_lost_its_gates() {
         let (write_in_flight, later_writes) = tokio::join!(write_item(&cluster, Some(BODY.clone())), async {
             simulation.sleep(SECOND / 10).await;
             force(&cluster);
-            tokio::join!(
-                cluster.put(GATEWAY, "object", &BODY),
-                write_item(&cluster, Some(BODY.clone()))
-            )
+            tokio::join!(cluster.put(GATEWAY, "object", &BODY), write_item(&cluster, Some(BODY.clone())))
         });
         assert!(write_in_flight.is_err());
         assert!(later_writes.0.is_err() && later_writes.1.is_err(), "{later_writes:?}");
@@ -138,14 +108,8 @@ fn no_write_is_acknowledged_in_a_deleted_bucket_that_has_lost_its_gates() {
         for gate in [Address::gate(id, 0), Address::item_gate(id, 0)] {
             assert_eq!(surviving_gate(&cluster, &gate), Some(Gate::Closed));
         }
-        assert_eq!(
-            cluster.put(SURVIVOR, "object", &BODY).await,
-            Err(StoreError::NoSuchBucket)
-        );
-        assert_eq!(
-            write_item(&cluster, Some(BODY.clone())).await,
-            Err(StoreError::NoSuchBucket)
-        );
+        assert_eq!(cluster.put(SURVIVOR, "object", &BODY).await, Err(StoreError::NoSuchBucket));
+        assert_eq!(write_item(&cluster, Some(BODY.clone())).await, Err(StoreError::NoSuchBucket));
     });
 }
 

@@ -77,20 +77,12 @@ impl Cluster {
         let layouts = self.nodes[node_index].coordinator.layouts().now();
         let knowledge = &layouts.peer.knowledge;
         let newest = knowledge.newest().unwrap();
-        let members = nodes
-            .iter()
-            .map(|number| self.nodes[usize::from(*number) - 1].member.clone());
-        let requirements = LayoutRequirements {
-            members: members.collect(),
-            ..newest.requirements()
-        };
+        let members = nodes.iter().map(|number| self.nodes[usize::from(*number) - 1].member.clone());
+        let requirements = LayoutRequirements { members: members.collect(), ..newest.requirements() };
         let absent = long_absent_nodes(&self.nodes[node_index].coordinator);
         let requirements = requirements.without_offline(|node| absent.contains(&node));
         let barred = barred(knowledge, |partition| knowledge.view(partition).lo);
-        let request = elect(
-            &self.nodes[node_index].coordinator,
-            successor(newest, requirements, barred).unwrap(),
-        );
+        let request = elect(&self.nodes[node_index].coordinator, successor(newest, requirements, barred).unwrap());
         assert_eq!(request.await.unwrap(), ElectionResult::Won);
     }
 
@@ -107,10 +99,7 @@ impl Cluster {
         };
         let started = simulation.now();
         while !self.nodes.iter().filter(|node| node.process.is_up()).all(has_finished) {
-            assert!(
-                simulation.now() - started < TRANSITION_TIMEOUT,
-                "the transition timed out"
-            );
+            assert!(simulation.now() - started < TRANSITION_TIMEOUT, "the transition timed out");
             simulation.sleep(Duration::from_millis(100)).await;
         }
     }
@@ -129,12 +118,8 @@ impl Cluster {
     pub(super) fn stored_epoch_count(&self, node: usize) -> usize {
         let cells = self.nodes[node].coordinator.replica.cells();
         let (mut count, mut from) = (0, (0, 0));
-        while let Some(epoch) = cells
-            .next_epoch(PartitionEpoch {
-                partition: Partition(from.0),
-                entered: LayoutVersion(from.1),
-            })
-            .unwrap()
+        while let Some(epoch) =
+            cells.next_epoch(PartitionEpoch { partition: Partition(from.0), entered: LayoutVersion(from.1) }).unwrap()
         {
             count += 1;
             from = (epoch.partition.0, epoch.entered.0 + 1);
@@ -153,15 +138,9 @@ pub(crate) async fn client(
     let mut contents: BTreeMap<String, Option<Bytes>> = BTreeMap::new();
     for round in 0..rounds {
         let name = format!("{client_id}-{}", round % KEYS);
-        let up: Vec<usize> = (0..cluster.nodes.len())
-            .filter(|node| cluster.nodes[*node].process.is_up())
-            .collect();
+        let up: Vec<usize> = (0..cluster.nodes.len()).filter(|node| cluster.nodes[*node].process.is_up()).collect();
         let any_node = || up[usize::try_from(simulation.draw(up.len() as u64 - 1)).unwrap()];
-        let size = if round % 3 == 0 {
-            INLINE_MAX_BYTES + round
-        } else {
-            10 + round
-        };
+        let size = if round % 3 == 0 { INLINE_MAX_BYTES + round } else { 10 + round };
         let body = Bytes::from(vec![u8::try_from(round % 251).unwrap(); size]);
         let result = if round % 5 == 4 {
             cluster.delete(any_node(), &name).await.map(|()| None)
@@ -173,11 +152,7 @@ pub(crate) async fn client(
             Ok(content) => drop(contents.insert(name.clone(), content)),
             Err(error) => panic!("{client_id} {round}: {error}"),
         }
-        assert_eq!(
-            read(cluster, any_node(), &name).await,
-            contents[&name],
-            "{client_id} {round}"
-        );
+        assert_eq!(read(cluster, any_node(), &name).await, contents[&name], "{client_id} {round}");
     }
     contents
 }
@@ -210,11 +185,7 @@ fn successive_layout_changes_do_not_affect_clients() {
                 assert_eq!(read(&cluster, node, &name).await, body, "{name} at {node}");
             }
         }
-        assert_eq!(
-            [2, 3, 4].map(|node| cluster.stored_epoch_count(node)),
-            [0; 3],
-            "former owners have no rows"
-        );
+        assert_eq!([2, 3, 4].map(|node| cluster.stored_epoch_count(node)), [0; 3], "former owners have no rows");
     });
 }
 
@@ -237,10 +208,7 @@ fn census_predicts_the_amount_that_a_new_node_copies() {
         let counts = census(&cluster.nodes[0].coordinator, partitions.clone()).await;
         assert_eq!(counts.len(), partitions.len());
         let expected: Amount = counts.values().map(|count| count.amount).sum();
-        assert!(
-            expected.blocks == 1 && expected.bytes > 10_000 + large.len() as u64,
-            "{expected:?}"
-        );
+        assert!(expected.blocks == 1 && expected.bytes > 10_000 + large.len() as u64, "{expected:?}");
         cluster.elect_owners(0, &[1, 2, 4]).await;
         while !cluster.is_new_node_synced(&partitions) {
             simulation.sleep(Duration::from_millis(100)).await;
@@ -328,10 +296,7 @@ fn sync_waits_for_blocks_on_an_unavailable_disk() {
         let layouts = cluster.nodes[1].coordinator.layouts().now();
         let newest = layouts.peer.knowledge.newest().unwrap();
         let is_waited_for = |partition| layouts.peer.knowledge.view(partition).lo < newest.version;
-        assert!(
-            newest.block_partitions().any(is_waited_for),
-            "the only copies are not abandoned"
-        );
+        assert!(newest.block_partitions().any(is_waited_for), "the only copies are not abandoned");
         assert!(newest.row_partitions().all(|partition| !is_waited_for(partition)));
         disk.set_offline(false);
         cluster.await_transition(&simulation, 0).await;
@@ -358,21 +323,14 @@ fn sync_waits_for_an_offline_node_that_may_have_a_lost_block() {
         cluster.restart(0, rows);
         cluster.await_transition(&simulation, 1).await;
         cluster.nodes[0].process.crash();
-        assert_eq!(
-            cluster.get(3, "object").await.unwrap(),
-            body,
-            "only one node had the block"
-        );
+        assert_eq!(cluster.get(3, "object").await.unwrap(), body, "only one node had the block");
     });
 }
 
 #[test]
 fn partitions_without_a_majority_do_not_block_others() {
     Simulation::run(13, |simulation| async move {
-        let one_at_a_time = Limits {
-            sync_parallelism: 1,
-            ..Limits::default()
-        };
+        let one_at_a_time = Limits { sync_parallelism: 1, ..Limits::default() };
         let cluster = Cluster::start_with_limits(&simulation, 6, 3, one_at_a_time).await;
         cluster.elect_members(0, &[1, 2, 3, 4, 5, 6]).await;
         cluster.await_transition(&simulation, 0).await;
@@ -390,9 +348,7 @@ fn partitions_without_a_majority_do_not_block_others() {
         for node in &cluster.nodes[..4] {
             let layouts = node.coordinator.layouts().now();
             let layout = layouts.peer.knowledge.newest().unwrap();
-            let mut own_partitions = free
-                .iter()
-                .filter(|partition| layout.holds(node.member.id, **partition));
+            let mut own_partitions = free.iter().filter(|partition| layout.holds(node.member.id, **partition));
             assert!(own_partitions.all(|partition| layouts.synced(*partition, node.member.id) == newest));
         }
     });
@@ -430,10 +386,7 @@ fn known_layouts_and_announcements_are_not_traced_again() {
         let next = cluster.next_layout(0, &[2, 3, 4]);
         let env = simulation.node("alone").env();
         let (rows, _) = MemoryRows::open(&MemoryDisk::default(), env.clone(), Flush::ByHand).unwrap();
-        let peer = Peer {
-            me: cluster.nodes[0].member.id,
-            knowledge: Knowledge::of(cluster.world.layout.clone()),
-        };
+        let peer = Peer { me: cluster.nodes[0].member.id, knowledge: Knowledge::of(cluster.world.layout.clone()) };
         let layouts = Arc::new(Layouts::open(env, Arc::new(rows), peer).unwrap());
         let recorder = Recorder::new(cluster.nodes[0].member.id, 1, 1 << 20, 100);
         layouts.record_to(&recorder);
@@ -445,15 +398,11 @@ fn known_layouts_and_announcements_are_not_traced_again() {
             version: LayoutVersion(version),
         };
         // Reports of a finished sync change nothing if they are for an unknown layout or for the first layout.
-        layouts
-            .record_announcements(&[announcement(3, 2), announcement(3, 1)])
-            .unwrap();
+        layouts.record_announcements(&[announcement(3, 2), announcement(3, 1)]).unwrap();
         assert_eq!(next_record(), None);
         let both = [cluster.world.layout.clone(), next.clone()];
         layouts.learn(&both, |_| None).unwrap();
-        let Some(Record::Layouts(step)) = next_record() else {
-            panic!("a change must be traced")
-        };
+        let Some(Record::Layouts(step)) = next_record() else { panic!("a change must be traced") };
         assert_eq!(step.told, LayoutUpdate::Elected(vec![next]));
         layouts.learn(&both, |_| None).unwrap();
         assert_eq!(next_record(), None);
@@ -461,12 +410,8 @@ fn known_layouts_and_announcements_are_not_traced_again() {
         assert!(next_record().is_some());
         layouts.record_announcements(&[announcement(3, 2)]).unwrap();
         assert_eq!(next_record(), None);
-        layouts
-            .record_announcements(&[announcement(3, 2), announcement(4, 2)])
-            .unwrap();
-        let Some(Record::Layouts(step)) = next_record() else {
-            panic!("a change must be traced")
-        };
+        layouts.record_announcements(&[announcement(3, 2), announcement(4, 2)]).unwrap();
+        let Some(Record::Layouts(step)) = next_record() else { panic!("a change must be traced") };
         assert_eq!(step.told, LayoutUpdate::Synced(vec![announcement(4, 2)]));
         assert_eq!(step.news.heard, [announcement(4, 2)]);
     });

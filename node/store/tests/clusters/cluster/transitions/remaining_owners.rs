@@ -24,14 +24,8 @@ fn remaining_owner_pulls_only_the_leaves_that_differ() {
         let large = |number: usize| Bytes::from(vec![number as u8; INLINE_MAX_BYTES + 1 + number]);
         for number in 0..OBJECTS {
             let small = Bytes::from(format!("body {number}"));
-            cluster
-                .put(number % 3, &format!("small {number}"), &small)
-                .await
-                .unwrap();
-            cluster
-                .put(0, &format!("large {number}"), &large(number))
-                .await
-                .unwrap();
+            cluster.put(number % 3, &format!("small {number}"), &small).await.unwrap();
+            cluster.put(0, &format!("large {number}"), &large(number)).await.unwrap();
             cluster.put(1, &format!("gone {number}"), &small).await.unwrap();
             cluster.delete(2, &format!("gone {number}")).await.unwrap();
         }
@@ -39,11 +33,7 @@ fn remaining_owner_pulls_only_the_leaves_that_differ() {
         let before = cluster.pulled_totals();
         cluster.elect_owners(0, &[1, 2, 3]).await;
         cluster.await_transition(&simulation, 0).await;
-        assert_eq!(
-            cluster.pulled_totals(),
-            before,
-            "nothing is pulled while all replicas are equal"
-        );
+        assert_eq!(cluster.pulled_totals(), before, "nothing is pulled while all replicas are equal");
 
         let stored_rows = cluster.object_rows(1);
         let lost = &stored_rows[OBJECTS / 2];
@@ -57,10 +47,7 @@ fn remaining_owner_pulls_only_the_leaves_that_differ() {
         cluster.await_transition(&simulation, 1).await;
         simulation.sleep(Duration::from_secs(1)).await;
         assert_eq!(cluster.object_rows(1).len(), stored_rows.len());
-        assert!(
-            cluster.nodes[2].durable.blocks.lose(BlockName::of(&large(7))),
-            "the block was restored"
-        );
+        assert!(cluster.nodes[2].durable.blocks.lose(BlockName::of(&large(7))), "the block was restored");
         let (rows, references) = cluster.pulled_totals();
         let pulled = (rows - before.0, references - before.1);
         assert!((1..20).contains(&pulled.0) && (1..20).contains(&pulled.1), "{pulled:?}");
@@ -81,9 +68,7 @@ fn slow_source_does_not_delay_the_sync_of_an_incomplete_replica() {
         simulation.sleep(REPAIR_ROUND).await;
         let lost = &cluster.object_rows(1)[OBJECTS / 2];
         let cells = cluster.nodes[1].coordinator.replica.cells();
-        let purge_result = cells
-            .lock(lost.epoch.partition)
-            .purge(lost.epoch, &[&lost.key], Stamp::ZERO);
+        let purge_result = cells.lock(lost.epoch.partition).purge(lost.epoch, &[&lost.key], Stamp::ZERO);
         purge_result.unwrap();
         let [second, third] = [1, 2].map(|node: usize| PeerId(cluster.nodes[node].member.key));
         cluster.world.network.lag(third, second, LAG);

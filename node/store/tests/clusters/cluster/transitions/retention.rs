@@ -42,10 +42,7 @@ impl Cluster {
 
     /// Makes node 0 an owner again, and then writes and deletes an object.
     async fn return_and_delete_later_object(&mut self, simulation: &Simulation) {
-        let returned = Layout {
-            forced: None,
-            ..self.forced_layout(4, 2, &OWNERS, &[1, 5])
-        };
+        let returned = Layout { forced: None, ..self.forced_layout(4, 2, &OWNERS, &[1, 5]) };
         let result = elect(&self.nodes[4].coordinator, returned).await;
         assert_eq!(result.unwrap(), ElectionResult::Won);
         self.await_transition(simulation, 4).await;
@@ -148,10 +145,7 @@ fn status_names_the_retaining_partitions_before_any_block_is_unused() {
         assert_eq!(cluster.retained_objects(), None);
         // Only the partition of the block was not empty, and so was not handed over.
         let early = warning().await;
-        assert!(
-            early.contains("will retain the blocks of deleted objects in partition 6,"),
-            "{early}"
-        );
+        assert!(early.contains("will retain the blocks of deleted objects in partition 6,"), "{early}");
 
         cluster.delete(0, "original").await.unwrap();
         simulation.sleep(COLLECTION_TIME).await;

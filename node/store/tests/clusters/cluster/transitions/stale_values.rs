@@ -31,11 +31,7 @@ impl Cluster {
     /// Sends one replica an unconditional, unversioned write that is newer than `stored_row`.
     async fn write_to_replica(&self, node: usize, stored_row: &StoredRow) -> CallReply {
         let old = stored_row.cell.accepted.clone().unwrap();
-        let new = Accepted {
-            ballot: Stamp::new(old.ballot.time + 1, 0),
-            op: OpId([9; 16]),
-            ..old
-        };
+        let new = Accepted { ballot: Stamp::new(old.ballot.time + 1, 0), op: OpId([9; 16]), ..old };
         let coordinator = &self.nodes[node].coordinator;
         let place = coordinator.place_of(stored_row.epoch.partition, Spread::Majorities);
         let envelope = place.envelope(Call::Row {
@@ -64,9 +60,7 @@ impl Cluster {
     fn gates_and_fences(&self, node: usize, partition: Partition) -> Vec<RowKey> {
         let (replica, keys) = (&self.nodes[node].coordinator.replica, gate_and_fence_keys());
         let epoch = replica.epoch(partition).unwrap();
-        let rows = replica
-            .cells()
-            .scan(epoch, &keys.start, Some(&keys.end), 1000, usize::MAX);
+        let rows = replica.cells().scan(epoch, &keys.start, Some(&keys.end), 1000, usize::MAX);
         rows.unwrap().value.cells.into_iter().map(|(key, _)| key).collect()
     }
 }
@@ -74,10 +68,7 @@ impl Cluster {
 #[test]
 fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
     Simulation::run(1, |simulation| async move {
-        let limits = Limits {
-            scan_max_rows: 6,
-            ..Limits::default()
-        };
+        let limits = Limits { scan_max_rows: 6, ..Limits::default() };
         let cluster = Cluster::start_with_limits(&simulation, 4, 3, limits).await;
         cluster.put(0, "key", &BODY).await.unwrap();
         simulation.sleep(SECOND).await;
@@ -85,9 +76,7 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
         let partition = stored_row.epoch.partition;
         cluster.enable_object_lock().await;
         let (origin, name, hold) = (origin(), key("key"), LockChange::LegalHold(true));
-        let request = cluster.nodes[0]
-            .store
-            .change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), hold);
+        let request = cluster.nodes[0].store.change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), hold);
         request.await.unwrap();
         for node in 0..3 {
             for number in 0..10 {
@@ -108,16 +97,7 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
         }
         assert_eq!(cluster.gates_and_fences(3, partition), expected);
         let response = cluster.write_to_replica(3, &stored_row).await;
-        assert!(
-            matches!(
-                response,
-                CallReply::Row {
-                    reply: Reply::Gated,
-                    ..
-                }
-            ),
-            "{response:?}"
-        );
+        assert!(matches!(response, CallReply::Row { reply: Reply::Gated, .. }), "{response:?}");
         cluster.await_transition(&simulation, 3).await;
         assert_eq!(cluster.get(3, "key").await.unwrap(), BODY);
     });
@@ -126,10 +106,7 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
 #[test]
 fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
     Simulation::run(3, |simulation| async move {
-        let limits = Limits {
-            request_deadline_ms: 60_000,
-            ..Limits::default()
-        };
+        let limits = Limits { request_deadline_ms: 60_000, ..Limits::default() };
         let cluster = Cluster::start_with_limits(&simulation, 4, 3, limits).await;
         simulation.sleep(SECOND).await;
         // A read of an object would fail instead, because this force also loses its bucket's row.
@@ -137,30 +114,10 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
         let survivor = &cluster.nodes[0].coordinator;
         let partition = survivor.partition_of(&target.address.placement);
         let (epoch, key) = (survivor.replica.epoch(partition).unwrap(), target.address.key.clone());
-        let stored = || {
-            survivor
-                .replica
-                .cells()
-                .load(epoch, &target.address.key, Fetch::Full)
-                .unwrap()
-                .value
-        };
-        let stored_row = StoredRow {
-            epoch,
-            key,
-            cell: stored(),
-        };
+        let stored = || survivor.replica.cells().load(epoch, &target.address.key, Fetch::Full).unwrap().value;
+        let stored_row = StoredRow { epoch, key, cell: stored() };
         let response = cluster.write_to_replica(1, &stored_row).await;
-        assert!(
-            matches!(
-                response,
-                CallReply::Row {
-                    reply: Reply::Accept,
-                    ..
-                }
-            ),
-            "{response:?}"
-        );
+        assert!(matches!(response, CallReply::Row { reply: Reply::Accept, .. }), "{response:?}");
 
         // The second and third replica respond first, so the read starts a write-back after one second.
         let peer = |node: usize| PeerId(cluster.nodes[node].member.key);
@@ -174,11 +131,7 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
             simulation.sleep(SECOND).await;
             let forced = [cluster.forced_layout(0, 1, &[1, 2], &[1])];
             for node in [0, 3] {
-                cluster.nodes[node]
-                    .coordinator
-                    .layouts()
-                    .learn(&forced, |_| None)
-                    .unwrap();
+                cluster.nodes[node].coordinator.layouts().learn(&forced, |_| None).unwrap();
             }
         };
         let read = cluster.nodes[3].coordinator.read_row(&target, Fetch::Full);
@@ -193,17 +146,9 @@ fn only_replica_settles_its_unused_promises_in_a_layout_change() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::start(&simulation, 1, 1).await;
         cluster.put(0, "key", &BODY).await.unwrap();
-        let if_present = WriteCondition {
-            if_match: Some(EtagSet::Any),
-            ..WriteCondition::none()
-        };
+        let if_present = WriteCondition { if_match: Some(EtagSet::Any), ..WriteCondition::none() };
         cluster.put_if(0, "missing", &BODY, if_present).await.unwrap_err();
-        let has_unused_promise = || {
-            cluster
-                .object_rows(0)
-                .iter()
-                .any(|stored_row| stored_row.cell.has_open_promise())
-        };
+        let has_unused_promise = || cluster.object_rows(0).iter().any(|stored_row| stored_row.cell.has_open_promise());
         assert!(has_unused_promise());
         cluster.elect_owners(0, &[1]).await;
         cluster.await_transition(&simulation, 0).await;

@@ -28,9 +28,7 @@ fn check_null_versions(state: Versioning) {
         for (name, _) in keys {
             cluster.put(name, b"new").await.unwrap();
         }
-        cluster
-            .store_setting(Setting::Versioning, Versioning::Enabled.document())
-            .await;
+        cluster.store_setting(Setting::Versioning, Versioning::Enabled.document()).await;
         for (name, later_versions) in keys {
             for _ in 0..later_versions {
                 cluster.put(name, b"new").await.unwrap();

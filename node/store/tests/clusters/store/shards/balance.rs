@@ -29,14 +29,9 @@ impl Cluster {
         let cluster = Cluster::with_node_count(simulation, limits, NODES).await;
         // A node knows the sizes in a partition only after it has read it. In a real node, the first repair does that.
         let map = cluster.map().await;
-        ShardClient::new(&cluster.stores[0].coordinator, &map)
-            .sizes()
-            .await
-            .unwrap();
+        ShardClient::new(&cluster.stores[0].coordinator, &map).sizes().await.unwrap();
         for (node, store) in cluster.nodes.iter().zip(&cluster.stores) {
-            node.env()
-                .spawner
-                .spawn("sharding", Box::pin(store.clone().balance_shards()));
+            node.env().spawner.spawn("sharding", Box::pin(store.clone().balance_shards()));
         }
         cluster
     }
@@ -63,15 +58,10 @@ fn random_and_ascending_keys_end_evenly_spread_without_a_failed_request() {
             let map = cluster.map().await;
             for (node, member) in cluster.members.iter().enumerate() {
                 let layout = &cluster.layout;
-                let partitions = layout
-                    .row_partitions()
-                    .filter(|partition| layout.holds(member.id, *partition));
+                let partitions = layout.row_partitions().filter(|partition| layout.holds(member.id, *partition));
                 let share = OBJECTS as usize * partitions.count() / layout.assignment.len();
                 let stored: usize = cluster.stored_objects(node).values().sum();
-                assert!(
-                    stored.abs_diff(share) * 100 <= share * 15,
-                    "{stored} of {share}: {map:?}"
-                );
+                assert!(stored.abs_diff(share) * 100 <= share * 15, "{stored} of {share}: {map:?}");
             }
             assert_eq!(cluster.list_keys_and_sizes(0, "", 1000).await.len() as u64, OBJECTS);
             cluster.sleep(INTERVAL * 30).await;
@@ -92,11 +82,7 @@ fn another_replica_finishes_the_move_of_a_failed_planner() {
         cluster.nodes[planner].crash();
         let other = (planner + 1) % NODES;
         let boundary = key("m");
-        cluster.stores[other]
-            .sharding
-            .split(&cluster.bucket, Some(&boundary))
-            .await
-            .unwrap();
+        cluster.stores[other].sharding.split(&cluster.bucket, Some(&boundary)).await.unwrap();
         cluster.sleep(INTERVAL * 60).await;
         let map = cluster.map().await;
         assert_eq!((map.shards().len(), map.current_move()), (2, None));

@@ -98,9 +98,7 @@ impl Disaster {
     }
 
     async fn put(&self, name: &str, body: &[u8]) -> Result<(), StoreError> {
-        self.cluster
-            .put_with(self.client_node, name, body, PutObject::default())
-            .await
+        self.cluster.put_with(self.client_node, name, body, PutObject::default()).await
     }
 
     async fn get(&self, name: &str) -> Result<Vec<u8>, StoreError> {
@@ -151,8 +149,7 @@ impl Disaster {
         let coordinator = store.coordinator.clone();
         let migration = Migration::new(coordinator.clone(), Arc::new(store.clone()));
         env.spawner.spawn("migration", Box::pin(migration.run()));
-        env.spawner
-            .spawn("gossip", Box::pin(gossip_layouts(coordinator.clone())));
+        env.spawner.spawn("gossip", Box::pin(gossip_layouts(coordinator.clone())));
         let removal = async move { remove_departed_rows(&coordinator).await };
         env.spawner.spawn("removal", Box::pin(removal));
     }
@@ -163,32 +160,18 @@ impl Disaster {
             let (env, store) = (self.cluster.nodes[node].env(), self.cluster.stores[node].clone());
             env.spawner.spawn("reconciliation", Box::pin(store.reconcile_buckets()));
         }
-        let report = |node: usize| {
-            self.cluster.stores[node]
-                .coordinator
-                .replica
-                .repairs()
-                .recovery
-                .report()
-        };
+        let report = |node: usize| self.cluster.stores[node].coordinator.replica.repairs().recovery.report();
         for _ in 0..120 {
             self.cluster.sleep(Duration::from_secs(1)).await;
             let is_done = |node: usize| {
-                self.cluster.stores[node]
-                    .coordinator
-                    .recovery
-                    .now()
-                    .allows_deletion::<Sound>()
+                self.cluster.stores[node].coordinator.recovery.now().allows_deletion::<Sound>()
                     && report(node).is_none()
             };
             if self.survivors().into_iter().all(is_done) {
                 return;
             }
         }
-        panic!(
-            "not reconciled: {:?}",
-            Vec::from_iter(self.survivors().into_iter().map(report))
-        );
+        panic!("not reconciled: {:?}", Vec::from_iter(self.survivors().into_iter().map(report)));
     }
 
     fn surviving_blocks(&self) -> BTreeSet<BlockName> {
@@ -200,18 +183,13 @@ impl Disaster {
 fn replicas_of_placement(cluster: &Cluster, placement: Placement) -> Vec<usize> {
     let partition = placement.partition(&cluster.layout);
     let nodes = 0..NODES;
-    nodes
-        .filter(|node| cluster.layout.holds(cluster.members[*node].id, partition))
-        .collect()
+    nodes.filter(|node| cluster.layout.holds(cluster.members[*node].id, partition)).collect()
 }
 
 /// Writes of one item in each of 20 partitions.
 fn item_writes() -> Vec<ItemWrite> {
     let write = |number| ItemWrite {
-        key: ItemKey {
-            partition: format!("p{number}"),
-            sort: "a".to_owned(),
-        },
+        key: ItemKey { partition: format!("p{number}"), sort: "a".to_owned() },
         token: None,
         value: Some(Bytes::from_static(b"x")),
     };
@@ -220,10 +198,7 @@ fn item_writes() -> Vec<ItemWrite> {
 
 #[test]
 fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
-    for (is_merge, stages) in [false, true]
-        .into_iter()
-        .flat_map(|merge| (0..4).map(move |stages| (merge, stages)))
-    {
+    for (is_merge, stages) in [false, true].into_iter().flat_map(|merge| (0..4).map(move |stages| (merge, stages))) {
         Simulation::run(3, move |simulation| async move {
             let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
             for name in ["a", "y"] {
@@ -248,16 +223,10 @@ fn a_rolled_back_map_is_rebuilt_in_every_stage_of_a_split_and_of_a_merge() {
 
             disaster.put("zz", b"after!").await.unwrap();
             let expected = ["a", "b", "y", "z", "zz"].map(|name| (name.to_owned(), 6));
-            assert_eq!(
-                disaster.cluster.list_keys_and_sizes(disaster.stale, "", 2).await,
-                expected
-            );
+            assert_eq!(disaster.cluster.list_keys_and_sizes(disaster.stale, "", 2).await, expected);
             let map = disaster.store().sharding.map(&disaster.cluster.bucket).await.unwrap();
             assert_eq!(disaster.advance(map, 3).await.current_move(), None);
-            assert_eq!(
-                disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await,
-                expected
-            );
+            assert_eq!(disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await, expected);
         });
     }
 }
@@ -280,20 +249,13 @@ fn the_destination_of_a_move_keeps_its_rows_if_the_source_is_lost_with_the_map()
             }
             let moving = disaster.advance(map, 1).await.current_move().cloned().unwrap();
             let replicas = disaster.cluster.replicas_of(moving.destination);
-            assert!(
-                replicas
-                    .iter()
-                    .any(|node| !disaster.lost.contains(node) && *node != disaster.stale)
-            );
+            assert!(replicas.iter().any(|node| !disaster.lost.contains(node) && *node != disaster.stale));
             disaster.fail_and_force().await;
             disaster.reconcile().await;
 
             let surviving = &names[if is_merge { 0 } else { 2 }..];
             let expected = Vec::from_iter(surviving.iter().map(|name| ((*name).to_owned(), 6)));
-            assert_eq!(
-                disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await,
-                expected
-            );
+            assert_eq!(disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await, expected);
             for name in surviving {
                 assert_eq!(disaster.get(name).await.unwrap(), b"before");
             }
@@ -353,12 +315,7 @@ fn a_rolled_back_suspension_does_not_replace_a_locked_null_version() {
         request.await.unwrap();
         disaster.put("a", b"suspended").await.unwrap();
         disaster.reconcile().await;
-        let null = disaster
-            .store()
-            .objects
-            .versions
-            .find(&bucket, &name, Some(VersionId::Null), Fetch::Metadata)
-            .await;
+        let null = disaster.store().objects.versions.find(&bucket, &name, Some(VersionId::Null), Fetch::Metadata).await;
         assert!(null.unwrap().unwrap().lock.legal_hold);
         assert_eq!(disaster.get("a").await.unwrap(), b"suspended");
     });
@@ -379,10 +336,7 @@ fn a_bucket_whose_row_hides_its_items_cannot_be_deleted() {
         let store = &disaster.cluster.stores[disaster.stale];
         let index = store.read_index(&bucket, &KeyRange::default(), 100).await;
         assert!(!index.unwrap().entries.is_empty());
-        assert_eq!(
-            store.delete_bucket(&origin, &bucket).await,
-            Err(StoreError::BucketNotEmpty)
-        );
+        assert_eq!(store.delete_bucket(&origin, &bucket).await, Err(StoreError::BucketNotEmpty));
     });
 }
 
@@ -416,10 +370,7 @@ fn writes_of_an_earlier_version_under_a_rolled_back_map_are_kept() {
         let (coordinator, index) = (&disaster.store().coordinator, BucketIndex::of(&disaster.cluster.bucket));
         let row = coordinator.read_row(&index.object(&key("a")), Fetch::Full).await;
         let (target, content) = (index.object(&key("z")), row.unwrap().accepted.unwrap().content);
-        coordinator
-            .write_row(&target, coordinator.fresh_op(), content, u64::MAX)
-            .await
-            .unwrap();
+        coordinator.write_row(&target, coordinator.fresh_op(), content, u64::MAX).await.unwrap();
 
         disaster.reconcile().await;
         for (name, body) in [("a", b"first"), ("y", b"moved"), ("z", b"first")] {
@@ -436,17 +387,10 @@ fn a_version_keeps_its_blocks_if_its_attempt_log_is_lost() {
         disaster.put("a", &block("a")).await.unwrap();
         let (coordinator, name) = (&disaster.store().coordinator, key("a"));
         let rows = BucketIndex::of(&disaster.cluster.bucket).versioned(&name);
-        let current = disaster
-            .store()
-            .objects
-            .versions
-            .find(&disaster.cluster.bucket, &name, None, Fetch::Metadata)
-            .await;
+        let current =
+            disaster.store().objects.versions.find(&disaster.cluster.bucket, &name, None, Fetch::Metadata).await;
         let log = Target::of(rows.attempt_log(current.unwrap().unwrap().body.object().unwrap().version));
-        coordinator
-            .write_row(&log, coordinator.fresh_op(), Content::Tombstone, u64::MAX)
-            .await
-            .unwrap();
+        coordinator.write_row(&log, coordinator.fresh_op(), Content::Tombstone, u64::MAX).await.unwrap();
         disaster.fail_and_force().await;
         disaster.reconcile().await;
         disaster.cluster.sleep(COLLECTION_TIME).await;
@@ -480,10 +424,7 @@ fn the_status_shows_why_a_reconciliation_does_not_finish() {
         assert!(!disaster.store().coordinator.recovery.request());
         disaster.fail_and_force().await;
         disaster.reconcile().await;
-        let others = disaster
-            .survivors()
-            .into_iter()
-            .filter(|node| *node != disaster.client_node);
+        let others = disaster.survivors().into_iter().filter(|node| *node != disaster.client_node);
         others.for_each(|node| disaster.cluster.nodes[node].crash());
         let coordinator = &disaster.store().coordinator;
         assert!(coordinator.recovery.request());

@@ -30,10 +30,7 @@ const NODES: usize = 6;
 impl Cluster {
     /// Six nodes on which no move advances unless the test does it. Pages are short, so that ranges have several.
     async fn sharded(simulation: Simulation) -> Self {
-        let limits = Limits {
-            scan_max_rows: 4,
-            ..limits()
-        };
+        let limits = Limits { scan_max_rows: 4, ..limits() };
         Cluster::sharded_with(simulation, limits).await
     }
 
@@ -49,18 +46,12 @@ impl Cluster {
 
     /// The last node starts and drives moves, so the others keep stale maps.
     async fn split(&self, boundary: &str) -> ShardMap {
-        let split = self.stores[NODES - 1]
-            .sharding
-            .split(&self.bucket, Some(&key(boundary)))
-            .await;
+        let split = self.stores[NODES - 1].sharding.split(&self.bucket, Some(&key(boundary))).await;
         split.unwrap()
     }
 
     async fn merge(&self, boundary: &str) -> ShardMap {
-        let merge = self.stores[NODES - 1]
-            .sharding
-            .merge(&self.bucket, &key(boundary))
-            .await;
+        let merge = self.stores[NODES - 1].sharding.merge(&self.bucket, &key(boundary)).await;
         merge.unwrap()
     }
 
@@ -81,11 +72,7 @@ impl Cluster {
     /// The maps of all stages of a split at `boundary` and of the merge that undoes it. `visit` runs in each.
     async fn in_every_stage(&self, boundary: &str, mut visit: impl AsyncFnMut(&ShardMap)) {
         for is_merge in [false, true] {
-            let mut next = Some(if is_merge {
-                self.merge(boundary).await
-            } else {
-                self.split(boundary).await
-            });
+            let mut next = Some(if is_merge { self.merge(boundary).await } else { self.split(boundary).await });
             while let Some(map) = next {
                 visit(&map).await;
                 next = self.advance(&map).await;
@@ -103,15 +90,8 @@ impl Cluster {
     async fn list_keys_and_sizes(&self, node: usize, prefix: &str, limit: usize) -> Vec<(String, u64)> {
         let mut entries: Vec<(String, u64)> = Vec::new();
         loop {
-            let from = entries
-                .last()
-                .map_or(Bound::Unbounded, |(last, _)| Bound::Excluded(last.clone()));
-            let query = Query {
-                prefix: prefix.to_owned(),
-                delimiter: None,
-                from: UploadBound::Key(from),
-                limit,
-            };
+            let from = entries.last().map_or(Bound::Unbounded, |(last, _)| Bound::Excluded(last.clone()));
+            let query = Query { prefix: prefix.to_owned(), delimiter: None, from: UploadBound::Key(from), limit };
             let page = list_objects(&self.stores[node], &self.bucket, query).await.unwrap();
             let objects = page.entries.iter().filter_map(Entry::item);
             entries.extend(objects.map(|object| (object.key.to_string(), object.size)));
@@ -125,19 +105,13 @@ impl Cluster {
     fn replicas_of(&self, shard: ShardId) -> Vec<usize> {
         let partition = Placement::Index(shard, 0).partition(&self.layout);
         let nodes = 0..self.members.len();
-        nodes
-            .filter(|node| self.layout.holds(self.members[*node].id, partition))
-            .collect()
+        nodes.filter(|node| self.layout.holds(self.members[*node].id, partition)).collect()
     }
 
     /// The number of object rows that a node stores for each shard, including those whose range has moved elsewhere.
     fn stored_objects(&self, node: usize) -> BTreeMap<ShardId, usize> {
         let (replica, mut counts) = (&self.stores[node].coordinator.replica, BTreeMap::new());
-        for epoch in self
-            .layout
-            .row_partitions()
-            .filter_map(|partition| replica.epoch(partition))
-        {
+        for epoch in self.layout.row_partitions().filter_map(|partition| replica.epoch(partition)) {
             let rows = replica.cells().scan(epoch, b"o", Some(b"p"), usize::MAX, usize::MAX);
             for (row, _) in rows.unwrap().value.cells {
                 *counts.entry(shard_of_row(&row).unwrap()).or_default() += 1;

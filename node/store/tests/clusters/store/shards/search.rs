@@ -29,12 +29,7 @@ fn searches_are_correct_in_every_stage() {
                 round += 1;
                 let expected = ["a", &format!("a{round}"), "m", "z", &format!("z{round}")];
                 for limit in [1000, 2] {
-                    assert_eq!(
-                        cluster.search_keys(4, "", limit).await,
-                        expected,
-                        "{:?}",
-                        map.current_move()
-                    );
+                    assert_eq!(cluster.search_keys(4, "", limit).await, expected, "{:?}", map.current_move());
                 }
                 assert_eq!(cluster.search_keys(3, "z", 1000).await, expected[3..]);
                 assert!(cluster.sections(2).await.is_some());

@@ -24,14 +24,8 @@ use crate::store::collection::{COLLECTION_TIME, Cluster, block_hashes, bytes, li
 use crate::store::incomplete_uploads::default_upload_limits;
 
 fn if_absent() -> PutObject {
-    let condition = WriteCondition {
-        if_none_match: Some(EtagSet::Any),
-        ..WriteCondition::none()
-    };
-    PutObject {
-        condition,
-        ..PutObject::default()
-    }
+    let condition = WriteCondition { if_none_match: Some(EtagSet::Any), ..WriteCondition::none() };
+    PutObject { condition, ..PutObject::default() }
 }
 
 #[test]
@@ -39,10 +33,7 @@ fn objects_listings_and_usage_are_correct_in_every_stage() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::sharded(simulation).await;
         let mut expected = BTreeMap::from([("m".to_owned(), vec![1]), ("m\0".to_owned(), vec![2])]);
-        for (side, number) in ["a", "z"]
-            .into_iter()
-            .flat_map(|side| (0..10).map(move |number| (side, number)))
-        {
+        for (side, number) in ["a", "z"].into_iter().flat_map(|side| (0..10).map(move |number| (side, number))) {
             expected.insert(format!("{side}/old{number}"), vec![number; 10]);
         }
         for (name, content) in &expected {
@@ -52,11 +43,7 @@ fn objects_listings_and_usage_are_correct_in_every_stage() {
         let visit = async |map: &ShardMap| {
             let node = usize::from(round) % (NODES - 1);
             for side in ["a", "z"] {
-                let (new, old, content) = (
-                    format!("{side}/new{round}"),
-                    format!("{side}/old{round}"),
-                    vec![round; 20],
-                );
+                let (new, old, content) = (format!("{side}/new{round}"), format!("{side}/old{round}"), vec![round; 20]);
                 assert_eq!(cluster.put_with(node, &new, &content, if_absent()).await, Ok(()));
                 let conflict = cluster.put_with(2, &format!("{side}/old9"), b"lost", if_absent()).await;
                 assert_eq!(conflict, Err(StoreError::PreconditionFailed));
@@ -67,38 +54,21 @@ fn objects_listings_and_usage_are_correct_in_every_stage() {
                 expected.extend([(new, content.clone()), (format!("{side}/old8"), content)]);
             }
             for (name, content) in &expected {
-                assert_eq!(
-                    get(&cluster.stores[3], &cluster.bucket, name).await.as_ref(),
-                    Ok(content),
-                    "{name}"
-                );
+                assert_eq!(get(&cluster.stores[3], &cluster.bucket, name).await.as_ref(), Ok(content), "{name}");
             }
             for (prefix, limit) in [("", 1000), ("", 3), ("m", 1), ("z/", 5), ("a/", 1000)] {
                 let objects = expected.iter().filter(|(name, _)| name.starts_with(prefix));
-                let objects: Vec<_> = objects
-                    .map(|(name, content)| (name.clone(), content.len() as u64))
-                    .collect();
-                assert_eq!(
-                    cluster.list_keys_and_sizes(4, prefix, limit).await,
-                    objects,
-                    "{:?}",
-                    map.current_move()
-                );
+                let objects: Vec<_> = objects.map(|(name, content)| (name.clone(), content.len() as u64)).collect();
+                assert_eq!(cluster.list_keys_and_sizes(4, prefix, limit).await, objects, "{:?}", map.current_move());
             }
             // Replicas do not report the end of a move, so a node learns of it only when it next reads the bucket's
             // row.
             cluster.stores[4].sharding.map(&cluster.bucket).await.unwrap();
-            let usage = cluster.stores[4]
-                .buckets
-                .usage(std::slice::from_ref(&cluster.bucket))
-                .await;
+            let usage = cluster.stores[4].buckets.usage(std::slice::from_ref(&cluster.bucket)).await;
             let usage = usage[&cluster.bucket.id];
             let has_overlap = map.current_move().is_some_and(|moving| moving.overlap.is_some());
             assert_eq!(usage.is_exact, !has_overlap);
-            assert!(
-                usage.objects.abs_diff(expected.len() as u64) <= u64::from(has_overlap),
-                "{usage:?}"
-            );
+            assert!(usage.objects.abs_diff(expected.len() as u64) <= u64::from(has_overlap), "{usage:?}");
             round += 1;
         };
         cluster.in_every_stage("m", visit).await;
@@ -117,10 +87,7 @@ fn the_source_removes_the_range_that_has_moved_and_usage_follows_it() {
         let map = cluster.finish(split.unwrap()).await;
         cluster.sleep(Duration::from_secs(5)).await;
         // This node has never read the map.
-        let usage = cluster.stores[1]
-            .buckets
-            .usage(std::slice::from_ref(&cluster.bucket))
-            .await[&cluster.bucket.id];
+        let usage = cluster.stores[1].buckets.usage(std::slice::from_ref(&cluster.bucket)).await[&cluster.bucket.id];
         assert_eq!((usage.objects, usage.is_exact), (20, true));
         assert_eq!(map.shards()[1].start, b"1");
         for shard in map.shards() {
@@ -141,14 +108,8 @@ fn versions_keep_their_order_and_blocks_in_every_stage() {
         let visit = async |_: &ShardMap| {
             for name in ["z", "a"] {
                 let (content, deleted) = (bytes(seed, 1), bytes(seed + 100, 1));
-                live_versions.insert(
-                    0,
-                    (
-                        name,
-                        cluster.put_via(usize::from(seed) % NODES, name, &content).await,
-                        content,
-                    ),
-                );
+                live_versions
+                    .insert(0, (name, cluster.put_via(usize::from(seed) % NODES, name, &content).await, content));
                 let id = cluster.put_via(2, name, &deleted).await;
                 cluster.delete_by_id(name, &id).await.unwrap();
                 assert!(cluster.get(name).await.unwrap() == live_versions[0].2);
@@ -158,21 +119,11 @@ fn versions_keep_their_order_and_blocks_in_every_stage() {
             let expected: Vec<_> = live_versions.iter().map(|(name, id, _)| (*name, id)).collect();
             for limit in [3, 1000] {
                 let listing = cluster.all_versions(limit).await;
-                let listing: Vec<_> = listing
-                    .iter()
-                    .map(|version| (version.key.as_str(), &version.version))
-                    .collect();
-                assert_eq!(
-                    (&listing[..expected.len()], listing.len()),
-                    (&expected[..], expected.len() + 1)
-                );
+                let listing: Vec<_> = listing.iter().map(|version| (version.key.as_str(), &version.version)).collect();
+                assert_eq!((&listing[..expected.len()], listing.len()), (&expected[..], expected.len() + 1));
             }
-            let current: Vec<_> = cluster
-                .list_keys_and_sizes(3, "", 1000)
-                .await
-                .into_iter()
-                .map(|(name, _)| name)
-                .collect();
+            let current: Vec<_> =
+                cluster.list_keys_and_sizes(3, "", 1000).await.into_iter().map(|(name, _)| name).collect();
             assert_eq!(current, ["a", "z", "z-legacy"]);
         };
         cluster.in_every_stage("m", visit).await;
@@ -180,10 +131,7 @@ fn versions_keep_their_order_and_blocks_in_every_stage() {
         for (name, id, content) in &live_versions {
             assert!(cluster.read_by_id(name, id).await.unwrap() == *content);
         }
-        let live = live_versions
-            .iter()
-            .flat_map(|(.., content)| block_hashes(content))
-            .collect();
+        let live = live_versions.iter().flat_map(|(.., content)| block_hashes(content)).collect();
         assert_eq!(cluster.stored_blocks(&[0, 1, 2, 3, 4, 5]), live);
     });
 }
@@ -210,10 +158,7 @@ fn uploads_continue_and_only_garbage_is_collected_across_moves() {
         cluster.in_every_stage("m", visit).await;
         cluster.sleep(COLLECTION_TIME).await;
         assert!(cluster.get("z-untouched").await.unwrap() == untouched);
-        let live = block_hashes(&untouched)
-            .into_iter()
-            .chain(block_hashes(&bytes(seed, 1)))
-            .collect();
+        let live = block_hashes(&untouched).into_iter().chain(block_hashes(&bytes(seed, 1))).collect();
         assert_eq!(cluster.stored_blocks(&[0, 1, 2, 3, 4, 5]), live);
     });
 }
@@ -247,24 +192,15 @@ fn a_bucket_is_deleted_only_if_every_shard_is_empty_in_any_stage() {
 #[test]
 fn lifecycle_rules_and_quotas_apply_to_all_shards() {
     Simulation::run(6, |simulation| async move {
-        let limits = Limits {
-            shard_interval_ms: 3_600_000,
-            ..default_upload_limits()
-        };
+        let limits = Limits { shard_interval_ms: 3_600_000, ..default_upload_limits() };
         let cluster = Cluster::sharded_with(simulation, limits).await;
         cluster.put("a", b"1").await.unwrap();
         cluster.put("y", b"2").await.unwrap();
         cluster.finish(cluster.split("m").await).await;
         let (objects, bytes) = (Some(3), None);
-        let set = cluster.stores[0]
-            .buckets
-            .set_quota(&cluster.bucket, &Quota { objects, bytes })
-            .await;
+        let set = cluster.stores[0].buckets.set_quota(&cluster.bucket, &Quota { objects, bytes }).await;
         assert_eq!((set, cluster.put("z", b"3").await), (Ok(()), Ok(())));
-        assert!(matches!(
-            cluster.put("b", b"4").await,
-            Err(StoreError::QuotaExceeded(_))
-        ));
+        assert!(matches!(cluster.put("b", b"4").await, Err(StoreError::QuotaExceeded(_))));
         let rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration></Rule>";
         cluster.set_rules(Some(rule)).await;
         cluster.sleep(Duration::from_secs(50 * 3600)).await;
@@ -283,33 +219,17 @@ fn a_listing_takes_one_round_trip_for_each_shard_and_a_joint_write_takes_two() {
         cluster.finish(cluster.split("m").await).await;
         let joint = cluster.advance(&cluster.split("y").await).await.unwrap();
         assert_eq!(joint.current_move().unwrap().stage, Stage::Joint);
-        cluster.network.set_faults(Faults {
-            delay_min: ROUND_TRIP / 2,
-            jitter_max: Duration::ZERO,
-            ..Faults::none()
-        });
+        cluster.network.set_faults(Faults { delay_min: ROUND_TRIP / 2, jitter_max: Duration::ZERO, ..Faults::none() });
         let (store, now) = (&cluster.stores[NODES - 1], || cluster.simulation.now());
         let round_trips = |since: Duration| (now() - since).as_millis() / ROUND_TRIP.as_millis();
         store.bucket(&cluster.bucket.name).await.unwrap();
         for (prefix, objects, expected) in [("a/", 2, 1), ("x/", 1, 1), ("z/", 1, 1), ("", 4, 3)] {
             let (prefix, from, started) = (prefix.to_owned(), Bound::Unbounded, now());
-            let page = store
-                .scan(
-                    &cluster.bucket,
-                    Scan {
-                        prefix,
-                        from,
-                        limit: 10,
-                        until: None,
-                    },
-                )
-                .await;
+            let page = store.scan(&cluster.bucket, Scan { prefix, from, limit: 10, until: None }).await;
             assert_eq!((page.unwrap().entries.len(), round_trips(started)), (objects, expected));
         }
         let started = now();
-        let put = cluster
-            .put_with(NODES - 1, "z/2", b"content", PutObject::default())
-            .await;
+        let put = cluster.put_with(NODES - 1, "z/2", b"content", PutObject::default()).await;
         // No single replica completes the quorums of both shards, so the write reserves its stamp at majorities first.
         assert_eq!((put, round_trips(started)), (Ok(()), 2));
     });
@@ -338,10 +258,7 @@ fn a_move_to_full_disks_is_abandoned_and_loses_nothing() {
 fn impossible_requests_to_split_or_merge_name_their_cause() {
     Simulation::run(9, |simulation| async move {
         let three_nodes = Cluster::start(simulation).await;
-        let split = three_nodes.stores[0]
-            .sharding
-            .split(&three_nodes.bucket, Some(&key("m")))
-            .await;
+        let split = three_nodes.stores[0].sharding.split(&three_nodes.bucket, Some(&key("m"))).await;
         assert_eq!(split, Err(ShardError::FullyReplicated));
     });
     Simulation::run(9, |simulation| async move {
@@ -349,10 +266,7 @@ fn impossible_requests_to_split_or_merge_name_their_cause() {
         let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
         assert_eq!(store.sharding.split(bucket, None).await, Err(ShardError::TooFewKeys));
         let copying = cluster.split("m").await;
-        assert_eq!(
-            store.sharding.split(bucket, Some(&key("x"))).await,
-            Err(ShardError::Moving)
-        );
+        assert_eq!(store.sharding.split(bucket, Some(&key("x"))).await, Err(ShardError::Moving));
         cluster.finish(copying).await;
         let exists = ShardError::BoundaryExists("m".to_owned());
         assert_eq!(store.sharding.split(bucket, Some(&key("m"))).await, Err(exists));

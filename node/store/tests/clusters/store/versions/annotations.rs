@@ -44,13 +44,8 @@ impl Cluster {
             .await;
         };
         let (put, text) = (PutAnnotation { name, object }, Body::from_bytes(text));
-        let request = store.put_annotation(
-            &self.origin,
-            ObjectAddress::current(&self.bucket, &key),
-            put,
-            text,
-            Bypass::None,
-        );
+        let request =
+            store.put_annotation(&self.origin, ObjectAddress::current(&self.bucket, &key), put, text, Bypass::None);
         request.await.map(drop)
     }
 
@@ -58,16 +53,12 @@ impl Cluster {
     async fn has_old_note(&self, object_name: &str, uses_listing: bool) -> bool {
         let (store, key) = (&self.stores[1], key(object_name));
         if uses_listing {
-            let page = store
-                .list_annotations(ObjectAddress::current(&self.bucket, &key), AnnotationScan::first(10))
-                .await;
+            let page =
+                store.list_annotations(ObjectAddress::current(&self.bucket, &key), AnnotationScan::first(10)).await;
             let size = page.unwrap().entries.first().map(|entry| entry.info.size);
             return size == Some(OLD.len() as u64);
         }
-        let reader = match store
-            .get_annotation(ObjectAddress::current(&self.bucket, &key), &name())
-            .await
-        {
+        let reader = match store.get_annotation(ObjectAddress::current(&self.bucket, &key), &name()).await {
             Err(StoreError::NoSuchAnnotation) => return false,
             found => found.unwrap(),
         };

@@ -19,10 +19,7 @@ impl Cluster {
     /// Uploads `content` in two parts.
     async fn put_multipart(&self, name: &str, content: &[u8]) {
         let (upload, (first, second)) = (self.start_upload(name).await, content.split_at(content.len() / 2));
-        let parts = [
-            self.upload_part(name, &upload, 1, first).await,
-            self.upload_part(name, &upload, 2, second).await,
-        ];
+        let parts = [self.upload_part(name, &upload, 1, first).await, self.upload_part(name, &upload, 2, second).await];
         self.complete(name, &upload, &parts).await;
         // A retry must not create another version.
         self.complete(name, &upload, &parts).await;
@@ -53,15 +50,9 @@ fn noncurrent_versions_keep_their_blocks_until_they_are_deleted() {
 
         for (deleted, id) in ids.iter().rev().enumerate() {
             cluster.sleep(COLLECTION_TIME).await;
-            let live_blocks: BTreeSet<_> = contents[deleted..]
-                .iter()
-                .flat_map(|content| block_hashes(content))
-                .collect();
-            assert_eq!(
-                cluster.stored_blocks(&ALL_NODES),
-                live_blocks,
-                "after {deleted} deletions"
-            );
+            let live_blocks: BTreeSet<_> =
+                contents[deleted..].iter().flat_map(|content| block_hashes(content)).collect();
+            assert_eq!(cluster.stored_blocks(&ALL_NODES), live_blocks, "after {deleted} deletions");
             assert!(cluster.read_by_id("a", id).await.unwrap() == contents[deleted]);
             cluster.delete_by_id("a", id).await.unwrap();
         }
@@ -69,10 +60,7 @@ fn noncurrent_versions_keep_their_blocks_until_they_are_deleted() {
         assert_eq!(cluster.stored_blocks(&ALL_NODES), BTreeSet::new());
 
         let delete_bucket = || cluster.stores[0].delete_bucket(&cluster.origin, &cluster.bucket);
-        assert_eq!(
-            delete_bucket().await,
-            Err(trellis_s3api::error::StoreError::BucketNotEmpty)
-        );
+        assert_eq!(delete_bucket().await, Err(trellis_s3api::error::StoreError::BucketNotEmpty));
         // The failed bucket deletion must have left the replicas accepting versioned writes again.
         let id = cluster.put_via(1, "b", b"after").await;
         assert!(!id.is_null());
@@ -86,10 +74,7 @@ fn noncurrent_versions_keep_their_blocks_until_they_are_deleted() {
 fn a_restored_version_keeps_the_blocks_of_its_deleted_source() {
     for (is_legacy, is_multipart) in [(false, false), (false, true), (true, false), (true, true)] {
         Simulation::run(2, |simulation| async move {
-            let (cluster, content) = (
-                Cluster::start(simulation).await,
-                bytes(1, if is_multipart { 2 } else { 70 }),
-            );
+            let (cluster, content) = (Cluster::start(simulation).await, bytes(1, if is_multipart { 2 } else { 70 }));
             if !is_legacy {
                 cluster.configure(Versioning::Enabled, None).await;
             }
@@ -114,11 +99,7 @@ fn a_restored_version_keeps_the_blocks_of_its_deleted_source() {
             assert!(cluster.get("a").await.unwrap() == content);
             cluster.delete_by_id("a", &source).await.unwrap();
             cluster.sleep(COLLECTION_TIME).await;
-            assert_eq!(
-                cluster.stored_blocks(&ALL_NODES),
-                BTreeSet::new(),
-                "legacy {is_legacy}, parts {is_multipart}"
-            );
+            assert_eq!(cluster.stored_blocks(&ALL_NODES), BTreeSet::new(), "legacy {is_legacy}, parts {is_multipart}");
         });
     }
 }

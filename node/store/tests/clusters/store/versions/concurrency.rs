@@ -26,22 +26,8 @@ use crate::store::collection::{Cluster, bytes};
 impl Cluster {
     async fn current_keys(&self, node: usize) -> Vec<String> {
         let (prefix, from) = (String::new(), Bound::Unbounded);
-        let page = self.stores[node]
-            .scan(
-                &self.bucket,
-                Scan {
-                    prefix,
-                    from,
-                    limit: 100,
-                    until: None,
-                },
-            )
-            .await;
-        page.unwrap()
-            .entries
-            .iter()
-            .map(|entry| entry.key.to_string())
-            .collect()
+        let page = self.stores[node].scan(&self.bucket, Scan { prefix, from, limit: 100, until: None }).await;
+        page.unwrap().entries.iter().map(|entry| entry.key.to_string()).collect()
     }
 }
 
@@ -57,11 +43,7 @@ fn concurrent_puts_of_one_key_create_exactly_their_versions() {
             };
             let acknowledged: BTreeSet<VersionId> = join_all((0..9).map(put)).await.into_iter().collect();
             assert_eq!(acknowledged.len(), 9);
-            assert_eq!(
-                BTreeSet::from_iter(cluster.all_ids().await),
-                acknowledged,
-                "seed {seed}"
-            );
+            assert_eq!(BTreeSet::from_iter(cluster.all_ids().await), acknowledged, "seed {seed}");
         });
     }
 }
@@ -121,14 +103,8 @@ fn reads_and_listings_follow_a_deletion_whose_coordinator_crashed() {
         let cluster = Cluster::start(simulation).await;
         cluster.configure(Versioning::Enabled, None).await;
         cluster.put_via(0, "a", b"older").await;
-        let newest = [
-            cluster.put_via(0, "a", b"newest").await,
-            cluster.put_via(0, "b", b"only").await,
-        ];
-        let deletions = join(
-            cluster.delete_by_id("a", &newest[0]),
-            cluster.delete_by_id("b", &newest[1]),
-        );
+        let newest = [cluster.put_via(0, "a", b"newest").await, cluster.put_via(0, "b", b"only").await];
+        let deletions = join(cluster.delete_by_id("a", &newest[0]), cluster.delete_by_id("b", &newest[1]));
         assert_eq!(deletions.await, (Ok(()), Ok(())));
         cluster.nodes[0].crash();
         assert_eq!(cluster.current_keys(2).await, ["a"]);
@@ -140,21 +116,13 @@ fn reads_and_listings_follow_a_deletion_whose_coordinator_crashed() {
 fn a_coordinator_whose_clock_is_ahead_cannot_delete_a_retained_version() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start_with(simulation, Limits::default()).await;
-        cluster
-            .configure(Versioning::Enabled, Some(ObjectLock::default()))
-            .await;
+        cluster.configure(Versioning::Enabled, Some(ObjectLock::default())).await;
         let id = cluster.put_via(1, "a", b"content").await;
         let until = Timestamp::from_ms(cluster.stores[1].coordinator.now_ms() + 8_000);
         let mode = Mode::Compliance;
-        let (key, change) = (
-            key("a"),
-            LockChange::Retention(Some(Retention { mode, until }), Bypass::None),
-        );
-        let request = cluster.stores[1].change_lock(
-            &cluster.origin,
-            ObjectAddress::by_id(&cluster.bucket, &key, &id),
-            change,
-        );
+        let (key, change) = (key("a"), LockChange::Retention(Some(Retention { mode, until }), Bypass::None));
+        let request =
+            cluster.stores[1].change_lock(&cluster.origin, ObjectAddress::by_id(&cluster.bucket, &key, &id), change);
         request.await.unwrap();
 
         assert_eq!(cluster.delete_by_id("a", &id).await, Err(StoreError::ObjectLocked));
@@ -173,18 +141,13 @@ fn a_coordinator_whose_clock_is_ahead_cannot_delete_a_retained_version() {
 fn neither_a_race_nor_a_fast_clock_destroys_an_annotation_of_a_retained_version() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start_with(simulation, Limits::default()).await;
-        cluster
-            .configure(Versioning::Enabled, Some(ObjectLock::default()))
-            .await;
+        cluster.configure(Versioning::Enabled, Some(ObjectLock::default())).await;
         cluster.put_via(1, "a", b"content").await;
         let (origin, bucket, key) = (&cluster.origin, &cluster.bucket, &key("a"));
         let until = Timestamp::from_ms(cluster.stores[1].coordinator.now_ms() + 8_000);
         let mode = Mode::Compliance;
         let change = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
-        cluster.stores[1]
-            .change_lock(origin, ObjectAddress::current(bucket, key), change)
-            .await
-            .unwrap();
+        cluster.stores[1].change_lock(origin, ObjectAddress::current(bucket, key), change).await.unwrap();
 
         let name = AnnotationName::parse("note").unwrap();
         let puts = cluster.stores.iter().map(|store| {
@@ -223,9 +186,7 @@ fn only_the_first_lock_of_a_null_version_needs_every_replica() {
         for name in ["locked", "unlocked"] {
             cluster.put(name, b"legacy").await.unwrap();
         }
-        cluster
-            .configure(Versioning::Enabled, Some(ObjectLock::default()))
-            .await;
+        cluster.configure(Versioning::Enabled, Some(ObjectLock::default())).await;
         let hold = async |name| {
             let (key, change) = (key(name), LockChange::LegalHold(true));
             let request =
@@ -236,10 +197,7 @@ fn only_the_first_lock_of_a_null_version_needs_every_replica() {
         cluster.nodes[2].crash();
         assert!(matches!(hold("unlocked").await, Err(StoreError::Unavailable(_))));
         assert_eq!(hold("locked").await, Ok(()));
-        assert_eq!(
-            cluster.delete_by_id("locked", &VersionId::null()).await,
-            Err(StoreError::ObjectLocked)
-        );
+        assert_eq!(cluster.delete_by_id("locked", &VersionId::null()).await, Err(StoreError::ObjectLocked));
     });
 }
 

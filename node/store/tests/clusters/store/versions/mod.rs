@@ -47,23 +47,15 @@ impl Cluster {
 
     pub(super) async fn read_by_id(&self, name: &str, version: &VersionId) -> Result<Vec<u8>, StoreError> {
         let key = &key(name);
-        let reader = self.stores[1]
-            .get_object(GetObject::new(ObjectAddress::by_id(&self.bucket, key, version)))
-            .await
-            .result?;
+        let reader =
+            self.stores[1].get_object(GetObject::new(ObjectAddress::by_id(&self.bucket, key, version))).await.result?;
         let size = reader.info().size;
         Ok(reader.read(0..size).try_collect::<Vec<_>>().await?.concat())
     }
 
     pub(super) async fn delete_by_id(&self, name: &str, version: &VersionId) -> Result<(), StoreError> {
-        let delete = DeleteObject {
-            version: Some(version.clone()),
-            ..DeleteObject::default()
-        };
-        self.stores[0]
-            .delete_object(&self.origin, &self.bucket, &key(name), delete)
-            .await
-            .map(drop)
+        let delete = DeleteObject { version: Some(version.clone()), ..DeleteObject::default() };
+        self.stores[0].delete_object(&self.origin, &self.bucket, &key(name), delete).await.map(drop)
     }
 
     /// All versions of the bucket, listed in pages of `limit`.
@@ -71,12 +63,7 @@ impl Cluster {
         let (mut versions, mut from) = (Vec::<ListedVersion>::new(), UploadBound::Key(Bound::Unbounded));
         loop {
             let (prefix, delimiter) = (String::new(), None);
-            let query = Query {
-                prefix,
-                delimiter,
-                from,
-                limit,
-            };
+            let query = Query { prefix, delimiter, from, limit };
             let page = list_versions(&self.stores[1], &self.bucket, query).await.unwrap();
             versions.extend(page.entries.iter().filter_map(Entry::item).cloned());
             match versions.last().filter(|_| page.truncated) {
@@ -87,11 +74,7 @@ impl Cluster {
     }
 
     async fn all_ids(&self) -> Vec<VersionId> {
-        self.all_versions(1000)
-            .await
-            .into_iter()
-            .map(|entry| entry.version)
-            .collect()
+        self.all_versions(1000).await.into_iter().map(|entry| entry.version).collect()
     }
 }
 
@@ -108,10 +91,7 @@ fn three_nodes_pass_the_versioning_conformance_suite() {
 #[test]
 fn pages_of_any_size_list_each_version_once_and_in_order() {
     Simulation::run(2, |simulation| async move {
-        let limits = trellis_cluster::Limits {
-            scan_max_rows: 3,
-            ..super::collection::limits()
-        };
+        let limits = trellis_cluster::Limits { scan_max_rows: 3, ..super::collection::limits() };
         let cluster = Cluster::start_with(simulation, limits).await;
         for name in ["a", "a\0", "legacy-only"] {
             cluster.put(name, b"legacy").await.unwrap();
@@ -119,11 +99,7 @@ fn pages_of_any_size_list_each_version_once_and_in_order() {
         let mut expected: Vec<(&str, VersionId)> = ["a\0", "legacy-only"].map(|name| (name, VersionId::null())).into();
         for versioning in [Versioning::Enabled, Versioning::Suspended, Versioning::Enabled] {
             cluster.configure(versioning, None).await;
-            let names = if versioning == Versioning::Enabled {
-                &["a", "a\0", "b"][..]
-            } else {
-                &["a"]
-            };
+            let names = if versioning == Versioning::Enabled { &["a", "a\0", "b"][..] } else { &["a"] };
             for name in names {
                 let is_null = versioning == Versioning::Suspended;
                 for number in 0..if is_null { 1 } else { 9 } {
@@ -139,17 +115,10 @@ fn pages_of_any_size_list_each_version_once_and_in_order() {
         expected.sort_by_key(|(name, _)| *name);
         for limit in [1, 2, 5, 1000] {
             let listing = cluster.all_versions(limit).await;
-            let actual: Vec<_> = listing
-                .iter()
-                .map(|entry| (entry.key.as_str(), entry.version.clone()))
-                .collect();
+            let actual: Vec<_> = listing.iter().map(|entry| (entry.key.as_str(), entry.version.clone())).collect();
             assert_eq!(actual, expected, "pages of {limit}");
             for (position, version) in listing.iter().enumerate() {
-                assert_eq!(
-                    version.is_latest,
-                    position == 0 || listing[position - 1].key != version.key,
-                    "{version:?}"
-                );
+                assert_eq!(version.is_latest, position == 0 || listing[position - 1].key != version.key, "{version:?}");
             }
         }
     });

@@ -29,10 +29,7 @@ impl Cluster {
 
     async fn copy_source_to(&self, name: &str, condition: WriteCondition) -> Result<Option<VersionId>, StoreError> {
         let (store, key_of_copy) = (&self.stores[0], key(name));
-        let copy = CopyObject {
-            condition,
-            ..CopyObject::default()
-        };
+        let copy = CopyObject { condition, ..CopyObject::default() };
         let source = open(store, &self.bucket, "source").await?;
         let write = store.copy_object(&self.origin, source, &self.bucket, &key_of_copy, copy);
         Ok(VersionId::from_metadata(&write.await?.info.metadata))
@@ -49,18 +46,12 @@ impl Cluster {
 fn copies_and_completions_use_their_reserved_id() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let default_retention = Some(DefaultRetention {
-            mode: Mode::Governance,
-            period: Period::Days(1),
-        });
+        let default_retention = Some(DefaultRetention { mode: Mode::Governance, period: Period::Days(1) });
         let lock = Some(ObjectLock { default_retention });
         cluster.configure(Versioning::Enabled, lock).await;
         let content = bytes(1, 2);
         cluster.put_via(0, "source", &content).await;
-        let if_absent = WriteCondition {
-            if_none_match: Some(EtagSet::Any),
-            ..WriteCondition::default()
-        };
+        let if_absent = WriteCondition { if_none_match: Some(EtagSet::Any), ..WriteCondition::default() };
         let mut written = Vec::new();
         for (name, condition) in [("copy", WriteCondition::default()), ("conditional", if_absent)] {
             let (reservation, id) = cluster.reserve(name).await;
@@ -71,15 +62,10 @@ fn copies_and_completions_use_their_reserved_id() {
         }
         let upload = cluster.start_upload("parts").await;
         let parts = [cluster.upload_part("parts", &upload, 1, &content).await];
-        let id = cluster.stores[0]
-            .reserve_version(&cluster.bucket, &key("parts"))
-            .await
-            .unwrap();
+        let id = cluster.stores[0].reserve_version(&cluster.bucket, &key("parts")).await.unwrap();
         let reservation = Reservation::default();
         assert!(reservation.assign(id.clone()));
-        reservation
-            .scope(Box::pin(cluster.complete("parts", &upload, &parts)))
-            .await;
+        reservation.scope(Box::pin(cluster.complete("parts", &upload, &parts))).await;
         written.push(("parts", id));
 
         for (name, id) in written {
@@ -88,10 +74,7 @@ fn copies_and_completions_use_their_reserved_id() {
         }
         let copy = head(&cluster.stores[1], &cluster.bucket, "copy").await.unwrap();
         let retention = Lock::from_metadata(&copy.metadata).retention.unwrap();
-        assert!(
-            retention.until.ms() >= copy.modified.ms() + 86_400_000,
-            "the retention starts at the write"
-        );
+        assert!(retention.until.ms() >= copy.modified.ms() + 86_400_000, "the retention starts at the write");
     });
 }
 

@@ -27,14 +27,8 @@ fn blocks_are_collected_although_nobody_reads_the_key_after_the_deletion() {
         let (store, bucket, name) = (disaster.store(), &disaster.cluster.bucket, key("a"));
         let current = store.objects.versions.find(bucket, &name, None, Fetch::Metadata).await;
         let deletion = KeyCommand::DeleteVersion(current.unwrap().unwrap().id, Bypass::None);
-        let target = KeyTarget {
-            key: BucketIndex::of(bucket).versioned(&name),
-            gate: GateState::default(),
-        };
-        let result = store
-            .coordinator
-            .run_key(&target, deletion, KeyOptions::default())
-            .await;
+        let target = KeyTarget { key: BucketIndex::of(bucket).versioned(&name), gate: GateState::default() };
+        let result = store.coordinator.run_key(&target, deletion, KeyOptions::default()).await;
         result.outcome.unwrap();
         disaster.cluster.sleep(2 * COLLECTION_TIME).await;
         assert_eq!(disaster.surviving_blocks(), BTreeSet::new());

@@ -100,10 +100,7 @@ fn a_stage_of_a_move_that_spans_a_force_is_repeated() {
             let map = store.sharding.map(bucket).await.unwrap();
             assert_eq!(disaster.advance(map, 3).await.current_move(), None);
             let expected = ["a", "z"].map(|name| (name.to_owned(), 6));
-            assert_eq!(
-                disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await,
-                expected
-            );
+            assert_eq!(disaster.cluster.list_keys_and_sizes(disaster.client_node, "", 2).await, expected);
         });
     }
 }

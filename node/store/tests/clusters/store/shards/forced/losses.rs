@@ -118,11 +118,8 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
             let report = disaster.losses().await;
             let name = Some(disaster.cluster.bucket.name.to_string());
             let affected = report.affected_buckets.iter().find(|affected| affected.bucket == name);
-            let first_shard = AffectedRange {
-                from: String::new(),
-                to: Some("m".to_owned()),
-                has_surviving_replica: false,
-            };
+            let first_shard =
+                AffectedRange { from: String::new(), to: Some("m".to_owned()), has_surviving_replica: false };
             assert_eq!(affected.unwrap().ranges[0], first_shard);
             assert!(!report.may_lack_buckets && !report.is_incomplete);
 
@@ -138,9 +135,7 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
             assert_eq!(disaster.missing_keys().await, names[1..]);
             for name in &names[1..] {
                 let name = key(name);
-                let deletion = disaster
-                    .store()
-                    .delete_object(origin, bucket, &name, DeleteObject::default());
+                let deletion = disaster.store().delete_object(origin, bucket, &name, DeleteObject::default());
                 deletion.await.unwrap();
             }
             disaster.cluster.sleep(Duration::from_secs(20)).await;
@@ -161,10 +156,8 @@ fn block_that_was_lost_with_its_references_can_be_imported() {
                 disaster.cluster.configure(versioning, None).await;
             }
             let cluster = &disaster.cluster;
-            let needed = [
-                cluster.replicas_of(bucket_id(&cluster.bucket)),
-                replicas_of_placement(cluster, Placement::System),
-            ];
+            let needed =
+                [cluster.replicas_of(bucket_id(&cluster.bucket)), replicas_of_placement(cluster, Placement::System)];
             let owners = |body: &[u8]| replicas_of_placement(cluster, Placement::Block(BlockName::of(body)));
             let keeps_rows =
                 |lost: Vec<usize>| needed.iter().all(|nodes| nodes.iter().any(|node| !lost.contains(node)));
@@ -191,16 +184,11 @@ fn shared_block_outlives_the_only_reference_that_a_force_has_left() {
     Simulation::run(1, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
         let cluster = &disaster.cluster;
-        let needed = [
-            cluster.replicas_of(bucket_id(&cluster.bucket)),
-            replicas_of_placement(cluster, Placement::System),
-        ];
+        let needed =
+            [cluster.replicas_of(bucket_id(&cluster.bucket)), replicas_of_placement(cluster, Placement::System)];
         let owners = |body: &[u8]| replicas_of_placement(cluster, Placement::Block(BlockName::of(body)));
-        let keeps_rows = |owners: Vec<usize>| {
-            needed
-                .iter()
-                .all(|nodes| nodes.iter().any(|node| !owners.contains(node)))
-        };
+        let keeps_rows =
+            |owners: Vec<usize>| needed.iter().all(|nodes| nodes.iter().any(|node| !owners.contains(node)));
         let mut bodies = (0..).map(|number| block(&number.to_string()));
         let body = bodies.find(|body| keeps_rows(owners(body))).unwrap();
         let owners = owners(&body);
@@ -240,10 +228,7 @@ fn corrupt_row_does_not_keep_the_audit_from_finding_other_losses() {
         disaster.cluster.sleep(Duration::from_secs(30)).await;
         let report = disaster.losses().await;
         assert!(report.is_incomplete);
-        assert_eq!(
-            Vec::from_iter(report.blocks.objects.iter().map(|object| &object.key)),
-            ["cat"]
-        );
+        assert_eq!(Vec::from_iter(report.blocks.objects.iter().map(|object| &object.key)), ["cat"]);
     });
 }
 

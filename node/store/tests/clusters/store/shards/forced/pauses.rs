@@ -66,10 +66,7 @@ fn a_restored_lifecycle_rule_is_paused_until_it_is_confirmed_or_written_again() 
             disaster.reconcile().await;
             disaster.set(Setting::Tagging, Some("a=b")).await;
             let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
-            let other_rules = store
-                .buckets
-                .confirm_lifecycle(bucket, RULES.replace("old", "new"))
-                .await;
+            let other_rules = store.buckets.confirm_lifecycle(bucket, RULES.replace("old", "new")).await;
             assert_eq!(other_rules, Err(StoreError::PreconditionFailed));
             disaster.spawn_lifecycle_workers();
             disaster.cluster.sleep(SYNC_TIME).await;
@@ -91,11 +88,7 @@ fn a_restored_lifecycle_rule_is_paused_until_it_is_confirmed_or_written_again() 
 #[test]
 fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
     Simulation::run(12, |simulation| async move {
-        let limits = Limits {
-            upload_idle_s: 80,
-            tombstone_age_s: 40,
-            ..limits()
-        };
+        let limits = Limits { upload_idle_s: 80, tombstone_age_s: 40, ..limits() };
         let mut disaster = Disaster::of(Cluster::sharded_with(simulation, limits).await, |shared| shared <= 1).await;
         for name in ["old", "deleted"] {
             disaster.put(name, b"data").await.unwrap();
@@ -118,9 +111,7 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
             let uploads = index.span(index.uploads_from(b"", None), 10);
             let uploads = coordinator.list_rows(&uploads, ReplyFilter::All).await.unwrap().page;
             let mut uploads = uploads.live().filter_map(|(_, row)| row.upload());
-            let deleted = coordinator
-                .read_row(&index.object(&key("deleted")), Fetch::Metadata)
-                .await;
+            let deleted = coordinator.read_row(&index.object(&key("deleted")), Fetch::Metadata).await;
             [
                 disaster.get("old").await.is_ok(),
                 uploads.any(|upload| upload.state == UploadState::Open),
@@ -151,9 +142,7 @@ fn a_sync_waits_for_the_map_that_lists_its_shard() {
         let shard = disaster.split_until(is_suitable).await;
         // The two surviving replicas disagree, so a new replica has to run a Paxos round on the row.
         let replicas = disaster.cluster.replicas_of(shard);
-        let lagging_replica = replicas
-            .iter()
-            .find(|node| !is_lost(node) && **node != disaster.client_node);
+        let lagging_replica = replicas.iter().find(|node| !is_lost(node) && **node != disaster.client_node);
         disaster.cluster.nodes[*lagging_replica.unwrap()].crash();
         disaster.put("z", b"unsettled").await.unwrap();
         disaster.fail_and_force().await;
