@@ -175,10 +175,7 @@ impl BucketName {
     /// Checks a name against the rules: 3 to 63 characters of `a-z`, `0-9`, `.` and `-`; a letter or digit at both
     /// ends; no two dots in a row; not an IPv4 address; none of the reserved prefixes and suffixes.
     pub fn parse(name: &str) -> Result<BucketName, InvalidBucketName> {
-        match name.starts_with("xn--") {
-            true => Err(InvalidBucketName),
-            false => BucketName::parse_alias(name),
-        }
+        if name.starts_with("xn--") { Err(InvalidBucketName) } else { BucketName::parse_alias(name) }
     }
 
     /// Like [`parse`](Self::parse), but also accepts the prefix `xn--` of an international domain name in Punycode.

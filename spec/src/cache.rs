@@ -42,10 +42,7 @@ pub enum Use {
 impl Validity {
     /// The validity of a value whose reads started at `read_at`.
     pub fn new(read_at: Duration, has_known_rows: bool) -> Self {
-        let revalidation = match has_known_rows {
-            true => Revalidation::Possible,
-            false => Revalidation::Impossible,
-        };
+        let revalidation = if has_known_rows { Revalidation::Possible } else { Revalidation::Impossible };
         Validity { read_at, revalidation }
     }
 

@@ -32,9 +32,10 @@ pub fn newest<V, R: Rules>(derived: Accepted<V>, copy: Option<Accepted<V>>) -> A
 /// The replacement for a partition's [ceiling](crate::register::corrupt). A replica accepts no new stamp that is
 /// further ahead of its clock than `skew_us`.
 pub fn ceiling<R: Rules>(now_us: u64, skew_us: u64) -> Stamp {
-    match R::has_flaw(Flaw::RestoredCeilingIgnoresSkew) {
-        true => Stamp::new(now_us, 0),
-        false => Stamp::new(now_us.saturating_add(skew_us), 0),
+    if R::has_flaw(Flaw::RestoredCeilingIgnoresSkew) {
+        Stamp::new(now_us, 0)
+    } else {
+        Stamp::new(now_us.saturating_add(skew_us), 0)
     }
 }
 
@@ -42,9 +43,10 @@ pub fn ceiling<R: Rules>(now_us: u64, skew_us: u64) -> Stamp {
 /// replica has purged, even if its clock was set back since. The clock covers watermarks that it received from others.
 /// A watermark that is too high only causes retries.
 pub fn watermark<R: Rules>(now_us: u64, ceiling: Stamp) -> Stamp {
-    match R::has_flaw(Flaw::RestoredWatermarkTrustsClock) {
-        true => Stamp::new(now_us, 0),
-        false => Stamp::new(now_us.max(ceiling.time.saturating_add(1)), 0),
+    if R::has_flaw(Flaw::RestoredWatermarkTrustsClock) {
+        Stamp::new(now_us, 0)
+    } else {
+        Stamp::new(now_us.max(ceiling.time.saturating_add(1)), 0)
     }
 }
 

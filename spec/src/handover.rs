@@ -128,9 +128,10 @@ pub fn verdict<R: Rules>(owners: &ReplicaSets, evidence: &BTreeMap<NodeId, Evide
         owners.verdict(vote) == quorum::Verdict::Reached
     };
     let have_all_replied = owners.members().iter().all(|owner| evidence.contains_key(owner));
-    match have_all_replied || is_quorum(Evidence::Replaced) || is_quorum(Evidence::Absent) {
-        true => Verdict::Remove,
-        false => Verdict::Wait,
+    if have_all_replied || is_quorum(Evidence::Replaced) || is_quorum(Evidence::Absent) {
+        Verdict::Remove
+    } else {
+        Verdict::Wait
     }
 }
 

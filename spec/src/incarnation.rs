@@ -137,9 +137,10 @@ impl History {
     /// the history failed before they wrote anything else.
     fn end_of<R: Rules>(&self, index: usize) -> u64 {
         let bound = |later: &Start| {
-            let starts = match R::has_flaw(Flaw::FailedStartCountsAsProgress) {
-                true => 1,
-                false => later.number.saturating_sub(self.starts[index].number).max(1),
+            let starts = if R::has_flaw(Flaw::FailedStartCountsAsProgress) {
+                1
+            } else {
+                later.number.saturating_sub(self.starts[index].number).max(1)
             };
             later.opened_at.saturating_sub(starts)
         };
@@ -177,10 +178,7 @@ pub fn adoption_at_rejection<R: Rules>(own: LayoutVersion, of_peer: LayoutVersio
     if of_peer < own {
         return R::has_flaw(Flaw::PositionBeforeAdoptionRejects).then_some(own);
     }
-    match R::has_flaw(Flaw::EarlierAdoptionClearsRejection) {
-        true => Some(own),
-        false => Some(of_peer),
-    }
+    if R::has_flaw(Flaw::EarlierAdoptionClearsRejection) { Some(own) } else { Some(of_peer) }
 }
 
 /// Whether a new connection to or from a peer suspends voting with it until its stored position has been checked. A

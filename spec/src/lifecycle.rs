@@ -71,15 +71,13 @@ impl History {
             return Position::Current { is_only_version: false };
         }
         let is_marker = version.body.object().is_none();
-        let newer_noncurrent = match is_marker || R::has_flaw(Flaw::MarkersDisplaceVersions) {
-            true => self.objects + self.markers,
-            false => self.objects,
+        let newer_noncurrent = if is_marker || R::has_flaw(Flaw::MarkersDisplaceVersions) {
+            self.objects + self.markers
+        } else {
+            self.objects
         };
         *(if is_marker { &mut self.markers } else { &mut self.objects }) += 1;
-        let since_ms = match R::has_flaw(Flaw::NoncurrentAgeFromCreation) {
-            true => self.last_created_ms,
-            false => successor_ms,
-        };
+        let since_ms = if R::has_flaw(Flaw::NoncurrentAgeFromCreation) { self.last_created_ms } else { successor_ms };
         Position::Noncurrent { since_ms, newer_noncurrent }
     }
 
@@ -174,9 +172,10 @@ impl<A: Clone> KeyScan<A> {
                     expected: (!R::has_flaw(Flaw::ExpiryIgnoresObject)).then(|| version.body.object().cloned()),
                     ..ObjectChange::default()
                 },
-                clause: match is_current_object || R::has_flaw(Flaw::ExpiryIgnoresRevision) {
-                    true => Clause::None,
-                    false => Clause::if_unchanged(version),
+                clause: if is_current_object || R::has_flaw(Flaw::ExpiryIgnoresRevision) {
+                    Clause::None
+                } else {
+                    Clause::if_unchanged(version)
                 },
             }),
         }
@@ -210,9 +209,10 @@ impl<A: Clone> KeyScan<A> {
     /// null version can take the place of the one that was listed.
     pub fn on_current(&mut self, found: Option<&Version<Object>>) {
         let versions = found.zip(self.history.current.as_ref());
-        match versions.is_some_and(|(found, listed)| found.stamp >= listed.stamp) {
-            true => self.current_state = CurrentState::Verified,
-            false => (self.window, self.due) = (None, Vec::new()),
+        if versions.is_some_and(|(found, listed)| found.stamp >= listed.stamp) {
+            self.current_state = CurrentState::Verified;
+        } else {
+            (self.window, self.due) = (None, Vec::new());
         }
     }
 

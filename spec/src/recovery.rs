@@ -175,9 +175,10 @@ impl LifecycleConfirmation {
     /// The confirmation after a change of the bucket's settings. `names_rules` is whether the request specifies the
     /// complete lifecycle rules, even if they are unchanged.
     pub fn after_change<R: Rules>(self, names_rules: bool, metadata_lost: LayoutVersion) -> Self {
-        match names_rules || R::has_flaw(Flaw::AnyChangeConfirmsLifecycle) {
-            true => LifecycleConfirmation(self.0.max(metadata_lost)),
-            false => self,
+        if names_rules || R::has_flaw(Flaw::AnyChangeConfirmsLifecycle) {
+            LifecycleConfirmation(self.0.max(metadata_lost))
+        } else {
+            self
         }
     }
 }
@@ -207,10 +208,7 @@ pub struct Survivors {
 impl BucketRecord {
     /// The gate that the shards of a rebuilt map adopt. It has no effect unless the bucket is versioned and active.
     pub fn inherited_gate(self, state: &BucketState) -> GateState {
-        match self.gate.gate.is_versioned() && *state == BucketState::Active {
-            true => self.gate,
-            false => GateState::default(),
-        }
+        if self.gate.gate.is_versioned() && *state == BucketState::Active { self.gate } else { GateState::default() }
     }
 
     /// The record that replaces this one; `None` if the survivors do not contradict it. The new row must be active, and

@@ -344,9 +344,10 @@ where
     }
 
     fn on_failure(&mut self, round: u32, from: NodeId, is_conclusive: bool) -> Move {
-        let step = match is_conclusive {
-            true => self.attempt.on_declined(round, from),
-            false => self.attempt.on_inconclusive(round, from),
+        let step = if is_conclusive {
+            self.attempt.on_declined(round, from)
+        } else {
+            self.attempt.on_inconclusive(round, from)
         };
         self.next_move(step)
     }

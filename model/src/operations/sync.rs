@@ -78,9 +78,10 @@ impl<R: Rules> Syncer<R> {
     fn on_unstored(&mut self, round: u32, from: NodeId, reply: Reply<RowValue>) -> Move {
         let step = self.sync.on(SyncInput::Unstored(round, from, reply));
         let sets = self.sync.settling_sets();
-        match sets.is_some_and(|sets| sets.verdict(|_| Vote::Yes) != Verdict::Reached) {
-            true => to_move(self.sync.on(SyncInput::SetAside)),
-            false => to_move(step),
+        if sets.is_some_and(|sets| sets.verdict(|_| Vote::Yes) != Verdict::Reached) {
+            to_move(self.sync.on(SyncInput::SetAside))
+        } else {
+            to_move(step)
         }
     }
 

@@ -159,9 +159,10 @@ impl Protocol for Causal {
             time_ms: u64::from(op),
         };
         let (dot, bytes) = (dot(op), Some([op]));
-        let command = match request.is_read() {
-            true => Command::Read(Audience::One(NodeId(u64::from(ctx.nearest)))),
-            false => Command::Write(Value { dot, entry, bytes }),
+        let command = if request.is_read() {
+            Command::Read(Audience::One(NodeId(u64::from(ctx.nearest))))
+        } else {
+            Command::Write(Value { dot, entry, bytes })
         };
         let members = ctx.config.members.iter().map(|member| NodeId(u64::from(*member)));
         let mut operation = Operation::new(command, ReplicaSets::new(vec![members.collect()]));

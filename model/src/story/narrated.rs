@@ -88,9 +88,10 @@ impl Lifeline {
     }
 
     fn label(&self) -> String {
-        match self.operations.is_empty() {
-            true => self.name.clone(),
-            false => format!("{} ({})", self.name, self.operations.join(", ")),
+        if self.operations.is_empty() {
+            self.name.clone()
+        } else {
+            format!("{} ({})", self.name, self.operations.join(", "))
         }
     }
 }
@@ -187,10 +188,7 @@ impl<W: Narrated> Replayable for W {
     }
 
     fn verdict(&self, state: &W::State) -> Validity {
-        match violated_properties(self, state).is_empty() {
-            true => Validity::Valid,
-            false => Validity::Invalid,
-        }
+        if violated_properties(self, state).is_empty() { Validity::Valid } else { Validity::Invalid }
     }
 
     fn is_possible(&self, state: &W::State, step: W::Action) -> bool {

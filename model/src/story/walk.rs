@@ -134,9 +134,10 @@ pub fn walk<W: Replayable>(
     } else {
         let _ = writeln!(text, "violated: {violated}");
         let verdict = verdict.to_string();
-        diagram.conclude(match verdict.contains(&violated) {
-            true => format!("violated: {violated}"),
-            false => format!("{verdict}, violated: {violated}"),
+        diagram.conclude(if verdict.contains(&violated) {
+            format!("violated: {violated}")
+        } else {
+            format!("{verdict}, violated: {violated}")
         });
     }
     Ok(Walk { text, diagram, state: table, verdict })

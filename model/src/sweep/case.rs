@@ -71,9 +71,10 @@ impl Case {
         for script in scripts {
             // The mode affects only unconditional writes and deletes.
             let is_unconditional = |operation| matches!(operation, "W" | "DEL");
-            let modes: &[WriteMode] = match script.split([';', '|']).any(is_unconditional) {
-                true => &[WriteMode::Available, WriteMode::Strict],
-                false => &[WriteMode::Available],
+            let modes: &[WriteMode] = if script.split([';', '|']).any(is_unconditional) {
+                &[WriteMode::Available, WriteMode::Strict]
+            } else {
+                &[WriteMode::Available]
             };
             for initial_state in [InitialState::Empty, InitialState::PartlyReplicated] {
                 cases.extend(modes.iter().map(|&mode| Case { script: script.clone(), initial_state, mode, clocks }));

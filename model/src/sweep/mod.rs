@@ -116,9 +116,10 @@ pub fn run(out: &mut impl Write, options: &Options) -> io::Result<Outcome> {
 
 impl Options {
     fn worlds(&self) -> Vec<&str> {
-        match self.worlds.is_empty() {
-            true => self.without.map_or_else(world_names, RemovedGuard::worlds),
-            false => self.worlds.iter().map(String::as_str).collect(),
+        if self.worlds.is_empty() {
+            self.without.map_or_else(world_names, RemovedGuard::worlds)
+        } else {
+            self.worlds.iter().map(String::as_str).collect()
         }
     }
 

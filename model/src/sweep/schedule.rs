@@ -203,25 +203,28 @@ impl<'a> Schedule<'a> {
         let world = || turn.case.subject(self.options.without);
         let (mut coverage, mut work, mut failure) = (Coverage::default(), SETUP_WORK, None);
         if strategy != Strategy::Walks {
-            let report = match limit < STATERIGHT_BLOCK {
-                true => world().erased().search(Search::Plain(limit)),
-                false => world().erased().search(Search::Nearest(limit)),
+            let report = if limit < STATERIGHT_BLOCK {
+                world().erased().search(Search::Plain(limit))
+            } else {
+                world().erased().search(Search::Nearest(limit))
             };
             (coverage.states, coverage.is_exhausted) = (report.unique, report.complete);
             (work, failure) = (work + report.met, report.failure);
         }
         if strategy != Strategy::BreadthFirst && !coverage.is_exhausted && failure.is_none() {
-            let (states_per_walk, stream) = match strategy == Strategy::Walks {
-                true => (STATES_PER_WALK, turn.index as u64),
-                false => (STATES_PER_EXTRA_WALK, 0),
+            let (states_per_walk, stream) = if strategy == Strategy::Walks {
+                (STATES_PER_WALK, turn.index as u64)
+            } else {
+                (STATES_PER_EXTRA_WALK, 0)
             };
             // Walks use consecutive seeds. Those of different passes do not overlap, so no walk is repeated.
             let seed = (u64::from(self.options.seed) << 48) + (stream << 26) + limit as u64;
             let walks = limit.div_ceil(states_per_walk);
             let situations = || self.situations[turn.group].get_or_init(Situations::default);
-            let report = match strategy == Strategy::Walks {
-                true => world().walk(situations(), seed, walks),
-                false => world().erased().search(Search::Biased { seed, walks }),
+            let report = if strategy == Strategy::Walks {
+                world().walk(situations(), seed, walks)
+            } else {
+                world().erased().search(Search::Biased { seed, walks })
             };
             (coverage.walks, work, failure) = (walks, work + report.met, report.failure);
         }

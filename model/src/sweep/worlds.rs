@@ -429,10 +429,7 @@ fn shard_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, buc
         opening: "",
     };
     let world = ShardWorld::new(script, setup, flaw);
-    Subject::Shards(match settings.has(Setting::BlockCollection) {
-        true => world.with_collector(),
-        false => world,
-    })
+    Subject::Shards(if settings.has(Setting::BlockCollection) { world.with_collector() } else { world })
 }
 
 fn recovery_world(script: &'static str, settings: Settings, flaw: Option<Flaw>) -> Subject {

@@ -93,10 +93,7 @@ impl Display for Divergence {
 
 impl Display for ReplayReport {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let items = match self.has_items() {
-            true => format!("\n{}", self.items),
-            false => String::new(),
-        };
+        let items = if self.has_items() { format!("\n{}", self.items) } else { String::new() };
         match &self.divergence {
             Some(divergence) => write!(f, "{divergence}\nchecked before that: {}{items}", self.tally),
             None if !self.is_good() => f.write_str("there is nothing to check in this trace"),

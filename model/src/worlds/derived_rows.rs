@@ -95,20 +95,22 @@ impl Replica {
                 vec![
                     gate((bucket + 1).min(BUCKET.len() - 1), local, peer, read),
                     gate(bucket, local, bucket, read),
-                    match is_lost {
-                        true => gate(bucket, local, peer, read.or(Some(bucket))),
-                        false => gate(bucket, bucket, peer, read),
+                    if is_lost {
+                        gate(bucket, local, peer, read.or(Some(bucket)))
+                    } else {
+                        gate(bucket, bucket, peer, read)
                     },
                 ]
             }
             Replica::Bound { .. } | Replica::Reference { .. } | Replica::Version { .. } if is_lost => Vec::new(),
             Replica::Bound { is_ceiling, clock, newest } => {
                 let bound = |clock, newest| Replica::Bound { is_ceiling, clock, newest };
-                match is_ceiling {
+                if is_ceiling {
                     // The replica accepts a stamp from a node whose clock is ahead.
-                    true => vec![bound(clock, clock + SKEW_US)],
+                    vec![bound(clock, clock + SKEW_US)]
+                } else {
                     // The replica purges a tombstone, or its clock is set back.
-                    false => vec![bound(clock, newest.max(clock / 2)), bound(1, newest)],
+                    vec![bound(clock, newest.max(clock / 2)), bound(1, newest)]
                 }
             }
             Replica::Reference { .. } => vec![Replica::Reference { is_shared: true }],
@@ -124,10 +126,7 @@ impl Replica {
         Some(match self {
             Replica::Gate { local, peer, read, .. } => {
                 let ((is_deleting, settings_gate, _), by) = (BUCKET[read?], OpId::default());
-                let state = match is_deleting {
-                    true => BucketState::Deleting { by, since_ms: 0 },
-                    false => BucketState::Active,
-                };
+                let state = if is_deleting { BucketState::Deleting { by, since_ms: 0 } } else { BucketState::Active };
                 let from_bucket = gate_row(read?, derived::gate::<MutantRules>(&state, settings_gate));
                 let restored = derived::newest::<_, MutantRules>(from_bucket, Some(gate_row(peer, BUCKET[peer].2)));
                 (local..BUCKET.len()).any(|state| restored == gate_row(state, BUCKET[state].2))
@@ -136,9 +135,10 @@ impl Replica {
                 let accepted = Some(accepted_at(newest, Content::Tombstone));
                 let promised = Stamp::ZERO;
                 let ceiling = raised_ceiling(Stamp::ZERO, &Cell { promised, accepted }, 0).unwrap_or_default();
-                let restored = match is_ceiling {
-                    true => derived::ceiling::<MutantRules>(clock, SKEW_US),
-                    false => derived::watermark::<MutantRules>(clock, ceiling),
+                let restored = if is_ceiling {
+                    derived::ceiling::<MutantRules>(clock, SKEW_US)
+                } else {
+                    derived::watermark::<MutantRules>(clock, ceiling)
                 };
                 restored.time >= newest
             }

@@ -135,10 +135,7 @@ impl<'a, P: Value> KeyStore<'a, P> {
     }
 
     fn check_head(&self, row: RowId) -> Loaded<()> {
-        match self.lost_head.is_some_and(|(lost, _)| lost == row) {
-            true => Err(Unreadable::Corrupt),
-            false => Ok(()),
-        }
+        if self.lost_head.is_some_and(|(lost, _)| lost == row) { Err(Unreadable::Corrupt) } else { Ok(()) }
     }
 }
 
@@ -199,9 +196,10 @@ impl<P: Value> Store for KeyStore<'_, P> {
             RowId::Current => self.rows.current.clone(),
             RowId::Version(id) => self.rows.versions.get(&id).cloned().unwrap_or_default(),
         };
-        match fetch == Fetch::Full && cell.accepted.as_ref().is_some_and(|row| !row.content.is_whole()) {
-            true => Err(Unreadable::Corrupt),
-            false => Ok(cell),
+        if fetch == Fetch::Full && cell.accepted.as_ref().is_some_and(|row| !row.content.is_whole()) {
+            Err(Unreadable::Corrupt)
+        } else {
+            Ok(cell)
         }
     }
 

@@ -88,9 +88,10 @@ impl State {
             self.row.has_rule = letter == 'W' || (letter == 'C' && self.row.has_rule);
             self.is_wanted = self.row.has_rule;
         }
-        self.row.confirmation = match self.row.has_rule {
-            true => self.row.confirmation.after_change::<MutantRules>(names_rules, known_force),
-            false => LifecycleConfirmation::default(),
+        self.row.confirmation = if self.row.has_rule {
+            self.row.confirmation.after_change::<MutantRules>(names_rules, known_force)
+        } else {
+            LifecycleConfirmation::default()
         };
         self.earlier_rows.insert(self.row);
         Some(())
@@ -151,19 +152,15 @@ const ROW: Party = Party::Node('R');
 const WORKER: Party = Party::Node('W');
 
 fn describe_row(row: Row) -> String {
-    match row.has_rule {
-        true => format!("a rule ({})", words(&row.confirmation)),
-        false => "no rule".to_owned(),
-    }
+    if row.has_rule { format!("a rule ({})", words(&row.confirmation)) } else { "no rule".to_owned() }
 }
 
 impl Narrated for LifecycleWorld {
     fn lifelines(&self, state: &State) -> Vec<Lifeline> {
         let intent = if state.is_wanted { "requires" } else { "does not require" };
-        let applied = state.applied.map(|was_wanted| match was_wanted {
-            true => "has applied a valid rule",
-            false => "has applied a removed rule",
-        });
+        let applied = state
+            .applied
+            .map(|was_wanted| if was_wanted { "has applied a valid rule" } else { "has applied a removed rule" });
         vec![
             Lifeline::new(CLIENT, "client").with_facts([format!("{intent} the rule")]),
             Lifeline::new(ROW, "bucket's row")

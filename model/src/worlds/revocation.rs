@@ -388,9 +388,10 @@ impl Narrated for RevocationWorld {
             Action::Request(index, node) => {
                 let is_fetch = matches!(step_of(index), Some(RotationStep::Fetch(_)));
                 let text = if is_fetch { "fetch the decided proposal" } else { "store the proposal" };
-                match self.runs[index].0 == node {
-                    true => coordinator(index).note(text),
-                    false => coordinator(index).sends(self.party(node), text),
+                if self.runs[index].0 == node {
+                    coordinator(index).note(text)
+                } else {
+                    coordinator(index).sends(self.party(node), text)
                 }
             }
             Action::Handshake(from, to) => self.party(from).sends(self.party(to), "history"),

@@ -140,10 +140,7 @@ impl State {
         let start = Start { nonce, number: self.directory.starts, opened_at: self.directory.commits };
         let mut history = self.directory.history.clone();
         history.record_start::<MutantRules>(start);
-        let trust = match event == Event::OlderRelease {
-            true => Trust::Checked,
-            false => Trust::Unchecked,
-        };
+        let trust = if event == Event::OlderRelease { Trust::Checked } else { Trust::Unchecked };
         self.process = (event != Event::FailedStart).then_some(Process {
             incarnation: start.incarnation(event == Event::Start),
             opened_at: start.opened_at,

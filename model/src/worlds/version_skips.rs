@@ -180,9 +180,10 @@ impl Model for SkipWorld {
         match action {
             Action::Put(index, time) => {
                 let key = &mut next.keys[usize::from(index)];
-                match NULL.contains(&time) {
-                    true => key.null = Some(time),
-                    false => _ = key.stamped.insert(time),
+                if NULL.contains(&time) {
+                    key.null = Some(time);
+                } else {
+                    _ = key.stamped.insert(time);
                 }
                 key.has_current_version |= time > 0;
             }

@@ -230,9 +230,10 @@ impl AdminPages {
                     let profile = Profile::of_key(context, caller, identity, &facts).await?;
                     return Ok(to_json(&profile.with_session(session)));
                 }
-                match caller.operator {
-                    true => route(context, &Actor::of_key(&caller), arrival, method, path, &request.body).await,
-                    false => owners::route(context, caller, method, path, &request.body).await,
+                if caller.operator {
+                    route(context, &Actor::of_key(&caller), arrival, method, path, &request.body).await
+                } else {
+                    owners::route(context, caller, method, path, &request.body).await
                 }
             }
             PortalCaller::Bearer(token) => {

@@ -249,10 +249,8 @@ fn credential_step(instruction: &str, credentials: &[OutdatedCredential]) -> Opt
         if credential.operator {
             line += "  (operator)";
         }
-        line += match credential.is_exposed {
-            true => "  known to a revoked node",
-            false => "  only if the earlier secret has leaked",
-        };
+        line +=
+            if credential.is_exposed { "  known to a revoked node" } else { "  only if the earlier secret has leaked" };
         line
     };
     let lines: String = credentials.iter().map(line).collect();

@@ -159,10 +159,7 @@ impl Check {
         let capacity = config.block_dirs.iter().map(|directory| directory.capacity.0);
         let capacity = capacity.fold(0, u64::saturating_add);
         let (nodes, replicas, partitions) = (layout.nodes.len(), layout.replication_factor, layout.partitions);
-        let current = match is_running {
-            true => current_layout(&config.data_dir).await,
-            false => None,
-        };
+        let current = if is_running { current_layout(&config.data_dir).await } else { None };
         let output = json!({
             "current_layout": current.as_ref().map(|layout| json!({
                 "version": layout.version, "nodes": layout.roles.len(), "replication_factor": layout.replication_factor,
@@ -241,14 +238,13 @@ fn describe_initial_layout(layout: &InitialLayout, name: NodeName, first_layout_
 impl Generate {
     fn run(self) -> CliResult {
         let (env, folder) = (Env::real(), std::path::absolute(self.folder)?);
-        let instruction = match self.hosts.is_empty() {
-            true => "Start each node in a separate terminal or as a background job:",
-            false => {
-                "Copy each node's files to its machine (`trellis config generate --help`), and start its node there:"
-            }
+        let instruction = if self.hosts.is_empty() {
+            "Start each node in a separate terminal or as a background job:"
+        } else {
+            "Copy each node's files to its machine (`trellis config generate --help`), and start its node there:"
         };
-        let generated = match self.hosts.is_empty() {
-            true => generate(
+        let generated = if self.hosts.is_empty() {
+            generate(
                 &env,
                 &Generation {
                     nodes: self.nodes,
@@ -259,8 +255,9 @@ impl Generate {
                     k2v: self.k2v,
                     partitions: self.partitions,
                 },
-            ),
-            false => generate_for_hosts(
+            )
+        } else {
+            generate_for_hosts(
                 &env,
                 &HostsGeneration {
                     hosts: self.hosts,
@@ -269,7 +266,7 @@ impl Generate {
                     links: SocketAddr::new(ALL_INTERFACES, LINKS_PORT),
                     partitions: self.partitions,
                 },
-            ),
+            )
         }?;
         for config in &generated.configs {
             let details = json!({ "nodes": generated.configs.len() });

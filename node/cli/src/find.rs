@@ -114,9 +114,8 @@ fn printable(key: &str) -> String {
         return key.to_owned();
     }
     // JSON does not require DEL and the C1 controls to be escaped.
-    let escape = |character: char| match character.is_control() {
-        true => format!("\\u{:04x}", u32::from(character)),
-        false => character.to_string(),
+    let escape = |character: char| {
+        if character.is_control() { format!("\\u{:04x}", u32::from(character)) } else { character.to_string() }
     };
     serde_json::Value::from(key).to_string().chars().map(escape).collect()
 }

@@ -288,10 +288,8 @@ pub(super) fn format_report(report: &Report, run: &str) -> String {
 /// `scope` follows the words "is complete".
 fn format_sections(report: &Report, run: &str, scope: &str) -> String {
     let counts = &report.counts;
-    let [copied, updated, deleted] = match report.dry_run {
-        true => ["to copy", "to update", "to delete"],
-        false => ["copied", "updated", "deleted"],
-    };
+    let [copied, updated, deleted] =
+        if report.dry_run { ["to copy", "to update", "to delete"] } else { ["copied", "updated", "deleted"] };
     let versions = counted(counts.versions, "version", "versions");
     let mut summary = vec![format!("{versions} {copied} ({})", bytes(counts.bytes))];
     for (count, singular, plural, state) in [

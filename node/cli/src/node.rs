@@ -169,9 +169,10 @@ impl Node {
             Node::List(List { admin }) => admin.with_node(async |mut node| {
                 let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
                 // Only the layout identifies the witness. The list must also work if that cannot be read.
-                let layout: serde_json::Value = match admin.is_json() {
-                    true => serde_json::Value::Null,
-                    false => node.get("/v1/layout").await.unwrap_or_default(),
+                let layout: serde_json::Value = if admin.is_json() {
+                    serde_json::Value::Null
+                } else {
+                    node.get("/v1/layout").await.unwrap_or_default()
                 };
                 admin.print(&nodes, |nodes| node_table(nodes, layout["coding"]["witness"].as_str()))
             }),
@@ -215,17 +216,15 @@ impl FromStr for NodeAddress {
 
 fn format_forgotten(forgotten: &ForgottenNode) -> String {
     let id = short_id(&forgotten.id);
-    let result = match forgotten.was_known {
-        true => format!("node {id} is forgotten: the other nodes no longer connect to it"),
-        false => format!("node {id} was already forgotten"),
+    let result = if forgotten.was_known {
+        format!("node {id} is forgotten: the other nodes no longer connect to it")
+    } else {
+        format!("node {id} was already forgotten")
     };
-    let advice = match forgotten.keep_folders {
-        true => {
-            "\nKeep its directories: they may hold data that was lost when a layout was forced (docs/operate/recovery.md)"
-        }
-        false => {
-            "\nIts data was not checked: keep its directories unless the status has shown that it has handed over all its data"
-        }
+    let advice = if forgotten.keep_folders {
+        "\nKeep its directories: they may hold data that was lost when a layout was forced (docs/operate/recovery.md)"
+    } else {
+        "\nIts data was not checked: keep its directories unless the status has shown that it has handed over all its data"
     };
     format!("{result}{advice}")
 }

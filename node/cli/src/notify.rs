@@ -99,9 +99,10 @@ impl Notify {
 
 fn read_url() -> io::Result<String> {
     let url = read_line("URL:", "URL")?;
-    match url.contains(char::is_whitespace) {
-        true => Err(io::Error::other("the URL contains a space; if it was wrapped, join its parts")),
-        false => Ok(url),
+    if url.contains(char::is_whitespace) {
+        Err(io::Error::other("the URL contains a space; if it was wrapped, join its parts"))
+    } else {
+        Ok(url)
     }
 }
 

@@ -93,8 +93,9 @@ impl Salvage {
 /// The data directory itself, or that of the only node if `trellis dev` created the directory.
 fn node_directory(directory: &Path) -> PathBuf {
     let first_node = directory.join("node-1");
-    match read_name(directory).is_err() && first_node.exists() && !directory.join("node-2").exists() {
-        true => first_node,
-        false => directory.to_owned(),
+    if read_name(directory).is_err() && first_node.exists() && !directory.join("node-2").exists() {
+        first_node
+    } else {
+        directory.to_owned()
     }
 }

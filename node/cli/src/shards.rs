@@ -69,10 +69,7 @@ pub(super) fn progress(shard_move: &ShardMove) -> String {
         (MoveStage::Moved, _) => "removing the rows from the source".to_owned(),
         (MoveStage::Abandoned, _) => "removing the copies from the destination".to_owned(),
     };
-    let blocked = match shard_move.lacks_quorum {
-        true => "; BLOCKED: too few replicas are reachable",
-        false => "",
-    };
+    let blocked = if shard_move.lacks_quorum { "; BLOCKED: too few replicas are reachable" } else { "" };
     format!("{}: {detail}{blocked}", shard_move.stage.name())
 }
 

@@ -73,9 +73,12 @@ impl Webhook {
             }),
             Webhook::Events(Events { queue, admin }) => admin.with_node(async |mut node| {
                 let events: Vec<QueuedEvent> = node.get(&queue.path()).await?;
-                admin.print(&events, |events| match events.is_empty() {
-                    true => queue.describe_empty(),
-                    false => table(["ID", "TIME", "EVENT", "KEY"], events.iter().map(event_row)),
+                admin.print(&events, |events| {
+                    if events.is_empty() {
+                        queue.describe_empty()
+                    } else {
+                        table(["ID", "TIME", "EVENT", "KEY"], events.iter().map(event_row))
+                    }
                 })
             }),
             Webhook::Drop(command) => command.run(),

@@ -83,11 +83,12 @@ pub(crate) async fn compare(coordinator: &Coordinator, place: &Place) -> Option<
         return Some(second);
     }
     // Old tombstones can also make digests differ when nothing is missing.
-    let scope = match replica.rows().has_purged_during_comparison(place.partition) {
+    let scope = if replica.rows().has_purged_during_comparison(place.partition) {
         // Replicas purge one after another. A repair would restore the tombstones, and interrupt the purge.
-        true => without_old_tombstones(coordinator),
+        without_old_tombstones(coordinator)
+    } else {
         // Another round of the same digests excludes writes that were still in flight.
-        false => DigestScope::ALL_ROWS,
+        DigestScope::ALL_ROWS
     };
     Some(second.and(compare_once(coordinator, place, scope).await?))
 }
@@ -155,9 +156,10 @@ pub(crate) async fn compare_to_sync(
     let straggler_timeout = Duration::from_millis(coordinator.limits.straggler_timeout_ms);
     let replies = summaries(coordinator, place, comparison, DigestScope::Everything, straggler_timeout).await?;
     let own_tree = &replies.get(&comparison.me)?.tree;
-    match coordinator.replica.is_block_partition(place.partition) {
-        true => sources.compare_references::<NodeRules>(own_tree, &replies),
-        false => sources.compare::<NodeRules>(own_tree, &replies),
+    if coordinator.replica.is_block_partition(place.partition) {
+        sources.compare_references::<NodeRules>(own_tree, &replies)
+    } else {
+        sources.compare::<NodeRules>(own_tree, &replies)
     }
 }
 

@@ -124,9 +124,10 @@ impl Gossip {
         let own_digests = snapshot.digests();
         let gossip =
             self.delta_among(snapshot, rotation, |announcement| own_digests.differs(peer_digests, announcement));
-        match own_digests.total == self.announcements_digest {
-            true => (gossip, Vec::new()),
-            false => (gossip, own_digests.ranges.clone()),
+        if own_digests.total == self.announcements_digest {
+            (gossip, Vec::new())
+        } else {
+            (gossip, own_digests.ranges.clone())
         }
     }
 
@@ -188,9 +189,10 @@ fn is_behind_peer(snapshot: &LayoutSnapshot, remote: &Gossip) -> bool {
 impl Layouts {
     /// Fails if the peer has a different layout with the same version, which means that one of them was forced.
     fn check_for_conflict(&self, gossip: &Gossip) -> Result<(), LayoutsError> {
-        match self.now().differs(gossip.newest, &gossip.hash) {
-            true => Err(LayoutsError::Conflict(gossip.newest)),
-            false => Ok(()),
+        if self.now().differs(gossip.newest, &gossip.hash) {
+            Err(LayoutsError::Conflict(gossip.newest))
+        } else {
+            Ok(())
         }
     }
 
@@ -340,9 +342,10 @@ impl Calls {
     /// peer's newest version, or `None` if it does not reply.
     pub async fn exchange(&self, node: NodeId) -> Option<LayoutVersion> {
         let gossip = Gossip::summary(&self.layouts().now());
-        let mut request = match self.is_large_cluster() {
-            true => LayoutRequest::Ranges(gossip, Vec::new()),
-            false => LayoutRequest::Gossip(gossip),
+        let mut request = if self.is_large_cluster() {
+            LayoutRequest::Ranges(gossip, Vec::new())
+        } else {
+            LayoutRequest::Gossip(gossip)
         };
         let mut previous_versions = None;
         loop {

@@ -140,10 +140,7 @@ pub fn has_items(row: &Row) -> bool {
 /// The row of an object in a bucket without versioning. Versions that do not support encryption cannot read the row of
 /// an encrypted object, and so cannot serve its ciphertext.
 pub fn object_row(object: Object) -> Row {
-    match is_encrypted(&object.headers) {
-        true => extended_row(Base::Object(object)),
-        false => Row::Object(object),
-    }
+    if is_encrypted(&object.headers) { extended_row(Base::Object(object)) } else { Row::Object(object) }
 }
 
 /// An extended row without further data.

@@ -35,9 +35,10 @@ pub fn write(
 /// Quotes a value if a shell that reads the file would otherwise interpret it. It uses only single quotes, because
 /// [`read`] does not understand the mixed quotes that `shlex` writes.
 pub fn shell_word(value: &str) -> String {
-    match value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@+/=".contains(c)) {
-        true => value.to_owned(),
-        false => format!("'{}'", value.replace('\'', ESCAPED_QUOTE)),
+    if value.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@+/=".contains(c)) {
+        value.to_owned()
+    } else {
+        format!("'{}'", value.replace('\'', ESCAPED_QUOTE))
     }
 }
 

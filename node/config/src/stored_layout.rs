@@ -25,9 +25,10 @@ struct StoredLayout {
 /// Stores the node's initial layout, with the currently configured addresses.
 pub fn save(data: &Path, layout: &InitialLayout) -> Result<(), SecretFileError> {
     let (path, text) = (data.join(FILE), to_toml(layout));
-    match std::fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
-        true => Ok(()),
-        false => secret_file::write_public(&path, &text),
+    if std::fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
+        Ok(())
+    } else {
+        secret_file::write_public(&path, &text)
     }
 }
 

@@ -132,10 +132,7 @@ fn host_name(configured: &str) -> Result<String, &'static str> {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
         (1..=LABEL_MAX_BYTES).contains(&label.len()) && label.bytes().all(is_allowed)
     };
-    match host.split('.').all(is_label) {
-        true => Ok(host.to_owned()),
-        false => Err("is not a valid host name"),
-    }
+    if host.split('.').all(is_label) { Ok(host.to_owned()) } else { Err("is not a valid host name") }
 }
 
 #[cfg(test)]

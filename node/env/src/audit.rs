@@ -90,10 +90,7 @@ pub fn log_queued(data_dir: &Path) {
                 Err(_) => tracing::warn!(line, "a queued audit entry is corrupt"),
             }
         }
-        match logging::flush() {
-            true => std::fs::remove_file(&path),
-            false => Err(io::Error::other("standard error is blocked")),
-        }
+        if logging::flush() { std::fs::remove_file(&path) } else { Err(io::Error::other("standard error is blocked")) }
     });
     if let Some(error) = result.err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
         tracing::warn!(file = %path.display(), %error, "cannot log and delete the queued audit entries");

@@ -9,10 +9,7 @@ use tokio::task::block_in_place;
 /// Each waiting call occupies a thread, and keeps the locks of its caller. Use this for background work and rare
 /// requests, and take any lock that is held during the wait inside `work`.
 pub fn run<T>(work: impl FnOnce() -> T) -> T {
-    match is_network_thread() {
-        true => block_in_place(work),
-        false => work(),
-    }
+    if is_network_thread() { block_in_place(work) } else { work() }
 }
 
 /// Whether the current thread may belong to those that serve connections. A simulation has one thread, and its disks never

@@ -22,9 +22,10 @@ pub(crate) fn describe_lookalike(text: &str, at: usize) -> Option<String> {
     let line = text.get(..at)?.matches('\n').count();
     let character = find_lookalike(text.lines().nth(line)?)?;
     let (description, expected) = classify_lookalike(character)?;
-    let shown = match character.is_alphanumeric() || character.is_whitespace() || expected == "nothing" {
-        true => format!("U+{:04X}", u32::from(character)),
-        false => character.to_string(),
+    let shown = if character.is_alphanumeric() || character.is_whitespace() || expected == "nothing" {
+        format!("U+{:04X}", u32::from(character))
+    } else {
+        character.to_string()
     };
     Some(format!(
         "line {} contains {shown}, {description}, where TOML expects {expected}; some editors and web pages insert this \

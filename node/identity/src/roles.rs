@@ -144,9 +144,10 @@ pub fn check_role_name(name: &str) -> Result<(), String> {
         ));
     }
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_+=,.@-".contains(&byte);
-    match name.len() <= NAME_MAX_BYTES && name.bytes().all(is_allowed) && !name.trim_matches('.').is_empty() {
-        true => Ok(()),
-        false => Err(format!("the name of a role must have 1 to {NAME_MAX_BYTES} letters, digits and `_+=,.@-`")),
+    if name.len() <= NAME_MAX_BYTES && name.bytes().all(is_allowed) && !name.trim_matches('.').is_empty() {
+        Ok(())
+    } else {
+        Err(format!("the name of a role must have 1 to {NAME_MAX_BYTES} letters, digits and `_+=,.@-`"))
     }
 }
 
@@ -379,11 +380,12 @@ impl RoleData {
 }
 
 fn check_max_duration(seconds: u64) -> Result<(), String> {
-    match (DURATION_MIN_S..=DURATION_MAX_S).contains(&seconds) {
-        true => Ok(()),
-        false => Err(format!(
+    if (DURATION_MIN_S..=DURATION_MAX_S).contains(&seconds) {
+        Ok(())
+    } else {
+        Err(format!(
             "the maximum duration of a session must be from {DURATION_MIN_S} to {DURATION_MAX_S} seconds (15 minutes to 12 hours)"
-        )),
+        ))
     }
 }
 

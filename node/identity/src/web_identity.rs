@@ -243,9 +243,8 @@ fn kept_claims(claims: &Claims, names: &[String]) -> BTreeMap<String, Vec<String
 }
 
 fn valid_session_name(text: &str) -> String {
-    let replace = |character: char| match character.is_ascii_alphanumeric() || "_+=,.@-".contains(character) {
-        true => character,
-        false => '-',
+    let replace = |character: char| {
+        if character.is_ascii_alphanumeric() || "_+=,.@-".contains(character) { character } else { '-' }
     };
     text.chars().take(SESSION_NAME_MAX_CHARS).map(replace).collect()
 }

@@ -129,9 +129,12 @@ impl Connection {
     /// queue.
     pub(crate) fn send(&self, frame: Frame, permit: Option<ServingPermit>) {
         let bytes = frame.message().map_or(0, |(_, message)| message.size_bytes());
-        self.queue.push(|waiting| match self.lane.is_long(bytes) {
-            true => waiting.long.push_back((frame, permit)),
-            false => waiting.short.push_back((frame, permit)),
+        self.queue.push(|waiting| {
+            if self.lane.is_long(bytes) {
+                waiting.long.push_back((frame, permit))
+            } else {
+                waiting.short.push_back((frame, permit))
+            }
         });
         self.signal_request(Side::Dialer);
     }
@@ -213,10 +216,11 @@ impl Connection {
             self.signal_request(Side::Listener);
             // If this frame continues a fragmented message, the time since the previous fragment counts as transfer
             // time.
-            let started_us = match reassembly.continues(header.number()) {
-                true => Some(0),
-                false => (header.is_fragment() || self.lane.is_long(bytes))
-                    .then(|| self.last_received_us.load(Ordering::Relaxed)),
+            let started_us = if reassembly.continues(header.number()) {
+                Some(0)
+            } else {
+                (header.is_fragment() || self.lane.is_long(bytes))
+                    .then(|| self.last_received_us.load(Ordering::Relaxed))
             };
             self.fill(reader, &mut payload, self.own_call_lane(true)).await?;
             if let Some(started_us) = started_us.filter(|_| self.lane == Lane::Bulk) {

@@ -146,9 +146,10 @@ impl Handshaker {
         }
         if tls::is_discovery(alpn(&stream)) {
             let (stream, cluster) = self.exchange_proofs(stream, Role::Listens, Role::Dials).await?;
-            return Ok(match cluster == NO_CLUSTER || cluster == self.cluster {
-                true => Caller::Discoverer(stream),
-                false => Caller::Misdirected,
+            return Ok(if cluster == NO_CLUSTER || cluster == self.cluster {
+                Caller::Discoverer(stream)
+            } else {
+                Caller::Misdirected
             });
         }
         if tls::link_version(alpn(&stream)).is_none() {
@@ -196,9 +197,10 @@ impl Handshaker {
             is_rotated: claims.lane & ROTATED != 0,
             is_same_cluster: claims.cluster == self.cluster,
         };
-        let generation = match history.is_rotated() || evidence.is_rotated {
-            true => self.agree_on_history(&mut stream, history, evidence).await?,
-            false => proven.map(|_| 0).ok_or(HandshakeError::SecretDiffers)?,
+        let generation = if history.is_rotated() || evidence.is_rotated {
+            self.agree_on_history(&mut stream, history, evidence).await?
+        } else {
+            proven.map(|_| 0).ok_or(HandshakeError::SecretDiffers)?
         };
         Ok(Session { stream, generation })
     }

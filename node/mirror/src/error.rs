@@ -185,10 +185,7 @@ impl Error {
 
     /// Converts the error for a version that was listed but no longer exists to [`Error::Changed`].
     pub(crate) fn or_changed(self) -> Error {
-        match self.has_status(&[404, 412]) && !self.has_code(&["NoSuchBucket"]) {
-            true => Error::Changed,
-            false => self,
-        }
+        if self.has_status(&[404, 412]) && !self.has_code(&["NoSuchBucket"]) { Error::Changed } else { self }
     }
 }
 

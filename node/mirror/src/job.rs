@@ -166,10 +166,7 @@ impl Job {
 
     /// Sends a write to the destination, unless this is a dry run. Returns the error if the store rejects it.
     pub(crate) async fn try_write(&self, call: Call) -> Result<Option<String>> {
-        match self.options().dry_run {
-            true => Ok(None),
-            false => self.destination.try_write(call).await,
-        }
+        if self.options().dry_run { Ok(None) } else { self.destination.try_write(call).await }
     }
 
     /// Enables the destination's suspended versioning before the first write, which would otherwise replace a version.

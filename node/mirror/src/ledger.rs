@@ -139,9 +139,10 @@ impl Job {
 
     /// An attribute of the copy of a source version. Without versioning, the copies of all versions are one object.
     pub(crate) fn attribute<'a>(&self, source: Version<'a>, name: &'a str) -> Subject<'a> {
-        match self.destination.is_versioned() {
-            true => Subject::Attribute(source.key, &source.entry.version, name),
-            false => Subject::Attribute(source.key, NULL_VERSION, name),
+        if self.destination.is_versioned() {
+            Subject::Attribute(source.key, &source.entry.version, name)
+        } else {
+            Subject::Attribute(source.key, NULL_VERSION, name)
         }
     }
 
@@ -185,15 +186,16 @@ impl Job {
         }
         let place = self.options().ledger_directory.as_ref();
         let place = place.map(|directory| format!(" in {}", directory.display())).unwrap_or_default();
-        let cause = match self.is_first_run() {
-            true => format!(
+        let cause = if self.is_first_run() {
+            format!(
                 "No ledger of an earlier run was found{place}, so outdated copies are reported as conflicts too. If the mirror \
                  has run on another machine or with other profile names, run it that way again."
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "Conflicts can also mean that the ledger{place} is stale: the destination has since been recreated, or written \
                  by a mirror with --backup, with other profile names or on another machine."
-            ),
+            )
         };
         self.session.note(&format!("{cause} If no client has written to the destination, pass --overwrite once."));
     }

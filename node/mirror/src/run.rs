@@ -188,10 +188,7 @@ impl Mirror {
         if !stores.is_single_bucket && names::is_alias(&source, &destination, stores)? {
             return Ok(None);
         }
-        let visible = match options.verify {
-            true => Some(source.list_current().await?),
-            false => None,
-        };
+        let visible = if options.verify { Some(source.list_current().await?) } else { None };
         let (originals, copies) = try_join(source.list(), destination.list()).await?;
         let [versions, copied] = [&originals, &copies].map(|listing| listing.count - listing.record_count);
         if versions == 0 && copied > 0 && options.delete && !options.allow_empty_source {
@@ -215,9 +212,10 @@ impl Mirror {
         }
         job.open_ledger();
         Box::pin(job.prepare_destination()).await?;
-        match options.backup {
-            true => Box::pin(job.store_settings(stores)).await?,
-            false => job.remove_marks().await?,
+        if options.backup {
+            Box::pin(job.store_settings(stores)).await?
+        } else {
+            job.remove_marks().await?
         }
 
         if job.policy().mirrors_history && versions > 0 {

@@ -133,10 +133,7 @@ impl Session {
 
     /// Waits until a body of this size may be transferred.
     pub(crate) async fn stream_permit(&self, bytes: u64) -> Option<SemaphorePermit<'_>> {
-        match bytes >= LARGE_BYTES {
-            true => self.streams.acquire().await.ok(),
-            false => None,
-        }
+        if bytes >= LARGE_BYTES { self.streams.acquire().await.ok() } else { None }
     }
 
     /// Waits before a retry. The first retry has the number 0.

@@ -38,10 +38,7 @@ impl<K: Ord + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Ext
     pub(crate) fn push(&mut self, key: K, value: V, bytes: usize) -> Result<()> {
         self.record_bytes += bytes;
         self.records.push((key, value));
-        match self.record_bytes >= RUN_BYTES {
-            true => self.write_run().map_err(file_error),
-            false => Ok(()),
-        }
+        if self.record_bytes >= RUN_BYTES { self.write_run().map_err(file_error) } else { Ok(()) }
     }
 
     fn write_run(&mut self) -> io::Result<()> {

@@ -90,10 +90,7 @@ impl Element {
 
     /// All descendants that have text.
     pub(crate) fn leaves(&self) -> Vec<&Element> {
-        match self.text.trim().is_empty() {
-            true => self.children.iter().flat_map(Element::leaves).collect(),
-            false => vec![self],
-        }
+        if self.text.trim().is_empty() { self.children.iter().flat_map(Element::leaves).collect() } else { vec![self] }
     }
 
     pub(crate) fn to_document(&self) -> String {

@@ -15,10 +15,7 @@ pub fn has_other_rows(log: &Path, is_expected: impl Fn(&[u8]) -> bool) -> Result
     let scanned = recover(&ReadOnlyFiles, log, Scan::Everything, &mut |commit| {
         found = commit.rows.iter().any(|row| !is_expected(&row.key));
         // Stop at the first match.
-        match found {
-            true => Err(OpenError::io(log)(std::io::ErrorKind::Interrupted.into())),
-            false => Ok(()),
-        }
+        if found { Err(OpenError::io(log)(std::io::ErrorKind::Interrupted.into())) } else { Ok(()) }
     });
     match scanned {
         _ if found => Ok(true),

@@ -16,11 +16,12 @@ pub fn start_of_last(rows: &dyn Rows, from: &[u8], to: &[u8], limit: usize) -> R
     }
     // Invariant: the range from `first[0]` to `high` has more than `remaining` keys, and `first` holds its lowest keys.
     while remaining > 0 {
-        let middle = match first[1].starts_with(&first[0]) {
+        let middle = if first[1].starts_with(&first[0]) {
             // `midpoint` reads keys as base-256 fractions. A key and its extension by zero bytes are then equal, so no
             // midpoint would separate them.
-            true => first[1].clone(),
-            false => midpoint(&first[0], &high).max(first[1].clone()),
+            first[1].clone()
+        } else {
+            midpoint(&first[0], &high).max(first[1].clone())
         };
         let upper = rows.keys(&middle, &high, remaining + 1)?.value;
         if upper.len() > remaining {

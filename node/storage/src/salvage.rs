@@ -78,9 +78,12 @@ impl Remains {
             index.clear().map_err(OpenError::io(scratch))?;
         }
         let Checkpoint { segment, position: indexed, .. } = checkpoint.unwrap_or_default();
-        let mut replay = |commit: Commit| match commit.first > indexed {
-            true => add_to_index(&index, commit).map_err(|error| OpenError::io(scratch)(error.0)),
-            false => Ok(()),
+        let mut replay = |commit: Commit| {
+            if commit.first > indexed {
+                add_to_index(&index, commit).map_err(|error| OpenError::io(scratch)(error.0))
+            } else {
+                Ok(())
+            }
         };
         let scan = Scan::From { segment, indexed };
         let (recovered, mut losses) = recover_remains(&files, &log, oldest, scan, &mut replay)?;
@@ -151,10 +154,7 @@ impl Replacement {
         let row = vec![(key, Change::Put(value))];
         self.batch_bytes += content_bytes(&row);
         self.batch.extend(row);
-        match self.batch_bytes >= BATCH_BYTES {
-            true => self.flush(),
-            false => Ok(()),
-        }
+        if self.batch_bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
     }
 
     /// Makes all rows durable and closes the store.

@@ -20,10 +20,7 @@ fn send_signed(console: &str, key: &Value, method: &str, path: &str, body: &Valu
 }
 
 fn exchange(console: &str, caller: &Caller, method: &str, path: &str, body: &Value) -> (u16, Value) {
-    let body = match body.is_null() {
-        true => String::new(),
-        false => body.to_string(),
-    };
+    let body = if body.is_null() { String::new() } else { body.to_string() };
     let endpoint = Endpoint::new(console).without_payload_hash();
     let response = endpoint.send(caller, &format!("{method} {path}"), &body);
     (response.status, serde_json::from_str(&response.body).unwrap())

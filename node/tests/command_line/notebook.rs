@@ -125,10 +125,13 @@ fn title(note: &str) -> String {
 /// Whether any file below the directory contains the text.
 fn contains(directory: &Path, text: &str) -> bool {
     let mut paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    paths.any(|path| match path.is_dir() {
-        true => contains(&path, text),
-        // A running node has sockets, and can delete a file at any time.
-        false => std::fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text)),
+    paths.any(|path| {
+        if path.is_dir() {
+            contains(&path, text)
+        } else {
+            // A running node has sockets, and can delete a file at any time.
+            std::fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text))
+        }
     })
 }
 

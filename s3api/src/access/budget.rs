@@ -155,9 +155,10 @@ impl Facts for Meter<'_> {
         if values.iter().any(|value| value.len() > VALUE_MAX_BYTES) {
             self.remaining_steps.set(None);
         }
-        match self.spend(LOOKUP_STEPS + values.iter().map(|value| value.len()).sum::<usize>()) {
-            true => values,
-            false => Vec::new(),
+        if self.spend(LOOKUP_STEPS + values.iter().map(|value| value.len()).sum::<usize>()) {
+            values
+        } else {
+            Vec::new()
         }
     }
 

@@ -250,9 +250,10 @@ fn parse_comparison(operator: &str, values: &[&str]) -> Result<(bool, Comparison
                 "GreaterThanEquals" => (false, Order::GreaterOrEqual),
                 _ => return Err(unknown()),
             };
-            let comparison = match is_numeric {
-                true => Comparison::Number(order, parse_each(values, parse_number)?),
-                false => Comparison::Date(order, parse_each(values, parse_time)?),
+            let comparison = if is_numeric {
+                Comparison::Number(order, parse_each(values, parse_number)?)
+            } else {
+                Comparison::Date(order, parse_each(values, parse_time)?)
             };
             (negated, comparison)
         }

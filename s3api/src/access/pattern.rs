@@ -162,10 +162,7 @@ impl Pattern {
     /// Whether the pattern is certain to match either all or none of the texts that begin with `prefix`.
     pub(super) fn is_uniform_from(&self, prefix: &str) -> bool {
         let is_open_ended = self.tokens.last() == Some(&Token::AnyText) && self.variables().next().is_none();
-        match self.may_match(prefix) {
-            true => is_open_ended,
-            false => !self.may_match_longer(prefix),
-        }
+        if self.may_match(prefix) { is_open_ended } else { !self.may_match_longer(prefix) }
     }
 
     /// Whether the pattern is certain to match every text that `other` matches.

@@ -284,14 +284,18 @@ impl Statement {
         // tags. A `Deny` still does, so that policies that protect tagged objects keep working.
         let is_undefined = || !Key::ExistingTag(String::new()).exists_for(action);
         meter.hide_existing_tags(self.needs.existing_tags && self.effect == Effect::Allow && is_undefined());
-        let holds = |(position, condition): (usize, &Condition)| match condition.varies_by_object {
-            true => condition.holds(meter),
-            false => meter.cached((action, index, position), || condition.holds(meter)),
+        let holds = |(position, condition): (usize, &Condition)| {
+            if condition.varies_by_object {
+                condition.holds(meter)
+            } else {
+                meter.cached((action, index, position), || condition.holds(meter))
+            }
         };
         let is_match = self.selects_resource(resource, meter) && self.conditions.iter().enumerate().all(holds);
-        match self.needs.session && meter.session().is_some() {
-            true => self.applies_to_session(is_match, action, resource, meter),
-            false => is_match,
+        if self.needs.session && meter.session().is_some() {
+            self.applies_to_session(is_match, action, resource, meter)
+        } else {
+            is_match
         }
     }
 

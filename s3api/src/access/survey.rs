@@ -155,10 +155,7 @@ impl Surveyor<'_> {
                         prefix: prefix.to_owned(),
                         is_partial,
                         source,
-                        depends_on: match is_partial {
-                            true => self.varying_keys(operation, prefix),
-                            false => BTreeSet::new(),
-                        },
+                        depends_on: if is_partial { self.varying_keys(operation, prefix) } else { BTreeSet::new() },
                     };
                     if !findings.iter().any(|earlier| earlier.includes(&finding)) {
                         findings.push(finding);
@@ -189,9 +186,10 @@ impl Surveyor<'_> {
         let Some(policy) = self.rules.parsed_policy() else {
             return BTreeSet::new();
         };
-        let resource = match operation.is_on_objects {
-            true => format!("{}/{prefix}", self.bucket.name),
-            false => self.bucket.name.to_string(),
+        let resource = if operation.is_on_objects {
+            format!("{}/{prefix}", self.bucket.name)
+        } else {
+            self.bucket.name.to_string()
         };
         // A separate evaluation leaves the budget of the decisions untouched.
         let evaluation = self.evaluation(Bound::Lower, BTreeSet::new());

@@ -118,9 +118,10 @@ fn from_header<'r>((algorithm, fields): (&str, &'r str), parts: &'r Parts) -> Re
     let date = super::header(parts, "x-amz-date").or_else(|| super::header(parts, "date"));
     let date = date.unwrap_or_default();
     // Either header may hold an HTTP date, but the string to sign uses the compact format.
-    let date = match date.ends_with('Z') {
-        true => Cow::Borrowed(date),
-        false => clock::http_to_compact(date).map_or(Cow::Borrowed(date), Cow::Owned),
+    let date = if date.ends_with('Z') {
+        Cow::Borrowed(date)
+    } else {
+        clock::http_to_compact(date).map_or(Cow::Borrowed(date), Cow::Owned)
     };
     Ok(AuthParams {
         access_key,

@@ -50,9 +50,10 @@ impl StreamRange {
     /// The indices of the chunks that cover the range. A range that reaches the end of the stream includes the final
     /// chunk, even if that is empty.
     fn chunks(&self) -> Range<u64> {
-        let end = match self.range.end >= self.size {
-            true => self.final_chunk() + 1,
-            false => self.range.end.div_ceil(CHUNK_BYTES as u64),
+        let end = if self.range.end >= self.size {
+            self.final_chunk() + 1
+        } else {
+            self.range.end.div_ceil(CHUNK_BYTES as u64)
         };
         self.range.start / CHUNK_BYTES as u64..end
     }
@@ -93,9 +94,10 @@ impl Encryptor {
 
     /// How much plaintext must be pushed before `bytes` of ciphertext can be taken. Always a whole number of chunks.
     pub(crate) fn plaintext_needed(&self, bytes: usize) -> usize {
-        match self.is_finished {
-            true => 0,
-            false => bytes.saturating_sub(self.output.len()).div_ceil(STORED_CHUNK_BYTES) * CHUNK_BYTES,
+        if self.is_finished {
+            0
+        } else {
+            bytes.saturating_sub(self.output.len()).div_ceil(STORED_CHUNK_BYTES) * CHUNK_BYTES
         }
     }
 
@@ -184,9 +186,10 @@ impl<S: Stream<Item = Result<Bytes, StoreError>> + Unpin> Decryptor<S> {
             if key.open_in_place(nonce, Aad::empty(), &mut chunk).is_err() {
                 return Err(corrupt(&format!("chunk {index} failed authentication")));
             }
-            match index + 1 < chunks.end {
-                true => self.current = Some((key, index + 1)),
-                false => drop(self.ranges.pop_front()),
+            if index + 1 < chunks.end {
+                self.current = Some((key, index + 1));
+            } else {
+                drop(self.ranges.pop_front())
             }
             let selected =
                 offset_in_chunk(requested.range.start)..offset_in_chunk(requested.range.end.min(requested.size));

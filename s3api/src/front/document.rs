@@ -174,9 +174,10 @@ impl Kind {
 }
 
 fn check_size(text: &str, max_bytes: u64) -> Result<&str, S3Error> {
-    match text.len() as u64 <= max_bytes {
-        true => Ok(text),
-        false => Err(invalid(format!("The document is larger than {max_bytes} bytes"))),
+    if text.len() as u64 <= max_bytes {
+        Ok(text)
+    } else {
+        Err(invalid(format!("The document is larger than {max_bytes} bytes")))
     }
 }
 

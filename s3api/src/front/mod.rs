@@ -260,10 +260,8 @@ impl ServerState {
             .admit(parent.as_ref().unwrap_or(&identity.caller), credential, &parts.headers, raw_body)
             .await?;
         // Only a request that may have to be repeated pays for a copy of its headers.
-        let headers = match tentative::end_if_unused() {
-            true => parts.headers.clone(),
-            false => std::mem::take(&mut parts.headers),
-        };
+        let headers =
+            if tentative::end_if_unused() { parts.headers.clone() } else { std::mem::take(&mut parts.headers) };
         let mut headers = request::with_query_headers(headers, &query)?;
         // The response to a POST can have the object's URL, and HTTP/2 has the host only in the request's target.
         if parts.method == Method::POST

@@ -277,9 +277,10 @@ impl<P: PortalHandler> Portal<P> {
 
     async fn verifier(&self, head: &Parts, key: AccessKey, token: Option<&str>) -> Result<Option<Verifier>, S3Error> {
         if token.is_some() {
-            return match self.handler.accepts_sessions() {
-                true => self.server.state.verifier(key, token).await,
-                false => Err(Code::InvalidToken.into()),
+            return if self.handler.accepts_sessions() {
+                self.server.state.verifier(key, token).await
+            } else {
+                Err(Code::InvalidToken.into())
             };
         }
         let found_identity = OnceLock::new();

@@ -86,10 +86,7 @@ impl ServerState {
             Ok(name) => matches!(self.store.bucket(&name).await, Err(StoreError::NoSuchBucket)),
             Err(_) => true,
         };
-        match is_missing || (is_admin_client && bucket.is_none()) {
-            true => Err(service.error()),
-            false => Ok(()),
-        }
+        if is_missing || (is_admin_client && bucket.is_none()) { Err(service.error()) } else { Ok(()) }
     }
 
     async fn has_bucket_in_time(&self, name: &str) -> bool {

@@ -272,10 +272,8 @@ impl Service<Request<Incoming>> for RequestService {
                 Some(None) => return Ok(prepare_response(http2::rejection(), version, &activity, open)),
                 slot => slot.flatten(),
             };
-            let responding: ResponseFuture<'_> = match requires_tls {
-                true => Box::pin(ready(local::rejection())),
-                false => handler.respond_to(request, &activity),
-            };
+            let responding: ResponseFuture<'_> =
+                if requires_tls { Box::pin(ready(local::rejection())) } else { handler.respond_to(request, &activity) };
             let response = match interim {
                 Some(interim) => Box::pin(interim.send_until(responding)).await,
                 None => responding.await,

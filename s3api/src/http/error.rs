@@ -219,10 +219,7 @@ impl From<Code> for S3Error {
 
 impl From<Rejection> for S3Error {
     fn from(rejection: Rejection) -> S3Error {
-        let code = match rejection == Rejection::Expired {
-            true => Code::ExpiredToken,
-            false => Code::InvalidToken,
-        };
+        let code = if rejection == Rejection::Expired { Code::ExpiredToken } else { Code::InvalidToken };
         S3Error { token_rejection: Some(rejection), ..S3Error::new(code) }
     }
 }

@@ -134,9 +134,10 @@ pub(crate) fn bucket_in_host(host: &str, domain: Option<&str>) -> Option<String>
 
 /// The text in ASCII lower case. It is copied only if that changes it.
 pub(crate) fn lowercase(text: &str) -> Cow<'_, str> {
-    match text.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        true => Cow::Owned(text.to_ascii_lowercase()),
-        false => Cow::Borrowed(text),
+    if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        Cow::Owned(text.to_ascii_lowercase())
+    } else {
+        Cow::Borrowed(text)
     }
 }
 

@@ -121,9 +121,10 @@ impl Lock {
 
     /// Fails with [`StoreError::ObjectLocked`] if the version must not be deleted at the time `now`.
     pub fn check_delete(&self, now: Timestamp, bypass: Bypass) -> Result<(), StoreError> {
-        match self.legal_hold || self.effective_retention(now, bypass).is_some() {
-            true => Err(StoreError::ObjectLocked),
-            false => Ok(()),
+        if self.legal_hold || self.effective_retention(now, bypass).is_some() {
+            Err(StoreError::ObjectLocked)
+        } else {
+            Ok(())
         }
     }
 
@@ -135,9 +136,10 @@ impl Lock {
             LockChange::Retention(retention, bypass) => {
                 let extends =
                     |old: Retention| retention.is_some_and(|new| new.mode == old.mode && new.until >= old.until);
-                match self.effective_retention(now, bypass).is_none_or(extends) {
-                    true => Ok(Lock { retention, ..self }),
-                    false => Err(StoreError::ObjectLocked),
+                if self.effective_retention(now, bypass).is_none_or(extends) {
+                    Ok(Lock { retention, ..self })
+                } else {
+                    Err(StoreError::ObjectLocked)
                 }
             }
         }

@@ -56,9 +56,10 @@ fn read_token(text: &str) -> Result<(Kind, usize), (usize, String)> {
     match rest.chars().next() {
         Some(quote @ ('"' | '\'' | '`')) if word.is_empty() || word.ends_with('.') => {
             let (content, length) = read_quoted(rest, quote).map_err(|problem| (word.len(), problem))?;
-            let kind = match word.is_empty() && quote != '`' {
-                true => Kind::Text(content),
-                false => Kind::Name(format!("{word}{content}")),
+            let kind = if word.is_empty() && quote != '`' {
+                Kind::Text(content)
+            } else {
+                Kind::Name(format!("{word}{content}"))
             };
             Ok((kind, word.len() + length))
         }

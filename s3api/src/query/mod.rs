@@ -195,9 +195,12 @@ impl Field {
 /// The value of one tag in [encoded](tags::Tags::encode) tags. It runs for every scanned object, so it avoids
 /// allocations.
 fn tag_value<'t>(encoded: &'t str, name: &str) -> Option<Cow<'t, str>> {
-    let decode = |text: &'t str| match text.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
-        true => uri::decode(&text.replace('+', " ")).ok().map(Cow::Owned),
-        false => Some(Cow::Borrowed(text)),
+    let decode = |text: &'t str| {
+        if text.bytes().any(|byte| matches!(byte, b'%' | b'+')) {
+            uri::decode(&text.replace('+', " ")).ok().map(Cow::Owned)
+        } else {
+            Some(Cow::Borrowed(text))
+        }
     };
     let mut pairs = encoded.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
     let (_, value) = pairs.find(|(key, _)| decode(key).is_some_and(|key| key == name))?;

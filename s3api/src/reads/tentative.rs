@@ -32,10 +32,7 @@ impl Attempt {
             has_failed |= progress == Poll::Ready(false);
             progress.is_pending()
         });
-        match has_failed || self.confirmations.is_empty() {
-            true => Poll::Ready(!has_failed),
-            false => Poll::Pending,
-        }
+        if has_failed || self.confirmations.is_empty() { Poll::Ready(!has_failed) } else { Poll::Pending }
     }
 }
 

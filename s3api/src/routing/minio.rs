@@ -126,9 +126,10 @@ pub(crate) fn wants_metadata(query: &Query) -> bool {
 /// Names the extension in the error of a DeleteBucket that relied on it to delete the objects.
 pub(crate) fn explain_forced_deletion(error: S3Error, headers: &HeaderMap) -> S3Error {
     let is_forced = headers.get(FORCE_DELETE).is_some_and(|value| is_enabled(value.as_bytes()));
-    match is_forced && error.code == Code::BucketNotEmpty {
-        true => S3Error::with(error.code, unsupported_header(FORCE_DELETE).message),
-        false => error,
+    if is_forced && error.code == Code::BucketNotEmpty {
+        S3Error::with(error.code, unsupported_header(FORCE_DELETE).message)
+    } else {
+        error
     }
 }
 

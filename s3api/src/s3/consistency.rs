@@ -53,9 +53,12 @@ pub(crate) fn offline_bucket(parts: &Parts, target: &Target, query: &Query) -> O
         let operation = Operation::from_request(&parts.method, target, query, &parts.headers);
         operation.is_ok_and(|operation| matches!(operation.name, "GetObject" | "HeadObject"))
     };
-    let mode = || match query.iter().any(|(name, _)| is_mode_parameter(name)) {
-        true => requested_mode(&with_query_headers(parts.headers.clone(), query)?),
-        false => requested_mode(&parts.headers),
+    let mode = || {
+        if query.iter().any(|(name, _)| is_mode_parameter(name)) {
+            requested_mode(&with_query_headers(parts.headers.clone(), query)?)
+        } else {
+            requested_mode(&parts.headers)
+        }
     };
     let is_candidate = [Method::GET, Method::HEAD].contains(&parts.method)
         && !query.has("versionId")

@@ -99,10 +99,7 @@ impl Default for Consistency {
 impl Consistency {
     /// The configuration of a new bucket. Content-addressed objects are read locally by default.
     pub fn initial(is_content_addressed: bool) -> Consistency {
-        let mode = match is_content_addressed {
-            true => ReadMode::Bounded,
-            false => ReadMode::Linearizable,
-        };
+        let mode = if is_content_addressed { ReadMode::Bounded } else { ReadMode::Linearizable };
         Consistency { mode, ..Consistency::default() }
     }
 

@@ -154,9 +154,10 @@ impl Defaults {
             )
         });
         let bucket_key = element("BucketKeyEnabled", if self.bucket_key { "true" } else { "false" });
-        let blocked = match self.blocks_customer_keys {
-            true => "<BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes>",
-            false => "",
+        let blocked = if self.blocks_customer_keys {
+            "<BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes>"
+        } else {
+            ""
         };
         let rule = format!("<Rule>{}{bucket_key}{blocked}</Rule>", default.unwrap_or_default());
         document("ServerSideEncryptionConfiguration", &rule)

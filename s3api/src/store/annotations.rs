@@ -104,10 +104,7 @@ impl AnnotationName {
             let start = name.get(..reserved.len());
             start.is_some_and(|start| start.eq_ignore_ascii_case(reserved))
         };
-        match RESERVED.iter().any(has_prefix) {
-            true => Err(InvalidName::Reserved),
-            false => Ok(AnnotationName(name)),
-        }
+        if RESERVED.iter().any(has_prefix) { Err(InvalidName::Reserved) } else { Ok(AnnotationName(name)) }
     }
 
     /// The name as text.

@@ -41,10 +41,7 @@ impl Origin {
         };
         Cause {
             operation: request.operation.to_owned(),
-            caller: match request.is_signed {
-                true => self.caller.as_str().to_owned(),
-                false => String::new(),
-            },
+            caller: if request.is_signed { self.caller.as_str().to_owned() } else { String::new() },
             address: request.address.map(|address| address.to_string()).unwrap_or_default(),
             request_id: request.id.to_string(),
         }

@@ -24,9 +24,10 @@ impl DeadOwner {
         let (_, id) = address.uploaded_object()?;
         let has_proof = |row: &Address| proofs.iter().any(|proof| proves(proof, row, VersionId(id.0), until));
         let rows = upload.written_rows::<R>(address);
-        let is_dead = match R::has_flaw(Flaw::OneProofCoversUpload) {
-            true => rows.iter().any(has_proof),
-            false => rows.iter().all(has_proof),
+        let is_dead = if R::has_flaw(Flaw::OneProofCoversUpload) {
+            rows.iter().any(has_proof)
+        } else {
+            rows.iter().all(has_proof)
         };
         is_dead.then(|| DeadOwner(NeededBy::Upload(address.clone())))
     }

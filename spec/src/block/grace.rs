@@ -21,10 +21,7 @@ pub struct GracePeriods {
 impl GracePeriods {
     /// The period that a node applies.
     pub fn period_ms(self, is_low_on_space: bool) -> u64 {
-        match is_low_on_space {
-            true => self.normal_ms.min(self.low_space_ms),
-            false => self.normal_ms,
-        }
+        if is_low_on_space { self.normal_ms.min(self.low_space_ms) } else { self.normal_ms }
     }
 
     /// Whether an object that a [local read](crate::local) with this staleness found is certain to still have its

@@ -84,9 +84,6 @@ impl<R: Rules> Machine<&BTreeSet<BlockName>> for Pulling<R> {
     type Step = bool;
 
     fn on(&mut self, missing: &BTreeSet<BlockName>) -> bool {
-        self.is_synced(|reference| match missing.contains(&reference.block) {
-            true => Data::Absent,
-            false => Data::Verified,
-        })
+        self.is_synced(|reference| if missing.contains(&reference.block) { Data::Absent } else { Data::Verified })
     }
 }

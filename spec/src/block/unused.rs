@@ -82,10 +82,7 @@ impl Unused {
 impl<R: Rules> ReferenceQuery<R> {
     /// Starts a query of the node `me`. `sets` are the replicas of the block's partition under `view`.
     pub fn new(me: NodeId, marked: MarkedBlock, view: View, sets: ReplicaSets) -> Self {
-        let sets = match R::has_flaw(Flaw::DeletionQueriesNewestLayout) {
-            true => sets.newest_only(),
-            false => sets,
-        };
+        let sets = if R::has_flaw(Flaw::DeletionQueriesNewestLayout) { sets.newest_only() } else { sets };
         ReferenceQuery {
             me,
             marked,
@@ -146,13 +143,15 @@ impl<R: Rules> ReferenceQuery<R> {
     /// The proof that the block is unused, if the evidence suffices.
     pub fn unused(&self) -> Option<Unused> {
         let members = self.sets.members();
-        let has_quorum = match R::has_flaw(Flaw::DeletionNeedsAllOwners) {
-            true => members.iter().all(|node| self.has_voted(*node)),
-            false => self.sets.has_quorum(|node| self.has_voted(node)),
+        let has_quorum = if R::has_flaw(Flaw::DeletionNeedsAllOwners) {
+            members.iter().all(|node| self.has_voted(*node))
+        } else {
+            self.sets.has_quorum(|node| self.has_voted(node))
         };
-        let trusts_mark = match members.contains(&self.me) {
-            true => R::has_flaw(Flaw::OwnerTrustsMark),
-            false => R::has_flaw(Flaw::FormerOwnerTrustsMark),
+        let trusts_mark = if members.contains(&self.me) {
+            R::has_flaw(Flaw::OwnerTrustsMark)
+        } else {
+            R::has_flaw(Flaw::FormerOwnerTrustsMark)
         };
         // Without a surviving owner, there is nobody to supply evidence.
         let is_unused = !members.is_empty() && (has_quorum || self.has_agreed_leaf) || trusts_mark;

@@ -83,9 +83,10 @@ fn owner_at(key: RowKey, version: VersionId) -> Option<(Address, VersionId, u64)
 fn owner_of_object(key: &[u8], row: &Row, object: &Object) -> Option<(Address, VersionId, u64)> {
     let (key, _) = VersionedKey::of_row(key, 0)?;
     let version = object.body_owner();
-    let owner = match row.version().is_some_and(|version| version.id != Null) {
-        true => key.attempt_log(version),
-        false => key.version(Null),
+    let owner = if row.version().is_some_and(|version| version.id != Null) {
+        key.attempt_log(version)
+    } else {
+        key.version(Null)
     };
     Some((owner, version, RESTORED_UNTIL))
 }
@@ -167,10 +168,7 @@ impl<C: PartialEq> UsageScan<C> {
     /// Whether every acknowledged row that is still readable has its references.
     pub fn covers_quorums<R: Rules>(&self) -> bool {
         let has_quorum = |(sets, scanned): &(ReplicaSets, BTreeSet<NodeId>)| {
-            let vote = |node| match self.is_covered::<R>(scanned, node) {
-                true => Vote::Yes,
-                false => Vote::No,
-            };
+            let vote = |node| if self.is_covered::<R>(scanned, node) { Vote::Yes } else { Vote::No };
             sets.verdict(vote) == Verdict::Reached
         };
         (!self.has_relocation || R::has_flaw(Flaw::RelocationUnnoticed)) && self.partitions.iter().all(has_quorum)

@@ -49,14 +49,9 @@ impl MarkerLifetime {
     }
 
     fn length_ms<R: Rules>(self) -> u64 {
-        let skew_ms = match R::has_flaw(Flaw::MarkerExpiryIgnoresSkew) {
-            true => 0,
-            false => self.skew_ms.saturating_mul(SKEWS),
-        };
-        let delay_ms = match R::has_flaw(Flaw::MarkerExpiryIgnoresDelay) {
-            true => 0,
-            false => self.tombstone_age_ms / DELAY_DIVISOR,
-        };
+        let skew_ms = if R::has_flaw(Flaw::MarkerExpiryIgnoresSkew) { 0 } else { self.skew_ms.saturating_mul(SKEWS) };
+        let delay_ms =
+            if R::has_flaw(Flaw::MarkerExpiryIgnoresDelay) { 0 } else { self.tombstone_age_ms / DELAY_DIVISOR };
         self.tombstone_age_ms.saturating_sub(skew_ms).saturating_sub(delay_ms)
     }
 }

@@ -66,9 +66,10 @@ impl<'a, B: Clone, R: Rules> Merge<'a, B, R> {
             return;
         }
         // The dot stays in `early`: a sync may hold a copy of the vector from before its arrival.
-        let is_early = match R::has_flaw(Flaw::EarlyDotDroppedOnArrival) {
-            true => self.item.early.remove(&dot),
-            false => self.item.early.contains(&dot),
+        let is_early = if R::has_flaw(Flaw::EarlyDotDroppedOnArrival) {
+            self.item.early.remove(&dot)
+        } else {
+            self.item.early.contains(&dot)
         };
         let is_replaced_at_source = !is_lost && self.imported.iter().any(|vector| vector.contains(dot));
         if !is_early && !is_replaced_at_source {

@@ -214,13 +214,14 @@ impl<B: Clone, R: Rules> Operation<B, R> {
                 self.send(Request::Offer(offer))
             }
             // Every replica that responded has lost the content of a value. Only a straggler can still supply it.
-            None if matches!(self.request, Request::Read(Audience::All)) => match self.round.is_complete() {
-                true => {
+            None if matches!(self.request, Request::Read(Audience::All)) => {
+                if self.round.is_complete() {
                     let values = core::mem::take(&mut self.observed).into_values();
                     Step::Done(Outcome::Unreadable(Siblings::new(values).token::<R>()))
+                } else {
+                    Step::Wait
                 }
-                false => Step::Wait,
-            },
+            }
             None => {
                 self.observed = Observed::default();
                 self.send(Request::Read(Audience::All))

@@ -101,10 +101,7 @@ impl Token {
 
     /// Returns the text for the client.
     pub fn encode(&self) -> String {
-        let format = match self.has_live_value {
-            true => TOKEN_OF_LIVE_VALUES,
-            false => TOKEN_OF_TOMBSTONES,
-        };
+        let format = if self.has_live_value { TOKEN_OF_LIVE_VALUES } else { TOKEN_OF_TOMBSTONES };
         encode(format, &self.dots)
     }
 

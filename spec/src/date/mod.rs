@@ -173,20 +173,14 @@ impl Dates {
     /// The time with which a replica compares new stamps, to reject those that are too far ahead. `greatest_us` is the
     /// greatest stamp that the replica has stored. Only flawed rules use it, because it may come from a wrong clock.
     pub fn admission<R: Rules>(&self, greatest_us: u64) -> u64 {
-        match R::has_flaw(Flaw::DueByOwnClock) {
-            true => self.admission_us.max(greatest_us),
-            false => self.admission_us,
-        }
+        if R::has_flaw(Flaw::DueByOwnClock) { self.admission_us.max(greatest_us) } else { self.admission_us }
     }
 }
 
 /// How much later than usual the deadline of a write must be if its row rejects stamps up to `row_us`. Ballots never
 /// decrease, so a row with a ballot from the future could otherwise not be written until that time.
 pub fn deadline_extension_us<R: Rules>(clock_us: u64, row_us: u64) -> u64 {
-    match R::has_flaw(Flaw::StampsFromOwnClock) {
-        true => 0,
-        false => row_us.saturating_sub(clock_us),
-    }
+    if R::has_flaw(Flaw::StampsFromOwnClock) { 0 } else { row_us.saturating_sub(clock_us) }
 }
 
 impl<P: Copy + Ord> Calendar<P> {
@@ -292,9 +286,10 @@ impl<P: Copy + Ord> Calendar<P> {
         let dates = self.dates::<R>(now);
         let steady_us = now.monotonic_us.saturating_sub(self.jumped_us.unwrap_or(self.started_us));
         let is_steady = steady_us >= grace_us || R::has_flaw(Flaw::JumpEndsGrace);
-        match dates.trust.allows_collection() && !dates.trust.allows_expiry() && is_steady {
-            true => dates.creation_us,
-            false => dates.due_us,
+        if dates.trust.allows_collection() && !dates.trust.allows_expiry() && is_steady {
+            dates.creation_us
+        } else {
+            dates.due_us
         }
     }
 

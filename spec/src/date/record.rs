@@ -43,10 +43,8 @@ impl Record {
     pub(super) fn advanced<R: Rules>(self, elapsed_us: u64, wall_us: u64) -> Self {
         let expected_us = self.expected_us.saturating_add(elapsed_us);
         let (jump_us, is_forward) = (wall_us.abs_diff(expected_us), wall_us > expected_us);
-        let is_unguarded = match is_forward {
-            true => R::has_flaw(Flaw::ForwardJumpAccepted),
-            false => R::has_flaw(Flaw::BackwardJumpAccepted),
-        };
+        let is_unguarded =
+            if is_forward { R::has_flaw(Flaw::ForwardJumpAccepted) } else { R::has_flaw(Flaw::BackwardJumpAccepted) };
         if jump_us <= JUMP_MAX_US || is_unguarded {
             return Record::at(wall_us);
         }
@@ -54,14 +52,12 @@ impl Record {
             return Record::at(expected_us);
         }
         // Only a much larger jump restarts the grace period, or it would never end on a node that is off every weekend.
-        let (jump_us, waited_us) = match jump_us / 2 > self.jump_us {
-            true => (jump_us, 0),
-            false => (self.jump_us, self.waited_us.saturating_add(elapsed_us)),
+        let (jump_us, waited_us) = if jump_us / 2 > self.jump_us {
+            (jump_us, 0)
+        } else {
+            (self.jump_us, self.waited_us.saturating_add(elapsed_us))
         };
-        match waited_us < GRACE_US {
-            true => Record { expected_us, jump_us, waited_us },
-            false => Record::at(wall_us),
-        }
+        if waited_us < GRACE_US { Record { expected_us, jump_us, waited_us } } else { Record::at(wall_us) }
     }
 
     /// The dates when the clock shows `wall_us`. Deletions use the earlier of the clock and the record, and writes the

@@ -88,9 +88,10 @@ impl<'a, R: Rules> Guards<'a, R> {
         let current = timers.filter(|timers| timers.since == since);
         let mut elapsed_ms: Vec<u64> = current.map(|timers| timers.of(node)).collect();
         elapsed_ms.sort_unstable();
-        let agreed_ms = match R::has_flaw(Flaw::HealingWithoutAgreement) {
-            true => elapsed_ms.last(),
-            false => elapsed_ms.iter().rev().nth(self.quorum() - 1),
+        let agreed_ms = if R::has_flaw(Flaw::HealingWithoutAgreement) {
+            elapsed_ms.last()
+        } else {
+            elapsed_ms.iter().rev().nth(self.quorum() - 1)
         };
         self.evidence.period_ms.saturating_sub(agreed_ms.copied().unwrap_or(0))
     }
@@ -244,10 +245,7 @@ impl Load {
     fn add(&mut self, bytes: u64, is_new: bool, is_blocks: bool) {
         self.total_bytes = self.total_bytes.saturating_add(bytes);
         if is_new {
-            let new_bytes = match is_blocks {
-                true => &mut self.new_block_bytes,
-                false => &mut self.new_row_bytes,
-            };
+            let new_bytes = if is_blocks { &mut self.new_block_bytes } else { &mut self.new_row_bytes };
             *new_bytes = new_bytes.saturating_add(bytes);
             self.is_receiver = true;
         }

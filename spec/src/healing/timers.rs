@@ -46,10 +46,7 @@ impl Sample<'_> {
 impl Timers {
     /// The timers with which a node starts, given those that it has persisted.
     pub fn restore<R: Rules>(stored: &Timers) -> Timers {
-        match R::has_flaw(Flaw::HealingTimersLostOnRestart) {
-            true => Timers::default(),
-            false => stored.clone(),
-        }
+        if R::has_flaw(Flaw::HealingTimersLostOnRestart) { Timers::default() } else { stored.clone() }
     }
 
     /// The accumulated time of a node, in milliseconds.

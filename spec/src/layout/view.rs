@@ -198,15 +198,13 @@ impl Knowledge {
     /// The surviving replicas in one layout, or `None` if there are none.
     pub(super) fn set<R: Rules>(&self, layout: &Layout, partition: Partition) -> Option<ReplicaSet> {
         let replicas = layout.replicas(partition);
-        let set = match self.lost.is_empty() {
-            true => ReplicaSet::all(replicas),
-            false => ReplicaSet::survivors_of::<R>(replicas, |node| self.lost.contains(&node))?,
+        let set = if self.lost.is_empty() {
+            ReplicaSet::all(replicas)
+        } else {
+            ReplicaSet::survivors_of::<R>(replicas, |node| self.lost.contains(&node))?
         };
         let may_be_restored = self.forced_after(layout.version).any(Forced::is_adoption);
-        Some(match may_be_restored && !R::has_flaw(Flaw::AdoptionTrustsMajority) {
-            true => set.unanimous(),
-            false => set,
-        })
+        Some(if may_be_restored && !R::has_flaw(Flaw::AdoptionTrustsMajority) { set.unanimous() } else { set })
     }
 
     fn forced_after(&self, version: LayoutVersion) -> impl Iterator<Item = &Forced> {

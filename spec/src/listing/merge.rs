@@ -87,9 +87,6 @@ fn is_suspect<V: Value, R: Rules>(sets: &ReplicaSets, holders: &[NodeId], newest
     if R::has_flaw(Flaw::ListingWithoutRepair) || (!is_live && R::has_flaw(Flaw::RepairLiveRowsOnly)) {
         return false;
     }
-    let vote = |node| match holders.contains(&node) {
-        true => Vote::Yes,
-        false => Vote::No,
-    };
+    let vote = |node| if holders.contains(&node) { Vote::Yes } else { Vote::No };
     sets.verdict(vote) != Verdict::Reached || is_stand_in(newest)
 }

@@ -89,10 +89,7 @@ impl<K, R: Rules> Skip<K, R> {
     }
 
     fn is_majority(&self, counts: impl Fn(&TombstoneRun<K>) -> bool) -> bool {
-        let vote = |node| match self.replies.get(&node).is_some_and(&counts) {
-            true => Vote::Yes,
-            false => Vote::No,
-        };
+        let vote = |node| if self.replies.get(&node).is_some_and(&counts) { Vote::Yes } else { Vote::No };
         let quorum_reduction = usize::from(R::has_flaw(Flaw::ListingFromOne));
         self.sets.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
     }

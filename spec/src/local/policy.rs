@@ -31,10 +31,10 @@ impl Connectivity {
     /// The connectivity to these replicas, of which the coordinator knows some to be unreachable.
     pub fn of<R: Rules>(sets: &ReplicaSets, is_unreachable: impl Fn(NodeId) -> bool) -> Self {
         let has_unreachable = || sets.members().into_iter().any(&is_unreachable);
-        match sets.lacks_quorum_without(&is_unreachable) || (R::has_flaw(Flaw::OfflineWithQuorum) && has_unreachable())
-        {
-            true => Connectivity::Offline,
-            false => Connectivity::Online,
+        if sets.lacks_quorum_without(&is_unreachable) || (R::has_flaw(Flaw::OfflineWithQuorum) && has_unreachable()) {
+            Connectivity::Offline
+        } else {
+            Connectivity::Online
         }
     }
 }
@@ -77,10 +77,7 @@ impl Token {
     /// rows cannot be compared, and a key changes its row when it is first written with versioning.
     #[must_use]
     pub fn for_row<I: PartialEq, R: Rules>(self, token_row: I, row: I) -> Token {
-        match token_row == row || R::has_flaw(Flaw::ForeignTokenCompared) {
-            true => self,
-            false => Token::Quorum,
-        }
+        if token_row == row || R::has_flaw(Flaw::ForeignTokenCompared) { self } else { Token::Quorum }
     }
 }
 

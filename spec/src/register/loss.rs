@@ -108,9 +108,10 @@ pub fn may_revert<R: Rules>(row: Option<RowId>, is_forced: bool) -> bool {
 /// survey of another replica.
 pub fn replacement<V, R: Rules>(placeholder: Option<Accepted<V>>, ballot: Stamp, ceiling: Stamp) -> Cell<V> {
     Cell {
-        promised: match R::has_flaw(Flaw::LossDiscardsPromise) {
-            true => ballot,
-            false => ballot.max(substitute::<V, R>(ceiling).promised),
+        promised: if R::has_flaw(Flaw::LossDiscardsPromise) {
+            ballot
+        } else {
+            ballot.max(substitute::<V, R>(ceiling).promised)
         },
         accepted: placeholder,
     }

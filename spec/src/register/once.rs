@@ -423,9 +423,6 @@ impl<V: Value, R: Rules> Attempt<V> for Once<V, R> {
     }
 
     fn on_deadline(&self) -> OnceOutcome {
-        match self.is_exposed() {
-            true => OnceOutcome::Unknown,
-            false => OnceOutcome::NoQuorum,
-        }
+        if self.is_exposed() { OnceOutcome::Unknown } else { OnceOutcome::NoQuorum }
     }
 }

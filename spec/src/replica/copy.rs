@@ -37,9 +37,10 @@ pub(super) fn serve<S: Store, R: Rules>(
     let before = store.row(RowRef::Target, Fetch::Metadata)?;
     // Promises are ignored in two cases. No operation that holds one can complete in a shard that is frozen for a
     // rebuild of its map, and gates and fences do not use consensus.
-    let copied = match is_frozen || value.content.live().is_some_and(Value::keeps_stamp) {
-        true => before.merge(value),
-        false => before.copy::<R>(value),
+    let copied = if is_frozen || value.content.live().is_some_and(Value::keeps_stamp) {
+        before.merge(value)
+    } else {
+        before.copy::<R>(value)
     };
     let after = match copied {
         Copied::Held => return unchanged(CopyOutcome::AlreadyStored),

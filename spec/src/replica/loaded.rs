@@ -53,10 +53,7 @@ impl<P: Value> LoadedKey<P> {
             is_marked,
             needs_search: is_marked && !R::has_flaw(Flaw::MarkIgnored),
         };
-        let fetch = match body == Some(RowId::Current) {
-            true => Fetch::Full,
-            false => Fetch::Metadata,
-        };
+        let fetch = if body == Some(RowId::Current) { Fetch::Full } else { Fetch::Metadata };
         loaded.rows.current = read(store, RowId::Current, fetch)?;
         match body {
             Some(RowId::Version(id)) => loaded.add(store, id, Fetch::Full)?,

@@ -31,9 +31,10 @@ pub(super) fn serve<S: Store, R: Rules>(
     fence: Option<&Fence>,
 ) -> Result<Served<S::Value, S::Payload>, Rejection> {
     let gate = store.gate(GateRef::Named)?.gate;
-    let subject = match target.row == Some(RowId::Current) {
-        true => versioned_subject::<S, R>(store, fetch)?,
-        false => Subject { row: RowRef::Target, cell: store.row(RowRef::Target, fetch)?, version: None, agrees: None },
+    let subject = if target.row == Some(RowId::Current) {
+        versioned_subject::<S, R>(store, fetch)?
+    } else {
+        Subject { row: RowRef::Target, cell: store.row(RowRef::Target, fetch)?, version: None, agrees: None }
     };
     let (now_ms, empty) = (store.ledger_ms(), Ledger::default());
     let (ledger, key) = (store.ledger().unwrap_or(&empty), store.row_key(subject.row));

@@ -34,19 +34,13 @@ pub(super) fn serve<S: Store, R: Rules>(
     }
     let (cell, is_corrupt) = match load::<S, R>(store, request) {
         Err(Unreadable::Corrupt) if !abstains::<_, R>(request) => {
-            let ceiling = match is_read(request) {
-                true => Stamp::ZERO,
-                false => store.ceiling(RowRef::Target)?,
-            };
+            let ceiling = if is_read(request) { Stamp::ZERO } else { store.ceiling(RowRef::Target)? };
             (substitute::<_, R>(ceiling), true)
         }
         loaded => (loaded?, false),
     };
     // The purge watermark stands in only for a missing value, and reads do not depend on it.
-    let watermark = match cell.accepted.is_none() && !is_read(request) {
-        true => store.watermark()?,
-        false => Stamp::ZERO,
-    };
+    let watermark = if cell.accepted.is_none() && !is_read(request) { store.watermark()? } else { Stamp::ZERO };
     let clock = store.clock();
     // This is the result of `serve_row`, without its copy of the value.
     if matches!(request, Request::Read(Fetch::Full))

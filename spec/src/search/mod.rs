@@ -96,9 +96,10 @@ impl<K: Ord + Clone, M, R: Rules> Machine<(NodeId, Vec<Chunk<K, M>>)> for Search
             return SearchStep::Wait;
         }
         let have_all_replied = self.sets.members().iter().all(|node| self.replies.contains_key(node));
-        match have_all_replied || self.plan().iter().all(|(.., agreed)| agreed.is_some()) {
-            true => SearchStep::Done,
-            false => SearchStep::Disputed,
+        if have_all_replied || self.plan().iter().all(|(.., agreed)| agreed.is_some()) {
+            SearchStep::Done
+        } else {
+            SearchStep::Disputed
         }
     }
 }
@@ -176,10 +177,8 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
     }
 
     fn is_majority(&self, counts: impl Fn(&[Chunk<K, M>]) -> bool) -> bool {
-        let vote = |node| match self.replies.get(&node).is_some_and(|chunks| counts(chunks)) {
-            true => Vote::Yes,
-            false => Vote::No,
-        };
+        let vote =
+            |node| if self.replies.get(&node).is_some_and(|chunks| counts(chunks)) { Vote::Yes } else { Vote::No };
         let quorum_reduction = usize::from(R::has_flaw(Flaw::SearchBelowQuorum));
         self.sets.verdict_short_of(quorum_reduction, vote) == Verdict::Reached
     }

@@ -134,9 +134,10 @@ impl History {
             earlier: self.secrets().collect(),
             current: secret,
             members: membership.members.iter().copied().filter(is_entitled).collect(),
-            last_revocation: match membership.revoked.is_empty() {
-                true => self.last_revocation,
-                false => self.generation().saturating_add(1),
+            last_revocation: if membership.revoked.is_empty() {
+                self.last_revocation
+            } else {
+                self.generation().saturating_add(1)
             },
             revoked,
         }
@@ -149,9 +150,10 @@ impl History {
 
     /// Whether this history has all secrets of `other`, under the same generations if `other` knows them.
     pub(super) fn includes(&self, other: &History) -> bool {
-        match other.is_rotated() {
-            true => self.secrets().take(other.earlier.len() + 1).eq(other.secrets()),
-            false => self.generation_of(other.current).is_some(),
+        if other.is_rotated() {
+            self.secrets().take(other.earlier.len() + 1).eq(other.secrets())
+        } else {
+            self.generation_of(other.current).is_some()
         }
     }
 
@@ -170,9 +172,10 @@ impl History {
             None => Admission::UnknownSecret,
             Some(secret) if secret == self.current => {
                 let needs_history = self.is_rotated() && !is_peer_rotated;
-                match needs_history && !R::has_flaw(Flaw::NewNodeServedWithoutHistory) {
-                    true => Admission::Update,
-                    false => Admission::Serve,
+                if needs_history && !R::has_flaw(Flaw::NewNodeServedWithoutHistory) {
+                    Admission::Update
+                } else {
+                    Admission::Serve
                 }
             }
             Some(_) if !is_member && !R::has_flaw(Flaw::EarlierSecretAdmitsAnyKey) => Admission::NotMember,

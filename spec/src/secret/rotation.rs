@@ -141,9 +141,10 @@ impl Rotation {
 
     /// Takes whether the decision was written. A run whose write has an unknown outcome must be abandoned.
     pub fn on_decided<R: Rules>(&mut self, is_written: bool) {
-        self.step = match is_written {
-            true => RotationStep::Switch(self.proposal::<R>()),
-            false => RotationStep::Failed(RotationFailure::Conflict),
+        self.step = if is_written {
+            RotationStep::Switch(self.proposal::<R>())
+        } else {
+            RotationStep::Failed(RotationFailure::Conflict)
         };
     }
 

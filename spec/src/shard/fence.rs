@@ -77,10 +77,7 @@ impl Fence {
     /// The keys whose rows the replica may remove without leaving tombstones. Keys below the shard's start are not
     /// among them, because they may be arriving under a newer fence.
     pub fn removable_keys<R: Rules>(&self) -> Option<KeySpan> {
-        let from = match R::has_flaw(Flaw::SourceRemovesEarly) {
-            true => self.stable.to.clone(),
-            false => self.end.clone(),
-        };
+        let from = if R::has_flaw(Flaw::SourceRemovesEarly) { self.stable.to.clone() } else { self.end.clone() };
         from.map(|from| KeySpan { from, to: None })
     }
 }

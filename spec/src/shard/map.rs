@@ -127,9 +127,10 @@ impl ShardMap {
             Stage::Joint => (shard, Some(moving.destination)),
             Stage::Copying | Stage::Moved | Stage::Abandoned => return Route { shard, joint, end },
         };
-        match *key < *moving.keys.from {
-            true => Route { shard: moving.source, joint: None, end: Some(moving.keys.from.clone()) },
-            false => Route { shard, joint, end },
+        if *key < *moving.keys.from {
+            Route { shard: moving.source, joint: None, end: Some(moving.keys.from.clone()) }
+        } else {
+            Route { shard, joint, end }
         }
     }
 

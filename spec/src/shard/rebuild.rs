@@ -214,9 +214,8 @@ impl ShardMap {
         let mut newest: BTreeMap<ShardId, Fence> = BTreeMap::new();
         let without_move = ShardMap { moving: None, ..self.clone() };
         let counted = self.counted_ids();
-        let map_fences = self.gates().into_iter().map(|shard| match counted.contains(&shard) {
-            true => without_move.fence(shard),
-            false => Fence { version: 0, ..self.fence(shard) },
+        let map_fences = self.gates().into_iter().map(|shard| {
+            if counted.contains(&shard) { without_move.fence(shard) } else { Fence { version: 0, ..self.fence(shard) } }
         });
         for fence in surviving.iter().cloned().chain(map_fences) {
             if newest.get(&fence.shard).is_none_or(|old| old.sequence() < fence.sequence()) {

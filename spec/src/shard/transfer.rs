@@ -39,9 +39,10 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
         return None;
     }
     let bounds = pages.values().map(|page| page.bound.clone());
-    let bound = match R::has_flaw(Flaw::TransferBeyondBound) {
-        true => bounds.max_by_key(|bound| (bound.is_none(), bound.clone())).flatten(),
-        false => bounds.flatten().min(),
+    let bound = if R::has_flaw(Flaw::TransferBeyondBound) {
+        bounds.max_by_key(|bound| (bound.is_none(), bound.clone())).flatten()
+    } else {
+        bounds.flatten().min()
     };
     let keys = pages.values().flat_map(|page| &page.rows).map(|(key, _)| key);
     let keys: BTreeSet<&K> = keys.filter(|key| bound.as_ref().is_none_or(|bound| *key < bound)).collect();

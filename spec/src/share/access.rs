@@ -27,10 +27,7 @@ impl ShareVotes {
 
     /// How the reply of an owner that has only its share counts in [`Placing`](crate::block::Placing).
     pub fn reply_of_share<R: Rules>() -> StoreReply {
-        match R::has_flaw(Flaw::ShareVotesAsCopy) {
-            true => StoreReply::Both,
-            false => StoreReply::NeedData,
-        }
+        if R::has_flaw(Flaw::ShareVotesAsCopy) { StoreReply::Both } else { StoreReply::NeedData }
     }
 
     /// Records that an owner has stored the reference, and has a verified share or copy.

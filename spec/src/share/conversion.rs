@@ -78,10 +78,7 @@ impl<H: PartialEq> Confirmations<H> {
 
     /// Whether the owners may be requested to trim the block.
     pub fn may_trim<R: Rules>(&self) -> bool {
-        let needed = match R::has_flaw(Flaw::TrimOnMajority) {
-            true => majority(self.owners.len()),
-            false => self.owners.len(),
-        };
+        let needed = if R::has_flaw(Flaw::TrimOnMajority) { majority(self.owners.len()) } else { self.owners.len() };
         self.hashes.len() >= needed && (self.agree() || R::has_flaw(Flaw::TrimIgnoresHashes))
     }
 }
@@ -101,16 +98,10 @@ pub fn trimmed<R: Rules, V: PartialEq>(local: &LocalBlock<'_, V>, view: View, li
 /// The fragments that a node may delete without consulting others, because it can compute them from its copy.
 pub fn redundant<R: Rules>(stored: Pieces, verified: Pieces) -> Pieces {
     let usable = if R::has_flaw(Flaw::UnverifiedCopyReplacesShare) { stored } else { verified };
-    match usable.has_copy() {
-        true => stored - Pieces::COPY,
-        false => Pieces::NONE,
-    }
+    if usable.has_copy() { stored - Pieces::COPY } else { Pieces::NONE }
 }
 
 /// The pieces that the garbage collector deletes when a block is [removable](crate::block::removable).
 pub fn collected<R: Rules>(stored: Pieces) -> Pieces {
-    match R::has_flaw(Flaw::DeleteKeepsFragments) {
-        true => stored & Pieces::COPY,
-        false => stored,
-    }
+    if R::has_flaw(Flaw::DeleteKeepsFragments) { stored & Pieces::COPY } else { stored }
 }

@@ -144,9 +144,10 @@ impl<'a, S: Store<Value = Row, Payload = Object>> RecordingStore<'a, S> {
             let excerpt = ledger.excerpt(&rows.collect::<Vec<_>>());
             loads.push(Load::Ledger(Box::new(excerpt)));
         }
-        let kept = match outcome.as_ref().is_ok_and(|served| served.transaction.is_some()) {
-            true => Replacement::NotTaken,
-            false => Replacement::AsItWas,
+        let kept = if outcome.as_ref().is_ok_and(|served| served.transaction.is_some()) {
+            Replacement::NotTaken
+        } else {
+            Replacement::AsItWas
         };
         Some(ReplicaRecord {
             known_at,

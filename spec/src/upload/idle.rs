@@ -31,10 +31,7 @@ impl IdlePeriods {
     /// be read first, then the row, and then the parts.
     pub fn has_expired<R: Rules>(self, now_us: u64, row_us: u64, part_us: u64) -> bool {
         let age_us = |since_us: u64| now_us.saturating_sub(since_us);
-        let skew_us = match R::has_flaw(Flaw::IdleExpiryIgnoresSkew) {
-            true => 0,
-            false => self.skew_us.saturating_mul(SKEWS),
-        };
+        let skew_us = if R::has_flaw(Flaw::IdleExpiryIgnoresSkew) { 0 } else { self.skew_us.saturating_mul(SKEWS) };
         let in_flight_us = (self.idle_us / 2).saturating_add(self.part_us).saturating_add(skew_us);
         age_us(row_us) > self.idle_us
             && (age_us(part_us) > self.idle_us || R::has_flaw(Flaw::IdleExpiryIgnoresParts))

@@ -83,9 +83,10 @@ impl Fate {
         let is_other_text = settled_text != before.and_then(|row| text_id(&row.content));
         let is_other_op = settled.op != OpId::default() && before.is_none_or(|row| row.op != settled.op);
         let is_other_deletion = settled_text.is_none() && is_other_op;
-        match is_other_text || is_other_deletion || R::has_flaw(Flaw::UnchangedAnnotationSupersedes) {
-            true => Fate::Superseded,
-            false => Fate::Unknown,
+        if is_other_text || is_other_deletion || R::has_flaw(Flaw::UnchangedAnnotationSupersedes) {
+            Fate::Superseded
+        } else {
+            Fate::Unknown
         }
     }
 }
@@ -116,10 +117,8 @@ impl Protection {
     /// Decides whether the value that `op` wrote can be replaced or deleted. The time is that of the coordinator, whose
     /// clock can be ahead by `skew_ms` before the replicas reject its writes.
     pub fn check_replacement<R: Rules>(self, op: OpId, now_ms: u64, skew_ms: u64, bypass: Bypass) -> Verdict {
-        let earliest_ms = match R::has_flaw(Flaw::AnnotationLockTrustsClock) {
-            true => now_ms,
-            false => now_ms.saturating_sub(skew_ms),
-        };
+        let earliest_ms =
+            if R::has_flaw(Flaw::AnnotationLockTrustsClock) { now_ms } else { now_ms.saturating_sub(skew_ms) };
         if self.lock.permits_deletion(earliest_ms, bypass) {
             Verdict::Allow
         } else if self.postdates(op) && !R::has_flaw(Flaw::AnnotationDenialUnsealed) {
@@ -133,10 +132,7 @@ impl Protection {
     /// Whether a writer can have read the value of `op` and then missed this lock.
     fn postdates(self, op: OpId) -> bool {
         let [a, b, c, d, e, f, g, h, ..] = op.0;
-        let labelled = match [a, b, c, d] == LABEL {
-            true => u32::from_be_bytes([e, f, g, h]),
-            false => 0,
-        };
+        let labelled = if [a, b, c, d] == LABEL { u32::from_be_bytes([e, f, g, h]) } else { 0 };
         self.lock != Lock::default() && labelled < self.revision
     }
 }

@@ -74,10 +74,8 @@ impl AttemptLog {
 
     /// The inquiries that must all find the object dead before the log at `address` is removed.
     pub fn inquiries<R: Rules>(&self, address: &Address) -> Vec<AttemptInquiry> {
-        let skipped = match R::has_flaw(Flaw::OnlyLastAttemptExamined) {
-            true => self.attempts.len().saturating_sub(1),
-            false => 0,
-        };
+        let skipped =
+            if R::has_flaw(Flaw::OnlyLastAttemptExamined) { self.attempts.len().saturating_sub(1) } else { 0 };
         let inquiry = |attempt: &Attempt| {
             let row = address.versioned_key()?.version(attempt.id);
             let until = attempt.stamp.time;
@@ -93,9 +91,10 @@ impl AttemptLog {
             let mut subjects = proofs.iter().map(Dead::subject);
             subjects.any(|dead| dead.owner == inquiry.row && dead.version == log.object && dead.until >= inquiry.until)
         };
-        let guard = match R::has_flaw(Flaw::ChangedLogRemoved) {
-            true => Guard::Object(row::Condition::default()),
-            false => Guard::WrittenBy(read.op),
+        let guard = if R::has_flaw(Flaw::ChangedLogRemoved) {
+            Guard::Object(row::Condition::default())
+        } else {
+            Guard::WrittenBy(read.op)
         };
         let content = Content::Tombstone;
         let all_dead = log.inquiries::<R>(address).iter().all(is_proved);

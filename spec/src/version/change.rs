@@ -71,10 +71,7 @@ impl<P: Value, C: Condition<P>> Change<Version<P>> for Proposal<P, C> {
         if self.is_blocked || !self.condition.holds(object) {
             return Decision::Refuse;
         }
-        let id = match self.is_null {
-            true => VersionId::Null,
-            false => VersionId::Stamped(self.stamp),
-        };
+        let id = if self.is_null { VersionId::Null } else { VersionId::Stamped(self.stamp) };
         let version = self.new.to_version(id, self.stamp, self.state);
         Decision::Write(Content::Value(version))
     }

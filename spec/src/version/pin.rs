@@ -93,10 +93,7 @@ pub struct VersionDeletion {
 impl VersionDeletion {
     /// Starts a deletion.
     pub fn new<R: Rules>() -> Self {
-        let clause = match R::has_flaw(Flaw::PinNotPassedOn) {
-            true => Clause::None,
-            false => Clause::IfUnpinned,
-        };
+        let clause = if R::has_flaw(Flaw::PinNotPassedOn) { Clause::None } else { Clause::IfUnpinned };
         VersionDeletion {
             step: DeletionStep::Delete(clause),
             clause,
@@ -116,10 +113,8 @@ impl VersionDeletion {
         if self.clause.permits::<P, R>(version) {
             return false;
         }
-        self.clause = match R::has_flaw(Flaw::RepinnedVersionDeleted) {
-            true => Clause::None,
-            false => Clause::if_unchanged(version),
-        };
+        self.clause =
+            if R::has_flaw(Flaw::RepinnedVersionDeleted) { Clause::None } else { Clause::if_unchanged(version) };
         self.window = Window { below: Some(version.stamp), limit: SEARCH_ROWS[0] };
         self.step = DeletionStep::List(self.window);
         true
@@ -143,9 +138,10 @@ impl VersionDeletion {
     /// Reports the version that was pinned, or `None` if it no longer exists or the outcome is unknown.
     pub fn on_pinned<P, R: Rules>(&mut self, pinned: Option<&Version<P>>) {
         let is_pinned = pinned.is_some_and(|version| version.stamp == self.older);
-        self.step = match is_pinned || R::has_flaw(Flaw::MissingVersionTakesPin) {
-            true => DeletionStep::Delete(self.clause),
-            false => DeletionStep::List(self.window),
+        self.step = if is_pinned || R::has_flaw(Flaw::MissingVersionTakesPin) {
+            DeletionStep::Delete(self.clause)
+        } else {
+            DeletionStep::List(self.window)
         };
     }
 }

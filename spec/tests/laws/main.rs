@@ -224,9 +224,10 @@ proptest! {
         prop_assert_eq!(&in_order, &reordered);
         let has_majority = |set: &[u64]| set.iter().filter(|node| inputs.contains_key(node)).count() > 1;
         prop_assert_eq!(in_order.is_complete(), has_majority(&[1, 2, 3]) && has_majority(&[2, 3, 4]));
-        let data = |reference: &BlockReference| match local_blocks.contains(&reference.block.0[0]) {
-            true => Data::Verified,
-            false => Data::Absent,
+        let data = |reference: &BlockReference| if local_blocks.contains(&reference.block.0[0]) {
+            Data::Verified
+        } else {
+            Data::Absent
         };
         let mut all_rows = inputs.values().flatten();
         let is_missing_data = all_rows.any(|pulled| pulled.data == Data::Verified && data(&pulled.reference) == Data::Absent);

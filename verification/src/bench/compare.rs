@@ -105,9 +105,10 @@ impl Compare {
         // In column order. `None` for a store that is not measured with this number of nodes.
         let mut peers: Vec<Option<Peer>> = Vec::new();
         for (store, binary) in stores {
-            peers.push(match store.runs_with(nodes) {
-                true => Some(store.start(binary, &directory.join(store.name()), nodes).await?),
-                false => None,
+            peers.push(if store.runs_with(nodes) {
+                Some(store.start(binary, &directory.join(store.name()), nodes).await?)
+            } else {
+                None
             });
         }
         let unnamed_cells: Vec<Cell> = cells.iter().map(|(_, cell)| *cell).collect();

@@ -330,12 +330,13 @@ impl<'a> Garage<'a> {
             port + 2,
             rpc = port + 1,
         );
-        match self.has_k2v {
-            false => common,
-            true => format!(
+        if self.has_k2v {
+            format!(
                 "metadata_fsync = true\ndata_fsync = true\n{common}[k2v_api]\napi_bind_addr = \"127.0.0.1:{}\"\n",
                 port + 3
-            ),
+            )
+        } else {
+            common
         }
     }
 

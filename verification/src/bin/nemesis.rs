@@ -336,15 +336,15 @@ async fn search_for_bugs(seeded: &Seeded, binary: PathBuf, seed: u64) -> Result<
 
 /// The bugs that the options select.
 fn selected_bugs(seeded: &Seeded) -> Result<Vec<Bug>, Error> {
-    let is_selected = |bug: &Bug| match seeded.bug.is_empty() {
-        true => seeded.all || bug.is_expected(),
-        false => seeded.bug.iter().any(|name| name == bug.name),
+    let is_selected = |bug: &Bug| {
+        if seeded.bug.is_empty() {
+            seeded.all || bug.is_expected()
+        } else {
+            seeded.bug.iter().any(|name| name == bug.name)
+        }
     };
     let bugs: Vec<Bug> = BUGS.into_iter().filter(is_selected).collect();
-    match bugs.len() < seeded.bug.len() {
-        true => Err("unknown bug name".into()),
-        false => Ok(bugs),
-    }
+    if bugs.len() < seeded.bug.len() { Err("unknown bug name".into()) } else { Ok(bugs) }
 }
 
 /// `trellis-seeded`, in the directory of this binary. Under `cargo run`, it is built first.
@@ -352,17 +352,19 @@ fn seeded_binary() -> Result<PathBuf, Error> {
     let binary = std::env::current_exe()?.with_file_name("trellis-seeded");
     if let Some(cargo) = std::env::var_os("CARGO") {
         let mut build = Command::new(cargo);
-        let arguments = match cfg!(debug_assertions) {
-            true => "node-for-tests",
-            false => "build --release --locked -p trellis-verification --bin trellis-seeded --features seeded-bugs",
+        let arguments = if cfg!(debug_assertions) {
+            "node-for-tests"
+        } else {
+            "build --release --locked -p trellis-verification --bin trellis-seeded --features seeded-bugs"
         };
         build.args(arguments.split(' ')).current_dir(env!("CARGO_MANIFEST_DIR"));
         if !build.status()?.success() {
             return Err("trellis-seeded could not be built".into());
         }
     }
-    match binary.is_file() {
-        true => Ok(binary),
-        false => Err(format!("{} does not exist; run `cargo node-for-tests`", binary.display()).into()),
+    if binary.is_file() {
+        Ok(binary)
+    } else {
+        Err(format!("{} does not exist; run `cargo node-for-tests`", binary.display()).into())
     }
 }

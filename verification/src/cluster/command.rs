@@ -8,9 +8,10 @@ use std::time::Duration;
 /// Runs a command with a path as its last argument, and returns its trimmed output. A failure contains its error output.
 pub(super) fn run_on_path(binary: &Path, arguments: &[&str], path: &Path) -> io::Result<String> {
     let output = Command::new(binary).args(arguments).arg(path).output()?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-        false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned())),
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    } else {
+        Err(io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned()))
     }
 }
 

@@ -179,10 +179,7 @@ mod tests {
             ballot: Stamp::new(time, 1),
             op: OpId([1; 16]),
             base: None,
-            content: match is_live {
-                true => Content::Value(Row::Name(BucketName { bucket })),
-                false => Content::Tombstone,
-            },
+            content: if is_live { Content::Value(Row::Name(BucketName { bucket })) } else { Content::Tombstone },
         };
         Cell { promised: Stamp::ZERO, accepted: Some(accepted) }
     }

@@ -41,9 +41,10 @@ impl SmallDisk {
         std::fs::create_dir_all(directory)?;
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", DISK_SIZE, "tmpfs"]).arg(directory);
-        match mount.status()?.success() {
-            true => Ok(SmallDisk { directory: directory.to_owned() }),
-            false => Err(io::Error::other("a small disk cannot be mounted")),
+        if mount.status()?.success() {
+            Ok(SmallDisk { directory: directory.to_owned() })
+        } else {
+            Err(io::Error::other("a small disk cannot be mounted"))
         }
     }
 

@@ -200,10 +200,7 @@ impl Cluster {
     /// Starts a replaced node with its last data directory, or with an older copy of it.
     pub fn start_departed(&self, departed: &Replaced, with_older_copy: bool) -> Result<DepartedNode, ClusterError> {
         let to_error = io_error("starting a departed node");
-        let directory = match with_older_copy {
-            true => with_suffix(&departed.old, COPY_SUFFIX),
-            false => departed.old.clone(),
-        };
+        let directory = if with_older_copy { with_suffix(&departed.old, COPY_SUFFIX) } else { departed.old.clone() };
         let text = std::fs::read_to_string(self.launch.config(0)).map_err(to_error)?;
         let port = super::launch::free_ports(2)?;
         let text = configuration::with_data_directory(&text, &directory.to_string_lossy());

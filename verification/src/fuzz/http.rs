@@ -123,9 +123,10 @@ fn signed_request(request: &[u8], upload_id: &str) -> Option<Vec<u8>> {
         query: &pairs?,
         headers: &headers,
         body,
-        payload: match headers.iter().any(|(name, _)| name == "x-amz-trailer") {
-            true => Payload::UnsignedChunks,
-            false => Payload::Unsigned,
+        payload: if headers.iter().any(|(name, _)| name == "x-amz-trailer") {
+            Payload::UnsignedChunks
+        } else {
+            Payload::Unsigned
         },
     };
     let credentials = Credentials {

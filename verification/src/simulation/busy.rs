@@ -153,10 +153,8 @@ impl Workload<'_> {
             add(name.to_owned(), "first").await;
         }
         let versions = self.world.sim.between(DELETED_VERSIONS.0, DELETED_VERSIONS.1) as usize;
-        let name = |number| match number < versions && is_versioned {
-            true => RESTORED.to_owned(),
-            false => format!("old/{number:04}"),
-        };
+        let name =
+            |number| if number < versions && is_versioned { RESTORED.to_owned() } else { format!("old/{number:04}") };
         let mut doomed = Vec::new();
         for number in 0..versions + DELETED_KEYS {
             doomed.push(add(name(number), "later").await);
@@ -188,9 +186,10 @@ impl Workload<'_> {
             let response = self.world.cluster.send(node, None, request).await;
             let is_written = matches!(response, Response::Received(Ok(_)));
             successes += u32::from(is_written);
-            self.world.counters.count(match is_written {
-                true => "busy keys: a write succeeded",
-                false => Allowance::RacingWriteFailed.counter(),
+            self.world.counters.count(if is_written {
+                "busy keys: a write succeeded"
+            } else {
+                Allowance::RacingWriteFailed.counter()
             });
         }
         successes

@@ -215,11 +215,10 @@ impl Audit<'_> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        match has_learned {
-            true => outcome.add("with its latest disk, it learned that it has no role"),
-            false => {
-                outcome.violations.push(format!("{}: a departed node does not learn of its departure", departed.old_id))
-            }
+        if has_learned {
+            outcome.add("with its latest disk, it learned that it has no role")
+        } else {
+            outcome.violations.push(format!("{}: a departed node does not learn of its departure", departed.old_id))
         }
         self.verify_full_redundancy(now_ms(), "with a departed node running", outcome).await?;
         Ok(departed_node.kill().await?)

@@ -143,10 +143,7 @@ impl Injection<'_> {
     }
 
     async fn skew(&mut self) -> Result<(), ClusterError> {
-        let max_ms = match self.rng.bool() {
-            true => SLIGHT_SKEW_MS_MAX,
-            false => SKEW_MS_MAX,
-        };
+        let max_ms = if self.rng.bool() { SLIGHT_SKEW_MS_MAX } else { SKEW_MS_MAX };
         let ahead_ms = self.rng.i64(-max_ms..=max_ms);
         self.cluster.set_clock(self.member, ahead_ms);
         self.restart().await?;

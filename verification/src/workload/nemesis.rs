@@ -112,14 +112,8 @@ const REPAIR_SETTINGS: &str = "\n[limits]\nrepair_interval_ms = 10_000\n";
 /// The links, disks and settings that a cluster needs for these faults.
 pub fn harness(faults: &[Fault]) -> Harness {
     let link_faults = [Fault::Cut, Fault::CutOneWay, Fault::Delay, Fault::Reset];
-    let links = match faults.iter().any(|fault| link_faults.contains(fault)) {
-        true => Wiring::Proxied,
-        false => Wiring::Direct,
-    };
-    let disks = match faults.contains(&Fault::FullDisk) {
-        true => Disks::Small,
-        false => Disks::Shared,
-    };
+    let links = if faults.iter().any(|fault| link_faults.contains(fault)) { Wiring::Proxied } else { Wiring::Direct };
+    let disks = if faults.contains(&Fault::FullDisk) { Disks::Small } else { Disks::Shared };
     Harness { links, disks, settings: REPAIR_SETTINGS.to_owned(), ..Harness::default() }
 }
 
@@ -212,10 +206,8 @@ async fn inject_faults(
         if tokio::time::timeout(pause, &mut done_receiver).await.is_ok() {
             break;
         }
-        let member = match schedule.is_planned() {
-            true => injected.count() as usize % cluster.len(),
-            false => rng.usize(0..cluster.len()),
-        };
+        let member =
+            if schedule.is_planned() { injected.count() as usize % cluster.len() } else { rng.usize(0..cluster.len()) };
         // No fault repeats until all have occurred, so that a short run also covers each of them.
         if remaining.is_empty() {
             remaining.clone_from(&schedule.faults);

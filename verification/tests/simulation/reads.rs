@@ -64,9 +64,10 @@ fn local_reads_satisfy_their_claims_under_faults() {
 fn seeded_bugs_violate_their_claims() {
     assert_bugs_detected(|claim| {
         // A session read violates L4 on a replica that lags. The other claims need a replica that is cut off.
-        let faults = match claim == Claim::L4 {
-            true => "--safety-max-s 4 --force pace=storm outage=false max-stale-s=4 burst=inbound burst-delay-ms=200",
-            false => "--safety-max-s 1 --force pace=varied outage=true max-stale-s=1 offline-s=3",
+        let faults = if claim == Claim::L4 {
+            "--safety-max-s 4 --force pace=storm outage=false max-stale-s=4 burst=inbound burst-delay-ms=200"
+        } else {
+            "--safety-max-s 1 --force pace=varied outage=true max-stale-s=1 offline-s=3"
         };
         Runs::forced([&format!(
             "--profile reads --nodes 3 --without versions,shards --spare layouts --spare clocks --spare disks \

@@ -101,10 +101,7 @@ impl<'a> OnceMapping<'a> {
         let node = transition.nodes[usize::from(column)];
         let parameters = [("r", op.into()), ("n", node), ("s", encode(running.stamp))];
         if !is_offer(running) {
-            return match is_accepted && is_received {
-                true => self.execution.step("agree", &parameters),
-                false => Ok(()),
-            };
+            return if is_accepted && is_received { self.execution.step("agree", &parameters) } else { Ok(()) };
         }
         if before.columns[usize::from(column)].slots[index] == Slot::Served {
             self.send(transition, index, node, running.stamp)?;

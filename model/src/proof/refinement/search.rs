@@ -76,9 +76,10 @@ enum AnyMapping<'a> {
 
 impl<'a> AnyMapping<'a> {
     fn new(system: &'a System, world: &World, initial: &State, key: Key) -> Checked<Self> {
-        match once::is_about_once(system) {
-            true => Ok(AnyMapping::Once(OnceMapping::new(system, world, key))),
-            false => Mapping::new(system, world, initial, key).map(AnyMapping::Register),
+        if once::is_about_once(system) {
+            Ok(AnyMapping::Once(OnceMapping::new(system, world, key)))
+        } else {
+            Mapping::new(system, world, initial, key).map(AnyMapping::Register)
         }
     }
 

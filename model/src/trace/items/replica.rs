@@ -249,8 +249,5 @@ fn compare<T: PartialEq + std::fmt::Debug>(
     expected: &T,
     recorded: &T,
 ) -> Result<(), Difference> {
-    match expected == recorded {
-        true => Ok(()),
-        false => Err(Difference(input(), describe(expected), describe(recorded))),
-    }
+    if expected == recorded { Ok(()) } else { Err(Difference(input(), describe(expected), describe(recorded))) }
 }

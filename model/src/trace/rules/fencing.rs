@@ -41,12 +41,13 @@ impl<'a> Request<'a> {
             return Ok(());
         };
         self.check_against_snapshot(snapshot)?;
-        match snapshot.mark() == newest {
-            true => Ok(()),
-            false => Err(self.mismatch(
+        if snapshot.mark() == newest {
+            Ok(())
+        } else {
+            Err(self.mismatch(
                 &format!("according to its layouts: the newest layout {:016x}", snapshot.mark().0),
                 &format!("the newest layout {:016x}", newest.0),
-            )),
+            ))
         }
     }
 

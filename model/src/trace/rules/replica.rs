@@ -124,9 +124,10 @@ impl Step<'_> {
             is_missing |= object.is_none();
             object
         });
-        match is_missing {
-            true => Err(Mismatch::missing_value()),
-            false => Ok(trace::key_request(&request, &mut |object| object.clone().expect("no object is missing"))),
+        if is_missing {
+            Err(Mismatch::missing_value())
+        } else {
+            Ok(trace::key_request(&request, &mut |object| object.clone().expect("no object is missing")))
         }
     }
 
@@ -149,9 +150,10 @@ impl Step<'_> {
             return Ok(());
         }
         let [expected, recorded] = [&outcome, &record.outcome].map(|outcome| describe_outcome(&values, outcome));
-        Err(match expected == recorded {
-            true => self.mismatch(&format!("{outcome:?}"), &format!("{:?}", record.outcome)),
-            false => self.mismatch(&expected, &recorded),
+        Err(if expected == recorded {
+            self.mismatch(&format!("{outcome:?}"), &format!("{:?}", record.outcome))
+        } else {
+            self.mismatch(&expected, &recorded)
         })
     }
 
@@ -292,10 +294,7 @@ impl Store for RecordedStore<'_> {
             let extended =
                 Row::Extended(Extended { base: Base::Object(object), document: None, fields: Default::default() });
             let mut recorded = (0..).map_while(|value| self.step.record.values.get(ValueRef { value, whole: false }));
-            match recorded.any(|row| row.has_same_head(&extended)) {
-                true => extended,
-                false => plain,
-            }
+            if recorded.any(|row| row.has_same_head(&extended)) { extended } else { plain }
         })
     }
 

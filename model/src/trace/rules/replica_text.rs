@@ -73,9 +73,8 @@ pub(super) fn describe_outcome(values: &Values, outcome: &Outcome<ValueRef, Valu
     };
     let changes = transaction.changes.as_slice().iter();
     parts.extend(changes.map(|change| format!("{} then: {}", row(change.row), Describer(values).cell(&change.after))));
-    parts.extend(transaction.mark.map(|is_marked| match is_marked {
-        true => "the key is marked".to_owned(),
-        false => "the key's mark is removed".to_owned(),
+    parts.extend(transaction.mark.map(|is_marked| {
+        if is_marked { "the key is marked".to_owned() } else { "the key's mark is removed".to_owned() }
     }));
     parts.join("; ")
 }

@@ -271,9 +271,10 @@ impl Rows {
         let Some(cell) = self.exact(id) else { return Ok(false) };
         let previous = cell.accepted.as_ref().and_then(|value| value.content.live()?.fence());
         let describe = |fence: Option<&Fence>| format!("fence {}", fence.map_or(0, |fence| fence.version));
-        match previous == fence {
-            true => Ok(true),
-            false => Err(mismatch(&format!("as it was left: {}", describe(previous)), &describe(fence))),
+        if previous == fence {
+            Ok(true)
+        } else {
+            Err(mismatch(&format!("as it was left: {}", describe(previous)), &describe(fence)))
         }
     }
 }
@@ -386,9 +387,10 @@ fn check_continuity(
 
 /// Checks that a row was loaded with its inline body (the content of a small object) if `fetch` requested that.
 pub(super) fn check_body(cell: &Cell<Row>, fetch: Fetch, mismatch: Reporter<'_>) -> Result<(), Mismatch> {
-    match fetch == Fetch::Metadata || cell.accepted.as_ref().is_none_or(|value| value.content.is_whole()) {
-        true => Ok(()),
-        false => Err(mismatch("the row with its inline body", "only its metadata")),
+    if fetch == Fetch::Metadata || cell.accepted.as_ref().is_none_or(|value| value.content.is_whole()) {
+        Ok(())
+    } else {
+        Err(mismatch("the row with its inline body", "only its metadata"))
     }
 }
 

@@ -43,10 +43,7 @@ impl Doubt {
             base: Some(Stamp::new(base_time, 0)),
             content: content(text),
         };
-        let base_time = match self.writes < 2 && !is_preempted {
-            true => STARTED.time - 1,
-            false => STARTED.time + 1,
-        };
+        let base_time = if self.writes < 2 && !is_preempted { STARTED.time - 1 } else { STARTED.time + 1 };
         let before = self.before.map(|(op, text)| row(op, Some(text), 0));
         let settled = row(self.last_op, stored.map(|(_, text)| text), base_time);
         Fate::of::<MutantRules>(&content(text), before.as_ref(), STARTED, &settled)

@@ -203,9 +203,10 @@ impl AnnotationWorld {
                 Phase::Read(protection)
             }
             (Phase::Swap(protection, current), Kind::Write(text, _)) if state.admits(current) => {
-                state.phases[request] = match self.requests[request].is_uncertain {
-                    true => Phase::Settle(protection, Doubt::new(state.annotation)),
-                    false => Phase::Returned(Response::Done),
+                state.phases[request] = if self.requests[request].is_uncertain {
+                    Phase::Settle(protection, Doubt::new(state.annotation))
+                } else {
+                    Phase::Returned(Response::Done)
                 };
                 if !is_preempted {
                     state.write(protection.label(fresh_id), text);
@@ -221,10 +222,13 @@ impl AnnotationWorld {
                     Fate::Unknown => Phase::Returned(Response::Unknown),
                 }
             }
-            (Phase::Recheck(protection), _) => match protection.was_unlocked::<MutantRules>(state.version, NOW_MS) {
-                true => Phase::Returned(Response::Done),
-                false => Phase::Returned(Response::Unknown),
-            },
+            (Phase::Recheck(protection), _) => {
+                if protection.was_unlocked::<MutantRules>(state.version, NOW_MS) {
+                    Phase::Returned(Response::Done)
+                } else {
+                    Phase::Returned(Response::Unknown)
+                }
+            }
             (Phase::Check(..) | Phase::Settle(..) | Phase::Returned(_), _) => return None,
         })
     }

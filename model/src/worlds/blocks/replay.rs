@@ -125,9 +125,10 @@ impl BlockWorld {
                 op: self.sync_op(node_id),
                 node: node(source),
                 asked: RequestSummary { row: None, kind: RequestKind::Pull },
-                said: match state.nodes[usize::from(source)].view.lo > state.nodes[usize::from(node_id)].view.lo {
-                    true => ReplySummary::Refused,
-                    false => ReplySummary::Rows,
+                said: if state.nodes[usize::from(source)].view.lo > state.nodes[usize::from(node_id)].view.lo {
+                    ReplySummary::Refused
+                } else {
+                    ReplySummary::Rows
                 },
                 heard: ReplyDelivery::AtOnce,
             },

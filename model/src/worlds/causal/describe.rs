@@ -104,10 +104,13 @@ impl CausalWorld {
             (Err(_), _) => "rejected: stale view".to_owned(),
             (Ok(()), Task::Item(key, _, Some(request))) => describe_response(&node.evaluate(*key, request).0),
             (Ok(()), Task::Item(..) | Task::Scan(..)) => "page".to_owned(),
-            (Ok(()), Task::Watch(_, marker)) => match node.watch_range(marker) == RangeReport::Watching {
-                true => "watching".to_owned(),
-                false => "changed".to_owned(),
-            },
+            (Ok(()), Task::Watch(_, marker)) => {
+                if node.watch_range(marker) == RangeReport::Watching {
+                    "watching".to_owned()
+                } else {
+                    "changed".to_owned()
+                }
+            }
         };
         vec![
             client.sends(replica, format!("#{op} {}", describe_task(&coordinator.task))),

@@ -86,9 +86,10 @@ impl Node {
         let is_limited =
             matches!(request, Request::Write(value) if self.limited_writes >> value.entry.time_ms & 1 == 1);
         let values_max = self.rows[key].item.entries.len().max(1);
-        match is_limited && (batch.items.iter()).any(|(_, change)| change.item.entries.len() > values_max) {
-            true => (Response::Rejected(Rejection::ItemFull), Batch::default()),
-            false => (response, batch),
+        if is_limited && (batch.items.iter()).any(|(_, change)| change.item.entries.len() > values_max) {
+            (Response::Rejected(Rejection::ItemFull), Batch::default())
+        } else {
+            (response, batch)
         }
     }
 

@@ -158,10 +158,8 @@ impl Rows {
         }
         let row = if self.is_versioned { &mut self.log } else { &mut self.object };
         let is_unconditional = letter != 'C' && !self.is_versioned;
-        let ballot = match is_unconditional {
-            true => completion.stamp,
-            false => Stamp::new(row.ballot.max(completion.stamp).time + 1, 0),
-        };
+        let ballot =
+            if is_unconditional { completion.stamp } else { Stamp::new(row.ballot.max(completion.stamp).time + 1, 0) };
         if ballot <= row.ballot || (ballot.time > completion.until && !is_unconditional) {
             return None;
         }
@@ -182,10 +180,7 @@ impl Rows {
             None if self.is_versioned != upload.is_versioned() => OnceOutcome::Gated,
             None => OnceOutcome::NoQuorum,
         };
-        match renews_claim::<MutantRules>(outcome) {
-            true => Progress::Renewing(has_written),
-            false => Progress::Done,
-        }
+        if renews_claim::<MutantRules>(outcome) { Progress::Renewing(has_written) } else { Progress::Done }
     }
 
     /// Runs the inquiry on the row with this index. Returns `None` if there is no further row.

@@ -232,9 +232,10 @@ impl Row {
             let nodes = self.without(silent);
             nodes.map(|node| (id(node), self.replicas[node].holding(request))).collect()
         };
-        let replies = match matches!(request, Request::Prepare { .. }) {
-            true => promises::<_, MutantRules>(&query(&Request::Read(Fetch::Metadata)), query(request)),
-            false => query(request),
+        let replies = if matches!(request, Request::Prepare { .. }) {
+            promises::<_, MutantRules>(&query(&Request::Read(Fetch::Metadata)), query(request))
+        } else {
+            query(request)
         };
         let survey = Survey {
             sets: &self.sets(),

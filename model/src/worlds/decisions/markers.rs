@@ -94,9 +94,10 @@ impl Range {
                     findings.require(OMITS_NO_DELETION, is_live);
                     let is_renewed = LIFETIME.needs_renewal::<MutantRules>(Some(date_ms), clock_ms);
                     findings.witness(RENEWED, is_renewed && started_ms > LIFETIME.tombstone_age_ms);
-                    match is_renewed {
-                        true => (Client::Idle(started_ms), "renew the marker"),
-                        false => (Client::Idle(date_ms), "report no change"),
+                    if is_renewed {
+                        (Client::Idle(started_ms), "renew the marker")
+                    } else {
+                        (Client::Idle(date_ms), "report no change")
                     }
                 }
             }

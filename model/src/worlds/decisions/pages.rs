@@ -145,10 +145,7 @@ impl System for Replicas {
         findings: &mut Findings,
     ) -> Option<&'static str> {
         if letter != 'L' {
-            return match std::mem::replace(&mut self.is_done[actor], true) {
-                true => None,
-                false => self.change(letter, choice),
-            };
+            return if std::mem::replace(&mut self.is_done[actor], true) { None } else { self.change(letter, choice) };
         }
         let (first, keys) = (choice % REPLICAS, KEYS - choice / REPLICAS);
         let pages = vec![self.page(first, keys), self.page((first + 1) % REPLICAS, KEYS)];

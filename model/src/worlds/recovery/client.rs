@@ -110,15 +110,13 @@ impl State {
             let shard = &mut self.shards[*shard].current;
             shard.adopt(carried_gate);
             is_rejected |= shard.gate.gate.is_closed()
-                || match carried_gate.gate.is_versioned() {
-                    true => shard.gate.refuses_versioned::<_, MutantRules>(carried_gate, &WRITE),
-                    false => shard.gate.gate.refuses_unversioned::<_, MutantRules>(&WRITE),
+                || if carried_gate.gate.is_versioned() {
+                    shard.gate.refuses_versioned::<_, MutantRules>(carried_gate, &WRITE)
+                } else {
+                    shard.gate.gate.refuses_unversioned::<_, MutantRules>(&WRITE)
                 };
         }
-        match is_rejected {
-            true => self.reopen_gates(node).map(|()| Vec::new()),
-            false => Some(route),
-        }
+        if is_rejected { self.reopen_gates(node).map(|()| Vec::new()) } else { Some(route) }
     }
 
     /// Writes the gates from the bucket's row. This waits while a forced layout may have rolled that row back. Reading
@@ -232,9 +230,10 @@ impl State {
             DeletionStep::Done(_) => return Some(true),
             DeletionStep::SetGate(gate) if gate.ballot != record.gate.ballot => deletion.on_gate(GateOutcome::Newer),
             DeletionStep::SetGate(gate) => {
-                self.write_gates(match gate.gate.is_closed() {
-                    true => record.gate.gate.combined(Gate::Closed),
-                    false => record.gate.gate,
+                self.write_gates(if gate.gate.is_closed() {
+                    record.gate.gate.combined(Gate::Closed)
+                } else {
+                    record.gate.gate
                 });
                 deletion.on_gate(GateOutcome::Set)
             }

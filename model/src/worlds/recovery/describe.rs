@@ -82,9 +82,12 @@ impl Narrated for RecoveryWorld {
             vec![Party::node(0).sends(BUCKET, text + fate)]
         };
         let decided = partition_party(last.failure.as_ref().map_or(0, |failure| failure.next));
-        let decision = |text: String| match decided == ITEMS && !self.has(Operation::Item) {
-            true => vec![Event::Note(NoteScope::All, format!("the unused K2V partition {text}"))],
-            false => vec![decided.note(text)],
+        let decision = |text: String| {
+            if decided == ITEMS && !self.has(Operation::Item) {
+                vec![Event::Note(NoteScope::All, format!("the unused K2V partition {text}"))]
+            } else {
+                vec![decided.note(text)]
+            }
         };
         match action {
             Action::Client(client) => {

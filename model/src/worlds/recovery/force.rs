@@ -108,9 +108,10 @@ impl RecoveryWorld {
         }
         failure.damaged |= u32::from(rollback.is_some()) << failure.next;
         failure.next += 1 + usize::from(failure.next == SYSTEM && !self.has(Operation::Item));
-        match failure.next < SHARDS + state.shards.len() {
-            true => state.failure = Some(failure),
-            false => state.force(|partition| failure.damaged & 1 << partition != 0),
+        if failure.next < SHARDS + state.shards.len() {
+            state.failure = Some(failure);
+        } else {
+            state.force(|partition| failure.damaged & 1 << partition != 0)
         }
     }
 }

@@ -35,10 +35,7 @@ impl State {
 
     pub(super) fn start_move(&mut self, from: usize, merges: bool, is_chosen: bool) -> Option<()> {
         let map = &self.row().map;
-        let destination = match merges {
-            true => map.shards().get(map.index_of(KEYS[from]) + 1)?.id,
-            false => self.add_shard(),
-        };
+        let destination = if merges { map.shards().get(map.index_of(KEYS[from]) + 1)?.id } else { self.add_shard() };
         self.moves -= u8::from(is_chosen);
         let change = Change::Start { from: KEYS[from].to_vec(), destination, now_ms: 0, bytes: 0, overlap: None };
         self.propose(change, is_chosen)

@@ -76,10 +76,7 @@ pub(super) struct ConditionalChange(Condition, Content<Value>);
 
 impl Change<Value> for ConditionalChange {
     fn decide(&self, current: Option<&Accepted<Value>>) -> Decision<Value> {
-        match self.0.holds(writer(current)) {
-            true => Decision::Write(self.1.clone()),
-            false => Decision::Refuse,
-        }
+        if self.0.holds(writer(current)) { Decision::Write(self.1.clone()) } else { Decision::Refuse }
     }
 }
 
@@ -300,9 +297,10 @@ fn drive<A: Attempt<Value>>(
     context: &mut StepContext<'_>,
     event: Event,
 ) -> Option<A::Outcome> {
-    match matches!(event, Event::Start) {
-        true => context.start_attempt(attempt, row, is_stamped.then_some(Stamp::ZERO)),
-        false => context.drive(attempt, row, event),
+    if matches!(event, Event::Start) {
+        context.start_attempt(attempt, row, is_stamped.then_some(Stamp::ZERO))
+    } else {
+        context.drive(attempt, row, event)
     }
 }
 
@@ -321,9 +319,10 @@ fn drive_versioned(task: &mut Task, context: &mut StepContext<'_>, event: Event)
         Event::Start => Input::Start(context.endpoint.issuer.issue(0, Stamp::ZERO)),
         Event::Reply(from, Reply::Key(response, gate)) => {
             task.on_gate(gate);
-            match is_inconclusive(&response, context.endpoint.lost.contains(&from)) {
-                true => Input::Inconclusive(context.endpoint.round, from),
-                false => Input::Response(context.endpoint.round, from, response),
+            if is_inconclusive(&response, context.endpoint.lost.contains(&from)) {
+                Input::Inconclusive(context.endpoint.round, from)
+            } else {
+                Input::Response(context.endpoint.round, from, response)
             }
         }
         Event::NewMap | Event::NewView => Input::View(versions.quorum(op, context.quorum(KEYS[0]))),

@@ -118,9 +118,10 @@ impl Narrated for ShardWorld {
             Action::StartMove => BUCKET.note("a move starts"),
             Action::Abandon => BUCKET.note("the move is abandoned"),
             Action::AdvanceLayout(shard) => {
-                let change = match last.views[shard] == View::Old {
-                    true => "the second layout becomes active",
-                    false => "the first layout is retired",
+                let change = if last.views[shard] == View::Old {
+                    "the second layout becomes active"
+                } else {
+                    "the first layout is retired"
                 };
                 Event::Note(NoteScope::All, format!("shard {}: {change}", SHARD_NAMES[shard]))
             }

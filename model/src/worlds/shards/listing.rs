@@ -136,10 +136,7 @@ impl Deleter {
                     return None;
                 }
                 self.gates_set += 1;
-                match self.gates_set == self.gates.len() {
-                    true => self.deletion.on_gate(GateOutcome::Set),
-                    false => self.deletion,
-                }
+                if self.gates_set == self.gates.len() { self.deletion.on_gate(GateOutcome::Set) } else { self.deletion }
             }
             (DeletionStep::SetGate(_) | DeletionStep::List(_), Event::NewView) => self.deletion.on_view(),
             (DeletionStep::SetGate(_), Event::NewMap) => self.deletion,

@@ -65,9 +65,10 @@ impl Repair {
             replica,
             shard,
             view,
-            sync: match context.state.replicas[replica].is_open() {
-                true => Sync::new(sources),
-                false => Sync::entering(sources, CONTROL_SLOTS),
+            sync: if context.state.replicas[replica].is_open() {
+                Sync::new(sources)
+            } else {
+                Sync::entering(sources, CONTROL_SLOTS)
             },
             router: RepairRouter::default(),
             joint: None,

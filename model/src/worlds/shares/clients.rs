@@ -45,10 +45,7 @@ fn is_stored(script: &Script, version: usize, view: Span, copies: Set, shares: S
     // A stale setting accepts more votes than the current one.
     let mut votes = ShareVotes::new::<MutantRules>(BLOCK, owners, view.view(), script.was_coded[version]);
     for voter in copies.union(shares).iter() {
-        let reply = match copies.has(voter) {
-            true => StoreReply::Both,
-            false => ShareVotes::reply_of_share::<MutantRules>(),
-        };
+        let reply = if copies.has(voter) { StoreReply::Both } else { ShareVotes::reply_of_share::<MutantRules>() };
         placing.on_reply(node_id(voter), reply);
         if let Some(votes) = &mut votes {
             votes.on_covered(node_id(voter));
@@ -72,10 +69,7 @@ pub(super) fn serve_read(script: &Script, state: &mut State, index: usize, is_fo
     let replied = &mut read.replied[usize::from(is_for_share)];
     require(!replied.has(index))?;
     replied.set(index, true);
-    let requested = match is_for_share {
-        true => script.layouts.get(read.view.lo).shares[index]?,
-        false => Share::Copy,
-    };
+    let requested = if is_for_share { script.layouts.get(read.view.lo).shares[index]? } else { Share::Copy };
     if node.intact().covers(requested) {
         read.found = read.found | requested.into();
     }

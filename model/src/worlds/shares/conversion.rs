@@ -44,10 +44,7 @@ pub(super) fn trim(script: &Script, state: &mut State, index: usize, cut_under: 
     let listed: Set = (0..VERSIONS_MAX).filter(|version| layout.may_trim(cuts[*version])).collect();
     require(listed != Set::NONE && cut_under <= node.view.hi)?;
     // Confirmations do not record the oldest layout of their view, so the node's own is assumed if that is possible.
-    let view = match node.view.hi == cut_under {
-        true => node.view,
-        false => Span::stable(cut_under),
-    };
+    let view = if node.view.hi == cut_under { node.view } else { Span::stable(cut_under) };
     node.trimming = share::trimmed::<MutantRules, _>(&local, view.view(), listed.versions())?;
     Some(())
 }

@@ -86,9 +86,12 @@ impl Narrated for ShareWorld {
         let read =
             (state.read).map(|read| format!("the read has {:?} after {} rounds", read.found, read.finished_rounds));
         let clients = Lifeline::new(CLIENTS, "clients").with_facts(versions.map(describe_version).chain(read));
-        let node = |index| match self.script.layouts.get(state.active.hi).lost.has(index) {
-            true => Lifeline::node(index, "node").with_facts(["lost"]),
-            false => Lifeline::node(index, "node").with_facts(describe_node(&state.nodes[index])),
+        let node = |index| {
+            if self.script.layouts.get(state.active.hi).lost.has(index) {
+                Lifeline::node(index, "node").with_facts(["lost"])
+            } else {
+                Lifeline::node(index, "node").with_facts(describe_node(&state.nodes[index]))
+            }
         };
         [clients].into_iter().chain(self.script.layouts.nodes().iter().map(node)).collect()
     }

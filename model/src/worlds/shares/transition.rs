@@ -105,10 +105,7 @@ pub(super) fn adopt(script: &Script, state: &mut State, index: usize, setting: S
 
 pub(super) fn abandon(script: &Script, state: &mut State, index: usize, have_all_replied: bool) -> Option<()> {
     let (version, view) = (next_pending(&state.nodes[index])?, state.nodes[index].view);
-    let replied = match have_all_replied {
-        true => script.layouts.view(view).members,
-        false => Set::from_iter([index]),
-    };
+    let replied = if have_all_replied { script.layouts.view(view).members } else { Set::from_iter([index]) };
     require(replied.iter().all(|node| state.nodes[node].view == view))?;
     let may_finish = |replied: Set, repliers| {
         let found = Some(script.readable(state, replied, view));
@@ -117,9 +114,10 @@ pub(super) fn abandon(script: &Script, state: &mut State, index: usize, have_all
     let suffices = |quorum: &Set| {
         quorum.iter().all(|node| state.nodes[node].view == view) && may_finish(*quorum, Repliers::Sources)
     };
-    let may_skip = match have_all_replied {
-        true => may_finish(replied, Repliers::All),
-        false => may_finish(replied, Repliers::Fewer) || script.layouts.view(view).pull_quorums.iter().any(suffices),
+    let may_skip = if have_all_replied {
+        may_finish(replied, Repliers::All)
+    } else {
+        may_finish(replied, Repliers::Fewer) || script.layouts.view(view).pull_quorums.iter().any(suffices)
     };
     may_skip.then(|| finish_pending(&mut state.nodes[index], version))
 }

@@ -81,9 +81,10 @@ impl Narrated for VersionWorld {
             Action::Deadline(op) => note(op, "reaches its deadline"),
             Action::ChangeView(op) => note(op, "learns of the new layout"),
             Action::AdvanceLayout => {
-                let text = match last.transition.view == View::Old {
-                    true => "the layout BCD becomes active",
-                    false => "the layout ABC is retired",
+                let text = if last.transition.view == View::Old {
+                    "the layout BCD becomes active"
+                } else {
+                    "the layout ABC is retired"
                 };
                 vec![Event::Note(NoteScope::All, text.to_owned())]
             }
@@ -139,9 +140,10 @@ pub(crate) fn value(value: &Accepted<Version<Object>>) -> String {
 /// Describes a row and its open promise.
 pub(crate) fn cell(id: RowId, cell: &Cell<Version<Object>>) -> String {
     let stored = optional_value(cell.accepted.as_ref());
-    match cell.has_open_promise() {
-        true => format!("{} = {stored}, promised {}", row(id), stamp(cell.promised)),
-        false => format!("{} = {stored}", row(id)),
+    if cell.has_open_promise() {
+        format!("{} = {stored}, promised {}", row(id), stamp(cell.promised))
+    } else {
+        format!("{} = {stored}", row(id))
     }
 }
 

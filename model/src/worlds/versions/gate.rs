@@ -48,9 +48,10 @@ pub(crate) struct Replace(Expect, Object);
 
 impl Change<Legacy> for Replace {
     fn decide(&self, row: Option<&Accepted<Legacy>>) -> Decision<Legacy> {
-        match self.0.holds(row.and_then(|row| row.content.live()?.body.object())) {
-            true => Decision::Write(Content::Value(Version::legacy(self.1))),
-            false => Decision::Refuse,
+        if self.0.holds(row.and_then(|row| row.content.live()?.body.object())) {
+            Decision::Write(Content::Value(Version::legacy(self.1)))
+        } else {
+            Decision::Refuse
         }
     }
 }

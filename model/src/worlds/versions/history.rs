@@ -98,19 +98,17 @@ fn add_events<'a>(world: &VersionWorld, op: usize, kind: Kind, call: &'a Call, e
         id: version_id(kind, stamp),
         stamp: if kind.writes_legacy() { Stamp::ZERO } else { stamp },
         state: version::State::Live,
-        body: match kind == Kind::PutMarker {
-            true => Body::DeleteMarker,
-            false => Body::Object(Object(op as u8)),
-        },
+        body: if kind == Kind::PutMarker { Body::DeleteMarker } else { Body::Object(Object(op as u8)) },
         lock: Lock::default(),
         revision: 0,
     };
     let mut add = |stamp: Option<Stamp>, response: Option<_>, op| {
         events.push(Event {
             // Once a conditional unversioned PUT is left on a minority, its condition is not evaluated again.
-            kind: match kind.writes_legacy() && response.is_none() && world.tolerates(Exception::LateUnversionedPut) {
-                true => Kind::Unversioned(Unversioned::Put),
-                false => kind,
+            kind: if kind.writes_legacy() && response.is_none() && world.tolerates(Exception::LateUnversionedPut) {
+                Kind::Unversioned(Unversioned::Put)
+            } else {
+                kind
             },
             target: call.target,
             version: stamp.map(version),

@@ -20,10 +20,7 @@ pub(crate) enum Actor {
 
 impl Actor {
     pub(crate) fn of_key(key: &KeySummary) -> Actor {
-        match key.operator {
-            true => Actor::Operator(key.id.clone()),
-            false => Actor::Owner(key.id.clone()),
-        }
+        if key.operator { Actor::Operator(key.id.clone()) } else { Actor::Owner(key.id.clone()) }
     }
 
     pub(crate) fn of_token(token: &TokenSummary) -> Actor {

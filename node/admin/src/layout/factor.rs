@@ -62,10 +62,8 @@ pub(super) fn upper_bound(knowledge: &Knowledge) -> u8 {
 /// specified its factor.
 pub(super) fn desired_after(desired: u8, before: u8, layout: &Layout, is_explicit: bool) -> u8 {
     let factor = layout.replication_factor;
-    let is_choice = match factor < before {
-        true => layout.forced.is_none() && factor < storage_nodes(&layout.members),
-        false => is_explicit,
-    };
+    let is_choice =
+        if factor < before { layout.forced.is_none() && factor < storage_nodes(&layout.members) } else { is_explicit };
     if is_choice || layout.has_shares() { factor } else { desired.max(factor) }
 }
 
@@ -161,9 +159,10 @@ pub async fn too_few_replicas(context: &AdminContext) -> Result<Option<Advice>, 
     }
     let desired = read(context, &snapshot.peer.knowledge).await?;
     // Specifying a factor below the desired one would be a choice, which ends the growth.
-    let stage = match desired <= nodes {
-        true => format!("`trellis layout config --replication-factor {desired}`, "),
-        false => String::new(),
+    let stage = if desired <= nodes {
+        format!("`trellis layout config --replication-factor {desired}`, ")
+    } else {
+        String::new()
     };
     Ok((factor < desired).then(|| Advice {
         summary: format!(

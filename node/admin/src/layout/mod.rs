@@ -153,11 +153,10 @@ pub async fn apply(context: &AdminContext, apply: Apply) -> Result<Applied, Admi
     let version = draft.next.version.0;
     let is_other_version = apply.version.is_some_and(|expected| expected != version);
     if is_other_version || !preview.hash.starts_with(&apply.hash.unwrap_or_default()) {
-        let difference = match is_other_version {
-            true => format!("the next layout would now be version {version}"),
-            false => {
-                "the next layout has changed because of staged changes, node availability or data migration".to_owned()
-            }
+        let difference = if is_other_version {
+            format!("the next layout would now be version {version}")
+        } else {
+            "the next layout has changed because of staged changes, node availability or data migration".to_owned()
         };
         let message = format!(
             "{difference}, so it is not the previewed layout; run `trellis layout preview` again. Nothing was changed"

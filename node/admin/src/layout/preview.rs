@@ -262,9 +262,10 @@ impl Draft {
             id: NodeName::of(member).to_string(),
             zone: zone.clone(),
             role: next_member.map(|member| Role::of(member.role)),
-            usable_bytes: match member.is_witness() {
-                true => 0,
-                false => self.plan.partition_bytes_after.saturating_mul(change.after),
+            usable_bytes: if member.is_witness() {
+                0
+            } else {
+                self.plan.partition_bytes_after.saturating_mul(change.after)
             },
             before: change.before,
             after: change.after,

@@ -185,10 +185,7 @@ impl Staged {
         lost: &BTreeSet<NodeId>,
         change: Change,
     ) -> Result<(), StagedError> {
-        let not_lost = |name: NodeName| match lost.contains(&name.id()) {
-            true => Err(StagedError::Lost(name)),
-            false => Ok(name),
-        };
+        let not_lost = |name: NodeName| if lost.contains(&name.id()) { Err(StagedError::Lost(name)) } else { Ok(name) };
         match change {
             Change::Assign { node, zone, role, tags } => {
                 let name = self.find(node_names, &node).and_then(not_lost)?;

@@ -118,9 +118,10 @@ impl Tolerance {
             if total(&spread) < total(&spread_of(&oldest, &zones)) {
                 serving.restrict(&spread, total(&spread).saturating_sub(majority(oldest.len())));
             }
-            let spare = match knowledge.accepts_loss_in(partition) {
-                true => 0,
-                false => parity.min(majority(oldest.len()) - 1).saturating_sub(oldest.len() - total(&spread)),
+            let spare = if knowledge.accepts_loss_in(partition) {
+                0
+            } else {
+                parity.min(majority(oldest.len()) - 1).saturating_sub(oldest.len() - total(&spread))
             };
             durable.restrict(&spread, spare);
         }

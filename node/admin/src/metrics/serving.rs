@@ -85,9 +85,10 @@ async fn serve_connection(
 
 async fn respond(metrics: &Metrics, context: &AdminContext, request: &Request<Incoming>) -> Response<Full<Bytes>> {
     let is_scrape = request.method() == Method::GET && request.uri().path() == PATH;
-    let (status, text) = match is_scrape {
-        true => (StatusCode::OK, metrics.encode(&Snapshot::of(context, metrics).await)),
-        false => (StatusCode::NOT_FOUND, format!("metrics are served at {PATH}\n")),
+    let (status, text) = if is_scrape {
+        (StatusCode::OK, metrics.encode(&Snapshot::of(context, metrics).await))
+    } else {
+        (StatusCode::NOT_FOUND, format!("metrics are served at {PATH}\n"))
     };
     let mut response = Response::new(Full::new(text.into()));
     *response.status_mut() = status;

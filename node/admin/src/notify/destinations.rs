@@ -115,9 +115,10 @@ impl Destination {
 /// Validates the name of a destination.
 pub fn check_destination_name(name: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    match (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_allowed) {
-        true => Ok(name.to_owned()),
-        false => Err(format!("the name of a destination must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`")),
+    if (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_allowed) {
+        Ok(name.to_owned())
+    } else {
+        Err(format!("the name of a destination must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`"))
     }
 }
 

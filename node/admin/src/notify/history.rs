@@ -86,10 +86,11 @@ impl History {
 
     /// Whether another occurrence would be a new problem, so that this history is no longer needed.
     pub(super) fn has_expired(&self, delay: Duration) -> bool {
-        match self.has_started {
-            true => self.absent_for >= Some(recurrence_window(delay)),
+        if self.has_started {
+            self.absent_for >= Some(recurrence_window(delay))
+        } else {
             // The first round of a problem adds nothing to the level, so the level alone would expire too early.
-            false => self.level.is_zero() && self.absent_for >= Some(2 * delay),
+            self.level.is_zero() && self.absent_for >= Some(2 * delay)
         }
     }
 }

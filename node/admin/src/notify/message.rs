@@ -141,9 +141,10 @@ pub(super) async fn deliver(env: &Env, request: Request<Bytes>) -> Result<(), St
     }
     let body = env.timeout(TIMEOUT, Limited::new(body, RESPONSE_MAX_BYTES).collect()).await;
     // Healthchecks responds to an unknown check with status 200.
-    match body.ok().and_then(Result::ok).is_some_and(|body| body.to_bytes() == "OK (not found)") {
-        true => Err("the server does not know this check".to_owned()),
-        false => Ok(()),
+    if body.ok().and_then(Result::ok).is_some_and(|body| body.to_bytes() == "OK (not found)") {
+        Err("the server does not know this check".to_owned())
+    } else {
+        Ok(())
     }
 }
 

@@ -220,10 +220,7 @@ impl Schedule {
         }
         for (id, current) in &round.problems {
             // A new problem may have appeared just before this round.
-            let elapsed = match self.histories.contains_key(id) {
-                true => elapsed,
-                false => Duration::ZERO,
-            };
+            let elapsed = if self.histories.contains_key(id) { elapsed } else { Duration::ZERO };
             let (last, history) = self.histories.entry(id.clone()).or_default();
             last.clone_from(current);
             history.record_presence(elapsed, delay);

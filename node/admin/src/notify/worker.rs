@@ -151,9 +151,10 @@ impl Worker {
             round.problems.remove(&own_failure);
             let shared = peers.iter().filter_map(|(node, bulletin)| Some((node.as_str(), bulletin.schedules.get(id)?)));
             schedule.begin(&round, destination.delay(), &shared.collect::<Vec<_>>());
-            let due = match destination.kind == DestinationKind::Heartbeat {
-                true => schedule.heartbeat(&round),
-                false => schedule.message(&round, destination.delay()),
+            let due = if destination.kind == DestinationKind::Heartbeat {
+                schedule.heartbeat(&round)
+            } else {
+                schedule.message(&round, destination.delay())
             };
             if let Some(update) = due {
                 let delivery = self.clone().deliver(destination.clone(), round, update);
@@ -199,9 +200,10 @@ impl Worker {
     fn notice(&self, problem: Problem) -> Notice {
         let node = problem.node.as_deref().unwrap_or_default();
         // Another node may send the message, in which "this node" would be misleading.
-        let summary = match problem.code.is_local() {
-            true => format!("on node {}: {}", destinations::own_label(&self.context), problem.summary),
-            false => problem.summary,
+        let summary = if problem.code.is_local() {
+            format!("on node {}: {}", destinations::own_label(&self.context), problem.summary)
+        } else {
+            problem.summary
         };
         Notice {
             id: notice_id(problem.code, node, &problem.subject.unwrap_or_default()),

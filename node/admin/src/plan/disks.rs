@@ -56,9 +56,12 @@ impl DiskCheck {
                 continue;
             }
             let has_block_disks = disks.iter().any(|disk| disk.holds == DiskContents::Blocks);
-            let destination = |partition| match has_block_disks && draft.next.is_block_partition(partition) {
-                true => DiskContents::Blocks,
-                false => DiskContents::Data,
+            let destination = |partition| {
+                if has_block_disks && draft.next.is_block_partition(partition) {
+                    DiskContents::Blocks
+                } else {
+                    DiskContents::Data
+                }
             };
             for holds in [DiskContents::Data, DiskContents::Blocks] {
                 let missing = draft.missing(member.id, sizes).filter(|partition| destination(*partition) == holds);

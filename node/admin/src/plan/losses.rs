@@ -182,9 +182,10 @@ impl LossEstimator<'_> {
         if self.forced.gone.contains(&partition) {
             // Nodes that were newly assigned the partition may have copied some data before its old replicas were lost.
             let holders = holders(self.coordinator, partition);
-            return match holders.iter().all(|node| self.forced.lost.contains(node)) {
-                true => LossOutcome::Lost,
-                false => LossOutcome::SomeLost,
+            return if holders.iter().all(|node| self.forced.lost.contains(node)) {
+                LossOutcome::Lost
+            } else {
+                LossOutcome::SomeLost
             };
         }
         match self.forced.doubtful.contains(&partition) {
@@ -296,9 +297,10 @@ impl LossEstimator<'_> {
         let Some(BucketIndex { shards, has_been_coded, .. }) = index else {
             return (LossOutcome::Lost, Some(100));
         };
-        let (lost, unsynced, unverified) = match has_been_coded {
-            true => (&self.lost_coded, &self.unsynced_coded, &self.unverified_coded),
-            false => (&self.lost_copies, &self.unsynced, &self.unverified),
+        let (lost, unsynced, unverified) = if has_been_coded {
+            (&self.lost_coded, &self.unsynced_coded, &self.unverified_coded)
+        } else {
+            (&self.lost_copies, &self.unsynced, &self.unverified)
         };
         // An unknown part of the data in these partitions is lost, or may be lost.
         let incomplete = [(unsynced - lost, LossOutcome::SomeLost), (unverified - lost, LossOutcome::Unknown)];
@@ -364,10 +366,7 @@ impl LossEstimator<'_> {
                     sampled += 1;
                     lost_ppm += self.loss_probability(object, lost);
                 }
-                match sampled < limit {
-                    true => ScanStep::NextRow,
-                    false => ScanStep::Stop,
-                }
+                if sampled < limit { ScanStep::NextRow } else { ScanStep::Stop }
             })
             .await?;
         }

@@ -294,12 +294,13 @@ fn plan_role(
     let imported = role.id.clone().map(|id| ImportedRole::new(id, request.clone())).transpose()?;
     let keys = resolve_keys(&trust_policy, declared, &current.keys)?;
     let Some(existing) = current.federation.roles.iter().find(|other| other.name == role.name) else {
-        return match current.keys.iter().any(|key| key.id == role.name || key.has_global_name(&role.name)) {
-            true => Err("an access key has that name; choose another name".to_owned()),
-            false => Ok(Some(match imported {
+        return if current.keys.iter().any(|key| key.id == role.name || key.has_global_name(&role.name)) {
+            Err("an access key has that name; choose another name".to_owned())
+        } else {
+            Ok(Some(match imported {
                 Some(request) => FederationEdit::ImportRole { request, requires_id: required_id.is_some() },
                 None => FederationEdit::CreateRole(request),
-            })),
+            }))
         };
     };
     if let Some(id) = required_id.filter(|id| **id != existing.id) {

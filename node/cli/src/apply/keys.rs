@@ -36,9 +36,10 @@ pub(super) fn plan(
 pub(super) fn skipped_secrets(current: &CurrentState) -> impl Iterator<Item = String> {
     let rotated = (current.imports.iter()).filter(|(_, state)| **state == ImportState::RotatedSecret);
     rotated.map(|(id, _)| {
-        let result = match current.keys.iter().any(|key| key.id == *id) {
-            true => "keeps its present secret",
-            false => "gets a generated secret",
+        let result = if current.keys.iter().any(|key| key.id == *id) {
+            "keeps its present secret"
+        } else {
+            "gets a generated secret"
         };
         format!(
             "the secret for the key {id} is skipped, because `trellis key rotate` has replaced it; the key {result}"
@@ -79,10 +80,7 @@ fn plan_creation(
         return Ok(vec![Edit::CreateKey(request)]);
     };
     let is_rotated = current.imports.get(&id.0) == Some(&ImportState::RotatedSecret);
-    let secret = match is_rotated {
-        true => Secret(random_secret().map_err(rejected)?),
-        false => secret,
-    };
+    let secret = if is_rotated { Secret(random_secret().map_err(rejected)?) } else { secret };
     let save = (declared.generate_secret || is_rotated).then(|| Edit::SaveSecret(id.0.clone(), secret.clone()));
     let Some(bucket) = declared.bucket.clone() else {
         let import = Edit::ImportKey(id.0, secret, request);

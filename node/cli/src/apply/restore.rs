@@ -139,9 +139,10 @@ impl Declaration {
         if self.stage == Stage::BeforeObjects || target.dry_run {
             keys::skipped_secrets(&current).for_each(|message| backup.note(&format!("In the snapshot, {message}.")));
         }
-        let preparation = match self.stage == Stage::BeforeObjects || target.dry_run {
-            true => Preparation::plan(node, &self.declared, self.snapshot_ms, &mut current).await?,
-            false => Preparation::default(),
+        let preparation = if self.stage == Stage::BeforeObjects || target.dry_run {
+            Preparation::plan(node, &self.declared, self.snapshot_ms, &mut current).await?
+        } else {
+            Preparation::default()
         };
         let mut steps = self.plan(&current)?;
         steps.retain(|step| !weakens_block(step, &current, journal));
@@ -176,9 +177,10 @@ impl Declaration {
                 && is_temporary_key(&bucket.owner)
             {
                 // The recorded owner was deleted, and the restoring key is about to be.
-                bucket.owner = match target.dry_run {
-                    true => "a new key".to_owned(),
-                    false => create_owner(executor.node, &bucket.name, backup).await?,
+                bucket.owner = if target.dry_run {
+                    "a new key".to_owned()
+                } else {
+                    create_owner(executor.node, &bucket.name, backup).await?
                 };
             }
             if !target.dry_run {

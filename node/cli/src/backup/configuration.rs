@@ -31,12 +31,13 @@ pub(super) async fn connect(access_key: &str) -> Result<Result<Client, String>, 
         return Ok(Err("no node on this machine is accessible; run the command on a node with sudo, and set TRELLIS_CONFIG if necessary".to_owned()));
     };
     let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
-    Ok(match keys.iter().any(|key| key.id == access_key) {
-        true => Ok(node),
-        false => Err(format!(
+    Ok(if keys.iter().any(|key| key.id == access_key) {
+        Ok(node)
+    } else {
+        Err(format!(
             "the node on this machine does not have the key of the profile, {access_key}; select the right node with \
              TRELLIS_CONFIG"
-        )),
+        ))
     })
 }
 

@@ -119,9 +119,10 @@ impl Ls {
     }
 
     fn write_row(&self, out: &mut impl Write, [modified, size, snapshot, name]: [&str; 4]) -> io::Result<()> {
-        match self.all {
-            true => writeln!(out, "{modified:20}  {size:>10}  {snapshot:17}  {name}"),
-            false => writeln!(out, "{modified:20}  {size:>10}  {name}"),
+        if self.all {
+            writeln!(out, "{modified:20}  {size:>10}  {snapshot:17}  {name}")
+        } else {
+            writeln!(out, "{modified:20}  {size:>10}  {name}")
         }
     }
 }
@@ -135,10 +136,7 @@ fn fold_case(text: &str) -> String {
 fn escape_controls(name: &str) -> String {
     let mut escaped = String::with_capacity(name.len());
     for character in name.chars() {
-        match character.is_control() {
-            true => escaped.extend(character.escape_debug()),
-            false => escaped.push(character),
-        }
+        if character.is_control() { escaped.extend(character.escape_debug()) } else { escaped.push(character) }
     }
     escaped
 }

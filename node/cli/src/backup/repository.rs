@@ -110,9 +110,12 @@ pub(crate) struct Snapshots {
 impl Snapshots {
     pub(super) fn run(self) -> CliResult {
         let list = self.repository.run(async |repository| repository.snapshots_with_damage().await)?;
-        print(self.json, &list, || match list.snapshots.is_empty() {
-            true => "The repository has no snapshot to restore.".to_owned(),
-            false => format_snapshots(&list.snapshots, &list.damaged),
+        print(self.json, &list, || {
+            if list.snapshots.is_empty() {
+                "The repository has no snapshot to restore.".to_owned()
+            } else {
+                format_snapshots(&list.snapshots, &list.damaged)
+            }
         })?;
         if list.unfinished > 0 {
             note(format!("{} in progress or interrupted.", counted(list.unfinished, "run is", "runs are")));

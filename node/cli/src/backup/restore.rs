@@ -129,10 +129,8 @@ impl Restore {
         }
         if self.target.is_none() {
             // With --only, --settings restores neither the owner of a bucket nor its public access.
-            let without_settings = match self.settings && self.only.is_none() {
-                true => Vec::new(),
-                false => restore.recorded_buckets(),
-            };
+            let without_settings =
+                if self.settings && self.only.is_none() { Vec::new() } else { restore.recorded_buckets() };
             let omits_keys = self.only.is_none() && !self.settings && !restore.configuration().is_empty();
             this_node::confirm(self.yes || self.dry_run, self.overwrite, omits_keys, &without_settings).await?;
         }

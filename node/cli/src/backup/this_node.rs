@@ -34,9 +34,10 @@ pub(super) async fn confirm(
     let is_empty = |bucket: &ListedBucket| {
         keys::is_empty(&bucket.summary) && bucket.counts.is_some_and(|counts| counts.items == 0)
     };
-    let question = match overwrites {
-        true => "Its cluster has objects. Restore into it, and replace those that have changed?",
-        false => "Its cluster has objects. Restore the missing ones into it?",
+    let question = if overwrites {
+        "Its cluster has objects. Restore into it, and replace those that have changed?"
+    } else {
+        "Its cluster has objects. Restore the missing ones into it?"
     };
     if !buckets.iter().all(is_empty) {
         return require_confirmation(question, "nothing was restored, because the cluster has objects");

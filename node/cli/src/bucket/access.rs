@@ -19,9 +19,10 @@ pub(super) async fn review(node: &mut Client, bucket: &str, change: &NewRight) -
         return read(node, bucket).await;
     }
     // A revocation from everyone has searched the objects already.
-    let report = match change.key == EVERYONE {
-        true => read(node, bucket).await?,
-        false => node.get(&format!("/v1/buckets/{bucket}/access/objects")).await?,
+    let report = if change.key == EVERYONE {
+        read(node, bucket).await?
+    } else {
+        node.get(&format!("/v1/buckets/{bucket}/access/objects")).await?
     };
     warn_about_remaining(&report, bucket, &change.key, change.change == RightChange::DenyWrite);
     Ok(report)

@@ -21,9 +21,10 @@ pub(super) fn sections(configuration: &BucketConfiguration) -> String {
         ("tags", tags.collect::<Vec<_>>().join("\n")),
     ]);
     let documents = &configuration.documents;
-    let lifecycle = match configuration.lifecycle_paused {
-        true => "Lifecycle rules, paused until `trellis bucket confirm-lifecycle`",
-        false => "Lifecycle rules",
+    let lifecycle = if configuration.lifecycle_paused {
+        "Lifecycle rules, paused until `trellis bucket confirm-lifecycle`"
+    } else {
+        "Lifecycle rules"
     };
     let documents = [
         ("Policy", documents.policy.clone()),
@@ -32,10 +33,7 @@ pub(super) fn sections(configuration: &BucketConfiguration) -> String {
         ("CORS rules", documents.cors.as_deref().map(indent_xml)),
         ("Event notifications", configuration.notification.as_deref().map(indent_xml)),
     ];
-    let mut text = match short_settings.is_empty() {
-        true => String::new(),
-        false => format!("\n{short_settings}"),
-    };
+    let mut text = if short_settings.is_empty() { String::new() } else { format!("\n{short_settings}") };
     for (title, document) in documents {
         if let Some(document) = document {
             text += &format!("\n\n{title}:\n{}", document.trim());
@@ -48,9 +46,10 @@ pub(super) fn sections(configuration: &BucketConfiguration) -> String {
 pub(super) fn escape_controls(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.replace("\r\n", "\n").chars() {
-        match character.is_control() && !matches!(character, '\n' | '\t') {
-            true => escaped.extend(character.escape_default()),
-            false => escaped.push(character),
+        if character.is_control() && !matches!(character, '\n' | '\t') {
+            escaped.extend(character.escape_default())
+        } else {
+            escaped.push(character)
         }
     }
     escaped

@@ -175,9 +175,10 @@ fn consequences(consistency: &Consistency, addressing: Option<ContentAddressing>
         );
     }
     let limit = duration(consistency.max_stale_s.saturating_add(consistency.offline_s));
-    let (requests, revocation) = match consistency.offline_signed {
-        true => ("anonymous and signed", "Revoking an access key or a permission"),
-        false => ("anonymous", "Making the bucket or an object private"),
+    let (requests, revocation) = if consistency.offline_signed {
+        ("anonymous and signed", "Revoking an access key or a permission")
+    } else {
+        ("anonymous", "Making the bucket or an object private")
     };
     if consistency.offline_s > 0 && consistency.mode != ReadMode::Bounded {
         lines.push("The offline period applies only to requests that choose the mode bounded.".to_owned());

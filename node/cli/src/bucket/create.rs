@@ -72,8 +72,9 @@ impl Create {
 
 /// Describes a content-addressed bucket.
 pub(crate) fn content_addressing(addressing: ContentAddressing) -> &'static str {
-    match addressing.allow_delete {
-        true => "content-addressed (SHA-256); objects can be deleted",
-        false => "content-addressed (SHA-256); objects cannot be deleted",
+    if addressing.allow_delete {
+        "content-addressed (SHA-256); objects can be deleted"
+    } else {
+        "content-addressed (SHA-256); objects cannot be deleted"
     }
 }

@@ -49,9 +49,8 @@ impl Confirm {
 
 /// Formats a lifecycle configuration with one line for each rule, and escapes its control characters.
 fn format_rules(document: &str) -> String {
-    let escape = |character: char| match character.is_control() {
-        true => character.escape_default().to_string(),
-        false => character.to_string(),
+    let escape = |character: char| {
+        if character.is_control() { character.escape_default().to_string() } else { character.to_string() }
     };
     let rules = document.split("<Rule>").skip(1);
     let rules = rules.filter_map(|rule| Some(rule.split_once("</Rule>")?.0));

@@ -228,9 +228,10 @@ impl Show {
             let bucket: BucketReport = node.get(&path).await?;
             warn_about_policy(&name, &bucket.policy_warnings);
             let configuration = node.get(&format!("{path}/configuration")).await?;
-            let (sharding, nodes): (_, Vec<NodeStatus>) = match bucket.is_sharded {
-                true => (Some(node.get(&format!("{path}/shards")).await?), node.get("/v1/nodes").await?),
-                false => (None, Vec::new()),
+            let (sharding, nodes): (_, Vec<NodeStatus>) = if bucket.is_sharded {
+                (Some(node.get(&format!("{path}/shards")).await?), node.get("/v1/nodes").await?)
+            } else {
+                (None, Vec::new())
             };
             let output = ShowOutput {
                 bucket,
@@ -340,10 +341,7 @@ impl Allow {
 
 impl Deny {
     fn run(self) -> CliResult {
-        let change = match self.write {
-            true => RightChange::DenyWrite,
-            false => RightChange::DenyAll,
-        };
+        let change = if self.write { RightChange::DenyWrite } else { RightChange::DenyAll };
         let block = self.block_public_access.then_some(PublicAccessBlock::On);
         change_permission(&self.admin, &self.name, self.grantee, change, block)
     }
@@ -404,9 +402,12 @@ fn owner(bucket: &BucketSummary) -> &str {
 
 /// Describes the permissions of everyone except the owner.
 fn other_permissions(bucket: &BucketSummary) -> String {
-    let describe = |permission: &RightSummary| match permission.writes {
-        true => format!("{} writes", key_label(&permission.key, &permission.name)),
-        false => format!("{} reads", key_label(&permission.key, &permission.name)),
+    let describe = |permission: &RightSummary| {
+        if permission.writes {
+            format!("{} writes", key_label(&permission.key, &permission.name))
+        } else {
+            format!("{} reads", key_label(&permission.key, &permission.name))
+        }
     };
     let everyone = bucket.is_public.then(|| "everyone (public)".to_owned());
     let grantees: Vec<String> = everyone.into_iter().chain(bucket.rights.iter().map(describe)).collect();

@@ -50,12 +50,15 @@ impl Redundancy {
                 return Err("the change was not confirmed; to apply it without a prompt, add --yes".into());
             }
             let change: RedundancyPreview = node.post(&format!("{path}/redundancy"), &request).await?;
-            admin.print(&change, |change| match change.effects.is_empty() {
-                true => format!("the redundancy of {name} is `{redundancy}`"),
-                false => format!(
-                    "the redundancy of {name} is now `{redundancy}`; `trellis status{}` shows the conversion",
-                    admin.options()
-                ),
+            admin.print(&change, |change| {
+                if change.effects.is_empty() {
+                    format!("the redundancy of {name} is `{redundancy}`")
+                } else {
+                    format!(
+                        "the redundancy of {name} is now `{redundancy}`; `trellis status{}` shows the conversion",
+                        admin.options()
+                    )
+                }
             })
         })
     }

@@ -144,9 +144,10 @@ impl Lock {
             return Ok(());
         }
         note(warnings.join("\n"));
-        match confirmed("Continue?")? {
-            true => Ok(()),
-            false => Err("the change was not confirmed; to make it without a prompt, add --yes".into()),
+        if confirmed("Continue?")? {
+            Ok(())
+        } else {
+            Err("the change was not confirmed; to make it without a prompt, add --yes".into())
         }
     }
 }

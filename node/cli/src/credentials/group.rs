@@ -158,9 +158,10 @@ impl Members {
     fn set(self, is_member: bool) -> CliResult {
         let Members { name, keys, admin } = self;
         let mut change = AttachmentChange::default();
-        match is_member {
-            true => change.join.push(name.clone()),
-            false => change.leave.push(name.clone()),
+        if is_member {
+            change.join.push(name.clone())
+        } else {
+            change.leave.push(name.clone())
         }
         admin.with_node(async |mut node| {
             // All names are resolved first, so that a misspelt one changes nothing.

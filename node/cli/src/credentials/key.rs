@@ -342,14 +342,8 @@ impl PermissionChange {
             let path = format!("/v1/keys/{}/rights", url_encode(&id));
             let key: KeySummary = node.post(&path, &request).await?;
             admin.print(&key, |key| {
-                let creates = match key.creates_buckets {
-                    true => "may create buckets",
-                    false => "may not create buckets",
-                };
-                let operates = match key.operator {
-                    true => "is an operator",
-                    false => "is not an operator",
-                };
+                let creates = if key.creates_buckets { "may create buckets" } else { "may not create buckets" };
+                let operates = if key.operator { "is an operator" } else { "is not an operator" };
                 let parts = [request.creates_buckets.map(|_| creates), request.operator.map(|_| operates)];
                 let parts: Vec<&str> = parts.into_iter().flatten().collect();
                 format!("{} {}", key.id, parts.join(", and "))

@@ -147,9 +147,12 @@ impl Restrict {
         let change = AttachmentChange { limit: Some(limit), ..AttachmentChange::default() };
         admin.with_node(async |mut node| {
             let attachments = change_attachments(&mut node, &id, &change).await?;
-            admin.print(&attachments, |_| match none {
-                true => format!("{id} has no limit"),
-                false => format!("{id} is restricted to the requests that the policy allows"),
+            admin.print(&attachments, |_| {
+                if none {
+                    format!("{id} has no limit")
+                } else {
+                    format!("{id} is restricted to the requests that the policy allows")
+                }
             })
         })
     }

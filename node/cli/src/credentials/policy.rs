@@ -167,9 +167,10 @@ impl List {
 impl Attachment {
     fn set(self, is_attached: bool) -> CliResult {
         let Attachment { name, key, group, admin } = self;
-        let (attach, detach, verb) = match is_attached {
-            true => (vec![name.clone()], Vec::new(), "is attached to"),
-            false => (Vec::new(), vec![name.clone()], "is no longer attached to"),
+        let (attach, detach, verb) = if is_attached {
+            (vec![name.clone()], Vec::new(), "is attached to")
+        } else {
+            (Vec::new(), vec![name.clone()], "is no longer attached to")
         };
         // A misspelt name would otherwise look like a successful removal.
         let not_attached =
@@ -199,9 +200,10 @@ impl Attachment {
 /// Reads and validates a policy file, or the standard input for `-`.
 pub(super) fn read_policy(path: &Path, is_from_minio: bool) -> Result<String, String> {
     let mut bytes = Vec::new();
-    let read = match path == Path::new("-") {
-        true => stdin().take(FILE_MAX_BYTES).read_to_end(&mut bytes),
-        false => std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes)),
+    let read = if path == Path::new("-") {
+        stdin().take(FILE_MAX_BYTES).read_to_end(&mut bytes)
+    } else {
+        std::fs::File::open(path).and_then(|file| file.take(FILE_MAX_BYTES).read_to_end(&mut bytes))
     };
     let length = read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     if length as u64 == FILE_MAX_BYTES {
@@ -209,10 +211,7 @@ pub(super) fn read_policy(path: &Path, is_from_minio: bool) -> Result<String, St
     }
     let text = trellis_text::decode(&bytes).map_err(|problem| format!("{}: {problem}", path.display()))?;
     let text = unwrap_export(text);
-    let text = match is_from_minio {
-        true => from_minio(&text),
-        false => IdentityPolicy::parse(&text).map(|_| text),
-    };
+    let text = if is_from_minio { from_minio(&text) } else { IdentityPolicy::parse(&text).map(|_| text) };
     text.map_err(|problem| format!("{}: {problem}", path.display()))
 }
 

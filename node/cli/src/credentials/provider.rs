@@ -333,10 +333,8 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 /// Reads a text file, or standard input for `-`. An empty file is an error, because it would remove a setting.
 pub(crate) fn read_text(file: &Path) -> Result<String, String> {
     let read = || {
-        let source: Box<dyn Read> = match file == Path::new("-") {
-            true => Box::new(io::stdin()),
-            false => Box::new(std::fs::File::open(file)?),
-        };
+        let source: Box<dyn Read> =
+            if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(std::fs::File::open(file)?) };
         let mut bytes = Vec::new();
         source.take(FILE_MAX_BYTES + 1).read_to_end(&mut bytes).map(|_| bytes)
     };
@@ -353,10 +351,7 @@ pub(crate) fn read_text(file: &Path) -> Result<String, String> {
 
 /// Reads a file that contains only a secret, or standard input for `-`.
 pub(crate) fn read_secret(file: &Path) -> Result<String, String> {
-    match file == Path::new("-") {
-        true => Ok(read_text(file)?.trim().to_owned()),
-        false => secret_file::read_provided(file),
-    }
+    if file == Path::new("-") { Ok(read_text(file)?.trim().to_owned()) } else { secret_file::read_provided(file) }
 }
 
 /// Prints why the keys of a provider could not be fetched after a change, and the warnings of the roles that trust it.

@@ -107,9 +107,10 @@ impl List {
             admin.print(&secrets, |secrets| {
                 let row = |secret: &SecretSummary| {
                     let created = secret.created_ms.map_or_else(|| "with the cluster".to_owned(), utc_time);
-                    let rotated = match secret.is_being_deleted {
-                        true => "being deleted".to_owned(),
-                        false => secret.rotated_ms.map_or_else(|| "never".to_owned(), utc_time),
+                    let rotated = if secret.is_being_deleted {
+                        "being deleted".to_owned()
+                    } else {
+                        secret.rotated_ms.map_or_else(|| "never".to_owned(), utc_time)
                     };
                     [secret.name.clone(), secret.version.to_string(), created, rotated]
                 };

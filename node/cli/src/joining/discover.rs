@@ -190,11 +190,10 @@ impl Discover {
     /// An address as `HOST:PORT`.
     fn normalize(&self, text: &str) -> Result<String, String> {
         let address = with_port(text.trim(), self.links.port());
-        match is_address(&address) && !address.contains('/') {
-            true => Ok(address),
-            false => {
-                Err(format!("{text:?} is not an address; write HOST or HOST:PORT, such as garden.example.org:3901"))
-            }
+        if is_address(&address) && !address.contains('/') {
+            Ok(address)
+        } else {
+            Err(format!("{text:?} is not an address; write HOST or HOST:PORT, such as garden.example.org:3901"))
         }
     }
 }

@@ -43,10 +43,8 @@ impl ListenOptions {
     /// was specified.
     pub(super) fn links(&self, variables: &Variables, address: Option<&str>) -> Result<SocketAddr, ConfigError> {
         let is_ipv6 = address.is_some_and(|address| address.starts_with('[') || address.parse::<Ipv6Addr>().is_ok());
-        let all_interfaces: IpAddr = match is_ipv6 || has_ipv6_address() {
-            true => Ipv6Addr::UNSPECIFIED.into(),
-            false => Ipv4Addr::UNSPECIFIED.into(),
-        };
+        let all_interfaces: IpAddr =
+            if is_ipv6 || has_ipv6_address() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
         let configured = choose(variables, "links", self.links, parse_listen)?;
         Ok(configured.unwrap_or(SocketAddr::new(all_interfaces, DEFAULT_LINKS_PORT)))
     }

@@ -178,9 +178,10 @@ impl MachineOptions {
     ) -> CliResult {
         if self.prepare {
             let config = quoted(&installation.config);
-            let command = match self.uses_service() {
-                true => "systemctl enable --now trellis".to_owned(),
-                false => format!("trellis server --config {config}"),
+            let command = if self.uses_service() {
+                "systemctl enable --now trellis".to_owned()
+            } else {
+                format!("trellis server --config {config}")
             };
             print_line(format!("Wrote {config}. To start the node, run: {}{command}", sudo()));
             return Ok(());

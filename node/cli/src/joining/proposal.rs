@@ -158,9 +158,10 @@ impl Proposal<'_> {
         if let (Some(unreachable), JoinGoal::Add(_)) = (&progress.unreachable, &self.request.goal) {
             self.request.awaited_member = Some(unreachable.clone());
             self.request.save(self.data_dir)?;
-            let then = match self.request.is_confirmed {
-                true => "; the join then finishes automatically".to_owned(),
-                false => format!(" and then run:{commands}"),
+            let then = if self.request.is_confirmed {
+                "; the join then finishes automatically".to_owned()
+            } else {
+                format!(" and then run:{commands}")
             };
             return Ok(format!(
                 "To replace node {0} with this node, run:\n  {sudo}trellis node replace {0} {1}{options}\n  \

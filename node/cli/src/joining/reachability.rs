@@ -60,9 +60,10 @@ pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
         Ok(address) => !address.ip().is_unspecified(),
         Err(_) => host(&address).chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)),
     };
-    match is_valid_host && is_address(&address) {
-        true => Ok(text.to_owned()),
-        false => Err("expected the HOST or HOST:PORT of this node, such as home.example.org or 203.0.113.7:3901"),
+    if is_valid_host && is_address(&address) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected the HOST or HOST:PORT of this node, such as home.example.org or 203.0.113.7:3901")
     }
 }
 

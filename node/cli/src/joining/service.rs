@@ -234,8 +234,9 @@ pub(crate) fn run(command: &str, arguments: &[&str]) -> Result<String, String> {
     let failure = |reason: &str| format!("`{command} {}` failed: {}", arguments.join(" "), reason.trim());
     let output = Command::new(command).args(arguments).stdin(Stdio::null()).output();
     let output = output.map_err(|error| failure(&error.to_string()))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-        false => Err(failure(&String::from_utf8_lossy(&output.stderr))),
+    if output.status.success() {
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    } else {
+        Err(failure(&String::from_utf8_lossy(&output.stderr)))
     }
 }

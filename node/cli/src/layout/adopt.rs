@@ -48,11 +48,10 @@ impl Adopt {
 
 fn format_report(report: &AdoptionReport, request: &adopt::Adopt, options: &str) -> String {
     let list = |ids: &[String]| ids.iter().map(|id| short_id(id)).collect::<Vec<_>>().join(", ");
-    let offline = match report.offline.is_empty() {
-        true => String::new(),
-        false => {
-            format!("\n  - Requests fail until these nodes return or are declared lost: {}.", list(&report.offline))
-        }
+    let offline = if report.offline.is_empty() {
+        String::new()
+    } else {
+        format!("\n  - Requests fail until these nodes return or are declared lost: {}.", list(&report.offline))
     };
     let mut effects = format!("{EFFECTS}{offline}");
     for warning in &report.warnings {
@@ -62,9 +61,10 @@ fn format_report(report: &AdoptionReport, request: &adopt::Adopt, options: &str)
     let version = report.version;
     let rejected = list(&report.rejected);
     if request.confirm {
-        let next = match report.offline.is_empty() {
-            true => format!("trellis wait{options}"),
-            false => "trellis layout force --help".to_owned(),
+        let next = if report.offline.is_empty() {
+            format!("trellis wait{options}")
+        } else {
+            "trellis layout force --help".to_owned()
         };
         return format!("Layout {version} adopts the nodes {rejected}.\n\n{effects}\n\nNext: {next}");
     }

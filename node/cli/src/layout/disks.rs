@@ -52,9 +52,10 @@ pub(super) async fn warn(node: &mut Client, capacities: &[AssignedCapacity<'_>])
 pub(super) fn free_space_warnings(check: &DiskCheck) -> String {
     let mut text = String::new();
     for disk in &check.low {
-        let problem = match disk.overflows() {
-            true => "NOT ENOUGH DISK SPACE".to_owned(),
-            false => format!("AT LEAST {USED_PERCENT_MAX}% FULL afterwards"),
+        let problem = if disk.overflows() {
+            "NOT ENOUGH DISK SPACE".to_owned()
+        } else {
+            format!("AT LEAST {USED_PERCENT_MAX}% FULL afterwards")
         };
         let directory = match disk.holds {
             DiskContents::Blocks => "block directories",

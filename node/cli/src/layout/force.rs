@@ -58,9 +58,10 @@ pub(crate) struct Force {
 
 impl Force {
     pub(super) fn run(self) -> CliResult {
-        let (path, command) = match self.yes_lose_data {
-            true => ("/v1/layout/force", String::new()),
-            false => ("/v1/layout/force/preview", self.command()),
+        let (path, command) = if self.yes_lose_data {
+            ("/v1/layout/force", String::new())
+        } else {
+            ("/v1/layout/force/preview", self.command())
         };
         let request = layout::Force {
             lost: self.lost,
@@ -71,9 +72,12 @@ impl Force {
         let admin = self.admin;
         admin.with_node(async |mut node| {
             let report: ForceReport = node.post(path, &request).await?;
-            admin.print(&report, |report| match command.is_empty() {
-                true => format_result(report, &admin.options()),
-                false => format_preview(report, &command, &admin.options()),
+            admin.print(&report, |report| {
+                if command.is_empty() {
+                    format_result(report, &admin.options())
+                } else {
+                    format_preview(report, &command, &admin.options())
+                }
             })
         })
     }

@@ -42,9 +42,12 @@ pub(super) fn coding_notes(coding: &CodingReport) -> String {
 
 /// Describes each change of the code or of the witness.
 pub(crate) fn share_changes(changes: &ShareChanges) -> Vec<String> {
-    let witnesses = changes.witnesses.iter().map(|(id, is_witness)| match is_witness {
-        true => format!("node {} becomes the witness", short_id(id)),
-        false => format!("node {} is no longer a witness", short_id(id)),
+    let witnesses = changes.witnesses.iter().map(|(id, is_witness)| {
+        if is_witness {
+            format!("node {} becomes the witness", short_id(id))
+        } else {
+            format!("node {} is no longer a witness", short_id(id))
+        }
     });
     let code = changes.erasure_code.map(|code| format!("erasure code {code}"));
     let zone_loss = changes.allow_zone_loss.then(|| "accept the risk of losing a zone".to_owned());

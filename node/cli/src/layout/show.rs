@@ -152,9 +152,10 @@ fn staged_section(staged: &StagedReport, options: &str) -> String {
 /// Formats the staged changes under a heading.
 pub(super) fn staged(staged: &StagedReport) -> String {
     let lines = changes(staged);
-    match lines.is_empty() {
-        true => "Staged on this node: nothing that differs from the layout.\n".to_owned(),
-        false => format!("Staged on this node:\n{lines}"),
+    if lines.is_empty() {
+        "Staged on this node: nothing that differs from the layout.\n".to_owned()
+    } else {
+        format!("Staged on this node:\n{lines}")
     }
 }
 
@@ -344,9 +345,10 @@ fn node_row(node: &PreviewNode, preview: &Preview) -> [String; 7] {
 fn fewer_zones_warning(zones: &[PreviewZone]) -> String {
     let before = zones.iter().filter(|zone| zone.before > 0).count();
     let after = zones.iter().filter(|zone| zone.after > 0).count();
-    match after < before {
-        true => format!("\nFEWER ZONES: replicas are in {before} now, and will be in {after}.\n"),
-        false => String::new(),
+    if after < before {
+        format!("\nFEWER ZONES: replicas are in {before} now, and will be in {after}.\n")
+    } else {
+        String::new()
     }
 }
 

@@ -306,9 +306,10 @@ impl Apply {
                          applied,
                          offline: unreachable,
                      }| {
-                        let outcome = match unreachable.is_empty() {
-                            true => "the migration has finished.",
-                            false => "all reachable nodes have copied their partitions.",
+                        let outcome = if unreachable.is_empty() {
+                            "the migration has finished."
+                        } else {
+                            "all reachable nodes have copied their partitions."
                         };
                         format!("layout {} was applied, and {outcome}", applied.version)
                     },
@@ -390,9 +391,12 @@ impl Revert {
         let admin = self.admin;
         admin.with_node(async |mut node| {
             let discarded: StagedReport = node.delete_for("/v1/layout/staged").await?;
-            admin.print(&discarded, |discarded| match discarded == &StagedReport::default() {
-                true => "nothing was staged".to_owned(),
-                false => format!("Discarded:\n{}", show::changes(discarded).trim_end()),
+            admin.print(&discarded, |discarded| {
+                if discarded == &StagedReport::default() {
+                    "nothing was staged".to_owned()
+                } else {
+                    format!("Discarded:\n{}", show::changes(discarded).trim_end())
+                }
             })
         })
     }

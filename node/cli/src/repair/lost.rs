@@ -209,9 +209,10 @@ fn affected_range(range: &AffectedRange) -> String {
         (from, None) => format!("keys from {from:?}"),
         (from, Some(to)) => format!("keys from {from:?} and before {to:?}"),
     };
-    match range.has_surviving_replica {
-        true => format!("{keys} (recent changes can be lost)"),
-        false => format!("{keys} (no replica survived)"),
+    if range.has_surviving_replica {
+        format!("{keys} (recent changes can be lost)")
+    } else {
+        format!("{keys} (no replica survived)")
     }
 }
 

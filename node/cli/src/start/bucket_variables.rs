@@ -111,9 +111,10 @@ impl Applier<'_> {
             tracing::warn!("{PUBLIC_BUCKETS}: {}", public_access_blocked_message(name.as_str()));
             return Ok(());
         }
-        let (change, action) = match is_public {
-            true => (RightChange::AllowRead, "make a bucket public"),
-            false => (RightChange::DenyAll, "make a bucket private"),
+        let (change, action) = if is_public {
+            (RightChange::AllowRead, "make a bucket public")
+        } else {
+            (RightChange::DenyAll, "make a bucket private")
         };
         let everyone = AccessKey(EVERYONE.to_owned());
         let bucket = match self.store.buckets.change_permission(name, &everyone, change).await {

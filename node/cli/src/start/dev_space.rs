@@ -34,13 +34,14 @@ pub struct DiskFull {
 /// so that they stay the same while it fills up.
 pub(crate) fn rows_config(directory: &Path) -> RowsConfig {
     let size_bytes = file_system(directory).map(|status| status.f_blocks.saturating_mul(status.f_frsize));
-    match size_bytes.is_some_and(|size_bytes| size_bytes < SMALL_DISK_BYTES) {
-        true => RowsConfig {
+    if size_bytes.is_some_and(|size_bytes| size_bytes < SMALL_DISK_BYTES) {
+        RowsConfig {
             min_free_bytes: SMALL_DISK_RESERVE_BYTES,
             segment_bytes: SMALL_DISK_SEGMENT_BYTES,
             ..RowsConfig::default()
-        },
-        false => RowsConfig { min_free_bytes: RESERVE_BYTES, ..RowsConfig::default() },
+        }
+    } else {
+        RowsConfig { min_free_bytes: RESERVE_BYTES, ..RowsConfig::default() }
     }
 }
 

@@ -144,10 +144,8 @@ impl FirstStart {
         deferred: &mut Deferred,
     ) -> Result<Option<&NewKey>, KeyError> {
         let Some(key) = &self.key else { return Ok(None) };
-        let replaced = match self.is_key_from_variables {
-            true => Some(ReplacedKeys::find(store, node, key).await?),
-            false => None,
-        };
+        let replaced =
+            if self.is_key_from_variables { Some(ReplacedKeys::find(store, node, key).await?) } else { None };
         let is_id_used = self.create_key(store, key, deferred).await?;
         if let Some(replaced) = replaced {
             apply_secret(store, node, key, replaced.is_first_to_change().await?, deferred).await?;
@@ -256,9 +254,10 @@ impl FirstStart {
                 let keys =
                     store.access_keys.list_keys().await.map_err(|error| StoreError::Internal(error.to_string()))?;
                 let mut children = keys.iter().filter(|key| key.parent.as_ref() == Some(&previous.0));
-                let (change, action) = match children.any(|key| key.bucket.as_deref() == Some(bucket.name.as_str())) {
-                    true => (RightChange::AllowWrite, "grant access to a bucket"),
-                    false => (RightChange::Own, "transfer a bucket"),
+                let (change, action) = if children.any(|key| key.bucket.as_deref() == Some(bucket.name.as_str())) {
+                    (RightChange::AllowWrite, "grant access to a bucket")
+                } else {
+                    (RightChange::Own, "transfer a bucket")
                 };
                 store.buckets.change_permission(name, owner, change).await.map_err(|error| match error {
                     RightsError::Store(error) => error,

@@ -73,10 +73,7 @@ async fn strict_health(context: AdminContext) -> Health {
 fn probe_result(is_serving: bool, report: &impl Serialize) -> Health {
     let mut json = serde_json::to_string(report).expect("a health report has only string keys");
     json.push('\n');
-    match is_serving {
-        true => Health::Well(json),
-        false => Health::Unwell(json),
-    }
+    if is_serving { Health::Well(json) } else { Health::Unwell(json) }
 }
 
 /// The listeners for clients.

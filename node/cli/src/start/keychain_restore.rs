@@ -95,9 +95,6 @@ fn rebuild(
             Some(_) => has_recorded_secret(&history, recorded),
             None => decision.is_none(),
         };
-        return match is_complete && history.is_rotated() {
-            true => Ok(history),
-            false => Err(missing(next)),
-        };
+        return if is_complete && history.is_rotated() { Ok(history) } else { Err(missing(next)) };
     }
 }

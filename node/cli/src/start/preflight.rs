@@ -82,9 +82,10 @@ pub fn run(wall_us: u64, config: &Config, path: &Path) -> Result<PreflightReport
         let error = error.into_error(path);
         // Implausible capacities are only a warning for a node that joins an existing cluster. That cluster may have
         // been created with such capacities as relative weights, and rejects nodes whose initial layout differs.
-        match initial_layout.nodes.iter().any(|node| node.id == name) {
-            true => return Err(error.into()),
-            false => warnings.push(format!("{error}. Keep this value only if the cluster was created with it")),
+        if initial_layout.nodes.iter().any(|node| node.id == name) {
+            return Err(error.into());
+        } else {
+            warnings.push(format!("{error}. Keep this value only if the cluster was created with it"))
         }
     }
     check_rows(data_dir).map_err(StartError::from)?;

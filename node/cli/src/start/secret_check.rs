@@ -55,9 +55,10 @@ pub(super) fn check_fingerprint(
         || keychain_file::load(data_dir, secret)?.is_some();
     match recorded {
         _ if is_correct && !unrecorded.is_accepted => {
-            let problem = match keychain.exists() {
-                true => "it is corrupt, or older than the last rotation of the cluster secret",
-                false => "it is missing, although the cluster secret was rotated",
+            let problem = if keychain.exists() {
+                "it is corrupt, or older than the last rotation of the cluster secret"
+            } else {
+                "it is missing, although the cluster secret was rotated"
             };
             Err(keychain_error(data_dir, problem))
         }

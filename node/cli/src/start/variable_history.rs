@@ -106,9 +106,10 @@ impl Observation {
         };
         // An earlier value is a rollback if the node had the current one. Otherwise the node is behind the others.
         let is_behind = history.digests.contains(&self.digest) && Some(previous) != current;
-        match *previous == self.digest || current == Some(&self.digest) || is_behind {
-            true => Verdict::Nothing,
-            false => Verdict::Changed(history.value),
+        if *previous == self.digest || current == Some(&self.digest) || is_behind {
+            Verdict::Nothing
+        } else {
+            Verdict::Changed(history.value)
         }
     }
 

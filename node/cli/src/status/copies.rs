@@ -30,12 +30,13 @@ pub(super) fn copies(status: &Status, names: &Names<'_>, options: &str) -> Strin
     if copies.is_nothing_known_to_be_missing() {
         let is_starting = copies.lacks.iter().any(|entry| entry.exact_reason() == Reason::Starting);
         let verified = total.saturating_sub(below);
-        return match is_starting {
-            true => format!("starting: {verified} of {total} partitions verified{left}{repairs}"),
-            false => format!(
+        return if is_starting {
+            format!("starting: {verified} of {total} partitions verified{left}{repairs}")
+        } else {
+            format!(
                 "verifying: {verified} of {total} partitions verified since a node was unreachable or the layout changed; no \
                  data is known to be missing{left}{repairs}"
-            ),
+            )
         };
     }
     // Omit an entry whose only cause is that its node cannot reach nodes which are already reported as offline.
@@ -146,10 +147,7 @@ fn format_missing_data(entry: &NodeMissingData, status: &Status, names: &Names<'
         }
     };
     // A replica that is only unverified is not known to be missing anything.
-    let missing = match reason.is_only_unverified() {
-        true => String::new(),
-        false => missing_amount(&entry.missing),
-    };
+    let missing = if reason.is_only_unverified() { String::new() } else { missing_amount(&entry.missing) };
     format!(
         "\n         {}, {}{missing}: {explanation}{}",
         names.with_id(&entry.id),
@@ -210,10 +208,7 @@ fn offline_advice(entry: &NodeMissingData, status: &Status, options: &str) -> St
     let since =
         entry.offline_seconds.map_or(String::new(), |seconds| format!(" {}", absence(seconds, status.uptime_seconds)));
     let start = format!("it has not responded{since}; start it or check its network");
-    match entry.is_long_offline {
-        false => start,
-        true => format!("{start}; {}", replacement_advice(short_id(&entry.id), options)),
-    }
+    if entry.is_long_offline { format!("{start}; {}", replacement_advice(short_id(&entry.id), options)) } else { start }
 }
 
 #[cfg(test)]

@@ -67,10 +67,7 @@ impl Status {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
         let route = if self.brief { "/v1/status/brief" } else { "/v1/status" };
-        let to_text = match self.full || !stdout().is_terminal() {
-            true => to_text,
-            false => short::to_text,
-        };
+        let to_text = if self.full || !stdout().is_terminal() { to_text } else { short::to_text };
         admin.with_node(async |mut node| {
             let status: admin::Status = node.get(route).await?;
             admin.print(&status, |status| to_text(status, &admin.options()))?;
@@ -179,10 +176,7 @@ fn verdict(state: Verdict) -> String {
 fn serving_reason(status: &admin::Status) -> String {
     let reason = &status.health.reason;
     let is_shown = status.overall.problems.iter().any(|problem| problem.summary == *reason);
-    match status.health.state == HealthState::Well || is_shown {
-        true => String::new(),
-        false => format!("\nserving  {reason}"),
-    }
+    if status.health.state == HealthState::Well || is_shown { String::new() } else { format!("\nserving  {reason}") }
 }
 
 /// Explains why this node has no role. A node that does not serve may never be able to have one again.
@@ -193,9 +187,12 @@ fn own_role(status: &admin::Status, options: &str) -> Option<String> {
 
 /// A line for each other connected node without a role, and for each node that has data from an earlier layout.
 fn unassigned_nodes(status: &admin::Status, names: &Names<'_>, options: &str) -> String {
-    let advice = |node: &NodeStatus| match status.joining.contains(&node.id) {
-        true => Some("is joining; if that does not finish, its log has the reason".to_owned()),
-        false => without_role(node, status, options),
+    let advice = |node: &NodeStatus| {
+        if status.joining.contains(&node.id) {
+            Some("is joining; if that does not finish, its log has the reason".to_owned())
+        } else {
+            without_role(node, status, options)
+        }
     };
     let others = (status.nodes.iter()).filter(|node| node.state == LinkState::Connected);
     let others = others.filter_map(|node| Some((&node.id, advice(node)?)));
@@ -290,9 +287,10 @@ fn problem(node: &NodeStatus, nodes: &[NodeStatus], names: &Names<'_>, options: 
     }
     let (id, problem) = (short_id(&node.id), node.problem.as_ref()?);
     let is_unneeded = matches!(node.no_role, Some(NoRole::New | NoRole::Removed | NoRole::Kept | NoRole::Lost));
-    let next_step = match is_unneeded && node.differs.is_none() {
-        true => format!("; if it has been removed permanently, run: trellis node forget {id}{options}"),
-        false => String::new(),
+    let next_step = if is_unneeded && node.differs.is_none() {
+        format!("; if it has been removed permanently, run: trellis node forget {id}{options}")
+    } else {
+        String::new()
     };
     Some(format!("\n{}: {problem}{next_step}", names.with_id(&node.id)))
 }
@@ -302,9 +300,10 @@ fn without_role(node: &NodeStatus, status: &admin::Status, options: &str) -> Opt
     let Some(staged_on) = status.staged_on.get(&node.id) else {
         return Some(node.no_role?.advice(short_id(&node.id), options));
     };
-    let next_step = match *staged_on == status.id {
-        true => format!("run: trellis layout apply{options}"),
-        false => format!("run `trellis layout apply` on node {}", Names::of(&status.nodes).with_id(staged_on)),
+    let next_step = if *staged_on == status.id {
+        format!("run: trellis layout apply{options}")
+    } else {
+        format!("run `trellis layout apply` on node {}", Names::of(&status.nodes).with_id(staged_on))
     };
     Some(format!("has a role that is staged but not applied; to apply it, {next_step}"))
 }

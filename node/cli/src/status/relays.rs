@@ -10,9 +10,10 @@ const SHOWN_MAX: usize = 10;
 /// One line for each pair of nodes that is connected through a relay.
 pub(super) fn lines(links: &[RelayedLinkStatus], names: &Names<'_>) -> String {
     let line = |link: &RelayedLinkStatus| {
-        let standby = match link.standby_relays.is_empty() {
-            true => "no standby relay".to_owned(),
-            false => format!("standby: {}", list(&link.standby_relays, ", ", names)),
+        let standby = if link.standby_relays.is_empty() {
+            "no standby relay".to_owned()
+        } else {
+            format!("standby: {}", list(&link.standby_relays, ", ", names))
         };
         let (nodes, relays) = (list(&link.nodes, " and ", names), list(&link.relays, " and ", names));
         format!("{nodes} through {relays}; {standby}")
@@ -23,10 +24,7 @@ pub(super) fn lines(links: &[RelayedLinkStatus], names: &Names<'_>) -> String {
         lines.truncate(SHOWN_MAX);
         lines.push(format!("and {} more, which --json lists", links.len() - SHOWN_MAX));
     }
-    match lines.is_empty() {
-        true => String::new(),
-        false => format!("\nrelayed  {}", lines.join("\n         ")),
-    }
+    if lines.is_empty() { String::new() } else { format!("\nrelayed  {}", lines.join("\n         ")) }
 }
 
 /// The text that replaces the address of a peer, if the node `own_id` reaches it through a relay.

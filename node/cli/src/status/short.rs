@@ -83,9 +83,10 @@ fn with_duration(problem: &Problem, status: &Status) -> Problem {
 
 /// Describes the length of an absence, which a node measures only while it runs.
 pub(super) fn absence(seconds: u64, uptime_seconds: u64) -> String {
-    match uptime_seconds.saturating_sub(seconds) <= DETECTION_MAX_S {
-        true => format!("for at least {}", format_duration(seconds)),
-        false => format!("for {}", format_duration(seconds)),
+    if uptime_seconds.saturating_sub(seconds) <= DETECTION_MAX_S {
+        format!("for at least {}", format_duration(seconds))
+    } else {
+        format!("for {}", format_duration(seconds))
     }
 }
 

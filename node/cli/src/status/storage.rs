@@ -64,9 +64,10 @@ pub(super) fn reclaimable_space(storage: &StorageStatus) -> String {
     }
     let is_full = storage.write_admission != WriteAdmission::Everything;
     let Some(space) = storage.reclaimable else {
-        return match is_full {
-            true => "\n         new data is rejected until you delete data or add capacity".to_owned(),
-            false => String::new(),
+        return if is_full {
+            "\n         new data is rejected until you delete data or add capacity".to_owned()
+        } else {
+            String::new()
         };
     };
     let next_step = match space.writes_in_s {

@@ -36,9 +36,10 @@ pub(crate) fn print_verbatim(text: impl Display) {
 
 /// Prints the result of a command, as JSON or as human-readable text.
 pub(crate) fn print(as_json: bool, value: &impl Serialize, to_text: impl FnOnce() -> String) -> CliResult {
-    match as_json {
-        true => print_verbatim(serde_json::to_string_pretty(value)?),
-        false => print_line(to_text()),
+    if as_json {
+        print_verbatim(serde_json::to_string_pretty(value)?)
+    } else {
+        print_line(to_text())
     }
     Ok(())
 }
@@ -87,9 +88,10 @@ pub(crate) fn print_error(error: &(dyn Error + 'static)) {
 pub(crate) fn exit_with(error: clap::Error) -> ! {
     // The streams remove the styles unless the terminal shows them.
     let text = error.render().ansi().to_string();
-    let _ = match error.use_stderr() {
-        true => write!(anstream::stderr(), "{}", wrap_for(io::stderr(), text)),
-        false => write!(anstream::stdout(), "{}", wrap_for(io::stdout(), text)),
+    let _ = if error.use_stderr() {
+        write!(anstream::stderr(), "{}", wrap_for(io::stderr(), text))
+    } else {
+        write!(anstream::stdout(), "{}", wrap_for(io::stdout(), text))
     };
     std::process::exit(error.exit_code())
 }

@@ -43,10 +43,7 @@ pub(crate) struct Step<'a> {
 
 impl Progress {
     pub(crate) fn new() -> Self {
-        let sink = match io::stderr().is_terminal() {
-            true => Sink::Terminal,
-            false => Sink::Log,
-        };
+        let sink = if io::stderr().is_terminal() { Sink::Terminal } else { Sink::Log };
         Progress { sink, width: 0, updates: 0 }
     }
 

@@ -28,10 +28,8 @@ pub(super) async fn describe(
     let mut description = Description::default();
     let mut keys: Vec<KeyReport> = node.get("/v1/export/keys").await?;
     let mut listed: Vec<ListedBucket> = node.get("/v1/buckets").await?;
-    let secrets: Option<ExportedCredentials> = match with_secrets {
-        true => Some(node.post("/v1/export/secrets", &()).await?),
-        false => None,
-    };
+    let secrets: Option<ExportedCredentials> =
+        if with_secrets { Some(node.post("/v1/export/secrets", &()).await?) } else { None };
     keys.retain(|report| !is_temporary_key(&report.key.id));
     keys.sort_by(|a, b| (&a.key.name, &a.key.id).cmp(&(&b.key.name, &b.key.id)));
     listed.sort_by(|a, b| a.summary.name.cmp(&b.summary.name));
@@ -47,10 +45,7 @@ pub(super) async fn describe(
         false
     });
     // A role gets a new ID in another cluster.
-    let reference = |report: &KeyReport| match report.role {
-        true => report.key.name.clone(),
-        false => report.key.id.clone(),
-    };
+    let reference = |report: &KeyReport| if report.role { report.key.name.clone() } else { report.key.id.clone() };
     let references: References = keys.iter().map(|report| (report.key.id.clone(), reference(report))).collect();
 
     identity::add_policies_and_groups(node, &mut description).await?;
@@ -93,9 +88,10 @@ fn home_bucket<'b>(key: &KeySummary, buckets: &'b [BucketSummary]) -> Option<&'b
 fn secret_of<'s>(id: &str, secrets: &'s ExportedCredentials, description: &mut Description) -> Option<&'s str> {
     let secret = secrets.keys.get(id).map(String::as_str);
     if secret.is_none() {
-        let cause = match secrets.exposed_keys.iter().any(|exposed| exposed == id) {
-            true => "a revoked node may know it; rotate the key, and export again",
-            false => "the key was deleted during the export",
+        let cause = if secrets.exposed_keys.iter().any(|exposed| exposed == id) {
+            "a revoked node may know it; rotate the key, and export again"
+        } else {
+            "the key was deleted during the export"
         };
         description.omit(format!("the secret of key {id} is omitted, because {cause}"));
     }

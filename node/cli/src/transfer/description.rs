@@ -173,9 +173,10 @@ fn check_replaceable(file: &Path) -> Result<(), String> {
         return Ok(());
     };
     let is_generated = metadata.is_file() && std::fs::read(file).is_ok_and(|text| text.starts_with(HEADER.as_bytes()));
-    match is_generated {
-        true => Ok(()),
-        false => Err(format!("{} exists and is not a readable export or import; choose another name", quoted(file))),
+    if is_generated {
+        Ok(())
+    } else {
+        Err(format!("{} exists and is not a readable export or import; choose another name", quoted(file)))
     }
 }
 
@@ -214,9 +215,10 @@ fn toml_value(value: &Value) -> String {
 fn toml_string(text: &str) -> String {
     let needs_escapes = text.contains("'''") || text.starts_with('\n') || text.ends_with('\'');
     let has_controls = text.contains(|c: char| c.is_control() && c != '\n' && c != '\t');
-    match text.contains(['"', '\n']) && !needs_escapes && !has_controls {
-        true => format!("'''{text}'''"),
-        false => basic_string(text),
+    if text.contains(['"', '\n']) && !needs_escapes && !has_controls {
+        format!("'''{text}'''")
+    } else {
+        basic_string(text)
     }
 }
 

@@ -247,9 +247,10 @@ impl Export {
             let Some(mut table) = key_table(id, &account.secret_key, is_enabled(&account.status), description) else {
                 continue;
             };
-            match has_parent {
-                true => table.set("inherits_from", parent.as_str()),
-                false => table.set("policies", vec![ROOT_POLICY]),
+            if has_parent {
+                table.set("inherits_from", parent.as_str())
+            } else {
+                table.set("policies", vec![ROOT_POLICY])
             };
             // MinIO writes the Unix epoch, or the zero time of Go, for an account that never expires.
             let is_set = |time: &&str| !time.starts_with("1970-01-01") && !time.starts_with("0001-");

@@ -147,9 +147,8 @@ fn deny_publishing(statement: &Value) -> Option<Value> {
         let patterns = elements(&statement[field]);
         patterns.iter().filter_map(Value::as_str).any(|pattern| matches(pattern, action))
     };
-    let allows = |action: &str| match statement["NotAction"].is_null() {
-        true => lists("Action", action),
-        false => !lists("NotAction", action),
+    let allows = |action: &str| {
+        if statement["NotAction"].is_null() { lists("Action", action) } else { !lists("NotAction", action) }
     };
     if statement["Effect"] != "Allow" || !ACL_ACTIONS.into_iter().any(allows) {
         return None;

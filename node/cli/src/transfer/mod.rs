@@ -159,10 +159,7 @@ fn finish_import(description: &Description, file: &Path, advice: Option<&str>) -
     if let Some(advice) = advice {
         print_line(format!("\n{advice}"));
     }
-    match description.omissions().is_empty() {
-        true => Ok(()),
-        false => Err(Exit(INCOMPLETE).into()),
-    }
+    if description.omissions().is_empty() { Ok(()) } else { Err(Exit(INCOMPLETE).into()) }
 }
 
 fn print_omissions(description: &Description) {

@@ -113,9 +113,10 @@ impl Listing {
             if previous.replace(*block) == Some(*block) {
                 continue;
             }
-            match store.is_present_among(*block, &self.files) {
-                true => listed.blocks += 1,
-                false => listed.unlisted.insert(Leaf::of(&block.0)),
+            if store.is_present_among(*block, &self.files) {
+                listed.blocks += 1;
+            } else {
+                listed.unlisted.insert(Leaf::of(&block.0))
             }
         }
         match positions.last() {

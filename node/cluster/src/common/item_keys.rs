@@ -92,9 +92,10 @@ impl ItemRange {
         let mut prefix = key(&range.prefix);
         prefix.truncate(prefix.len() - 2);
         let (start, end) = (range.start.as_ref().map(key), range.end.as_ref().map(key));
-        let (low, high) = match range.reverse {
-            false => (start, end),
-            true => (end.as_deref().map(prefix_end), start.as_deref().map(prefix_end)),
+        let (low, high) = if range.reverse {
+            (end.as_deref().map(prefix_end), start.as_deref().map(prefix_end))
+        } else {
+            (start, end)
         };
         let to = high.into_iter().fold(prefix_end(&prefix), Ord::min);
         let from = low.into_iter().fold(prefix, Ord::max);
@@ -108,17 +109,15 @@ impl ItemRange {
 
     /// Wraps a key so that it sorts in the direction of the range.
     pub(crate) fn directed(&self, key: &[u8]) -> DirectedKey {
-        match self.reverse {
-            false => DirectedKey::Ascending(key.into()),
-            true => DirectedKey::Descending(Reverse(key.into())),
-        }
+        if self.reverse { DirectedKey::Descending(Reverse(key.into())) } else { DirectedKey::Ascending(key.into()) }
     }
 
     /// Removes the keys that precede this one in the direction of the range.
     pub fn advance_to(&mut self, key: RowKey) {
-        match self.reverse {
-            false => self.from = key,
-            true => self.to = prefix_end(&key),
+        if self.reverse {
+            self.to = prefix_end(&key);
+        } else {
+            self.from = key;
         }
     }
 }

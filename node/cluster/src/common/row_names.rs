@@ -53,10 +53,7 @@ pub(crate) fn describe_item(key: &[u8], bucket_name: Option<&str>) -> String {
 fn printable(bytes: &[u8]) -> String {
     let mut text = String::new();
     for character in String::from_utf8_lossy(bytes).chars() {
-        match character.is_control() {
-            true => text.extend(character.escape_default()),
-            false => text.push(character),
-        }
+        if character.is_control() { text.extend(character.escape_default()) } else { text.push(character) }
     }
     text
 }

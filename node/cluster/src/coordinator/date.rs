@@ -116,9 +116,10 @@ impl Coordinator {
     pub async fn deadline_extension_us(&self, row: &Address) -> u64 {
         let local_bound = self.replica.serve_read(|| Ok(self.local_bound(row))).await;
         let local_us = deadline_extension_us::<NodeRules>(self.latest_us(), local_bound.unwrap_or_default().time);
-        match local_us > 0 || self.last_future_ballot.was_within(PROBE_PERIOD, self.env.clock.monotonic()) {
-            true => self.probe_extension_us(row).await.max(local_us),
-            false => 0,
+        if local_us > 0 || self.last_future_ballot.was_within(PROBE_PERIOD, self.env.clock.monotonic()) {
+            self.probe_extension_us(row).await.max(local_us)
+        } else {
+            0
         }
     }
 

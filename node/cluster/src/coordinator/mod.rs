@@ -178,9 +178,8 @@ impl Coordinator {
 
     /// Sorts nodes by round-trip time, with this node first.
     pub(crate) fn nearest_first(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
-        let distance = |node: &NodeId| match *node == self.me() {
-            true => Duration::ZERO,
-            false => self.round_trip_to(*node).unwrap_or(Duration::MAX),
+        let distance = |node: &NodeId| {
+            if *node == self.me() { Duration::ZERO } else { self.round_trip_to(*node).unwrap_or(Duration::MAX) }
         };
         nodes.sort_by_cached_key(|node| (distance(node), *node));
         nodes
@@ -250,9 +249,10 @@ impl Coordinator {
         // A stamp from a clock that is far ahead must affect only its own row, not all writes of this node.
         let skew_us = self.limits.clock_skew_max_ms.saturating_mul(1000);
         let Some(stamp) = stamp else { return };
-        match stamp.time <= self.creation_us().saturating_add(skew_us) {
-            true => self.issuer().observe(stamp),
-            false => self.last_future_ballot.set(self.env.clock.monotonic()),
+        if stamp.time <= self.creation_us().saturating_add(skew_us) {
+            self.issuer().observe(stamp)
+        } else {
+            self.last_future_ballot.set(self.env.clock.monotonic())
         }
     }
 
@@ -292,8 +292,5 @@ impl Coordinator {
 
 /// A stamp issuer ID that has never been used.
 fn new_incarnation(env: &Env) -> Incarnation {
-    match has_flaw(NodeFlaw::StampsShared) {
-        true => Incarnation(1),
-        false => Incarnation(env.random_u64()),
-    }
+    if has_flaw(NodeFlaw::StampsShared) { Incarnation(1) } else { Incarnation(env.random_u64()) }
 }

@@ -56,10 +56,7 @@ impl Coordinator {
 
     /// Returns when a write to the bucket cannot reach a shard that has lost both its keys and its fence.
     pub async fn await_writable(&self, bucket: BucketId) -> Result<(), ClusterError> {
-        match self.recovery.now().is_pending() {
-            true => self.await_reliable_map(bucket).await,
-            false => Ok(()),
-        }
+        if self.recovery.now().is_pending() { self.await_reliable_map(bucket).await } else { Ok(()) }
     }
 
     /// Whether this node may *settle* a row of an object key in this partition: have its value accepted again under a
@@ -85,9 +82,10 @@ impl Coordinator {
         let is_damaged = |placement| self.is_damaged(&placement);
         let mut shards = map.gates().into_iter();
         let may_be_misrouted = is_damaged(Placement::System) && shards.any(|id| is_damaged(Placement::Index(id, 0)));
-        match self.recovery.now().allows_write::<NodeRules>(may_be_misrouted) {
-            true => Ok(()),
-            false => self.await_reconciliation().await,
+        if self.recovery.now().allows_write::<NodeRules>(may_be_misrouted) {
+            Ok(())
+        } else {
+            self.await_reconciliation().await
         }
     }
 

@@ -120,10 +120,7 @@ impl Coordinator {
         }
         let replica = self.replica.clone();
         Box::pin(async move {
-            match replica.may_serve_here().await {
-                true => replica.serve_share_call(call, body).await,
-                false => failure,
-            }
+            if replica.may_serve_here().await { replica.serve_share_call(call, body).await } else { failure }
         })
     }
 

@@ -144,10 +144,7 @@ impl Peers {
                 let mut silent = self.silent.lock();
                 let silence = silent.entry(node).or_insert(Silence { since_ms: now_ms, queried_ms: now_ms });
                 silence.queried_ms = now_ms;
-                match silence.is_long(now_ms) {
-                    true => vec![OrderReply::Clear; query_count],
-                    false => Vec::new(),
-                }
+                if silence.is_long(now_ms) { vec![OrderReply::Clear; query_count] } else { Vec::new() }
             }
         }
     }

@@ -157,8 +157,5 @@ fn redacted(url: &str) -> String {
 
 /// The `Authorization` header for the contents of an authorization file. A single word is a bearer token.
 pub fn header(text: &str) -> String {
-    match text.contains(' ') {
-        true => text.to_owned(),
-        false => format!("Bearer {text}"),
-    }
+    if text.contains(' ') { text.to_owned() } else { format!("Bearer {text}") }
 }

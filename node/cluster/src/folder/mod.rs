@@ -203,12 +203,13 @@ impl NodeDirectory {
     /// Records that the node has a row store, so that [`check_rows`] can detect its loss.
     pub fn mark_rows_created(&self) -> Result<(), NodeDirectoryError> {
         let path = self.directory.path().join(ROWS_MARKER_FILE);
-        match path.exists() {
-            true => Ok(()),
-            false => Ok(secret_file::write_public(
+        if path.exists() {
+            Ok(())
+        } else {
+            Ok(secret_file::write_public(
                 &path,
                 "This file records that the node has a row store; see docs/README.md\n",
-            )?),
+            )?)
         }
     }
 
@@ -276,9 +277,10 @@ pub fn check_rows(directory: &Path) -> Result<(), NodeDirectoryError> {
         // Opening the row store will report the error.
         Err(_) => false,
     };
-    match is_empty && directory.join(ROWS_MARKER_FILE).exists() {
-        true => Err(NodeDirectoryError::RowsGone { directory: directory.to_owned(), rows: log }),
-        false => Ok(()),
+    if is_empty && directory.join(ROWS_MARKER_FILE).exists() {
+        Err(NodeDirectoryError::RowsGone { directory: directory.to_owned(), rows: log })
+    } else {
+        Ok(())
     }
 }
 
@@ -289,26 +291,21 @@ pub fn has_run(directory: &Path) -> bool {
 
 /// Fails if the node in this directory has run, and so depends on an existing cluster secret.
 pub fn check_may_generate_secret(directory: &Path) -> Result<(), NodeDirectoryError> {
-    match has_run(directory) {
-        true => Err(NodeDirectoryError::SecretMissing(directory.to_owned())),
-        false => Ok(()),
-    }
+    if has_run(directory) { Err(NodeDirectoryError::SecretMissing(directory.to_owned())) } else { Ok(()) }
 }
 
 /// Fails if this directory, which is to hold the data directories of several nodes, is itself a data directory
 /// of Trellis or MinIO.
 pub fn check_no_node(directory: &Path) -> Result<(), NodeDirectoryError> {
     check_not_minio(directory)?;
-    match directory.join(IDENTITY_FILE).exists() {
-        true => Err(NodeDirectoryError::HasNode(directory.to_owned())),
-        false => Ok(()),
-    }
+    if directory.join(IDENTITY_FILE).exists() { Err(NodeDirectoryError::HasNode(directory.to_owned())) } else { Ok(()) }
 }
 
 fn check_not_minio(directory: &Path) -> Result<(), NodeDirectoryError> {
-    match directory.join(MINIO_MARKER).exists() {
-        true => Err(NodeDirectoryError::Occupied { directory: directory.to_owned(), found: MINIO_MARKER.to_owned() }),
-        false => Ok(()),
+    if directory.join(MINIO_MARKER).exists() {
+        Err(NodeDirectoryError::Occupied { directory: directory.to_owned(), found: MINIO_MARKER.to_owned() })
+    } else {
+        Ok(())
     }
 }
 

@@ -51,10 +51,7 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
             Round::Skipped => Audience::Nobody,
         };
         failed = calls.exchange_with(select(&coordinator, peers, audience, &failed)).await;
-        let delay = match is_large {
-            true => fanout::until_tick(env.clock.monotonic(), interval),
-            false => interval,
-        };
+        let delay = if is_large { fanout::until_tick(env.clock.monotonic(), interval) } else { interval };
         last_pushed = newest;
         if env.timeout(delay, changes.changed()).await.is_ok() {
             rounds.changed();

@@ -23,10 +23,8 @@ impl StatusServer<'_> {
     pub(super) fn audit_reply(&self) -> Message {
         let state = RecoveryState::open(self.replica.layouts().clone());
         let recovery = state.now();
-        let audited = match recovery.is_pending() || state.needs_audit() {
-            true => LayoutVersion::default(),
-            false => recovery.forced,
-        };
+        let audited =
+            if recovery.is_pending() || state.needs_audit() { LayoutVersion::default() } else { recovery.forced };
         encode_status(&AuditReply { audited })
     }
 }

@@ -159,9 +159,10 @@ pub(super) fn unsynced_reason(
         let is_full = condition.is_some_and(|condition| condition.without_capacity.contains(&partition));
         Some(if is_full { Reason::DiskFull } else { Reason::Syncing })
     } else if missed.is_some() || report.doubtful.contains(&partition) {
-        Some(match report.disk_offline && newest.is_block_partition(partition) {
-            true => Reason::DiskOffline,
-            false => missing_reason(missed.copied(), condition, partition),
+        Some(if report.disk_offline && newest.is_block_partition(partition) {
+            Reason::DiskOffline
+        } else {
+            missing_reason(missed.copied(), condition, partition)
         })
     } else if report.outdated.contains(&partition) {
         Some(Reason::Outdated)

@@ -137,10 +137,7 @@ pub async fn survey_redundancy(coordinator: &Coordinator) -> Redundancy {
 }
 
 async fn query_replicas(coordinator: &Coordinator, node: NodeId, is_brief: bool) -> Option<ReplicaReport> {
-    let request = match is_brief {
-        true => LayoutRequest::BriefEvidence,
-        false => LayoutRequest::Evidence,
-    };
+    let request = if is_brief { LayoutRequest::BriefEvidence } else { LayoutRequest::Evidence };
     let response = coordinator.calls.send_layout_request(node, &request);
     let Ok(Some(LayoutResponse::Evidence(report))) = coordinator.env.timeout(QUERY_TIMEOUT, response).await else {
         return None;
@@ -257,9 +254,10 @@ pub fn under_replicated(
                 reason = Reason::Outdated;
             }
             // After a disk was replaced, most partitions wait for their first comparison behind the repair of others.
-            let likely_reason = match reason == Reason::Starting && is_repairing_blocks(reports, node) {
-                true => Reason::Comparing,
-                false => reason,
+            let likely_reason = if reason == Reason::Starting && is_repairing_blocks(reports, node) {
+                Reason::Comparing
+            } else {
+                reason
             };
             let missing = estimate_missing(snapshot, node, likely_reason, partition, &reports.nodes);
             Some((node, reason, missing))

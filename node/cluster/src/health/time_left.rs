@@ -32,10 +32,11 @@ pub fn estimate_from_bytes(groups: &mut [MissingCopies], conditions: &mut BTreeM
             if missing.blocks > 0 && work.bytes_per_s > 0 {
                 work.seconds_left = missing.bytes.div_ceil(work.bytes_per_s);
                 for group in groups.iter_mut().filter(|group| group.node == *node) {
-                    group.left_s = match is_resolved(group) {
-                        true => Some(work.seconds_left),
+                    group.left_s = if is_resolved(group) {
+                        Some(work.seconds_left)
+                    } else {
                         // The node's other partitions are verified after the copying.
-                        false => group.left_s.map(|left_s| left_s.max(work.seconds_left)),
+                        group.left_s.map(|left_s| left_s.max(work.seconds_left))
                     };
                 }
             }

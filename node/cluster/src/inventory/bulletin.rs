@@ -26,9 +26,6 @@ impl BulletinBoard {
     /// The bulletin, which is empty if there is none or it has expired.
     pub fn read(&self, env: &Env) -> Bytes {
         let (bulletin, expires) = self.current.lock().clone();
-        match env.clock.monotonic() < expires {
-            true => bulletin,
-            false => Bytes::new(),
-        }
+        if env.clock.monotonic() < expires { bulletin } else { Bytes::new() }
     }
 }

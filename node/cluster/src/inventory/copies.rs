@@ -161,9 +161,10 @@ impl Copies {
 
     /// Replaces the unavailable blocks of a partition.
     pub(crate) fn record_unavailable(&self, partition: Partition, blocks: UnavailableBlocks) {
-        match blocks.is_empty() {
-            true => self.unavailable.lock().remove(&partition),
-            false => self.unavailable.lock().insert(partition, blocks),
+        if blocks.is_empty() {
+            self.unavailable.lock().remove(&partition)
+        } else {
+            self.unavailable.lock().insert(partition, blocks)
         };
     }
 
@@ -174,9 +175,10 @@ impl Copies {
 
     /// Replaces the unreadable objects of a partition of rows.
     pub fn record_unreadable(&self, partition: Partition, lost: &LostBlocks) {
-        match lost.is_empty() {
-            true => self.unreadable.lock().remove(&partition),
-            false => self.unreadable.lock().insert(partition, lost.clone()),
+        if lost.is_empty() {
+            self.unreadable.lock().remove(&partition)
+        } else {
+            self.unreadable.lock().insert(partition, lost.clone())
         };
     }
 

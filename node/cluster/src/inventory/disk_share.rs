@@ -78,10 +78,7 @@ impl DiskShare {
     /// Waits until the next step may start. `is_busy` returns whether clients are being served.
     pub(crate) async fn permit<'a>(&'a self, env: &'a Env, is_busy: impl Fn() -> bool) -> DiskPermit<'a> {
         let is_indebted = self.usage_now(env).debt > CREDIT / 2;
-        let slot = match is_indebted && is_busy() {
-            true => self.slots.acquire().await.ok(),
-            false => None,
-        };
+        let slot = if is_indebted && is_busy() { self.slots.acquire().await.ok() } else { None };
         loop {
             let is_busy = is_busy();
             let delay = self.usage_now(env).delay(is_busy);

@@ -71,9 +71,8 @@ impl<'a> Runner<'a> {
     pub async fn by_calendar(&mut self, delay: Duration) {
         let clock = &self.coordinator.env.clock;
         let end_us = clock.wall_us().saturating_add(as_us(delay));
-        let remaining = |waited| match clock.wall_us() < end_us {
-            true => delay.saturating_sub(waited).min(CALENDAR_INTERVAL),
-            false => Duration::ZERO,
+        let remaining = |waited| {
+            if clock.wall_us() < end_us { delay.saturating_sub(waited).min(CALENDAR_INTERVAL) } else { Duration::ZERO }
         };
         self.when(remaining).await;
     }

@@ -28,8 +28,5 @@ pub(super) fn enter_format_for<'l>(
     rows: &dyn Rows,
     layouts: impl IntoIterator<Item = &'l Layout>,
 ) -> Result<(), RowsError> {
-    match layouts.into_iter().any(needs_shares_format) {
-        true => rows.enter_format(SINCE_SHARES),
-        false => Ok(()),
-    }
+    if layouts.into_iter().any(needs_shares_format) { rows.enter_format(SINCE_SHARES) } else { Ok(()) }
 }

@@ -65,17 +65,19 @@ impl CheckedClock {
     }
 
     pub fn dates(&self) -> Dates {
-        match self.is_exempt.load(Ordering::Relaxed) {
-            true => Dates::exact(self.env.clock.wall_us()),
-            false => self.with_calendar(|calendar, now| calendar.dates::<NodeRules>(now)),
+        if self.is_exempt.load(Ordering::Relaxed) {
+            Dates::exact(self.env.clock.wall_us())
+        } else {
+            self.with_calendar(|calendar, now| calendar.dates::<NodeRules>(now))
         }
     }
 
     /// See [`Calendar::collection_us`].
     pub(crate) fn collection_us(&self, grace_us: u64) -> u64 {
-        match self.is_exempt.load(Ordering::Relaxed) {
-            true => self.env.clock.wall_us(),
-            false => self.with_calendar(|calendar, now| calendar.collection_us::<NodeRules>(now, grace_us)),
+        if self.is_exempt.load(Ordering::Relaxed) {
+            self.env.clock.wall_us()
+        } else {
+            self.with_calendar(|calendar, now| calendar.collection_us::<NodeRules>(now, grace_us))
         }
     }
 

@@ -111,9 +111,10 @@ impl Refusal {
         if self.is_duplicate() || (self.is_some() && !is_duplicate) {
             return None;
         }
-        let (cause, text) = match is_duplicate {
-            true => (Cause::Duplicate, duplicate_message(peer, missing, opened_at)),
-            false => (Cause::OlderCopy, older_copy_message(peer, missing)),
+        let (cause, text) = if is_duplicate {
+            (Cause::Duplicate, duplicate_message(peer, missing, opened_at))
+        } else {
+            (Cause::OlderCopy, older_copy_message(peer, missing))
         };
         let text: Arc<str> = text.into();
         self.reason = Some(Reason { text: text.clone(), cause });

@@ -97,10 +97,7 @@ pub(super) fn epoch_under(fencing: &Fencing) -> PartitionEpoch {
 
 /// Classifies the error of a load for the replica's step, and keeps it in `failure`.
 pub(super) fn unreadable(error: CellsError, failure: &mut Option<CellsError>) -> Unreadable {
-    match failure.insert(error).is_corrupt() {
-        true => Unreadable::Corrupt,
-        false => Unreadable::Failed,
-    }
+    if failure.insert(error).is_corrupt() { Unreadable::Corrupt } else { Unreadable::Failed }
 }
 
 /// Why a request was not served.
@@ -292,10 +289,11 @@ impl Replica {
         {
             return (CallReply::Full, encode(vote));
         }
-        let reply = match fault.is_some() && rejection.is_full() {
+        let reply = if fault.is_some() && rejection.is_full() {
             // The row store has logged the fault.
-            true => CallReply::Failed,
-            false => self.error_reply(rejection).await,
+            CallReply::Failed
+        } else {
+            self.error_reply(rejection).await
         };
         (reply, StorageFault::encode(fault))
     }

@@ -239,9 +239,10 @@ impl Replica {
         payload: Payload,
         holder: Option<HoldId>,
     ) -> ReplyWithBody {
-        match self.may_serve_here().await {
-            true => self.serve_holding(envelope, payload, holder).await,
-            false => (CallReply::Failed, Bytes::new()),
+        if self.may_serve_here().await {
+            self.serve_holding(envelope, payload, holder).await
+        } else {
+            (CallReply::Failed, Bytes::new())
         }
     }
 

@@ -31,10 +31,7 @@ impl PageSlots {
                 | Call::ListVersions { .. }
                 | Call::Search(_)
         );
-        match is_page {
-            true => Some(self.acquire().await),
-            false => None,
-        }
+        if is_page { Some(self.acquire().await) } else { None }
     }
 
     /// Returns a slot if one is free.

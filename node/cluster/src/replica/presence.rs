@@ -153,9 +153,10 @@ impl Digests<'_> {
         let restored = self.restore(partition, &references.tree, scan.is_first).await;
         // Changes are spread evenly, so the other partitions have about as many.
         let changed_leaves = restored.map_or(LEAVES.into(), |restored| restored.changed.count());
-        let listed = match is_listing_faster(changed_leaves as usize, LEAVES.into()) {
-            true => self.listed(partition, references.count).await?,
-            false => None,
+        let listed = if is_listing_faster(changed_leaves as usize, LEAVES.into()) {
+            self.listed(partition, references.count).await?
+        } else {
+            None
         };
         let progress = &mut scan.progress;
         match listed {

@@ -70,9 +70,10 @@ impl Replica {
             if after.is_none() || references.len() == limit || deadline.has_passed() {
                 return Ok((references, after));
             }
-            step = match self.env.clock.monotonic() < started + STEP_TIME {
-                true => (step * 2).min(step_max(extent)),
-                false => (step / 2).max(STEP_MIN),
+            step = if self.env.clock.monotonic() < started + STEP_TIME {
+                (step * 2).min(step_max(extent))
+            } else {
+                (step / 2).max(STEP_MIN)
             };
             self.sleep(BETWEEN_STEPS).await;
         }

@@ -30,9 +30,10 @@ pub fn local_buckets(coordinator: &Coordinator, min_bytes: Option<u64>) -> Vec<L
         }
         // A row store that cannot be read reports that itself.
         for fence in replica.shards().fences(epoch).unwrap_or_default() {
-            match fence.shard == fence.bucket {
-                true => ids.insert(fence.shard),
-                false => ids.remove(&fence.shard),
+            if fence.shard == fence.bucket {
+                ids.insert(fence.shard)
+            } else {
+                ids.remove(&fence.shard)
             };
         }
         let newest = snapshot.newest_layout();

@@ -183,10 +183,7 @@ impl ShardClient<'_> {
             None => return Err(ClusterError::NoQuorum),
         };
         let results = self.offer(moving, rows).await?;
-        match results.iter().all(|result| result.is_copied) {
-            true => Ok(()),
-            false => Err(ClusterError::NoQuorum),
-        }
+        if results.iter().all(|result| result.is_copied) { Ok(()) } else { Err(ClusterError::NoQuorum) }
     }
 
     /// A page of the source, and what each replica returned for it.

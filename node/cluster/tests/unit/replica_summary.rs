@@ -18,9 +18,10 @@ proptest! {
         let row = |mut object: Object| {
             object.headers.extend(headers.clone());
             let (document, fields) = (None, Default::default());
-            Some(match is_extended {
-                true => Row::Extended(Extended { base: Base::Object(object), document, fields }),
-                false => Row::Object(object),
+            Some(if is_extended {
+                Row::Extended(Extended { base: Base::Object(object), document, fields })
+            } else {
+                Row::Object(object)
             })
         };
         let Cell { promised, accepted } = cell;

@@ -263,10 +263,7 @@ impl AddressBook {
     }
 
     fn expire(&mut self, peer: PeerId) {
-        let contact = match self.has_tombstone(peer) {
-            true => None,
-            false => self.contacts.remove(&peer),
-        };
+        let contact = if self.has_tombstone(peer) { None } else { self.contacts.remove(&peer) };
         let introduced = self.introduced.len();
         self.introduced.retain(|hint| hint.name.key != peer);
         if contact.is_none() && introduced == self.introduced.len() {

@@ -68,10 +68,7 @@ pub(super) struct Connectivity {
 
 impl State {
     fn of(directions: &Directions) -> Self {
-        match directions.has_outgoing {
-            true => State::Connected,
-            false => State::Unreachable,
-        }
+        if directions.has_outgoing { State::Connected } else { State::Unreachable }
     }
 }
 
@@ -130,9 +127,12 @@ impl Connectivity {
         let is_stable =
             |peer: &PeerId, state| self.peers.get(peer).is_some_and(|peer_state| peer_state.has_stayed(state, now));
         for (sender, (peers, _)) in &self.reports {
-            let is_consistent = |peer: &&PeerId| match *sender == me {
-                true => is_stable(peer, State::Unreachable),
-                false => is_stable(sender, State::Connected) && is_stable(peer, State::Connected),
+            let is_consistent = |peer: &&PeerId| {
+                if *sender == me {
+                    is_stable(peer, State::Unreachable)
+                } else {
+                    is_stable(sender, State::Connected) && is_stable(peer, State::Connected)
+                }
             };
             let pairs = peers.iter().filter(is_consistent);
             missing.extend(pairs.map(|peer| MissingConnection(*sender.min(peer), *sender.max(peer))));

@@ -261,9 +261,10 @@ impl Membership {
                 applied_revision = Some(revision);
                 rounds.changed();
             }
-            let sleep = self.env.clock.sleep(match is_large {
-                true => fanout::until_tick(self.env.clock.monotonic(), interval),
-                false => interval,
+            let sleep = self.env.clock.sleep(if is_large {
+                fanout::until_tick(self.env.clock.monotonic(), interval)
+            } else {
+                interval
             });
             tokio::select! {
                 () = self.changed.notified() => rounds.changed(),

@@ -19,10 +19,7 @@ impl Kind {
             IpAddr::V4(ip) => {
                 // 100.64.0.0/10 is used by carrier-grade NAT and by VPNs.
                 let is_shared = matches!(ip.octets(), [100, 64..=127, _, _]);
-                match ip.is_private() || ip.is_link_local() || is_shared {
-                    true => Kind::PrivateV4,
-                    false => Kind::PublicV4,
-                }
+                if ip.is_private() || ip.is_link_local() || is_shared { Kind::PrivateV4 } else { Kind::PublicV4 }
             }
             IpAddr::V6(ip) if ip.is_unique_local() || ip.is_unicast_link_local() => Kind::PrivateV6,
             IpAddr::V6(_) => Kind::PublicV6,

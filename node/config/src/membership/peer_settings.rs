@@ -75,9 +75,10 @@ impl Membership {
 
     /// The last known listen addresses of a node, which may be this one.
     pub fn listen_addresses(&self, node: PeerId) -> Option<ListenAddresses> {
-        match node == self.own_contact().name.key {
-            true => Some(self.settings.own.listeners.clone()),
-            false => self.settings.listeners.lock().get(&node.to_string()).cloned(),
+        if node == self.own_contact().name.key {
+            Some(self.settings.own.listeners.clone())
+        } else {
+            self.settings.listeners.lock().get(&node.to_string()).cloned()
         }
     }
 

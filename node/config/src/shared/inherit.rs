@@ -62,9 +62,10 @@ pub fn write_config(
             is_private = true;
         }
     }
-    match is_private {
-        true => write_private(path, &text)?,
-        false => secret_file::write_public(path, &text)?,
+    if is_private {
+        write_private(path, &text)?
+    } else {
+        secret_file::write_public(path, &text)?
     }
     Ok(())
 }
@@ -86,9 +87,8 @@ fn has_webhook(root: &toml::Table, name: &str) -> bool {
 fn with_key(text: &str, key: &str, value: &Value) -> Option<String> {
     let (table, name) = key.rsplit_once('.')?;
     let (header, assignment) = (format!("[{table}]"), format!("{name} = {value}\n"));
-    let below_header = text.split_inclusive('\n').map(|line| match line.replace(' ', "").starts_with(&header) {
-        true => format!("{line}{assignment}"),
-        false => line.to_owned(),
+    let below_header = text.split_inclusive('\n').map(|line| {
+        if line.replace(' ', "").starts_with(&header) { format!("{line}{assignment}") } else { line.to_owned() }
     });
     let candidates = [
         below_header.collect::<String>(),

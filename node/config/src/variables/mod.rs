@@ -137,9 +137,10 @@ impl Variables {
     pub fn ambiguities(&self) -> Vec<ConfigError> {
         let problem = |name: &str, value: &str| {
             if unquote(value) != value {
-                let file_form = match is_other_value(name) && !name.ends_with(FILE_SUFFIX) {
-                    true => format!(", or use {name}{FILE_SUFFIX} if they are meant"),
-                    false => String::new(),
+                let file_form = if is_other_value(name) && !name.ends_with(FILE_SUFFIX) {
+                    format!(", or use {name}{FILE_SUFFIX} if they are meant")
+                } else {
+                    String::new()
                 };
                 Some(format!("the quotes around the value are read as part of it; remove them{file_form}"))
             } else if value.contains(" #") && name != SECRET_ACCESS_KEY {

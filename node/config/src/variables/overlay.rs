@@ -38,15 +38,10 @@ impl Overlay {
                 let problem = format!("{} sets the same key; remove one of them", other.variable);
                 return Err(invalid(variable, problem));
             }
-            let text = match name == variable {
-                true => variables.text(name)?.map(str::to_owned),
-                false => variables.value(name)?,
-            };
+            let text =
+                if name == variable { variables.text(name)?.map(str::to_owned) } else { variables.value(name)? };
             let text = text.unwrap_or_default();
-            let values = match key.is_list {
-                true => items(&text).map(str::to_owned).collect(),
-                false => vec![text],
-            };
+            let values = if key.is_list { items(&text).map(str::to_owned).collect() } else { vec![text] };
             let variable = variable.clone();
             assignments.push(Assignment { variable, key, values });
         }

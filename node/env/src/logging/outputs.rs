@@ -26,9 +26,12 @@ pub(super) fn log_writer() -> Option<QueueWriter> {
         let report = |lines: u64| warn!(lines, "log lines were dropped because standard error was blocked");
         let queue = LineQueue::start("log", io::stderr(), report).ok()?;
         let (panic_queue, print_panic) = (queue.clone(), std::panic::take_hook());
-        std::panic::set_hook(Box::new(move |panic| match panic_queue.flush() {
-            true => print_panic(panic),
-            false => _ = panic_queue.push(format!("{panic}\n").into(), Priority::Important),
+        std::panic::set_hook(Box::new(move |panic| {
+            if panic_queue.flush() {
+                print_panic(panic)
+            } else {
+                _ = panic_queue.push(format!("{panic}\n").into(), Priority::Important);
+            }
         }));
         Some(queue)
     };
@@ -74,10 +77,7 @@ impl MakeWriter<'_> for QueueWriter {
     }
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> QueueWriter {
-        let priority = match event.target() == audit::TARGET {
-            true => Priority::Important,
-            false => Priority::Ordinary,
-        };
+        let priority = if event.target() == audit::TARGET { Priority::Important } else { Priority::Ordinary };
         QueueWriter { priority, ..*self }
     }
 }

@@ -45,10 +45,11 @@ enum Unit {
 }
 
 fn parse_with_unit(text: &str) -> Result<(u64, Unit), NotASize> {
-    let (bytes, unit) = match text.contains(char::is_alphabetic) {
-        true => (parse_size(text), Unit::Named),
+    let (bytes, unit) = if text.contains(char::is_alphabetic) {
+        (parse_size(text), Unit::Named)
+    } else {
         // A number such as `500.000` is below the minimum, and existing configurations can have it as a weight.
-        false => (parse_size(&format!("{text}B")), Unit::Omitted),
+        (parse_size(&format!("{text}B")), Unit::Omitted)
     };
     let bytes = bytes.ok().filter(|bytes| *bytes > 0);
     Ok((bytes.ok_or(NotASize::Malformed)?, unit))

@@ -111,12 +111,13 @@ impl Identity {
             Some(session) => self.store().is_exposed_session(session).await?,
             None => self.store().is_exposed_key(&signer.key, Some(&signer.secret)).await?,
         };
-        match is_exposed {
-            true => Err(QueryError::access_denied(
+        if is_exposed {
+            Err(QueryError::access_denied(
                 "A revoked node may know these credentials, so they can only read; `trellis cluster-secret status` lists the \
                  keys and roles to rotate.",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -151,16 +152,15 @@ impl Identity {
         }
         let name = policy_name(parameters)?;
         let missing = || IdentityError::NotFound(format!("{holder} has no inline policy {name}"));
-        let document = match action.starts_with("Put") {
-            true => Some(policy_document(parameters)?),
-            false => {
-                let document = utf8_percent_encode(current.get(name).ok_or_else(missing)?, RESERVED);
-                if action.starts_with("Get") {
-                    let result = Xml::new().text(parameter, holder).text("PolicyName", name);
-                    return Ok(result.text("PolicyDocument", document));
-                }
-                None
+        let document = if action.starts_with("Put") {
+            Some(policy_document(parameters)?)
+        } else {
+            let document = utf8_percent_encode(current.get(name).ok_or_else(missing)?, RESERVED);
+            if action.starts_with("Get") {
+                let result = Xml::new().text(parameter, holder).text("PolicyName", name);
+                return Ok(result.text("PolicyDocument", document));
             }
+            None
         };
         let change = |attachments: &mut Attachments| match document {
             Some(document) => drop(attachments.inline.insert(name.to_owned(), document.to_owned())),
@@ -196,11 +196,12 @@ fn audited_parameters(parameters: &Parameters, includes_user: bool) -> Value {
 fn policy_name(parameters: &Parameters) -> Result<&str, QueryError> {
     let name = parameters.require("PolicyName")?;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_+=,.@-".contains(&byte);
-    match name.len() <= POLICY_NAME_MAX_BYTES && name.bytes().all(is_allowed) {
-        true => Ok(name),
-        false => Err(QueryError::validation(format!(
+    if name.len() <= POLICY_NAME_MAX_BYTES && name.bytes().all(is_allowed) {
+        Ok(name)
+    } else {
+        Err(QueryError::validation(format!(
             "PolicyName must consist of 1 to {POLICY_NAME_MAX_BYTES} letters, digits and the characters _+=,.@-"
-        ))),
+        )))
     }
 }
 

@@ -83,11 +83,9 @@ fn provider_name(issuer: &str) -> String {
     let name = arn::issuer_name(issuer);
     let is_plain = |character: &char| character.is_ascii_alphanumeric() || "-.".contains(*character);
     let host: String = name.chars().take_while(is_plain).take(HOST_MAX_CHARS).collect();
-    match host == name {
-        true => host,
-        false => format!(
-            "{host}-{}",
-            hex(&aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, name.as_bytes()).as_ref()[..4])
-        ),
+    if host == name {
+        host
+    } else {
+        format!("{host}-{}", hex(&aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, name.as_bytes()).as_ref()[..4]))
     }
 }

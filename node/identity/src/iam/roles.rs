@@ -94,9 +94,12 @@ impl Identity {
         if !attach && !role.policies.contains(name) {
             return Err(IdentityError::NotFound(format!("{} has no policy {}", role.name, quoted(name))).into());
         }
-        let change = |attachments: &mut Attachments| match attach {
-            true => _ = attachments.policies.insert(name.to_owned()),
-            false => _ = attachments.policies.remove(name),
+        let change = |attachments: &mut Attachments| {
+            if attach {
+                _ = attachments.policies.insert(name.to_owned());
+            } else {
+                _ = attachments.policies.remove(name);
+            }
         };
         (self.store().change_attachments(&role.id, &change).await).map_err(IdentityError::from)?;
         Ok(Xml::new())

@@ -105,10 +105,7 @@ impl<'t> Token<'t> {
         validation.required_spec_claims.clear();
         (validation.validate_exp, validation.validate_aud) = (false, false);
         let is_valid = |key| jsonwebtoken::decode::<Claims>(self.text, key, &validation).is_ok();
-        match candidates.iter().any(is_valid) {
-            true => Ok(()),
-            false => Err(invalid("the signature of the token is invalid")),
-        }
+        if candidates.iter().any(is_valid) { Ok(()) } else { Err(invalid("the signature of the token is invalid")) }
     }
 
     pub(crate) fn check_lifetime(&self, now_ms: u64) -> Result<(), IdentityError> {

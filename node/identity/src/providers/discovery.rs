@@ -50,10 +50,7 @@ pub(super) struct Discovery<'d> {
 impl Discovery<'_> {
     pub(super) async fn fetch(&self) -> Result<Published, String> {
         let settings = self.settings;
-        let document = match settings.uses_discovery() {
-            true => self.document().await?,
-            false => Value::Null,
-        };
+        let document = if settings.uses_discovery() { self.document().await? } else { Value::Null };
         let url = |name: &str| {
             let url = document[name].as_str().filter(|url| self.may_contact(url));
             url.map(str::to_owned)

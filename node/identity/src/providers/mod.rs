@@ -323,10 +323,7 @@ impl Identity {
     }
 
     async fn provider_entry(&self, name: &str) -> Result<StoredEntry, IdentityError> {
-        let entry = match name.len() <= NAME_MAX_BYTES {
-            true => self.store().entry(ENTRY_KIND, name).await?,
-            false => None,
-        };
+        let entry = if name.len() <= NAME_MAX_BYTES { self.store().entry(ENTRY_KIND, name).await? } else { None };
         entry.ok_or_else(|| no_such_provider(name))
     }
 

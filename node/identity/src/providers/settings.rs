@@ -108,9 +108,10 @@ impl ProviderSettings {
                 "the issuer must be a URL of at most {ISSUER_MAX_BYTES} bytes without a query, such as https://gitlab.com"
             ));
         }
-        match self.uses_discovery() {
-            true => check_url(issuer).map_err(|problem| format!("the issuer {problem}")),
-            false => Ok(()),
+        if self.uses_discovery() {
+            check_url(issuer).map_err(|problem| format!("the issuer {problem}"))
+        } else {
+            Ok(())
         }
     }
 

@@ -75,9 +75,10 @@ impl Exchange<'_> {
         }
         let claims: Claims = serde_json::from_slice(&body)
             .map_err(|_| self.fault("did not return its userinfo as JSON, and signed userinfo is not supported"))?;
-        match claims.get("sub") == id_claims.get("sub") {
-            true => Ok(claims),
-            false => Err(self.fault("returned the userinfo of another subject (\"sub\")")),
+        if claims.get("sub") == id_claims.get("sub") {
+            Ok(claims)
+        } else {
+            Err(self.fault("returned the userinfo of another subject (\"sub\")"))
         }
     }
 

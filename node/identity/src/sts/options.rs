@@ -65,11 +65,12 @@ impl SessionOptions {
 
 fn parse_name(name: &str) -> Result<String, QueryError> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_+=,.@-".contains(&byte);
-    match (2..=64).contains(&name.len()) && name.bytes().all(is_allowed) {
-        true => Ok(name.to_owned()),
-        false => Err(QueryError::validation(
+    if (2..=64).contains(&name.len()) && name.bytes().all(is_allowed) {
+        Ok(name.to_owned())
+    } else {
+        Err(QueryError::validation(
             "RoleSessionName must consist of 2 to 64 letters, digits and the characters _+=,.@-",
-        )),
+        ))
     }
 }
 

@@ -116,16 +116,18 @@ impl SimulatedProvider {
 impl Transport for SimulatedProvider {
     fn send(&self, request: Request<Full<Bytes>>) -> Boxed<'_, Result<Fetched, String>> {
         let (mut state, url) = (self.state(), request.uri().to_string());
-        let document = match url.ends_with("/.well-known/openid-configuration") {
-            true => state.discovery.clone(),
-            false => state.issuer.key_set(),
+        let document = if url.ends_with("/.well-known/openid-configuration") {
+            state.discovery.clone()
+        } else {
+            state.issuer.key_set()
         };
         let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         state.requests.push((url, authorization.map(str::to_owned)));
         let (status, body) = (StatusCode::OK, document.to_string().into());
-        match state.is_down {
-            true => Box::pin(std::future::pending()),
-            false => Box::pin(std::future::ready(Ok(Fetched { status, body }))),
+        if state.is_down {
+            Box::pin(std::future::pending())
+        } else {
+            Box::pin(std::future::ready(Ok(Fetched { status, body })))
         }
     }
 }

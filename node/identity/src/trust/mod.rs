@@ -149,10 +149,7 @@ impl TrustPolicy {
 type ClaimReader = fn(&Claims, &str) -> Vec<String>;
 
 fn verified_values(claims: &Claims, name: &str) -> Vec<String> {
-    match jwt::is_unverified(claims, name) {
-        true => Vec::new(),
-        false => jwt::nested_values(claims, name),
-    }
+    if jwt::is_unverified(claims, name) { Vec::new() } else { jwt::nested_values(claims, name) }
 }
 
 impl Statement {

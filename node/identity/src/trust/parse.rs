@@ -93,10 +93,7 @@ fn principals(json: &Value) -> Result<Vec<Principal>, String> {
             });
         }
     }
-    match principals.is_empty() {
-        true => Err("must name an access key or a provider".to_owned()),
-        false => Ok(principals),
-    }
+    if principals.is_empty() { Err("must name an access key or a provider".to_owned()) } else { Ok(principals) }
 }
 
 /// Whether the actions include `sts:AssumeRole`, and whether they include `sts:AssumeRoleWithWebIdentity`.

@@ -40,9 +40,10 @@ impl TrustPolicy {
         let warning = |issuer: &str| {
             let is_public =
                 OPEN_REGISTRATION.iter().any(|public| format!("{issuer}/").starts_with(&format!("{public}/")));
-            let users = match is_public {
-                true => format!("every user of {issuer}, where anyone can create an account,"),
-                false => format!("every user of {issuer}"),
+            let users = if is_public {
+                format!("every user of {issuer}, where anyone can create an account,")
+            } else {
+                format!("every user of {issuer}")
             };
             let result = if is_operator { " and become an operator" } else { "" };
             ((is_public || is_operator) && self.admits_everyone(issuer)).then(|| {

@@ -126,10 +126,7 @@ async fn connections_move_to_another_relay_when_theirs_becomes_silent() {
         let cluster = Cluster::start(2).await;
         let has_both = |mesh: &Arc<Mesh>| mesh.relayed_links().iter().any(|link| link.relays().count() == 2);
         eventually(|| cluster.meshes.iter().all(has_both)).await;
-        let (failed, remaining) = match cluster.relays()[0] == Some(cluster.id(2)) {
-            true => (2, 3),
-            false => (3, 2),
-        };
+        let (failed, remaining) = if cluster.relays()[0] == Some(cluster.id(2)) { (2, 3) } else { (3, 2) };
         cluster.proxies[failed - 2].flow.send_replace(Flow::Nothing);
         cluster.exchange_calls().await;
         eventually(|| cluster.relays() == [Some(cluster.id(remaining)); 4]).await;
@@ -146,10 +143,7 @@ async fn idle_connection_leaves_a_silent_relay_when_the_peer_connects_through_an
         let peer = cluster.meshes[1].shared.roster.get(cluster.id(0)).unwrap();
         let silence = || peer.calling(Lane::Control).map(|calling| calling.connection.silence());
         eventually(|| silence() > Some(Duration::from_secs(1))).await;
-        let (failed, remaining) = match peer.relay(Lane::Control) == Some(cluster.id(2)) {
-            true => (2, 3),
-            false => (3, 2),
-        };
+        let (failed, remaining) = if peer.relay(Lane::Control) == Some(cluster.id(2)) { (2, 3) } else { (3, 2) };
         cluster.proxies[failed - 2].flow.send_replace(Flow::Nothing);
         let opening = ends::open(&cluster.meshes[0].shared, cluster.id(remaining), cluster.id(1), Lane::Bulk);
         let _session = opening.await.unwrap();

@@ -218,9 +218,10 @@ impl Contents {
     }
 
     async fn report_damage(&mut self, snapshot: RunId, cause: String) -> Result<()> {
-        let problem = match self.repository.is_pruned(snapshot).await? {
-            true => format!("a prune has deleted snapshot {snapshot} during the listing"),
-            false => cause,
+        let problem = if self.repository.is_pruned(snapshot).await? {
+            format!("a prune has deleted snapshot {snapshot} during the listing")
+        } else {
+            cause
         };
         if !self.problems.contains(&problem) {
             self.problems.push(problem);

@@ -62,9 +62,10 @@ pub(super) fn sign(profile: &Profile, now_ms: u64, target: &Target<'_>, headers:
         let words: Vec<&[u8]> = value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
         canonical.extend_from_slice(name.as_bytes());
         canonical.push(b':');
-        match target.keeps_spaces {
-            true => canonical.extend_from_slice(value),
-            false => canonical.extend(words.join(&b' ')),
+        if target.keeps_spaces {
+            canonical.extend_from_slice(value)
+        } else {
+            canonical.extend(words.join(&b' '))
         }
         canonical.push(b'\n');
     }

@@ -110,9 +110,10 @@ impl KeyJob<'_> {
         }
         if !job.destination.is_versioned() {
             let is_copy = differences.is_empty() || job.may_replace_content(destination, Some(&copy_attributes));
-            let is_conflict = match needs_rewrite {
-                true => !job.may_replace_object(source, destination, true).await?,
-                false => !is_copy && differences.iter().any(is_repairable),
+            let is_conflict = if needs_rewrite {
+                !job.may_replace_object(source, destination, true).await?
+            } else {
+                !is_copy && differences.iter().any(is_repairable)
             };
             if is_conflict {
                 job.conflict(Some(self.key), "object");

@@ -47,10 +47,11 @@ impl KeyJob<'_> {
         if plan.deletes_key {
             job.resume_versioning().await?;
             if let Outcome::Copied(marker) = self.add_marker(entries.last()).await? {
-                match destination.is_versioned() {
-                    true => self.record_version(&marker),
+                if destination.is_versioned() {
+                    self.record_version(&marker)
+                } else {
                     // A client may write the same object again, which is then no copy.
-                    false => job.record_absence(Subject::Object(self.key)),
+                    job.record_absence(Subject::Object(self.key))
                 }
             }
             job.session.count(|counts| counts.deleted += 1);
@@ -63,10 +64,7 @@ impl KeyJob<'_> {
                 break;
             }
             let call = destination.call_version("DeleteObject", Method::DELETE, self.version(&entries[index]));
-            let result = match job.options().dry_run {
-                true => Ok(()),
-                false => destination.client.send(call).await.map(drop),
-            };
+            let result = if job.options().dry_run { Ok(()) } else { destination.client.send(call).await.map(drop) };
             match result {
                 Ok(()) => job.session.count(|counts| counts.deleted += 1),
                 Err(error) if error.is_unauthenticated() => return Err(error),

@@ -218,9 +218,10 @@ impl KeyJob<'_> {
             return self.delete(&plan, destination, policy).await;
         }
         // Without versions, a copy replaces the object, and the destination's own history is not counted.
-        let extra = match policy.mirrors_history {
-            true => plan.extra.len(),
-            false => usize::from(source.is_empty() && destination.last().is_some_and(|entry| !entry.is_marker())),
+        let extra = if policy.mirrors_history {
+            plan.extra.len()
+        } else {
+            usize::from(source.is_empty() && destination.last().is_some_and(|entry| !entry.is_marker()))
         };
         job.session.count(|counts| counts.extra += extra as u64);
         Ok(())
@@ -254,12 +255,11 @@ impl KeyJob<'_> {
             job.resume_versioning().await?;
             let is_last = index + 1 == entries.len();
             let (description, grants) = Box::pin(self.separate_grants(entry, is_last)).await?.unzip();
-            let outcome = match entry.is_marker() {
-                true => self.add_marker(None).await?,
-                false => {
-                    let modified_ms = (!plan.is_restoration).then_some(entry.modified_ms);
-                    job.copy(self.version(entry), description, modified_ms, newest.as_ref()).await?
-                }
+            let outcome = if entry.is_marker() {
+                self.add_marker(None).await?
+            } else {
+                let modified_ms = (!plan.is_restoration).then_some(entry.modified_ms);
+                job.copy(self.version(entry), description, modified_ms, newest.as_ref()).await?
             };
             let copy = match outcome {
                 Outcome::Copied(copy) => copy,

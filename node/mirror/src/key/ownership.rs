@@ -34,10 +34,11 @@ impl KeyJob<'_> {
 
         let is_copy = |index: usize| recognised.binary_search(&index).is_ok() || self.is_recorded(&destination[index]);
         let has_foreign_current = !is_copy(destination.len() - 1);
-        let affects_foreign = match policy.mirrors_history {
+        let affects_foreign = if policy.mirrors_history {
             // A client's version can take the place of a copy with equal content, so the paired ones must be copies too.
-            true => full.pairs.len() < destination.len() && !(0..destination.len()).all(is_copy),
-            false => has_foreign_current && (full.deletes_key || full.first_copy < source_slots.len()),
+            full.pairs.len() < destination.len() && !(0..destination.len()).all(is_copy)
+        } else {
+            has_foreign_current && (full.deletes_key || full.first_copy < source_slots.len())
         };
         // While versioning is suspended, a delete marker destroys the null version.
         let may_destroy_null = full.deletes_key && job.keeps_suspension;
@@ -63,9 +64,10 @@ impl KeyJob<'_> {
     }
 
     fn is_recorded(&self, entry: &Entry) -> bool {
-        match has_unique_id(entry) {
-            true => self.job.may_replace(Subject::Version(self.key, &entry.version), Some(&())),
-            false => self.job.may_replace_content(self.version(entry), None),
+        if has_unique_id(entry) {
+            self.job.may_replace(Subject::Version(self.key, &entry.version), Some(&()))
+        } else {
+            self.job.may_replace_content(self.version(entry), None)
         }
     }
 }

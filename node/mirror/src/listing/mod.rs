@@ -145,9 +145,10 @@ impl Bucket {
     }
 
     async fn page_of(&self, with_versions: bool, prefix: &str, position: &Position, limit: usize) -> Result<Page> {
-        let call = match with_versions {
-            true => self.call("ListObjectVersions", Method::GET).query("versions", ""),
-            false => self.call("ListObjectsV2", Method::GET).query("list-type", "2"),
+        let call = if with_versions {
+            self.call("ListObjectVersions", Method::GET).query("versions", "")
+        } else {
+            self.call("ListObjectsV2", Method::GET).query("list-type", "2")
         };
         let call = call.query("encoding-type", "url").query("max-keys", &limit.to_string());
         let call = call.headers(self.lists_tokens.then_some((INSPECT, "true")));
@@ -180,9 +181,12 @@ fn read_page(reply: &Reply, has_versions: bool) -> Result<Page> {
 
 fn parse_page(root: &Element) -> Option<Page> {
     let is_encoded = root.get("EncodingType") == Some("url");
-    let decode = |text: &str| match is_encoded {
-        true => Some(percent_decode_str(&text.replace('+', " ")).decode_utf8().ok()?.into_owned()),
-        false => Some(text.to_owned()),
+    let decode = |text: &str| {
+        if is_encoded {
+            Some(percent_decode_str(&text.replace('+', " ")).decode_utf8().ok()?.into_owned())
+        } else {
+            Some(text.to_owned())
+        }
     };
     let mut entries = Vec::new();
     for element in &root.children {

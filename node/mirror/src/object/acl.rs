@@ -137,9 +137,10 @@ fn present(grants: &Grants) -> Option<&Grants> {
 impl Job {
     /// Whether no client has changed the ACL of an object in a destination without versioning.
     pub(super) async fn may_discard_acl(&self, existing: Version<'_>, attributes: &Attributes) -> Result<bool> {
-        let grants = match attributes.may_have_acl {
-            true => parse(&self.destination.read(OBJECT_ACL, Some(existing)).await?),
-            false => Grants::new(),
+        let grants = if attributes.may_have_acl {
+            parse(&self.destination.read(OBJECT_ACL, Some(existing)).await?)
+        } else {
+            Grants::new()
         };
         Ok(self.may_replace(self.attribute(existing, OBJECT_ACL.query), present(&grants)))
     }
@@ -233,12 +234,11 @@ impl Job {
         }
         let is_gap = !self.options().accepts(Loss::Acls);
         self.gaps.fetch_add(u64::from(is_gap), Ordering::Relaxed);
-        let advice = match is_gap {
-            true => {
-                "run the restore again with --settings, and --overwrite if it has other ones, or with --accept-loss \
+        let advice = if is_gap {
+            "run the restore again with --settings, and --overwrite if it has other ones, or with --accept-loss \
                  bucket-settings to grant the access anyway"
-            }
-            false => "to add them later, run the restore with --settings --overwrite",
+        } else {
+            "to add them later, run the restore with --settings --overwrite"
         };
         Ok(Update::Impossible(format!(
             "the grants are omitted, because the bucket lacks the settings that restricted them; {advice}"
@@ -313,9 +313,10 @@ impl Job {
         }
         let stored = parse(&self.destination.read(subresource, version).await?);
         self.record_copy(subject, present(&stored));
-        Ok(match stored == grants {
-            true => Update::Done,
-            false => Update::Impossible("the destination stored other grants".to_owned()),
+        Ok(if stored == grants {
+            Update::Done
+        } else {
+            Update::Impossible("the destination stored other grants".to_owned())
         })
     }
 }

@@ -99,9 +99,10 @@ impl Job {
         }
         let stored = parse(&self.destination.read(TAGGING, version).await?);
         self.record_copy(subject, present(&stored));
-        Ok(match stored == *tags {
-            true => Update::Done,
-            false => Update::Impossible("the destination stored other tags".to_owned()),
+        Ok(if stored == *tags {
+            Update::Done
+        } else {
+            Update::Impossible("the destination stored other tags".to_owned())
         })
     }
 }

@@ -118,10 +118,8 @@ pub(crate) fn plan(source: &[Slot], destination: &[Slot], policy: &Policy) -> Pl
     };
     if policy.mirrors_history && !policy.overwrites {
         // Without gaps, a version that only the destination has usually has expired in the source, and is no copy.
-        let candidates: Vec<Slot> = match has_gaps {
-            true => destination.to_vec(),
-            false => plan.extra.iter().map(|index| destination[*index]).collect(),
-        };
+        let candidates: Vec<Slot> =
+            if has_gaps { destination.to_vec() } else { plan.extra.iter().map(|index| destination[*index]).collect() };
         if may_have_copy(&source[end..], &candidates, policy, has_gaps) {
             (plan.has_conflict, plan.is_ambiguous, plan.first_copy) = (true, true, source.len());
             return plan;
@@ -178,10 +176,7 @@ fn pair(source: &[Slot], destination: &[Slot], policy: &Policy) -> (Vec<(usize, 
     // A gap leaves a version uncopied. That must not rest on a pair which only a wrong clock would explain. Each copy
     // extends the alignment that it was planned with, so the one that ends later is never abandoned for an earlier one.
     let strict = pair_with_skew(source, destination, policy, false);
-    match is_contiguous && end_of(&lenient) >= end_of(&strict) {
-        true => (lenient, false),
-        false => (strict, true),
-    }
+    if is_contiguous && end_of(&lenient) >= end_of(&strict) { (lenient, false) } else { (strict, true) }
 }
 
 fn pair_with_skew(source: &[Slot], destination: &[Slot], policy: &Policy, allows_skew: bool) -> Vec<(usize, usize)> {

@@ -141,10 +141,7 @@ impl Profile {
         ];
         let lines = settings.map(|(name, value)| value.map(|value| format!("{name} = {value}\n")));
         let lines: String = lines.into_iter().flatten().collect();
-        let style = match self.is_virtual_hosted {
-            true => "s3 =\n  addressing_style = virtual\n",
-            false => "",
-        };
+        let style = if self.is_virtual_hosted { "s3 =\n  addressing_style = virtual\n" } else { "" };
         format!("[profile {}]\n{lines}{style}", self.name)
     }
 
@@ -200,9 +197,10 @@ impl Profile {
             let mut names: Vec<String> = names.filter(|name| !name.contains(' ')).collect();
             names.sort();
             names.dedup();
-            let next_step = match names.is_empty() {
-                true => format!("create it with `aws configure --profile {name}`, and add its endpoint_url"),
-                false => format!("the profiles are {}", names.join(", ")),
+            let next_step = if names.is_empty() {
+                format!("create it with `aws configure --profile {name}`, and add its endpoint_url")
+            } else {
+                format!("the profiles are {}", names.join(", "))
             };
             let [config, credentials] = paths.each_ref().map(|path| path.display());
             return Ok(Err(format!("there is no profile {name} in {config} or {credentials}; {next_step}")));

@@ -96,13 +96,14 @@ impl Job {
             let (name, query) = (&destination.name, setting.query);
             let is_public = serde_json::from_slice(&existing.to_bytes()).is_ok_and(|policy| allows_everyone(&policy));
             if is_copy || is_public {
-                let call = match query == NOTIFICATION.query {
-                    true => destination.put(
+                let call = if query == NOTIFICATION.query {
+                    destination.put(
                         setting,
                         None,
                         Element::group(setting.roots[0], Vec::new()).to_document().into_bytes(),
-                    ),
-                    false => destination.remove(setting),
+                    )
+                } else {
+                    destination.remove(setting)
                 };
                 is_done &= self.write_setting(call).await?;
                 self.session.note(&format!(

@@ -116,10 +116,7 @@ impl Job {
     fn is_destination_trellis(&self) -> bool {
         let destination = &self.destination;
         // A bucket is missing only in a dry run.
-        match destination.exists {
-            true => destination.is_trellis(),
-            false => self.keeps_times,
-        }
+        if destination.exists { destination.is_trellis() } else { self.keeps_times }
     }
 
     /// Whether other applications may depend on the destination's ACLs. The ledger keeps that finding for later runs.
@@ -153,15 +150,12 @@ impl Job {
     pub(super) fn convert_minio_policy(&self, policy: &str) -> Option<String> {
         let name = &self.destination.name;
         let converted = minio_policy::convert(policy);
-        self.session.note(&match converted.as_deref() == Some(policy) {
-            true => {
-                format!("Unlike on MinIO, signed requests can also do what the policy of {name} allows to everyone.")
-            }
-            false => {
-                format!(
-                    "The policy of {name} is restricted to anonymous requests, because MinIO ignores it for all others."
-                )
-            }
+        self.session.note(&if converted.as_deref() == Some(policy) {
+            format!("Unlike on MinIO, signed requests can also do what the policy of {name} allows to everyone.")
+        } else {
+            format!(
+                "The policy of {name} is restricted to anonymous requests, because MinIO ignores it for all others."
+            )
         });
         if converted.is_some() && self.source.is_versioned() {
             self.session.note(&format!(

@@ -205,9 +205,10 @@ impl Job {
         }
         if let Some(mut tags) = marks.tags.clone() {
             tags.remove(BACKUP_TAG);
-            let call = match tags.is_empty() {
-                true => destination.remove(TAGGING),
-                false => destination.put(TAGGING, None, tags::to_document(&tags)),
+            let call = if tags.is_empty() {
+                destination.remove(TAGGING)
+            } else {
+                destination.put(TAGGING, None, tags::to_document(&tags))
             };
             self.write_setting(call).await?;
         }

@@ -112,9 +112,8 @@ async fn copies_at_a_provider_are_not_archived_and_not_downloaded_by_an_unchange
     let ((source, backup), restored) = (stores(true).await, Store::start("restored").await);
     let mut backup_options = as_backup();
     backup_options.accepted.insert(Loss::Checksums);
-    let write_only = |method: &Method, uri: &str| match method == Method::GET && uri.contains("/sse-a?versionId") {
-        true => Fault::Reject(418),
-        false => Fault::Foreign,
+    let write_only = |method: &Method, uri: &str| {
+        if method == Method::GET && uri.contains("/sse-a?versionId") { Fault::Reject(418) } else { Fault::Foreign }
     };
     let profile = backup.behind_proxy(write_only).await;
     for body in ["one", "two", "one"] {

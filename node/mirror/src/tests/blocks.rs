@@ -81,9 +81,10 @@ async fn block_stays_if_a_client_has_set_it_or_the_bucket_has_objects() {
                 destination.put("own", &[], "own").await;
             }
             let options = with(|options| options.overwrite = true);
-            let report = match is_restore {
-                true => disk.restore(1, with_settings(), &destination, options).await,
-                false => rerun(&source, &destination, options).await,
+            let report = if is_restore {
+                disk.restore(1, with_settings(), &destination, options).await
+            } else {
+                rerun(&source, &destination, options).await
             };
             assert_eq!(losses(&report), ["acls"]);
             assert_eq!(block_of(&destination).await, settings);
@@ -130,10 +131,7 @@ async fn default_of_the_source_never_replaces_another_block_that_ignores_acls() 
 #[tokio::test]
 async fn store_without_blocks_loses_only_the_grants_that_the_default_overrides() {
     for has_public_acl in [false, true] {
-        let source = match has_public_acl {
-            true => source_with(DEFAULT).await,
-            false => Store::with_new_bucket("source").await,
-        };
+        let source = if has_public_acl { source_with(DEFAULT).await } else { Store::with_new_bucket("source").await };
         let destination = Store::with_bucket("destination", false).await;
         let proxy = destination.behind_proxy(|_, uri| Fault::Reject(501).only_if(uri.contains(BLOCK)));
         let report = mirror(&source.profile, &proxy.await, options()).await;

@@ -109,10 +109,7 @@ async fn snapshot_without_ids_does_not_change_what_a_current_name_refers_to() {
         assert!(disk.try_create(&without_ids(&source).await, 1).await.1.complete);
         // The name is now ambiguous, so the store would reject the policy's text.
         add_key(&source, "guest", "anna");
-        let profile = match reports_ids {
-            true => source.profile.clone(),
-            false => without_ids(&source).await,
-        };
+        let profile = if reports_ids { source.profile.clone() } else { without_ids(&source).await };
         let overwriting = with(|options| options.overwrite = true);
         let report = disk.restore_through(1, with_settings(), &profile, overwriting).await;
         assert!(report.complete, "{report:#?}");

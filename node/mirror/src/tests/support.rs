@@ -259,9 +259,10 @@ impl Store {
         while let Some(versions) = keys.next_key().unwrap() {
             for entry in &versions.source {
                 let key = versions.key.as_str();
-                lines.push(match entry.is_marker() {
-                    true => format!("{key:?} delete marker"),
-                    false => self.describe(&bucket, Version { key, entry }).await,
+                lines.push(if entry.is_marker() {
+                    format!("{key:?} delete marker")
+                } else {
+                    self.describe(&bucket, Version { key, entry }).await
                 });
             }
         }
@@ -386,9 +387,10 @@ impl Proxy {
             let listing = "<ListVersionsResult><IsTruncated>false</IsTruncated></ListVersionsResult>";
             return Ok(Response::new(Full::from(listing)));
         }
-        let fault = match fault == Fault::NoTrailers && head.headers.contains_key("x-amz-trailer") {
-            true => Fault::BadRequest("SignatureDoesNotMatch", "Invalid argument."),
-            false => fault,
+        let fault = if fault == Fault::NoTrailers && head.headers.contains_key("x-amz-trailer") {
+            Fault::BadRequest("SignatureDoesNotMatch", "Invalid argument.")
+        } else {
+            fault
         };
         if let Fault::BadRequest(code, message) = fault {
             let document = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
@@ -426,9 +428,6 @@ impl Proxy {
             head.headers.insert("transfer-encoding", "chunked".parse().unwrap());
             body = body.repeat(2);
         }
-        match fault == Fault::LoseResponse {
-            true => error(503),
-            false => Ok(Response::from_parts(head, Full::new(body.into()))),
-        }
+        if fault == Fault::LoseResponse { error(503) } else { Ok(Response::from_parts(head, Full::new(body.into()))) }
     }
 }

@@ -86,10 +86,8 @@ impl Job {
         let (key, entry, is_dry_run) = (version.key, version.entry, self.options().dry_run);
         let is_multipart =
             (entry.parts().is_some() || entry.size > PUT_MAX_BYTES) && self.destination.content_addressing.is_none();
-        let (method, streamed_bytes) = match is_multipart || is_dry_run {
-            true => (Method::HEAD, 0),
-            false => (Method::GET, entry.size),
-        };
+        let (method, streamed_bytes) =
+            if is_multipart || is_dry_run { (Method::HEAD, 0) } else { (Method::GET, entry.size) };
         let _permit = self.session.stream_permit(streamed_bytes).await;
         let Some((attributes, download)) = self.source.open_version(method, version).await? else {
             return Ok(self.skip(Loss::CustomerKeys, key, "no SSE-C key matches"));
@@ -132,9 +130,10 @@ impl Job {
         let is_conditional = request.condition.is_some();
         let (mut download, mut mismatches) = (Some(download), 0);
         let written = loop {
-            let result = match is_multipart {
-                true => transfer.put_parts(&request).await,
-                false => transfer.put(&request, download.take()).await,
+            let result = if is_multipart {
+                transfer.put_parts(&request).await
+            } else {
+                transfer.put(&request, download.take()).await
             };
             let error = match result {
                 Ok(written) => break written,
@@ -202,12 +201,11 @@ impl Job {
 
     /// Reports that a copy does not have the modification time of its source.
     pub(crate) fn lose_time(&self, key: &str) {
-        let detail = match self.policy().keeps_times {
-            true => {
-                "the copy was written without an operator key, or the source's time is in the future or \
+        let detail = if self.policy().keeps_times {
+            "the copy was written without an operator key, or the source's time is in the future or \
                  before that of the previous version"
-            }
-            false => "the destination is not Trellis, or its key is not an operator",
+        } else {
+            "the destination is not Trellis, or its key is not an operator"
         };
         self.lose(Loss::ModificationTimes, Some(key), detail.to_owned());
     }

@@ -332,9 +332,10 @@ impl Transfer<'_> {
             }
             None => true,
         };
-        match is_intact {
-            true => Ok(()),
-            false => Err(Error::Corrupt("the parts do not match the object's checksum or ETag".to_owned())),
+        if is_intact {
+            Ok(())
+        } else {
+            Err(Error::Corrupt("the parts do not match the object's checksum or ETag".to_owned()))
         }
     }
 

@@ -170,9 +170,10 @@ impl WriteRequest {
         for loss in [Loss::StorageClasses, Loss::Encryption, Loss::Checksums] {
             while let Some(value) = self.shared_value(loss) {
                 let is_server_side = loss == Loss::Encryption && self.attributes.encryption.customer_key().is_none();
-                let cause = match is_server_side && !job.can_encrypt {
-                    true => Some(format!("the destination does not support {value}")),
-                    false => job.rejections.lock().get(&(loss, value)).cloned(),
+                let cause = if is_server_side && !job.can_encrypt {
+                    Some(format!("the destination does not support {value}"))
+                } else {
+                    job.rejections.lock().get(&(loss, value)).cloned()
                 };
                 let Some(cause) = cause else { break };
                 if let Fallback::Skip(loss) = self.reduce(job, loss) {
@@ -216,9 +217,10 @@ impl WriteRequest {
                 return fallback;
             }
         }
-        match error.is_unsupported() && (self.condition.is_none() || !error.has_status(&[501])) {
-            true => self.retry_without_checksums(),
-            false => Fallback::Fail,
+        if error.is_unsupported() && (self.condition.is_none() || !error.has_status(&[501])) {
+            self.retry_without_checksums()
+        } else {
+            Fallback::Fail
         }
     }
 

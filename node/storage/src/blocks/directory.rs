@@ -253,9 +253,10 @@ impl BlockDir {
         let (form, data) = self.packing.pack(block.data());
         let incoming = self.unique_path(INCOMING_DIR, block.name(), form);
         let written = self.files.open(&incoming, OpenFor::Create).and_then(|file| {
-            match self.recent.record_write(block.name(), data.len()) {
-                true => file.write_uncached(&data, &self.direct)?,
-                false => file.write_at(0, &data)?,
+            if self.recent.record_write(block.name(), data.len()) {
+                file.write_uncached(&data, &self.direct)?
+            } else {
+                file.write_at(0, &data)?
             }
             // The checksums only speed up reads, so a failure is harmless.
             let _ = file.set_checksums(&self.cache_checksums(block.name(), block.data()));

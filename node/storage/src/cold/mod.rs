@@ -146,10 +146,7 @@ pub fn has_missed() -> bool {
 
 /// Fails if the attempt in progress has missed.
 pub fn check() -> Result<(), RowsError> {
-    match has_missed() {
-        true => Err(RowsError::NotCached),
-        false => Ok(()),
-    }
+    if has_missed() { Err(RowsError::NotCached) } else { Ok(()) }
 }
 
 /// Marks the current thread as holding a lock that requests need, so that a simulated disk can detect reads which could

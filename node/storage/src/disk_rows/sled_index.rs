@@ -81,9 +81,10 @@ fn remove(dir: &Path) -> io::Result<()> {
     }
     for name in RealFiles.list(dir)? {
         let path = dir.join(&name);
-        match SLED_NAMES.contains(&name.as_str()) && path.is_dir() {
-            true => fs::remove_dir_all(path)?,
-            false => remove_leftover(&RealFiles, &path)?,
+        if SLED_NAMES.contains(&name.as_str()) && path.is_dir() {
+            fs::remove_dir_all(path)?
+        } else {
+            remove_leftover(&RealFiles, &path)?
         }
     }
     match fs::remove_dir(dir) {

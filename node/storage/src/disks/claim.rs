@@ -122,9 +122,10 @@ pub fn claim(
     for emptied in inspected.iter().filter(|inspected| inspected.was_emptied) {
         tracing::error!(path = %emptied.path.display(), "{EMPTIED_MESSAGE}");
     }
-    let location = match configured.is_empty() && is_on_same_mount(&data.join(DEFAULT_BLOCK_DIR), data) {
-        true => Location::InDataDir(data.to_owned()),
-        false => Location::Disk,
+    let location = if configured.is_empty() && is_on_same_mount(&data.join(DEFAULT_BLOCK_DIR), data) {
+        Location::InDataDir(data.to_owned())
+    } else {
+        Location::Disk
     };
     let claims: Vec<ClaimedDir> = inspected
         .into_iter()

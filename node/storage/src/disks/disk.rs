@@ -290,9 +290,10 @@ impl Disk {
     /// Checks that `files` is the claimed directory, and that the host still has it mounted at the same path.
     fn check(&self, files: &Arc<dyn Files>) -> Result<(), MountError> {
         check(&self.claimed, files)?;
-        match self.is_host_mount && files.matches_host_mount() == Some(false) {
-            true => Err(MountError::Missing(DETACHED_REASON.to_owned())),
-            false => Ok(()),
+        if self.is_host_mount && files.matches_host_mount() == Some(false) {
+            Err(MountError::Missing(DETACHED_REASON.to_owned()))
+        } else {
+            Ok(())
         }
     }
 }

@@ -217,10 +217,7 @@ impl Disks {
                 dir.remove(name)?;
             }
         }
-        match self.is_any_offline() {
-            true => Err(self.offline_error(name)),
-            false => Ok(()),
-        }
+        if self.is_any_offline() { Err(self.offline_error(name)) } else { Ok(()) }
     }
 
     pub(crate) fn list(&self, after: Option<BlockName>, limit: usize) -> BlockNames {

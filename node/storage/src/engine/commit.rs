@@ -90,10 +90,7 @@ impl Engine {
     /// Closes the store if its log was removed. Writes to the open files would succeed, but be lost when the process
     /// exits.
     fn check_log_exists(&self) -> Result<(), RowsError> {
-        match self.log.is_removed() {
-            true => Err(self.fail("the commit log was removed")),
-            false => Ok(()),
-        }
+        if self.log.is_removed() { Err(self.fail("the commit log was removed")) } else { Ok(()) }
     }
 
     /// Puts the group back until it can be written.

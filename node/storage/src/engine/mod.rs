@@ -197,19 +197,17 @@ impl Engine {
     pub(crate) fn get(&self, key: &[u8]) -> Result<Versioned<Option<Bytes>>, RowsError> {
         self.read(|| {
             let row = self.find(key)?;
-            match row.value.as_deref() == Some(CORRUPT_VALUE) && key.first() != Some(&INLINE_BODIES) {
-                true => Err(self.report_corrupt(key, "its value was lost")),
-                false => Ok(row),
+            if row.value.as_deref() == Some(CORRUPT_VALUE) && key.first() != Some(&INLINE_BODIES) {
+                Err(self.report_corrupt(key, "its value was lost"))
+            } else {
+                Ok(row)
             }
         })
     }
 
     /// Runs `work`, which may read the files while it holds locks. It may run several times: see [`cold`].
     fn read<T>(&self, work: impl FnMut() -> T) -> T {
-        match self.is_in_memory {
-            true => cold::without_misses(work),
-            false => cold::complete(work),
-        }
+        if self.is_in_memory { cold::without_misses(work) } else { cold::complete(work) }
     }
 
     /// The error for a failed read. It closes the store, unless the data only has to be loaded.

@@ -80,9 +80,10 @@ impl Engine {
                 (table.dirty.unindexed_bytes() + bytes) as u64
             }
         };
-        match table.is_stalled || free.saturating_sub(pending) < self.config.least_free_bytes(class) {
-            true => Err(self.full_error(class)),
-            false => Ok(()),
+        if table.is_stalled || free.saturating_sub(pending) < self.config.least_free_bytes(class) {
+            Err(self.full_error(class))
+        } else {
+            Ok(())
         }
     }
 

@@ -221,10 +221,7 @@ impl Index {
                 *live.entry(entry.location.segment).or_default() += u64::from(entry.location.bytes);
                 writer.add(&key, Slot(&Slot::encode(Some(&entry), false)))?;
             }
-            match live == checkpoint.live {
-                true => Ok(()),
-                false => Err(IndexError::new("its entries do not match the log")),
-            }
+            if live == checkpoint.live { Ok(()) } else { Err(IndexError::new("its entries do not match the log")) }
         })
     }
 

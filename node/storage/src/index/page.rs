@@ -41,9 +41,10 @@ impl Page {
         }
         while low < high {
             let middle = low.midpoint(high);
-            match self.field(2 * middle + 1) < rest {
-                true => low = middle + 1,
-                false => high = middle,
+            if self.field(2 * middle + 1) < rest {
+                low = middle + 1;
+            } else {
+                high = middle;
             }
         }
         low

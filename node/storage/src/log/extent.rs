@@ -134,8 +134,5 @@ fn path(dir: &Path) -> PathBuf {
 }
 
 fn describe_missing(from: u64, to: u64) -> String {
-    match from == to {
-        true => format!("{from:08}.log is missing"),
-        false => format!("{from:08}.log to {to:08}.log are missing"),
-    }
+    if from == to { format!("{from:08}.log is missing") } else { format!("{from:08}.log to {to:08}.log are missing") }
 }

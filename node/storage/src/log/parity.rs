@@ -74,10 +74,7 @@ impl Parity {
     /// Adds the record with this key, which starts at `offset` of `payload` and follows the previous one.
     pub(super) fn add(&mut self, payload: &[u8], key: &[u8], offset: usize, bytes: u32) {
         let is_small = bytes as usize <= self.protected_max_bytes && key.first() != Some(&INLINE_BODIES);
-        let protected_bytes = match is_small {
-            true => bytes as usize,
-            false => ROW_HEADER_BYTES + key.len(),
-        };
+        let protected_bytes = if is_small { bytes as usize } else { ROW_HEADER_BYTES + key.len() };
         let protected = &payload[offset..offset + protected_bytes];
         xor_into(&mut self.xor, protected);
         self.records.push(RecordInfo {

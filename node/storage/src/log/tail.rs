@@ -169,10 +169,8 @@ impl Tail {
     /// commits the journal, which is a second flush. An overwrite needs only one. Unwritten space reads as zeros too,
     /// so recovery finds the same bytes, whichever part of this write reaches the disk.
     fn write_zeros_after(&mut self, end: u64) -> io::Result<()> {
-        self.small_groups = match self.group.len() <= SMALL_GROUP_MAX_BYTES {
-            true => self.small_groups.saturating_add(1),
-            false => 0,
-        };
+        self.small_groups =
+            if self.group.len() <= SMALL_GROUP_MAX_BYTES { self.small_groups.saturating_add(1) } else { 0 };
         let file = &self.segment.file;
         if self.small_groups < SMALL_GROUPS_MIN || end <= self.zeroed {
             return Ok(());

@@ -141,10 +141,7 @@ impl Contents {
     }
 
     fn check_online(&self) -> Result<(), BlocksError> {
-        match self.offline {
-            true => Err(BlocksError::Offline { directory: PathBuf::from("memory") }),
-            false => Ok(()),
-        }
+        if self.offline { Err(BlocksError::Offline { directory: PathBuf::from("memory") }) } else { Ok(()) }
     }
 
     fn before_write(&mut self) -> Result<(), BlocksError> {

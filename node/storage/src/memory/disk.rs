@@ -117,10 +117,7 @@ impl MemoryDisk {
 
     /// Calls either [`Self::cut_power`] or [`Self::kill`], as determined by `seed`.
     pub fn cut_power_or_kill(&self, seed: u64) {
-        match Rng::with_seed(!seed).bool() {
-            true => self.cut_power(seed),
-            false => self.kill(seed),
-        }
+        if Rng::with_seed(!seed).bool() { self.cut_power(seed) } else { self.kill(seed) }
     }
 
     /// Runs the pending work and stops the process. Returns a random number of disk steps within that work.

@@ -168,9 +168,10 @@ pub(super) fn sync_outcomes(steps: &[Step]) -> SyncOutcomes {
                     failed_files.insert(*file);
                 }
                 let written = unsynced.extract_if(.., |at| is_written(*at, *file));
-                match failed_files.contains(file) {
-                    true => sync_outcomes.failed.extend(written),
-                    false => sync_outcomes.synced.extend(written),
+                if failed_files.contains(file) {
+                    sync_outcomes.failed.extend(written)
+                } else {
+                    sync_outcomes.synced.extend(written)
                 }
             }
             Step::SyncDir(dir) => {

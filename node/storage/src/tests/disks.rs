@@ -94,9 +94,10 @@ impl Fixture {
 pub(super) fn walk(dir: &Path) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).unwrap().map(Result::unwrap) {
-        match entry.file_type().unwrap().is_dir() {
-            true => found.extend(walk(&entry.path())),
-            false => found.push(entry.file_name().into_string().unwrap()),
+        if entry.file_type().unwrap().is_dir() {
+            found.extend(walk(&entry.path()))
+        } else {
+            found.push(entry.file_name().into_string().unwrap())
         }
     }
     found

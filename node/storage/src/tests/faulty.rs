@@ -31,9 +31,10 @@ pub(super) struct FaultyFiles {
 
 impl FaultyFiles {
     fn check_writable(&self) -> io::Result<()> {
-        match self.faults.read_only.load(Ordering::Relaxed) {
-            true => Err(io::ErrorKind::ReadOnlyFilesystem.into()),
-            false => Ok(()),
+        if self.faults.read_only.load(Ordering::Relaxed) {
+            Err(io::ErrorKind::ReadOnlyFilesystem.into())
+        } else {
+            Ok(())
         }
     }
 }
@@ -84,10 +85,7 @@ impl Files for FaultyFiles {
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {
-        match self.faults.full.load(Ordering::Relaxed) {
-            true => Ok(0),
-            false => self.inner.free_bytes(path),
-        }
+        if self.faults.full.load(Ordering::Relaxed) { Ok(0) } else { self.inner.free_bytes(path) }
     }
 
     fn inodes(&self) -> Option<Inodes> {

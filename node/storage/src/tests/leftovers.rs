@@ -42,9 +42,10 @@ fn copy_over(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let target = to.join(entry.file_name());
-        match entry.path().is_dir() {
-            true => copy_over(&entry.path(), &target),
-            false => _ = fs::copy(entry.path(), target).unwrap(),
+        if entry.path().is_dir() {
+            copy_over(&entry.path(), &target)
+        } else {
+            _ = fs::copy(entry.path(), target).unwrap();
         }
     }
 }

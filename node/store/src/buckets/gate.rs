@@ -43,13 +43,14 @@ impl Buckets {
 
     /// Validates a read whose replies reported `gate`: fails if the bucket has been deleted.
     pub(crate) async fn check_gate(&self, bucket: &BucketInfo, gate: Gate) -> Result<(), StoreError> {
-        match gate.effect_on_read::<NodeRules>().checks_bucket {
-            false => Ok(()),
+        if gate.effect_on_read::<NodeRules>().checks_bucket {
             // The future is boxed, so that it does not enlarge the future of every other read.
-            true => match Box::pin(self.reopen(bucket)).await? {
+            match Box::pin(self.reopen(bucket)).await? {
                 Some(BucketStatus::Active) | None => Ok(()),
                 Some(BucketStatus::Deleted) => Err(Box::pin(self.deleted_error(bucket)).await),
-            },
+            }
+        } else {
+            Ok(())
         }
     }
 

@@ -68,10 +68,7 @@ impl Buckets {
 
     /// Marks the bucket, unless it is marked already.
     pub(crate) async fn allow_items(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
-        match self.marked.contains(bucket_id(bucket)) {
-            true => Ok(()),
-            false => self.mark(bucket).await,
-        }
+        if self.marked.contains(bucket_id(bucket)) { Ok(()) } else { self.mark(bucket).await }
     }
 
     #[boxed]

@@ -63,10 +63,7 @@ impl Buckets {
         let mut buckets = self.listed_buckets().await?;
         buckets.retain(|bucket| filter(&bucket.info));
         let reads = buckets.into_iter().map(|ListedBucket { info, has_settings, .. }| async move {
-            let settings = match has_settings {
-                true => self.settings_uncached(&info).await?,
-                false => Arc::default(),
-            };
+            let settings = if has_settings { self.settings_uncached(&info).await? } else { Arc::default() };
             Ok((info, settings))
         });
         stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await

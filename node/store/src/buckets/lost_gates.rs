@@ -37,9 +37,10 @@ impl Buckets {
     /// Fails if a write that the replicas have accepted must not be acknowledged, because a layout was forced since
     /// [`Self::admit_write`] returned `at_start`, and the bucket is not active.
     pub(crate) async fn confirm_write(&self, bucket: &BucketInfo, at_start: Recovery) -> Result<(), StoreError> {
-        match at_start.gates_persist::<NodeRules>(self.coordinator.recovery.now()) {
-            true => Ok(()),
-            false => (self.require_active(bucket).await).map_err(|_| StoreError::OutcomeUnknown),
+        if at_start.gates_persist::<NodeRules>(self.coordinator.recovery.now()) {
+            Ok(())
+        } else {
+            (self.require_active(bucket).await).map_err(|_| StoreError::OutcomeUnknown)
         }
     }
 

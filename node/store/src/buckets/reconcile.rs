@@ -226,10 +226,7 @@ fn record_of(StoredBucket { row, ballot, .. }: &StoredBucket) -> BucketRecord {
 fn settings_change(old: BucketRecord, new: BucketRecord) -> SettingsChange {
     let mut change = SettingsChange::new();
     if new.gate.gate != old.gate.gate {
-        let versioning = match new.gate.gate == Gate::Suspended {
-            true => Versioning::Suspended,
-            false => Versioning::Enabled,
-        };
+        let versioning = if new.gate.gate == Gate::Suspended { Versioning::Suspended } else { Versioning::Enabled };
         change.insert(Setting::Versioning, versioning.document());
     }
     if new.has_object_lock != old.has_object_lock {

@@ -135,10 +135,8 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
             return (Lookup::Miss, None);
         };
         let (now, previous) = (self.now(), entry.usage);
-        entry.usage = match previous.is_recent(now, self.ttl) {
-            true => Usage { last: now, ..previous },
-            false => Usage::starting_at(now),
-        };
+        entry.usage =
+            if previous.is_recent(now, self.ttl) { Usage { last: now, ..previous } } else { Usage::starting_at(now) };
         if !previous.is_active(now, self.ttl) && entry.usage.is_active(now, self.ttl) {
             self.activation.notify_one();
         }

@@ -133,9 +133,10 @@ async fn read_table(
     let mut rows = Vec::new();
     loop {
         let span = coordinator.span(Placement::System, from, to.clone());
-        let listing = match needs_deleted_buckets {
-            true => coordinator.list_rows(&span, ReplyFilter::All),
-            false => coordinator.list_live_rows(&span),
+        let listing = if needs_deleted_buckets {
+            coordinator.list_rows(&span, ReplyFilter::All)
+        } else {
+            coordinator.list_live_rows(&span)
         };
         let listing = listing.await.map_err(read_failed)?;
         rows.extend(listing.page.live().map(|(key, row)| (key.clone(), row.clone())));

@@ -243,9 +243,10 @@ impl EncryptionKeys {
         if name == DEFAULT_KEY {
             return Err(exists());
         }
-        match entries::swap(&self.coordinator, KIND, name, None, Some(to_json(&document))).await? {
-            true => Ok(summary(name, &document)),
-            false => Err(exists()),
+        if entries::swap(&self.coordinator, KIND, name, None, Some(to_json(&document))).await? {
+            Ok(summary(name, &document))
+        } else {
+            Err(exists())
         }
     }
 
@@ -354,10 +355,7 @@ impl EncryptionKeys {
         let result = entries::swap(&self.coordinator, KIND, name, expected_op, text).await;
         // Evict the key even after a failure, because the change may have taken effect.
         self.cache.remove(&name.to_owned());
-        match result? {
-            true => Ok(()),
-            false => Err(SecretError::ChangedMeanwhile(name.to_owned())),
-        }
+        if result? { Ok(()) } else { Err(SecretError::ChangedMeanwhile(name.to_owned())) }
     }
 }
 

@@ -128,9 +128,10 @@ impl Notifier {
             for (event_number, pending_change) in queue.take_unresolved() {
                 let started_ms = pending_change.change.event.time_ms;
                 let is_due = self.coordinator.now_ms().saturating_sub(started_ms) >= RESOLVE_AFTER.as_millis() as u64;
-                match is_due {
-                    true => self.resolve_event(&queue, event_number, pending_change).await,
-                    false => queue.leave_unresolved(event_number, pending_change),
+                if is_due {
+                    self.resolve_event(&queue, event_number, pending_change).await
+                } else {
+                    queue.leave_unresolved(event_number, pending_change)
                 }
             }
         }

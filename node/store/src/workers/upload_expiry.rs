@@ -119,9 +119,10 @@ impl UploadExpiry {
         loop {
             progress.begin(0);
             let last_commit = self.coordinator.replica.last_commit();
-            let result = match last_commit.is_some() && last_commit == empty_at {
-                true => Ok(UnfinishedUploads::default()),
-                false => self.scan_uploads(&mut checks).await,
+            let result = if last_commit.is_some() && last_commit == empty_at {
+                Ok(UnfinishedUploads::default())
+            } else {
+                self.scan_uploads(&mut checks).await
             };
             match result {
                 Ok(mut totals) => {

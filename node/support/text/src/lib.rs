@@ -15,10 +15,7 @@ pub struct Undecodable {
 /// Line endings are kept, except that those of classic Mac OS become line feeds.
 pub fn decode(bytes: &[u8]) -> Result<String, Undecodable> {
     let (text, _, is_malformed) = UTF_8.decode(bytes);
-    let text = match text.contains('\n') {
-        true => text.into_owned(),
-        false => text.replace('\r', "\n"),
-    };
+    let text = if text.contains('\n') { text.into_owned() } else { text.replace('\r', "\n") };
     // UTF-16 without a mark, and UTF-32, can decode without an error, but then have NULs between their characters.
     let is_invalid = |character| character == '\0' || (is_malformed && character == char::REPLACEMENT_CHARACTER);
     match text.lines().position(|line| line.contains(is_invalid)) {

@@ -278,9 +278,10 @@ fn each_role_can_use_exactly_its_operations_and_routes() {
     for route in &routes {
         for (role, caller) in &callers {
             let response = node.admin.send(caller, &with_arguments(route), "");
-            let is_expected = match allows(ADMIN_ROUTES, route, *role) {
-                true => !is_denied(&response) && response.status != 500,
-                false => response.status == if *role == Anonymous { 401 } else { 403 },
+            let is_expected = if allows(ADMIN_ROUTES, route, *role) {
+                !is_denied(&response) && response.status != 500
+            } else {
+                response.status == if *role == Anonymous { 401 } else { 403 }
             };
             check(route, *role, is_expected, response);
         }

@@ -38,9 +38,10 @@ fn each_cause_of_public_access_is_named() {
             let error = node.error(command);
             assert!(error.contains(cause), "{command}: {error}");
         }
-        match is_acl {
-            true => node.as_owner(&format!("PUT {target}"), &private, ""),
-            false => node.as_owner(&format!("DELETE {target}"), &[], ""),
+        if is_acl {
+            node.as_owner(&format!("PUT {target}"), &private, "")
+        } else {
+            node.as_owner(&format!("DELETE {target}"), &[], "")
         };
         assert_eq!(anonymous_get(&node), 403, "the failed command revoked the permission");
         node.run("bucket allow photos --everyone --read");

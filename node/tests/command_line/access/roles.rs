@@ -175,9 +175,10 @@ fn node_limits_what_it_reads_from_a_provider() {
         for mut stream in listener.incoming().map(Result::unwrap) {
             let lines = BufReader::new(&stream).lines().map(Result::unwrap);
             let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
-            let (status, body) = match head.contains(&"authorization: Bearer hunter2".to_owned()) {
-                true => server_reply.lock().clone(),
-                false => (403, String::new()),
+            let (status, body) = if head.contains(&"authorization: Bearer hunter2".to_owned()) {
+                server_reply.lock().clone()
+            } else {
+                (403, String::new())
             };
             let length = body.len();
             let head = format!(

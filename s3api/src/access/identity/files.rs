@@ -25,9 +25,10 @@ pub fn from_minio(text: &str) -> Result<String, InvalidPolicy> {
         single => Vec::from_iter(single),
     };
     for statement in statements {
-        let (resource, not_resource): (Implied, Implied) = match statement["Effect"] == "Allow" {
-            true => (exact_bucket_resource, bucket_resource),
-            false => (bucket_resource, exact_bucket_resource),
+        let (resource, not_resource): (Implied, Implied) = if statement["Effect"] == "Allow" {
+            (exact_bucket_resource, bucket_resource)
+        } else {
+            (bucket_resource, exact_bucket_resource)
         };
         for (element, implied) in [
             ("Action", version_action as Implied),

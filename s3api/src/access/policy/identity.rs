@@ -148,18 +148,22 @@ impl IdentityPolicy {
         let is_whole = |pattern: &Pattern| {
             pattern.matches(bucket, Case::Sensitive, facts) || pattern.matches(&root, Case::Sensitive, facts)
         };
-        let prefix = |pattern: &Pattern| match is_whole(pattern) {
-            true => Some(String::new()),
-            false => Some(pattern.literal_prefix(facts)?.strip_prefix(&root)?.to_owned()),
+        let prefix = |pattern: &Pattern| {
+            if is_whole(pattern) {
+                Some(String::new())
+            } else {
+                Some(pattern.literal_prefix(facts)?.strip_prefix(&root)?.to_owned())
+            }
         };
         let mut prefixes = Vec::new();
         for statement in &self.s3.statements {
             if statement.effect == Effect::Deny || !actions.iter().any(|action| statement.covers(action)) {
                 continue;
             }
-            match statement.resources.negated {
-                true => prefixes.extend(statement.resources.selects(is_whole).then(String::new)),
-                false => prefixes.extend(statement.resources.items.iter().filter_map(prefix)),
+            if statement.resources.negated {
+                prefixes.extend(statement.resources.selects(is_whole).then(String::new))
+            } else {
+                prefixes.extend(statement.resources.items.iter().filter_map(prefix))
             }
         }
         prefixes
@@ -231,9 +235,10 @@ impl IdentityPolicy {
             let warning = "it denies an action on buckets, but names only objects; it applies to their whole bucket";
             self.warn(elements, warning);
         }
-        let actions = match negated {
-            true => (actions::all().chain([LIST_BUCKETS])).filter(|action| !listed.contains(action)).collect(),
-            false => listed,
+        let actions = if negated {
+            (actions::all().chain([LIST_BUCKETS])).filter(|action| !listed.contains(action)).collect()
+        } else {
+            listed
         };
         let actions = with_version_annotations(actions, effect, negated);
         let statement = elements.statement(actions, patterns(paths, resources.negated)?, conditions);

@@ -19,9 +19,10 @@ pub(super) fn read_document(text: &str) -> Result<Json, String> {
 
 /// Earlier language versions treat a variable as literal text, which is never intended.
 pub(super) fn check_variables(text: &str) -> Result<(), String> {
-    match text.contains("${") && !text.contains(VARIABLES_SINCE) {
-        true => Err(format!("Version: policy variables require \"{VARIABLES_SINCE}\"")),
-        false => Ok(()),
+    if text.contains("${") && !text.contains(VARIABLES_SINCE) {
+        Err(format!("Version: policy variables require \"{VARIABLES_SINCE}\""))
+    } else {
+        Ok(())
     }
 }
 
@@ -257,10 +258,7 @@ fn parse_resources(value: &Json, bucket: &BucketName, negated: bool) -> Result<V
         let is_in_bucket =
             [ResourceKind::Bucket, ResourceKind::Object].into_iter().any(|kind| can_match(&pattern, kind, bucket));
         // `NotResource` may name resources outside the bucket.
-        match is_in_bucket || negated {
-            true => Ok(pattern),
-            false => Err(format!("\"{name}\" is not in the bucket {bucket}")),
-        }
+        if is_in_bucket || negated { Ok(pattern) } else { Err(format!("\"{name}\" is not in the bucket {bucket}")) }
     };
     names.into_iter().map(parse_resource).collect()
 }

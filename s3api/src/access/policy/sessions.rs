@@ -35,9 +35,12 @@ impl Statement {
         let matches = |pattern: &Pattern| {
             !pattern.keys().any(Key::is_personal) && pattern.matches(resource, Case::Sensitive, facts)
         };
-        let holds = |condition: &Condition| match condition.keys().any(Key::is_personal) {
-            true => condition.negated && self.effect == Effect::Deny,
-            false => condition.holds(facts),
+        let holds = |condition: &Condition| {
+            if condition.keys().any(Key::is_personal) {
+                condition.negated && self.effect == Effect::Deny
+            } else {
+                condition.holds(facts)
+            }
         };
         self.resources.selects(matches) && self.conditions.iter().all(holds)
     }

@@ -105,10 +105,7 @@ impl Statement {
 impl<T> Selection<T> {
     fn best_match(&self, match_item: impl Fn(&T) -> Match) -> Match {
         let best = self.items.iter().map(match_item).max().unwrap_or(Match::Never);
-        match self.negated {
-            true => Match::new(best != Match::Always, best == Match::Never),
-            false => best,
-        }
+        if self.negated { Match::new(best != Match::Always, best == Match::Never) } else { best }
     }
 }
 
@@ -119,9 +116,10 @@ impl Survey {
     }
 
     fn substitute(&self, pattern: &Pattern, facts: &dyn Facts) -> Vec<Pattern> {
-        match pattern.keys().all(|key| self.is_constant(key)) {
-            true => pattern.substitutions(facts),
-            false => vec![pattern.clone()],
+        if pattern.keys().all(|key| self.is_constant(key)) {
+            pattern.substitutions(facts)
+        } else {
+            vec![pattern.clone()]
         }
     }
 
@@ -153,9 +151,10 @@ impl Survey {
             let (holds, has_variables) = (condition.holds(facts), condition.keys().count() > 1);
             return Match::new(holds || names_session || has_variables, holds && !has_variables);
         }
-        match condition.keys().all(|key| self.is_constant(key)) {
-            true => Match::new(condition.holds(facts), true),
-            false => Match::Maybe,
+        if condition.keys().all(|key| self.is_constant(key)) {
+            Match::new(condition.holds(facts), true)
+        } else {
+            Match::Maybe
         }
     }
 }

@@ -97,8 +97,11 @@ impl<'c> BatchAuthorizer<'c> {
 /// dropped.
 pub(super) async fn read_body(body: UnreadBody, request: &S3Request, limit_bytes: usize) -> Result<Bytes, S3Error> {
     let result = body.read_to_end(&request.headers, limit_bytes as u64, Coverage::Text).await;
-    result.map_err(|error| match error.code == Code::MaxMessageLengthExceeded {
-        true => invalid(format!("The request body exceeds the limit of {limit_bytes} bytes.")),
-        false => error,
+    result.map_err(|error| {
+        if error.code == Code::MaxMessageLengthExceeded {
+            invalid(format!("The request body exceeds the limit of {limit_bytes} bytes."))
+        } else {
+            error
+        }
     })
 }

@@ -228,8 +228,5 @@ pub(super) async fn poll(
         let document = PollRangeResponse { first: Some(first), next: None, page_bytes: 0, has_items: false };
         Box::pin(json::stream(document, wait.into_token_memory(), requester)).await
     });
-    match can_wait {
-        true => Ok(Outcome::Poll(poll)),
-        false => poll.await.map(Outcome::Response),
-    }
+    if can_wait { Ok(Outcome::Poll(poll)) } else { poll.await.map(Outcome::Response) }
 }

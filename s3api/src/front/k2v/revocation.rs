@@ -153,9 +153,10 @@ impl Grant {
         }
         match server.store.bucket(&self.bucket_name).await {
             Ok(bucket) if bucket.id == self.bucket => {
-                match !self.has_permission || access(&Caller::Key(self.key.clone()), &bucket).allows(Action::Read) {
-                    true => Ok(()),
-                    false => denied("The access key lost its permission to read while the poll was waiting."),
+                if !self.has_permission || access(&Caller::Key(self.key.clone()), &bucket).allows(Action::Read) {
+                    Ok(())
+                } else {
+                    denied("The access key lost its permission to read while the poll was waiting.")
                 }
             }
             Ok(_) | Err(StoreError::NoSuchBucket) => Err(Code::NoSuchBucket.into()),

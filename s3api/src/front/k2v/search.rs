@@ -118,10 +118,7 @@ impl Scan {
                 RangePage { entries: item.map(|item| (key.sort, item)).into_iter().collect(), next: None }
             }
             None => {
-                let tombstones = match self.search.tombstones {
-                    true => Tombstones::Include,
-                    false => Tombstones::MayOmit,
-                };
+                let tombstones = if self.search.tombstones { Tombstones::Include } else { Tombstones::MayOmit };
                 store.read_items(bucket, partition, range, *page_limit, tombstones).await?
             }
         };

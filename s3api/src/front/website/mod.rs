@@ -303,10 +303,7 @@ impl WebsiteServer {
         }
         let (operation, mut request) = self.object_request(fetch, &key, headers)?;
         let is_requested = uri::decode(fetch.parts.uri.path())?.strip_prefix('/') == Some(key.as_str());
-        request.context.route = match is_requested {
-            true => Route::Website,
-            false => Route::WebsiteSubstitute,
-        };
+        request.context.route = if is_requested { Route::Website } else { Route::WebsiteSubstitute };
         let mut response = ops::run(&self.server, operation, request).await?;
         response.headers.remove(SESSION);
         Ok(response)

@@ -96,9 +96,10 @@ pub(crate) async fn read<T, E: From<StoreError>, F: Future<Output = Result<T, E>
             return Ok((result?, meter.reservation));
         }
         let known_bytes = meter.charged_bytes.max(*expected_bytes);
-        *expected_bytes = match meter.is_final {
-            true => known_bytes.saturating_add(known_bytes / 8),
-            false => known_bytes.saturating_mul(RETRY_FACTOR),
+        *expected_bytes = if meter.is_final {
+            known_bytes.saturating_add(known_bytes / 8)
+        } else {
+            known_bytes.saturating_mul(RETRY_FACTOR)
         };
     }
 }
@@ -124,11 +125,7 @@ pub(crate) async fn try_read<F: Future>(
 /// Wraps one of several concurrent parts of a read, so that it does not continue after another has exceeded the budget.
 pub(crate) async fn unless_exceeded<F: Future>(part: F) -> F::Output {
     let mut part = pin!(part);
-    poll_fn(|cx| match is_exceeded() {
-        true => Poll::Pending,
-        false => part.as_mut().poll(cx),
-    })
-    .await
+    poll_fn(|cx| if is_exceeded() { Poll::Pending } else { part.as_mut().poll(cx) }).await
 }
 
 async fn run<F: Future>(

@@ -63,10 +63,7 @@ fn pools_for(bytes: usize) -> &'static [&'static Pool] {
 
 /// The longest wait for the memory to receive a request body.
 fn body_wait_max(requester: &Requester) -> Duration {
-    match requester.connection.is_http2() {
-        true => HTTP2_BODY_WAIT_MAX,
-        false => WAIT_MAX,
-    }
+    if requester.connection.is_http2() { HTTP2_BODY_WAIT_MAX } else { WAIT_MAX }
 }
 
 /// Grows a short-lived reservation, if that is possible without waiting.
@@ -87,16 +84,14 @@ async fn reserve(account: Account, bytes: usize) -> Result<Reservation, StoreErr
 
 /// Waits for memory that is needed until a long request ends.
 pub(crate) async fn reserve_for_stream(account: Account, bytes: usize) -> Result<Reservation, StoreError> {
-    match bytes <= UNCHARGED_MAX_BYTES {
-        true => Ok(Reservation::default()),
-        false => STREAMS.reserve(account.with_size(bytes), bytes, WAIT_MAX).await,
+    if bytes <= UNCHARGED_MAX_BYTES {
+        Ok(Reservation::default())
+    } else {
+        STREAMS.reserve(account.with_size(bytes), bytes, WAIT_MAX).await
     }
 }
 
 /// Waits for memory that is needed until a write is durable. On a slow link, a large write takes as long as an upload.
 pub(crate) async fn reserve_for_write(account: Account, bytes: usize) -> Result<Reservation, StoreError> {
-    match bytes <= SMALL_MAX_BYTES {
-        true => reserve(account, bytes).await,
-        false => reserve_for_stream(account, bytes).await,
-    }
+    if bytes <= SMALL_MAX_BYTES { reserve(account, bytes).await } else { reserve_for_stream(account, bytes).await }
 }

@@ -147,9 +147,10 @@ impl Pool {
         limit: Duration,
     ) -> Result<Reservation, StoreError> {
         let (bytes, mut reservation) = (bytes.min(self.total_bytes() / 4 * 3), Reservation::default());
-        match self.try_resize(&mut reservation, account, bytes, 0) {
-            true => Ok(reservation),
-            false => Box::pin(self.wait(account, bytes, limit)).await,
+        if self.try_resize(&mut reservation, account, bytes, 0) {
+            Ok(reservation)
+        } else {
+            Box::pin(self.wait(account, bytes, limit)).await
         }
     }
 
@@ -173,10 +174,7 @@ impl Pool {
         state.last_id += 1;
         let id = state.last_id;
         state.queues.entry(account).or_default().insert(id, waiter);
-        let waiters_max = match state.connections.is_scarce() {
-            true => WAITERS_MAX_IF_SCARCE,
-            false => WAITERS_MAX,
-        };
+        let waiters_max = if state.connections.is_scarce() { WAITERS_MAX_IF_SCARCE } else { WAITERS_MAX };
         let waiters: usize = state.queues.values().map(BTreeMap::len).sum();
         for _ in waiters_max..waiters {
             let queues = state.queues.iter();

@@ -101,9 +101,10 @@ pub(crate) async fn download(
     };
     let transfer = Transfer::new(&Client::new(&requester.connection), reservation);
     Ok(Box::pin(stream::poll_fn(move |cx| {
-        let next = match length <= SMALL_MAX_BYTES {
-            true => body.poll_next_unpin(cx),
-            false => DOWNLOAD.sync_scope(Arc::clone(&transfer), || body.poll_next_unpin(cx)),
+        let next = if length <= SMALL_MAX_BYTES {
+            body.poll_next_unpin(cx)
+        } else {
+            DOWNLOAD.sync_scope(Arc::clone(&transfer), || body.poll_next_unpin(cx))
         };
         next.map_ok(|bytes| transfer.chunk(bytes))
     })))

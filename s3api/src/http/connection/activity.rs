@@ -331,12 +331,13 @@ impl State {
 
     /// An evicted connection counts for nothing, because its memory is about to be freed.
     fn current_charge(&self) -> Charge {
-        match self.evicted {
-            true => Charge::default(),
-            false => Charge {
+        if self.evicted {
+            Charge::default()
+        } else {
+            Charge {
                 bytes: self.footprint.bytes(self.requests, self.is_http2(), self.blocked),
                 is_busy: self.is_busy(),
-            },
+            }
         }
     }
 

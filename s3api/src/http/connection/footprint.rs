@@ -59,9 +59,10 @@ impl RequestSize {
         let target_bytes = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
         let headers = request.headers().iter();
         let header_bytes: usize = headers.map(|(name, value)| name.as_str().len() + value.len()).sum();
-        let body_bytes = match request.body().is_end_stream() {
-            true => Some(0),
-            false => (request.body().size_hint().exact()).and_then(|bytes| usize::try_from(bytes).ok()),
+        let body_bytes = if request.body().is_end_stream() {
+            Some(0)
+        } else {
+            (request.body().size_hint().exact()).and_then(|bytes| usize::try_from(bytes).ok())
         };
         RequestSize {
             header_bytes: target_bytes + header_bytes,
@@ -108,19 +109,15 @@ impl Footprint {
 
     /// The estimate, for a connection with this many requests in progress.
     pub(super) fn bytes(&self, requests: usize, is_http2: bool, is_blocked: bool) -> usize {
-        let unsent_bytes = match is_blocked {
-            true => UNSENT_MAX_BYTES as usize,
-            false => self.sent_bytes.min(UNSENT_MAX_BYTES as usize),
-        };
-        let (protocol_bytes, window_bytes) = match is_http2 {
-            true => (HTTP2_BYTES, HTTP2_WINDOW_BYTES),
-            false => (0, 0),
-        };
+        let unsent_bytes =
+            if is_blocked { UNSENT_MAX_BYTES as usize } else { self.sent_bytes.min(UNSENT_MAX_BYTES as usize) };
+        let (protocol_bytes, window_bytes) = if is_http2 { (HTTP2_BYTES, HTTP2_WINDOW_BYTES) } else { (0, 0) };
         let body_bytes = self.requests.body_bytes + usize::from(self.has_unread_body) * RECEIVE_BUFFER_BYTES;
         let unread_bytes = body_bytes.min(window_bytes + RECEIVE_BUFFER_BYTES);
-        let state_bytes = match self.is_parked {
-            true => PARKED_BYTES,
-            false => CONNECTION_BYTES + protocol_bytes + requests * REQUEST_BYTES + unread_bytes,
+        let state_bytes = if self.is_parked {
+            PARKED_BYTES
+        } else {
+            CONNECTION_BYTES + protocol_bytes + requests * REQUEST_BYTES + unread_bytes
         };
         let tls_bytes = usize::from(self.has_tls) * (TLS_BYTES + usize::from(is_blocked) * TLS_OUTPUT_MAX_BYTES);
         // Headers are copied when they are parsed and when their signature is verified.

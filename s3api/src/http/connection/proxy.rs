@@ -84,10 +84,11 @@ fn parse_forwarded_for(headers: &HeaderMap, proxy: Peer) -> Vec<Hop> {
     let secure = (!schemes.is_empty()).then(|| schemes.iter().all(|scheme| is_https(scheme)));
     let hop = |text: &&str| Hop { address: parse_address(text), secure };
     let hops: Vec<Hop> = header_values(headers, FORWARDED_FOR).iter().map(hop).collect();
-    match hops.is_empty() {
+    if hops.is_empty() {
         // The proxy reported at most the scheme.
-        true => vec![Hop { address: proxy.address, secure }],
-        false => hops,
+        vec![Hop { address: proxy.address, secure }]
+    } else {
+        hops
     }
 }
 

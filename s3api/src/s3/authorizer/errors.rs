@@ -18,9 +18,10 @@ impl Authorizer<'_> {
     /// Converts a store error about an object. A caller that may not list the bucket does not learn that the object is
     /// missing.
     pub(crate) fn object_error(&self, error: StoreError, key: &ObjectKey) -> S3Error {
-        match is_missing(&error) && !self.may_list(key) && !self.reveals_absence(key) {
-            true => Code::AccessDenied.into(),
-            false => self.convert_error(error, key, self.version.is_some()),
+        if is_missing(&error) && !self.may_list(key) && !self.reveals_absence(key) {
+            Code::AccessDenied.into()
+        } else {
+            self.convert_error(error, key, self.version.is_some())
         }
     }
 

@@ -218,8 +218,5 @@ pub(super) async fn copy_directive(
         return Ok(AnnotationDirective::Copy);
     }
     let first_page = server.store.list_annotations(source, AnnotationScan::first(1)).await?;
-    match first_page.entries.is_empty() {
-        true => Ok(AnnotationDirective::Exclude),
-        false => Err(Code::AccessDenied.into()),
-    }
+    if first_page.entries.is_empty() { Ok(AnnotationDirective::Exclude) } else { Err(Code::AccessDenied.into()) }
 }

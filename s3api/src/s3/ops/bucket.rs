@@ -88,10 +88,7 @@ pub(crate) async fn list(server: &ServerState, request: &S3Request) -> Result<S3
     write_identity(&mut writer, "Owner", caller.as_str());
     writer.optional("Prefix", prefix);
     let response = S3Response::xml(writer.finish());
-    match import::is_inspecting(request) {
-        true => import::inspect_caller(server, request, response).await,
-        false => Ok(response),
-    }
+    if import::is_inspecting(request) { import::inspect_caller(server, request, response).await } else { Ok(response) }
 }
 
 /// The buckets that a caller with policies has a grant for, or that its policies open.

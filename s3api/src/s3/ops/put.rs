@@ -36,10 +36,7 @@ pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Re
     let Written { info, token, change_token } = server.store.put_object(&origin, &bucket, &key, put, body).await?;
     let response = S3Response::empty(StatusCode::OK).header(ETAG, info.etag.to_string());
     let response = import::with_change_token(with_token(response, token), change_token);
-    let response = match is_imported {
-        true => import::with_time(response, &info),
-        false => response,
-    };
+    let response = if is_imported { import::with_time(response, &info) } else { response };
     let response = with_expiration(with_new_version(response, &info), &request.context.settings(), &key, &info);
     Ok(encryption::with_encryption(with_checksum(response, &info), &info.metadata))
 }

@@ -139,9 +139,10 @@ fn with_bucket_headers(
     info: &ObjectInfo,
 ) -> S3Response {
     let response = with_lock(with_version(response, info), authorizer, key, info);
-    match authorizer.version.is_some() && authorizer.rules().is_versioned {
-        true => response,
-        false => with_expiration(response, &authorizer.settings, key, info),
+    if authorizer.version.is_some() && authorizer.rules().is_versioned {
+        response
+    } else {
+        with_expiration(response, &authorizer.settings, key, info)
     }
 }
 

@@ -55,10 +55,8 @@ pub(crate) fn are_copied(headers: &HeaderMap) -> Result<bool, S3Error> {
 /// The metadata of a copy, with its tags.
 pub(crate) fn apply_to_copy(headers: &HeaderMap, source: &Metadata, mut copy: Metadata) -> Result<Metadata, S3Error> {
     copy.internal.remove(HEADER);
-    let mut tags = match are_copied(headers)? {
-        true => to_metadata_entry(&Tags::from_metadata(source)),
-        false => metadata_entry(headers)?,
-    };
+    let mut tags =
+        if are_copied(headers)? { to_metadata_entry(&Tags::from_metadata(source)) } else { metadata_entry(headers)? };
     copy.internal.append(&mut tags);
     Ok(copy)
 }

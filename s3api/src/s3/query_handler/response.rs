@@ -60,10 +60,7 @@ impl Xml {
 
     /// The response to `action`, whose result these elements are.
     pub(crate) fn into_response(self, service: QueryService, action: &str, request_id: &str) -> S3Response {
-        let result = match self.0.is_empty() {
-            true => self,
-            false => Xml::new().element(&format!("{action}Result"), self),
-        };
+        let result = if self.0.is_empty() { self } else { Xml::new().element(&format!("{action}Result"), self) };
         let content = result.element("ResponseMetadata", Xml::new().text("RequestId", request_id));
         document(service, &format!("{action}Response"), &content)
     }

@@ -89,9 +89,10 @@ impl MemoryReader {
 impl Object {
     /// Fails if the annotation exists and the lock of the version protects it.
     fn check_annotation_lock(&self, name: &AnnotationName, bypass: Bypass) -> Result<(), StoreError> {
-        match self.annotations.contains_key(name) {
-            true => Lock::from_metadata(&self.info.metadata).check_delete(now(), bypass),
-            false => Ok(()),
+        if self.annotations.contains_key(name) {
+            Lock::from_metadata(&self.info.metadata).check_delete(now(), bypass)
+        } else {
+            Ok(())
         }
     }
 

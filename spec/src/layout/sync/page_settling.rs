@@ -74,9 +74,10 @@ impl<K: Ord + Clone> PageSettling<K> {
         for (key, above) in &self.rows {
             // A result from an earlier page can precede a promise that this page has reported.
             let is_settled = self.settled.get(key).is_some_and(|settled_above| settled_above >= above);
-            step = on_input(match is_settled || R::has_flaw(Flaw::UnreportedRowSettled) {
-                true => SyncInput::Rerouted,
-                false => SyncInput::SetAside,
+            step = on_input(if is_settled || R::has_flaw(Flaw::UnreportedRowSettled) {
+                SyncInput::Rerouted
+            } else {
+                SyncInput::SetAside
             });
         }
         step
@@ -123,10 +124,7 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             row.is_finished = true;
         }
         let announcement = self.sources.announcement();
-        let version = match R::has_flaw(Flaw::RowSyncAnnounced) {
-            true => announcement.version,
-            false => LayoutVersion::default(),
-        };
+        let version = if R::has_flaw(Flaw::RowSyncAnnounced) { announcement.version } else { LayoutVersion::default() };
         SyncStep::Done(Synced(Announcement { version, ..announcement }))
     }
 }

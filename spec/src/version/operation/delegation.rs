@@ -142,10 +142,7 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
                 RowId::Version(id) => ballot_of(snapshot.versions.get(&id)),
             };
             let ballot = snapshots.iter().map(ballot_in).max().unwrap_or_default();
-            match delegation.read_rows.insert((row, ballot)) {
-                true => Task::Repair(repair),
-                false => Task::Settle(row, ballot),
-            }
+            if delegation.read_rows.insert((row, ballot)) { Task::Repair(repair) } else { Task::Settle(row, ballot) }
         };
         delegation.tasks = repairs.into_iter().map(task).collect();
         self.scan()

@@ -21,19 +21,17 @@ use crate::version::row::{RowId, Version, VersionId, ballot_of};
 
 impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     pub(super) fn reserve_null(&mut self) -> Step<P> {
-        match R::has_flaw(Flaw::NullRowNotReserved) {
-            true => self.propose(),
-            false => self.update(RowId::Version(VersionId::Null), UpdateKind::Reserve),
+        if R::has_flaw(Flaw::NullRowNotReserved) {
+            self.propose()
+        } else {
+            self.update(RowId::Version(VersionId::Null), UpdateKind::Reserve)
         }
     }
 
     /// Continues after a quorum has promised the ballot and holds `row`. If the row had to be settled first, that used
     /// up the ballot.
     pub(super) fn on_null_reserved(&mut self, row: Option<&Accepted<Version<P>>>) -> Step<P> {
-        match ballot_of(row) < self.stamp {
-            true => self.propose(),
-            false => self.restart(),
-        }
+        if ballot_of(row) < self.stamp { self.propose() } else { self.restart() }
     }
 
     /// Sends the chosen proposal again as a `Write`, which a replica treats as its activation.

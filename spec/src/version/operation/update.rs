@@ -36,9 +36,10 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
     /// Records the clock and the value of a promise for a version row.
     pub(super) fn record_version_promise(&mut self, row: Option<&Accepted<Version<P>>>, clock_ms: u64) {
         let earlier_ms = self.evidence.clock_ms.unwrap_or(clock_ms);
-        self.evidence.clock_ms = Some(match R::has_flaw(Flaw::LockUsesLatestClock) {
-            true => earlier_ms.max(clock_ms),
-            false => earlier_ms.min(clock_ms),
+        self.evidence.clock_ms = Some(if R::has_flaw(Flaw::LockUsesLatestClock) {
+            earlier_ms.max(clock_ms)
+        } else {
+            earlier_ms.min(clock_ms)
         });
         self.evidence.promised.extend(row.map(Accepted::head));
     }

@@ -230,9 +230,10 @@ impl<'a> Checker<'a> {
             return Some((Rule::UnexplainedTombstone, None));
         }
         let lost = self.missing_from(view, view.span)?;
-        match lost.acknowledged_at < view.span.start {
-            true => Some((Rule::LostWrite, lost.value)),
-            false => Some((Rule::LostReturnedValue, lost.value)),
+        if lost.acknowledged_at < view.span.start {
+            Some((Rule::LostWrite, lost.value))
+        } else {
+            Some((Rule::LostReturnedValue, lost.value))
         }
     }
 

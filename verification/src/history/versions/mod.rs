@@ -258,10 +258,7 @@ impl Operation {
 
     /// The time in which the request can have taken effect.
     fn effect(&self) -> Span {
-        match self.is_unknown() {
-            true => self.span.open_ended(),
-            false => self.span,
-        }
+        if self.is_unknown() { self.span.open_ended() } else { self.span }
     }
 }
 

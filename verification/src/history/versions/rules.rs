@@ -49,16 +49,14 @@ impl Evidence<'_> {
             let (created_by, sighting) = version.created_by;
             let has_content = |write| version.content.is_some_and(|content| self.contents(write).contains(content));
             let is_written = self.writes().any(|write| write.span.start < created_by && has_content(write));
-            return Some(match is_written {
-                true => (Rule::RepeatedWrite, sighting),
-                false => (Rule::UnwrittenVersion, sighting),
-            });
+            return Some(if is_written { (Rule::RepeatedWrite, sighting) } else { (Rule::UnwrittenVersion, sighting) });
         }
         let (deleted_by, proof) = version.deleted_by?;
         if !self.deletable_after.contains_key(&stamp) {
-            return Some(match self.deletions(stamp).is_empty() {
-                true => (Rule::LostVersion, proof),
-                false => (Rule::LockIgnored, proof),
+            return Some(if self.deletions(stamp).is_empty() {
+                (Rule::LostVersion, proof)
+            } else {
+                (Rule::LockIgnored, proof)
             });
         }
         (deleted_by < version.last_seen.0).then_some((Rule::DeletedVersionReturned, version.last_seen.1))

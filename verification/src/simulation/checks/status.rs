@@ -41,9 +41,10 @@ pub(crate) async fn poll(world: &World) {
     let mut overstatements = vec![Overstatements::new(); world.cluster.len()];
     for node in (0..world.cluster.len()).cycle().skip(1) {
         // An overstatement is followed closely, so that two brief ones do not count as one that lasts.
-        let backoff = match overstatements.iter().all(Overstatements::is_empty) {
-            true => world.journal.time_since_fault() / BACKOFF_DIVISOR,
-            false => Duration::ZERO,
+        let backoff = if overstatements.iter().all(Overstatements::is_empty) {
+            world.journal.time_since_fault() / BACKOFF_DIVISOR
+        } else {
+            Duration::ZERO
         };
         world.sim.sleep(QUERY_INTERVAL + backoff).await;
         if world.status_pause.0.load(Ordering::Relaxed) {

@@ -36,9 +36,10 @@ const LISTED_PLACEHOLDER: &str = "a listed object is corrupt";
 
 /// Fails if a page has the placeholder of a corrupt row, which is a failed read rather than a value.
 pub(crate) fn require_metadata<'a>(objects: impl IntoIterator<Item = &'a ListedObject>) -> Result<(), StoreError> {
-    match objects.into_iter().any(|object| object.etag.as_str() == "0".repeat(32)) {
-        true => Err(StoreError::Unavailable(LISTED_PLACEHOLDER.to_owned())),
-        false => Ok(()),
+    if objects.into_iter().any(|object| object.etag.as_str() == "0".repeat(32)) {
+        Err(StoreError::Unavailable(LISTED_PLACEHOLDER.to_owned()))
+    } else {
+        Ok(())
     }
 }
 

@@ -42,10 +42,8 @@ async fn await_collection(world: &World, allows_retention: bool) -> Result<(), S
         let Some(leftover) = leftover else { return Ok(()) };
         let waited = world.sim.now() - started;
         if waited > timeout {
-            let moment = match allows_retention {
-                true => "without faults",
-                false => "after the operator has freed the retained files",
-            };
+            let moment =
+                if allows_retention { "without faults" } else { "after the operator has freed the retained files" };
             return Err(format!("{moment}, {leftover}"));
         }
         let_collectors_run(world).await;
@@ -101,10 +99,7 @@ fn references_to<'a>(file: &'a BlockName, all: &'a [BlockReference]) -> impl Ite
 fn describe_file(world: &World, node: usize, file: &BlockName, references: &[BlockReference]) -> String {
     let (layout, _) = newest_layout(world);
     let partition = layout.block_partition_of(&file.0);
-    let role = match layout.holds(world.cluster.id(node), partition) {
-        true => "owns",
-        false => "has left",
-    };
+    let role = if layout.holds(world.cluster.id(node), partition) { "owns" } else { "has left" };
     let removals = world.cluster.removals();
     let references = references_to(file, references).map(|reference| removals.describe_reference(reference));
     let references = String::from_iter(references.map(|reference| format!("\n{reference}")));

@@ -408,9 +408,10 @@ impl Params {
 
     /// The number of nodes in the first layout. The others have no role until an operator adds them.
     pub(crate) fn first_members(&self) -> usize {
-        match self.has_disasters {
-            true => self.nodes - disasters::SPARE_NODES,
-            false => self.nodes - self.lasting.map_or(0, lasting::Plan::spare_nodes),
+        if self.has_disasters {
+            self.nodes - disasters::SPARE_NODES
+        } else {
+            self.nodes - self.lasting.map_or(0, lasting::Plan::spare_nodes)
         }
     }
 
@@ -436,10 +437,7 @@ impl Params {
 
     /// The lowest replication factor of any layout.
     pub(crate) fn replicas_min(&self) -> usize {
-        match self.rotates_secret && self.nodes > 3 {
-            true => 3,
-            false => replicas_min(&self.features),
-        }
+        if self.rotates_secret && self.nodes > 3 { 3 } else { replicas_min(&self.features) }
     }
 
     /// The highest replication factor without shares. A shard can be split only if there are more nodes than replicas.

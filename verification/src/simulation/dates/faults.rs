@@ -45,9 +45,10 @@ async fn inject_clock_error(world: &World) {
     let count_max = ((cluster.len() - 1) / 2).max(1);
     let count = sim.choose(Choice::WrongDates, 1 + sim.below(count_max)).min(count_max);
     let skewed: Vec<usize> = (0..count).map(|_| correct.remove(sim.below(correct.len()))).collect();
-    let down: Vec<usize> = match may_crash && sim.decide(Choice::PeersDown, 70) {
-        true => correct.into_iter().filter(|_| sim.decide(Choice::PeerDown, 50)).collect(),
-        false => Vec::new(),
+    let down: Vec<usize> = if may_crash && sim.decide(Choice::PeersDown, 70) {
+        correct.into_iter().filter(|_| sim.decide(Choice::PeerDown, 50)).collect()
+    } else {
+        Vec::new()
     };
     if !down.is_empty() {
         world.counters.count("dates: a clock was wrong while another node was down");
@@ -61,9 +62,10 @@ async fn inject_clock_error(world: &World) {
     for &node in &skewed {
         let years = shared_error.unwrap_or_else(|| *sim.pick(&ERRORS_YEARS));
         let years = sim.choose(Choice::DateErrorYears, years);
-        world.counters.count(match years > 0 {
-            true => "dates: a clock was years ahead",
-            false => "dates: a clock was years behind",
+        world.counters.count(if years > 0 {
+            "dates: a clock was years ahead"
+        } else {
+            "dates: a clock was years behind"
         });
         let restarts = may_crash && sim.decide(Choice::RestartWithDate, 50);
         set_clock(world, node, years, restarts);

@@ -87,9 +87,10 @@ fn destroy_blocks(targets: &mut Targets<'_>, node: usize, has_disk_failed: bool)
     let mut files = disk.names();
     files.retain(|file| has_disk_failed || targets.hits(fragment::common_prefix(file)));
     for &file in &files {
-        match has_disk_failed || world.sim.percent(50) {
-            true => disk.lose(file),
-            false => world.cluster.corrupt_block(node, file),
+        if has_disk_failed || world.sim.percent(50) {
+            disk.lose(file)
+        } else {
+            world.cluster.corrupt_block(node, file)
         };
     }
     files.len()

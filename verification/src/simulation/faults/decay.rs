@@ -137,10 +137,7 @@ async fn damage_block(world: &World) {
         return;
     }
     let name = *world.sim.pick(&names);
-    let is_damaged = match world.sim.percent(50) {
-        true => world.cluster.corrupt_block(VICTIM, name),
-        false => disk.lose(name),
-    };
+    let is_damaged = if world.sim.percent(50) { world.cluster.corrupt_block(VICTIM, name) } else { disk.lose(name) };
     if is_damaged {
         world.journal.record_fault(Feature::Corruption);
         world.counters.count("a block file was damaged");

@@ -139,10 +139,11 @@ fn candidate(world: &World, node: usize, replicas_min: usize) -> Option<Layout> 
     let replicas_min = replicas_min.max(world.params.replicas_min()).min(replicas_max);
     // A wrong clock or a lost node must remain a minority of the storage nodes.
     let keeps_roles = world.params.has_victim() || world.params.has(Feature::WrongClocks);
-    let replicas = match is_storm && sim.percent(50) {
+    let replicas = if is_storm && sim.percent(50) {
         // With fewer replicas, there is no minority that could miss a write.
-        true => replicas_max,
-        false => replicas_min + sim.below(replicas_max - replicas_min + 1),
+        replicas_max
+    } else {
+        replicas_min + sim.below(replicas_max - replicas_min + 1)
     };
     let replicas = (sim.choose(Choice::LayoutReplicas, replicas)).clamp(replicas_min, replicas_max);
     let scheme = Scheme::draw_next(world, newest);

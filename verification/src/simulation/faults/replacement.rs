@@ -57,9 +57,10 @@ fn count_forced_layouts(world: &World) {
     };
     let knowledge = layouts.knowledge();
     for forced in knowledge.since(LayoutVersion::default()).filter_map(|layout| layout.forced.as_ref()) {
-        world.counters.count(match forced.doubtful.is_empty() {
-            true => "a layout was forced with a surviving majority",
-            false => "a layout was forced with doubtful partitions",
+        world.counters.count(if forced.doubtful.is_empty() {
+            "a layout was forced with a surviving majority"
+        } else {
+            "a layout was forced with doubtful partitions"
         });
     }
 }

@@ -154,9 +154,10 @@ impl Theft {
         if cluster.secret_history(index).generation() > generation + 1 {
             world.counters.count("rotation: an interrupted rotation was finished");
         }
-        world.counters.count(match is_revocation {
-            true => "rotation: a node was revoked",
-            false => "rotation: the secret was rotated",
+        world.counters.count(if is_revocation {
+            "rotation: a node was revoked"
+        } else {
+            "rotation: the secret was rotated"
         });
         cluster.end_impairment(Impairment::Secret(VICTIM));
         true
@@ -171,17 +172,16 @@ impl Theft {
         let has_revoked = |node: &usize| cluster.secret_history(*node).revoked().contains(&stolen.member.key);
         let switched: BTreeSet<NodeKey> =
             (0..cluster.len()).filter(has_revoked).map(|node| cluster.peer(node).0).collect();
-        let (machine, rejection) = match world.sim.decide(Choice::ThiefKeepsKey, 50) {
-            true => (stolen, "rotation: the stolen node was rejected"),
-            false => {
-                let mut key = [0xee; 32];
-                key[..8].copy_from_slice(&world.sim.between(0, u64::MAX).to_le_bytes());
-                let machine = Machine {
-                    secrets: stolen.secrets.copy(),
-                    ..Machine::new(Member::storage(key, [0xee; 16], "thief", 1 << 40))
-                };
-                (machine, "rotation: the thief's new key was rejected")
-            }
+        let (machine, rejection) = if world.sim.decide(Choice::ThiefKeepsKey, 50) {
+            (stolen, "rotation: the stolen node was rejected")
+        } else {
+            let mut key = [0xee; 32];
+            key[..8].copy_from_slice(&world.sim.between(0, u64::MAX).to_le_bytes());
+            let machine = Machine {
+                secrets: stolen.secrets.copy(),
+                ..Machine::new(Member::storage(key, [0xee; 16], "thief", 1 << 40))
+            };
+            (machine, "rotation: the thief's new key was rejected")
         };
         let Some((process, thief)) = cluster.start_outside(&machine) else {
             return;

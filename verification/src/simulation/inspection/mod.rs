@@ -331,10 +331,10 @@ impl Inspection {
                         && has_share(world, oldest, **node, block.name)
             });
             let count = holders.count();
-            let found = Vec::from_iter(replicas.iter().map(|&node| match world.cluster.is_up(node) {
-                true => pieces(world, node, block.name),
-                false => Pieces::COPY,
-            }));
+            let found =
+                Vec::from_iter(replicas.iter().map(|&node| {
+                    if world.cluster.is_up(node) { pieces(world, node, block.name) } else { Pieces::COPY }
+                }));
             if count < majority(replicas.len()) || !holds_for_every_majority(&found, Pieces::decodes) {
                 self.fail(
                     world,

@@ -187,9 +187,10 @@ impl Interceptor {
         let descriptions: Vec<String> = pending
             .map(|message| format!("{} to {}", describe_request(message.request), node_name(message.path.1)))
             .collect();
-        match descriptions.is_empty() {
-            true => "no request is pending".to_owned(),
-            false => format!("pending requests: {}", descriptions.join(", ")),
+        if descriptions.is_empty() {
+            "no request is pending".to_owned()
+        } else {
+            format!("pending requests: {}", descriptions.join(", "))
         }
     }
 
@@ -330,10 +331,7 @@ impl Network for InterceptedNetwork {
 
     fn version(&self, peer: PeerId) -> Option<u16> {
         // A coordinator would probe a failed replica, instead of sending the reservation that the interceptor grants.
-        match self.interceptor.is_over() {
-            true => self.network.version(peer),
-            false => Some(VERSION),
-        }
+        if self.interceptor.is_over() { self.network.version(peer) } else { Some(VERSION) }
     }
 
     fn round_trip(&self, to: PeerId) -> Option<Duration> {

@@ -111,10 +111,13 @@ pub(super) fn check(world: &World, layout: &Layout, keys: &[Key], exempt: &[usiz
     let check_object = |key: &Key, write: &Write| {
         let shard = current_map(world, &key.bucket).route::<Sound>(key.name.as_bytes()).shard;
         let partition = Placement::Index(shard, 0).partition(layout);
-        let is_write = |copy: &&StoredObject| match key.kind.has_versions() {
-            true => copy.row.first() == Some(&VERSION_ROW) && copy.object.etag == write.etag,
-            // A failed write can have replaced the object.
-            false => copy.object.etag == write.etag || !key.failed.is_empty(),
+        let is_write = |copy: &&StoredObject| {
+            if key.kind.has_versions() {
+                copy.row.first() == Some(&VERSION_ROW) && copy.object.etag == write.etag
+            } else {
+                // A failed write can have replaced the object.
+                copy.object.etag == write.etag || !key.failed.is_empty()
+            }
         };
         for (node, store) in replicas(partition) {
             let mut copies = store.copies(key).iter().filter(|copy| copy.partition == partition);
@@ -138,10 +141,9 @@ pub(super) fn check(world: &World, layout: &Layout, keys: &[Key], exempt: &[usiz
         Ok(())
     };
     for key in keys {
-        key.intact_writes().iter().try_for_each(|write| match key.kind == Kind::Item {
-            true => check_item(key),
-            false => check_object(key, write),
-        })?;
+        key.intact_writes()
+            .iter()
+            .try_for_each(|write| if key.kind == Kind::Item { check_item(key) } else { check_object(key, write) })?;
     }
     Ok(())
 }

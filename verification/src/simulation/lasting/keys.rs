@@ -119,10 +119,7 @@ impl Key {
 
     /// The writes that must be readable.
     pub(super) fn intact_writes(&self) -> &[Write] {
-        let first = match self.kind.has_versions() {
-            true => 0,
-            false => self.writes.len().saturating_sub(1),
-        };
+        let first = if self.kind.has_versions() { 0 } else { self.writes.len().saturating_sub(1) };
         &self.writes[first..self.writes.len() - usize::from(self.loss.is_some())]
     }
 

@@ -28,9 +28,10 @@ impl Lasting<'_> {
         world.operator().start_new_machine(node);
         self.elect(world.params.first_members(), &[]).await?;
         let next = newest_layout(world).0;
-        match next.code() != previous.code() || owners(world, &next) == previous_owners {
-            true => Ok(()),
-            false => Err(format!("the replacement of node {node} moves data between other nodes")),
+        if next.code() != previous.code() || owners(world, &next) == previous_owners {
+            Ok(())
+        } else {
+            Err(format!("the replacement of node {node} moves data between other nodes"))
         }
     }
 
@@ -79,9 +80,12 @@ impl Lasting<'_> {
     }
 
     pub(super) async fn await_single_layout(&self) -> Result<(), String> {
-        let check = async || match relayout::is_in_transition(self.world) {
-            true => Err("an earlier layout is still active".to_owned()),
-            false => Ok(()),
+        let check = async || {
+            if relayout::is_in_transition(self.world) {
+                Err("an earlier layout is still active".to_owned())
+            } else {
+                Ok(())
+            }
         };
         eventually(self.world, "a transition does not finish", check).await
     }

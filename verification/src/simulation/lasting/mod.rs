@@ -123,9 +123,12 @@ impl<'a> Lasting<'a> {
     /// Makes all buckets coded.
     async fn code_buckets(&self) -> Result<(), String> {
         for bucket in &self.workload.buckets {
-            let set = async || match shares::set_coded(self.world, self.world.running_node(), bucket, true).await {
-                true => Ok(()),
-                false => Err(bucket.name.to_string()),
+            let set = async || {
+                if shares::set_coded(self.world, self.world.running_node(), bucket, true).await {
+                    Ok(())
+                } else {
+                    Err(bucket.name.to_string())
+                }
             };
             eventually(self.world, "a bucket cannot be coded", set).await?;
         }

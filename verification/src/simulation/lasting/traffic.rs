@@ -55,9 +55,10 @@ impl Lasting<'_> {
         let comparison = format!("{bytes} bytes per minute, and {idle_bytes} when it was idle");
         self.log(format!("the waiting cluster has sent {comparison}"));
         self.world.counters.count("lasting: a cluster waited for its operator");
-        match bytes <= FACTOR_MAX * idle_bytes {
-            true => Ok(()),
-            false => Err(format!("a cluster that waits for its operator sends {comparison}")),
+        if bytes <= FACTOR_MAX * idle_bytes {
+            Ok(())
+        } else {
+            Err(format!("a cluster that waits for its operator sends {comparison}"))
         }
     }
 }

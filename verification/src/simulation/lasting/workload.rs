@@ -66,9 +66,10 @@ impl<'a> Workload<'a> {
             let kind = sim.choose(Choice::LastingTarget, *sim.pick(&Kind::ALL));
             let is_overwrite = kind != Kind::Item && sim.percent(25);
             let early = &mut self.keys[kind as usize * EARLY_KEYS + EARLY_KEYS / 2 + sim.below(EARLY_KEYS / 2)];
-            match is_overwrite && !early.is_recent {
-                true => early.is_recent = true,
-                false => _ = self.add_key(kind),
+            if is_overwrite && !early.is_recent {
+                early.is_recent = true;
+            } else {
+                _ = self.add_key(kind);
             }
         }
         let mut keys: Vec<&mut Key> = self.keys.iter_mut().filter(|key| key.is_recent).collect();

@@ -30,9 +30,10 @@ pub(in crate::simulation) fn draft(
 /// others.
 pub(in crate::simulation) fn declare_lost(knowledge: &Knowledge, lost: &BTreeSet<NodeId>) -> Forced {
     let forced = Forced::assess(knowledge, Epoch(knowledge.epoch().0 + 1), lost.clone());
-    match forced.doubtful.is_empty() && forced.gone.is_empty() {
-        true => forced.with_stalled_transitions(knowledge),
-        false => forced,
+    if forced.doubtful.is_empty() && forced.gone.is_empty() {
+        forced.with_stalled_transitions(knowledge)
+    } else {
+        forced
     }
 }
 
@@ -63,10 +64,7 @@ impl Operator<'_> {
         let version = || newest(&self.console().1).version;
         let previous = version();
         // An election with an unknown outcome can have succeeded.
-        let attempt = async || match version() > previous {
-            true => Ok(()),
-            false => self.propose(&draft).await,
-        };
+        let attempt = async || if version() > previous { Ok(()) } else { self.propose(&draft).await };
         eventually(self.world, "a layout cannot be elected", attempt).await
     }
 

@@ -91,9 +91,10 @@ impl Client {
             _ => requester.change_tags(node, &path).await,
         };
         // Another replica is most likely to lag right after a write.
-        match has_read_modes && sim.percent(50) {
-            true => requester.read(self.random_node(), bucket, &path, Read::Session).await,
-            false => outcome,
+        if has_read_modes && sim.percent(50) {
+            requester.read(self.random_node(), bucket, &path, Read::Session).await
+        } else {
+            outcome
         }
     }
 
@@ -111,10 +112,7 @@ impl Client {
 
     async fn read_locally(&self, node: usize, bucket: &Bucket) -> Outcome {
         let sim = &self.world.sim;
-        let path = match sim.percent(80) {
-            true => bucket.current_key(&self.world),
-            false => bucket.earlier_key(&self.world),
-        };
+        let path = if sim.percent(80) { bucket.current_key(&self.world) } else { bucket.earlier_key(&self.world) };
         let read = match self.role {
             _ if matches!(bucket.kind, Kind::ContentAddressed(_)) => Read::ContentAddressed,
             Role::Writer | Role::Reader(_) => *sim.pick(&[Read::Bounded, Read::Bounded, Read::Session]),

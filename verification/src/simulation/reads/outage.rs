@@ -59,9 +59,12 @@ pub(in crate::simulation) async fn run(workload: &Workload, reads: LocalReads) {
 /// coordinator stores a value once another replica has accepted it.
 async fn confine_writes(world: &World, coordinator: usize, node: usize) {
     let cluster = &world.cluster;
-    let link = |other: usize| match other == node {
-        true => (cluster.peer(node), cluster.peer(coordinator)),
-        false => (cluster.peer(coordinator), cluster.peer(other)),
+    let link = |other: usize| {
+        if other == node {
+            (cluster.peer(node), cluster.peer(coordinator))
+        } else {
+            (cluster.peer(coordinator), cluster.peer(other))
+        }
     };
     let others = (0..cluster.len()).filter(|other| *other != coordinator);
     let links: Vec<_> = others.map(link).collect();

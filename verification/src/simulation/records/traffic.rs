@@ -51,9 +51,8 @@ impl Service for CountingService {
             }
             None => decode::<Envelope>(&message.head),
         };
-        let call = envelope.and_then(|envelope| match matches!(envelope.call, Call::Shard(_)) {
-            true => decode::<Call>(&message.body),
-            false => Ok(envelope.call),
+        let call = envelope.and_then(|envelope| {
+            if matches!(envelope.call, Call::Shard(_)) { decode::<Call>(&message.body) } else { Ok(envelope.call) }
         });
         let (counters, sabotage) = (self.counters.clone(), self.sabotage.clone());
         let relay = CountedRelay::of(&message, &counters);

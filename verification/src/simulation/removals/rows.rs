@@ -227,9 +227,10 @@ impl RowCopies {
     pub(super) fn commit(&mut self, changes: Changes, owners: &Owners) {
         for ((key, place), copy) in changes {
             let (value, copies) = (copy.value().cloned(), self.copies.entry(key.clone()).or_default());
-            match copy.head.is_some() || copy.is_corrupt || copy.body.is_some() {
-                true => copies.insert(place, copy),
-                false => copies.remove(&place),
+            if copy.head.is_some() || copy.is_corrupt || copy.body.is_some() {
+                copies.insert(place, copy)
+            } else {
+                copies.remove(&place)
             };
             let Some(value) = value else { continue };
             if let Some(row) = value.content.live() {

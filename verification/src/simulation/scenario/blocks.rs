@@ -169,9 +169,10 @@ impl Blocks {
 
     /// Checks that a node that left the partition has dropped its references. The data may remain for a while.
     pub(super) fn check_references_dropped(&self, node: usize) -> Result<(), String> {
-        match self.replica(node).references.is_empty() {
-            true => Ok(()),
-            false => Err(format!("{} keeps its references", node_name(node))),
+        if self.replica(node).references.is_empty() {
+            Ok(())
+        } else {
+            Err(format!("{} keeps its references", node_name(node)))
         }
     }
 
@@ -238,10 +239,7 @@ impl Blocks {
         BlockReplica {
             node: u8::try_from(node_index).unwrap_or(u8::MAX),
             references: (self.replicas..self.collector).filter(has_reference).map(op).collect(),
-            data: match cluster.block_disk(node_index).has(self.name) {
-                true => Data::Verified,
-                false => Data::Absent,
-            },
+            data: if cluster.block_disk(node_index).has(self.name) { Data::Verified } else { Data::Absent },
         }
     }
 }
@@ -298,8 +296,9 @@ fn describe_replica(replica: &BlockReplica) -> String {
         Data::Verified => "the data",
         Data::Absent => "no data",
     };
-    match replica.references.is_empty() {
-        true => format!("{data} and no reference"),
-        false => format!("{data} and references of {:?}", replica.references),
+    if replica.references.is_empty() {
+        format!("{data} and no reference")
+    } else {
+        format!("{data} and references of {:?}", replica.references)
     }
 }

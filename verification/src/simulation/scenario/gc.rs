@@ -67,9 +67,10 @@ impl BlockGc {
         let collected = node.run(async move { Collector::new(coordinator).round().await });
         let collected = collected.await;
         self.world.cluster.set_clock(node_index, 0, 0);
-        match collected.is_ok_and(|collected| collected.blocks == 1) {
-            true => Ok(()),
-            false => Err(format!("{} keeps the data", node_name(node_index))),
+        if collected.is_ok_and(|collected| collected.blocks == 1) {
+            Ok(())
+        } else {
+            Err(format!("{} keeps the data", node_name(node_index)))
         }
     }
 }

@@ -78,9 +78,12 @@ pub(crate) fn first_layout(plan: &ReplayPlan, params: &Params, members: &[Member
         None => row_partition == Placement::System.partition(&layout),
         Some(_) => row_partition != block_partition_pair(&layout).0,
     };
-    let replicas = |row_partition| match is_auxiliary(row_partition) {
-        true => positions(&layout, members, &[u8::try_from(auxiliary).expect("a scenario has few nodes")]),
-        false => model_positions.clone(),
+    let replicas = |row_partition| {
+        if is_auxiliary(row_partition) {
+            positions(&layout, members, &[u8::try_from(auxiliary).expect("a scenario has few nodes")])
+        } else {
+            model_positions.clone()
+        }
     };
     Layout {
         replication_factor: u8::try_from(nodes.len()).unwrap_or(u8::MAX),
@@ -181,9 +184,10 @@ impl LayoutSequence {
             let mut changes = layouts.changes();
             while !interceptor.is_over() {
                 changes.mark_unchanged();
-                match is_sync_due(&layouts, partition) {
-                    true => _ = migration.sync(partition).await,
-                    false => changes.changed().await,
+                if is_sync_due(&layouts, partition) {
+                    _ = migration.sync(partition).await;
+                } else {
+                    changes.changed().await
                 }
                 wait_before_retry(&env).await;
             }
@@ -230,9 +234,10 @@ impl LayoutSequence {
         let layouts = self.layouts_of(node)?;
         layouts.record_announcements(&announcements).map_err(|error| error.to_string())?;
         let lo = layouts.now().peer.knowledge.view(self.partition).lo;
-        match lo >= LayoutVersion(to.into()) {
-            true => Ok(()),
-            false => Err(format!("{} still needs layout {}", node_name(node), lo.0)),
+        if lo >= LayoutVersion(to.into()) {
+            Ok(())
+        } else {
+            Err(format!("{} still needs layout {}", node_name(node), lo.0))
         }
     }
 
@@ -245,10 +250,7 @@ impl LayoutSequence {
         let result = self.interceptor.bypass(handover).await;
         _ = result.map_err(|_| "its node crashed".to_owned())?;
         self.world.sim.sleep(super::STEP_DELAY).await;
-        match self.has_rows(node_index) {
-            true => Err(format!("{} keeps its rows", node_name(node_index))),
-            false => Ok(()),
-        }
+        if self.has_rows(node_index) { Err(format!("{} keeps its rows", node_name(node_index))) } else { Ok(()) }
     }
 
     fn has_rows(&self, node: usize) -> bool {
@@ -310,9 +312,12 @@ fn build_layouts(plan: &ReplayPlan, cluster: &SimulatedCluster, moving: Partitio
         let (version, previous) = (current.version.next(), current.hash());
         let lost = forced.iter().flat_map(|forced| &forced.lost);
         lost.for_each(|lost| current.members.retain(|member| member.id != *lost));
-        let assign = |row_partition: Partition| match row_partition == moving {
-            true => positions(&current, &nodes, replicas),
-            false => positions(&current, &nodes, &[auxiliary]),
+        let assign = |row_partition: Partition| {
+            if row_partition == moving {
+                positions(&current, &nodes, replicas)
+            } else {
+                positions(&current, &nodes, &[auxiliary])
+            }
         };
         let next = Layout {
             version,

@@ -78,10 +78,7 @@ fn straggler_timeout(plan: &ReplayPlan, node_index: usize) -> Duration {
             false
         }
     };
-    match plan.beats.iter().any(|step| times_out(&step.cue)) {
-        true => STRAGGLER_TIMEOUT,
-        false => FOREVER,
-    }
+    if plan.beats.iter().any(|step| times_out(&step.cue)) { STRAGGLER_TIMEOUT } else { FOREVER }
 }
 
 fn ms(duration: Duration) -> u64 {

@@ -64,10 +64,7 @@ impl Purger {
         self.world.cluster.set_clock(node, advance_us, 0);
         let reply = self.send(node, request).await;
         self.world.cluster.set_clock(node, 0, 0);
-        match reply? == CallReply::Forgotten(1) {
-            true => Ok(()),
-            false => Err(format!("{} keeps row {}", node_name(node), row.0)),
-        }
+        if reply? == CallReply::Forgotten(1) { Ok(()) } else { Err(format!("{} keeps row {}", node_name(node), row.0)) }
     }
 
     /// The ballot that a node reports for a row.

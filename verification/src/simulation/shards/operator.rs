@@ -127,9 +127,10 @@ impl<'a> Operator<'a> {
                 BucketLookup::Missing => None,
             };
         }
-        let bucket = match sim.percent(50) {
-            true => self.workloads.shared_bucket.clone(),
-            false => sim.pick(&permanent_buckets(world)).clone(),
+        let bucket = if sim.percent(50) {
+            self.workloads.shared_bucket.clone()
+        } else {
+            sim.pick(&permanent_buckets(world)).clone()
         };
         let key = self.workloads.active_key(&bucket)?;
         Some((bucket, key))

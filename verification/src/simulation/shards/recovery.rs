@@ -94,11 +94,12 @@ async fn check_bucket(world: &World, node: usize, name: &str) -> Result<(), Stri
     if map.current_move().is_some() {
         return Err(format!("a move in {name} does not finish: {map:?}"));
     }
-    match usage.is_some_and(|usage| usage.is_exact && (usage.objects, usage.bytes) == listed) {
-        true => Ok(()),
-        false => Err(format!(
+    if usage.is_some_and(|usage| usage.is_exact && (usage.objects, usage.bytes) == listed) {
+        Ok(())
+    } else {
+        Err(format!(
             "node {node} lists {listed:?} versions or items and bytes in {name}, but reports {usage:?} under {map:?}"
-        )),
+        ))
     }
 }
 

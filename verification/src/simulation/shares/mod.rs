@@ -59,9 +59,10 @@ pub(super) async fn set_coded(world: &World, node: usize, bucket: &BucketInfo, i
     let response =
         (world.cluster).send(node, None, |store| async move { store.buckets.set_coded(&name, is_coded).await });
     let is_done = matches!(response.await, Response::Received(Ok(())));
-    let (setting, event) = match is_coded {
-        true => ("coded", "coding: a bucket was set to coded"),
-        false => ("copies", "coding: a bucket was set to copies"),
+    let (setting, event) = if is_coded {
+        ("coded", "coding: a bucket was set to coded")
+    } else {
+        ("copies", "coding: a bucket was set to copies")
     };
     world.counters.add(event, is_done.into());
     let outcome = if is_done { "done" } else { "not confirmed" };

@@ -108,16 +108,10 @@ fn count_change(world: &World, before: Pieces, now: Pieces, is_witness: bool, is
     let is_coded = |pieces: Pieces| !pieces.is_empty() && !pieces.has_copy();
     let event = if before.has_copy() && is_coded(now) {
         world.journal.record_fault(Feature::Coding);
-        match is_under_load {
-            true => "coding: a copy was trimmed under load",
-            false => "coding: a copy was trimmed",
-        }
+        if is_under_load { "coding: a copy was trimmed under load" } else { "coding: a copy was trimmed" }
     } else if is_witness && !before.is_empty() && now.is_empty() {
         world.journal.record_fault(Feature::Witness);
-        match is_under_load {
-            true => "witness: a block was trimmed under load",
-            false => "witness: a block was trimmed",
-        }
+        if is_under_load { "witness: a block was trimmed under load" } else { "witness: a block was trimmed" }
     } else if is_coded(before) && now.has_copy() {
         "coding: a copy was rebuilt"
     } else if before.is_empty() && is_coded(now) {

@@ -93,9 +93,10 @@ async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
     let paths: Vec<ObjectPath> = paths.filter(|_| world.sim.percent(60)).collect();
     let put = async |path| {
         let size = *world.sim.pick(&[Size::Small, Size::Large, Size::Large]);
-        match world.sim.percent(20) {
-            true => operator.upload(0, path, Condition::Always).await,
-            false => operator.put(0, path, size, Attributes::default(), Condition::Always).await,
+        if world.sim.percent(20) {
+            operator.upload(0, path, Condition::Always).await
+        } else {
+            operator.put(0, path, size, Attributes::default(), Condition::Always).await
         }
     };
     join_all(paths.iter().map(put)).await;

@@ -51,10 +51,7 @@ impl Client {
         let (world, sim, requester) = (&self.world, &self.world.sim, &self.requester);
         let (node, bucket) = (sim.below(world.cluster.len()), *sim.pick(&self.buckets.all()));
         let latest = buckets::current_key_set(world, self.started);
-        let key_set = match sim.percent(85) {
-            true => latest,
-            false => sim.between(0, u64::try_from(latest).unwrap_or(0)).into(),
-        };
+        let key_set = if sim.percent(85) { latest } else { sim.between(0, u64::try_from(latest).unwrap_or(0)).into() };
         let paths = buckets::keys(world, bucket, key_set);
         let (path, has_lock) =
             (sim.pick(&paths), self.buckets.locked.as_ref().is_some_and(|locked| locked.id == bucket.id));
@@ -95,10 +92,7 @@ impl Client {
             },
             80..90 => requester.get(node, path, Some(id)).await,
             roll => {
-                let prefix = match path.key.starts_with(EXPIRING) {
-                    true => path.key.clone(),
-                    false => format!("{key_set:02}/"),
-                };
+                let prefix = if path.key.starts_with(EXPIRING) { path.key.clone() } else { format!("{key_set:02}/") };
                 let limit = *sim.pick(&[1, 3, 7, 1000]);
                 let is_complete = match roll {
                     90..95 if world.params.has(Feature::Search) && sim.percent(70) => {

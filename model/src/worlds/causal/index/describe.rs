@@ -12,10 +12,8 @@ impl IndexWorld {
     fn exchange(&self, last: &State, op: usize, index: usize, is_received: bool) -> Vec<Event> {
         let (line, node) = (self.script[op], &last.nodes[index]);
         let (client, replica) = (Party::client(line.client), Party::node(index));
-        let call = match last.calls[op] == Call::Waiting {
-            true => self.start(&mut last.clone(), op),
-            false => last.calls[op].clone(),
-        };
+        let call =
+            if last.calls[op] == Call::Waiting { self.start(&mut last.clone(), op) } else { last.calls[op].clone() };
         let (request, response) = match call {
             Call::Running(Task::Item(_, request), ..) => {
                 (describe_request(line.key, &request), describe_response(&node.evaluate(line.key, &request).0))

@@ -104,9 +104,10 @@ impl Row {
                 damage: None,
                 is_leaving: replica.is_leaving,
             });
-            match node != id(me) && (accepts(replica.clone()) || replaced.is_some_and(accepts)) {
-                true => Vote::Yes,
-                false => Vote::No,
+            if node != id(me) && (accepts(replica.clone()) || replaced.is_some_and(accepts)) {
+                Vote::Yes
+            } else {
+                Vote::No
             }
         };
         survey.loss_of_head::<MutantRules>(true, false) == Some(Loss::Row) && sets.verdict(vote) == Verdict::Reached

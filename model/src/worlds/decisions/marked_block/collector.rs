@@ -49,9 +49,10 @@ fn reference(version: usize, until: u64) -> BlockReference {
 
 /// The reply of a node with these references. It ends one reference after the limit, and the filler comes first.
 fn list(references: Set) -> Vec<BlockReference> {
-    match has(references, FILLER) {
-        true => Vec::from_iter((0..=REFERENCES_MAX as u64).map(|until| reference(FILLER, until))),
-        false => Vec::from_iter(indexes(references).map(|version| reference(version, 0))),
+    if has(references, FILLER) {
+        Vec::from_iter((0..=REFERENCES_MAX as u64).map(|until| reference(FILLER, until)))
+    } else {
+        Vec::from_iter(indexes(references).map(|version| reference(version, 0)))
     }
 }
 

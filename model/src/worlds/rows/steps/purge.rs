@@ -63,10 +63,7 @@ impl World {
         let layout_state = replica.layout_state;
         Openness {
             synced: layout_state.synced,
-            raised: match self.collection == Collection::Off {
-                true => layout_state.entered,
-                false => layout_state.raised,
-            },
+            raised: if self.collection == Collection::Off { layout_state.entered } else { layout_state.raised },
         }
     }
 
@@ -134,9 +131,12 @@ impl World {
             return row_reports.map(|((view, _, from), ballot)| (*view, usize::from(*from), *ballot)).collect();
         }
         let columns = state.columns.iter().enumerate().filter(|(_, replica)| can_reply(replica));
-        let ballot_of = |replica: &Column| match replica.past_tombstones.contains(&(key, tombstone)) {
-            true => tombstone,
-            false => self.reported_ballot(replica, key),
+        let ballot_of = |replica: &Column| {
+            if replica.past_tombstones.contains(&(key, tombstone)) {
+                tombstone
+            } else {
+                self.reported_ballot(replica, key)
+            }
         };
         columns.map(|(index, replica)| (replica.layout_state.view, index, ballot_of(replica))).collect()
     }

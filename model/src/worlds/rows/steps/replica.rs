@@ -118,9 +118,8 @@ impl World {
         let rows = snapshot.unwrap_or(&replica.rows);
         let is_excluded = |key: &Key| !self.gates_are_pulled && *key == gate_row(self.script.keys());
         let rows = (0..).map(Key).zip(rows.iter().cloned());
-        let rows = rows.map(|(key, cell)| match self.pulls_corrupt_rows && is_corrupt(replica, key) {
-            true => (key, pulled_cell()),
-            false => (key, cell),
+        let rows = rows.map(|(key, cell)| {
+            if self.pulls_corrupt_rows && is_corrupt(replica, key) { (key, pulled_cell()) } else { (key, cell) }
         });
         let requested = rows.filter(|(key, _)| *key >= from && !is_excluded(key));
         pulled_rows(requested, replica.watermark, self.page_limit)
@@ -223,10 +222,7 @@ impl World {
 
     /// The gate that a request for this row names. Only objects have one.
     pub(super) fn gate_of_row(&self, replica: &Column, key: Key) -> GateState {
-        match key.0 < self.script.keys() {
-            true => self.gate(replica),
-            false => GateState::default(),
-        }
+        if key.0 < self.script.keys() { self.gate(replica) } else { GateState::default() }
     }
 
     pub(crate) fn gate(&self, replica: &Column) -> GateState {

@@ -288,9 +288,6 @@ impl Reads<'_> {
         let mut next: Vec<_> = readable.into_iter().map(writer).collect();
         next.sort_unstable();
         next.dedup();
-        match next.is_empty() {
-            true => is_linearizable(None),
-            false => next.into_iter().map(Some).all(is_linearizable),
-        }
+        if next.is_empty() { is_linearizable(None) } else { next.into_iter().map(Some).all(is_linearizable) }
     }
 }

@@ -28,10 +28,7 @@ const WITHOUT_TOMBSTONES: DigestScope = DigestScope::Values { tombstones_since_u
 /// The smallest scope of digests with which a comparison renews a ledger. Other comparisons need no model, because they
 /// are ordinary repairs.
 fn weakest_digests() -> DigestScope {
-    match Ledger::is_renewed_by::<MutantRules>(WITHOUT_TOMBSTONES) {
-        true => WITHOUT_TOMBSTONES,
-        false => DigestScope::ALL_ROWS,
-    }
+    if Ledger::is_renewed_by::<MutantRules>(WITHOUT_TOMBSTONES) { WITHOUT_TOMBSTONES } else { DigestScope::ALL_ROWS }
 }
 
 /// A comparison that one replica is running.

@@ -130,9 +130,10 @@ impl AttemptWorld {
         for (index, letter) in (1..).zip(script.trim_start_matches(['L', 'V']).chars()) {
             let retried = lines.last().filter(|_| letter == '+');
             let stamp = Stamp::new(100 * index, 2 * index);
-            let id = match retried.map_or(letter == 'N', |line| line.attempt.id == VersionId::Null) {
-                true => VersionId::Null,
-                false => VersionId::Stamped(stamp),
+            let id = if retried.map_or(letter == 'N', |line| line.attempt.id == VersionId::Null) {
+                VersionId::Null
+            } else {
+                VersionId::Stamped(stamp)
             };
             lines.push(Line {
                 attempt: Attempt { id, stamp },
@@ -281,9 +282,12 @@ impl Model for AttemptWorld {
             replicas,
             log: Log::default(),
             attempts: (self.lines.iter())
-                .map(|line| match self.is_completion {
-                    true => Progress::Examining(None, 0),
-                    false => Progress::Recording(Recording::new(ownership(line))),
+                .map(|line| {
+                    if self.is_completion {
+                        Progress::Examining(None, 0)
+                    } else {
+                        Progress::Recording(Recording::new(ownership(line)))
+                    }
                 })
                 .collect(),
             deleted: 0,
@@ -397,9 +401,10 @@ impl Narrated for AttemptWorld {
             Action::Record(index, excluded) => {
                 let appends = matches!(last.attempts[index], Progress::Recording(recording)
                     if matches!(recording.step::<MutantRules>(), RecordingStep::Append));
-                match appends {
-                    true => Party::client(index).sends(LOG, "append the attempt"),
-                    false => Party::client(index).sends(KEY_ROWS, on_quorum("verify the source", excluded)),
+                if appends {
+                    Party::client(index).sends(LOG, "append the attempt")
+                } else {
+                    Party::client(index).sends(KEY_ROWS, on_quorum("verify the source", excluded))
                 }
             }
             Action::Deliver(index, replica) => {

@@ -54,10 +54,7 @@ pub(crate) async fn create(
     let permissions = KeyRights { creates_buckets: false, operator: false };
     let (store, provenance) = (context.store(), actor.provenance(Some(bucket)));
     let key = store.access_keys.create_key(&request.name, permissions, provenance).await?;
-    let change = match request.writes {
-        true => RightChange::AllowWrite,
-        false => RightChange::AllowRead,
-    };
+    let change = if request.writes { RightChange::AllowWrite } else { RightChange::AllowRead };
     if let Err(error) = store.buckets.change_permission(&bucket.name, &key.id, change).await {
         // If the deletion fails too, the leftover key is harmless, because its secret is never shown.
         let _ = store.access_keys.delete_key(key.id.as_str()).await;

@@ -153,9 +153,10 @@ pub(crate) async fn import_for_bucket(
     let validation = check_key_id(&request.id).and_then(|()| check_key_secret(&request.secret));
     validation.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
     let bucket = buckets::find(context, &request.bucket).await?;
-    let provenance = match request.independent {
-        true => Provenance::namespaced(None, &bucket),
-        false => Provenance::child(bucket.owner.as_str(), &bucket),
+    let provenance = if request.independent {
+        Provenance::namespaced(None, &bucket)
+    } else {
+        Provenance::child(bucket.owner.as_str(), &bucket)
     };
     let permissions = KeyRights { creates_buckets: false, operator: false };
     create(context, arrival, &request.name, (request.id, request.secret), permissions, provenance).await

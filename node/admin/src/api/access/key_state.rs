@@ -75,10 +75,7 @@ pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, Admi
 pub(crate) async fn set(context: &AdminContext, actor: &Actor, id: &str, state: KeyState) -> Result<Bytes, AdminError> {
     let store = context.store();
     let is_signer = matches!(actor, Actor::Operator(signer) | Actor::Owner(signer) if signer == id);
-    let authority = match actor.is_operator() {
-        true => Authority::Operator,
-        false => Authority::Owner,
-    };
+    let authority = if actor.is_operator() { Authority::Operator } else { Authority::Owner };
     match state {
         KeyState::Disabled if is_signer => {
             let message = format!(

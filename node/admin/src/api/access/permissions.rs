@@ -121,9 +121,10 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: Obje
     let (store, now_ms) = (context.store(), context.now_ms());
     let (settings, buckets) = tokio::try_join!(store.buckets.settings_uncached(bucket), store.buckets.all_buckets())?;
     let mut principals = callers::principals(context).await?;
-    let grants = match acls == ObjectAcls::Included && honors_acls(bucket, &settings) {
-        true => store.buckets.find_object_grants(bucket).await?,
-        false => ObjectGrants::default(),
+    let grants = if acls == ObjectAcls::Included && honors_acls(bucket, &settings) {
+        store.buckets.find_object_grants(bucket).await?
+    } else {
+        ObjectGrants::default()
     };
     let (public_grants, key_grants): (Vec<_>, Vec<_>) =
         object_access(&grants, bucket).partition(|(id, _)| id == EVERYONE);

@@ -122,9 +122,10 @@ pub(crate) async fn change_permission(
     if change == RightChange::DenyAll
         && let Some(obstacles) = exposure(context, &updated_bucket).await?.obstacles(name)
     {
-        let message = match bucket.is_public() {
-            true => format!("the read permission for everyone was revoked, but {obstacles}"),
-            false => obstacles,
+        let message = if bucket.is_public() {
+            format!("the read permission for everyone was revoked, but {obstacles}")
+        } else {
+            obstacles
         };
         return Err(admin_error(StatusCode::CONFLICT, message));
     }
@@ -155,9 +156,10 @@ pub(crate) async fn set_partial_block(
 async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposure, AdminError> {
     let store = context.store();
     let settings = store.buckets.settings_uncached(bucket).await?;
-    let objects = match honors_public_acls(bucket, &settings) {
-        true => store.buckets.find_public_object(bucket).await?,
-        false => PublicObjects::None,
+    let objects = if honors_public_acls(bucket, &settings) {
+        store.buckets.find_public_object(bucket).await?
+    } else {
+        PublicObjects::None
     };
     let block = public_access_block(bucket, &settings);
     Ok(Exposure {

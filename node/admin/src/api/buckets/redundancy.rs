@@ -64,10 +64,7 @@ pub struct RedundancyPreview {
 
 impl BucketRedundancy {
     pub(super) fn of(is_coded: bool) -> Self {
-        match is_coded {
-            true => BucketRedundancy::Coded,
-            false => BucketRedundancy::Copies,
-        }
+        if is_coded { BucketRedundancy::Coded } else { BucketRedundancy::Copies }
     }
 }
 
@@ -263,16 +260,17 @@ impl Conversion<'_> {
                 continue;
             }
             let space = format!("{label} needs about {} more, and has {} free", binary_size(needed), binary_size(free));
-            let message = match needed > free {
-                true => format!(
+            let message = if needed > free {
+                format!(
                     "full copies would not fit{scope}: {space}; add a disk or a node, or delete data and wait until its \
                      space is free"
-                ),
-                false => format!(
+                )
+            } else {
+                format!(
                     "full copies may not fit{scope}: {space}, but an earlier return to copies needs up to {}; retry when \
                      `trellis status` shows nothing waiting for conversion",
                     binary_size(pending)
-                ),
+                )
             };
             return Err(admin_error(StatusCode::CONFLICT, message));
         }

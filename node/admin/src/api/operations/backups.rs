@@ -70,18 +70,16 @@ pub struct NewRun {
 impl NewRun {
     /// Validates a value of `max_age_s`.
     pub fn check_max_age(max_age_s: u64) -> Result<u64, String> {
-        match (3600..=3650 * 86_400).contains(&max_age_s) {
-            true => Ok(max_age_s),
-            false => Err("the maximum age of a backup must be between one hour and ten years".to_owned()),
+        if (3600..=3650 * 86_400).contains(&max_age_s) {
+            Ok(max_age_s)
+        } else {
+            Err("the maximum age of a backup must be between one hour and ten years".to_owned())
         }
     }
 
     /// Clients may send no body, or `null`.
     fn parse(body: &[u8]) -> Result<NewRun, AdminError> {
-        match body.trim_ascii_start().starts_with(b"{") {
-            true => parse_body(body),
-            false => Ok(NewRun::default()),
-        }
+        if body.trim_ascii_start().starts_with(b"{") { parse_body(body) } else { Ok(NewRun::default()) }
     }
 }
 
@@ -160,9 +158,10 @@ impl BackupReport {
 /// Validates the name of a backup.
 pub fn check_backup_name(name: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    match (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_allowed) {
-        true => Ok(name.to_owned()),
-        false => Err(format!("the name of a backup must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`")),
+    if (1..=NAME_MAX_BYTES).contains(&name.len()) && name.chars().all(is_allowed) {
+        Ok(name.to_owned())
+    } else {
+        Err(format!("the name of a backup must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`"))
     }
 }
 

@@ -241,9 +241,10 @@ pub(crate) fn local_report(context: &AdminContext) -> ClusterSecretReport {
         revoked: history.revoked().iter().map(|key| PeerId(*key).to_string()).collect(),
         revoked_with_role: ids(with_role.map(NodeName::of).filter(is_revoked)),
         quorum_loss: quorum_loss(context, &BTreeSet::new()),
-        not_switched: match history.is_rotated() {
-            true => ids(active_members(knowledge).into_iter().filter(is_behind)),
-            false => Vec::new(),
+        not_switched: if history.is_rotated() {
+            ids(active_members(knowledge).into_iter().filter(is_behind))
+        } else {
+            Vec::new()
         },
         encryption_keys: Vec::new(),
         access_keys: Vec::new(),

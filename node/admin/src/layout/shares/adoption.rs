@@ -44,16 +44,17 @@ pub(in crate::layout) fn warnings(knowledge: &Knowledge, unusable: &BTreeSet<Nod
         "OVERWRITTEN OBJECTS CAN BECOME UNREADABLE IN EVERY VERSION: the newest metadata wins even if its data is \
          missing, and the blocks from the backups are then deleted. {requirement} {extent}"
     );
-    let procedure = match is_adopted {
-        true => format!(
+    let procedure = if is_adopted {
+        format!(
             "Keep the backups. If `trellis repair lost` finally lists objects, you can restore the backups again, and \
              recover without the nodes that were not restored: see {MANUAL}."
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "To keep the versions in the backups instead, first stop the nodes that were not restored, and keep their \
              directories. Then adopt with --allow-offline, and replace those nodes with `trellis node replace` and \
              `trellis layout force`. The cluster then has no changes from after the backups. For all steps, see {MANUAL}."
-        ),
+        )
     };
     vec![risk, procedure]
 }

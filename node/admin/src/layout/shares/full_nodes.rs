@@ -60,9 +60,8 @@ pub(in crate::layout) fn check(
 /// The amount by which a node's rows and fragments would exceed its disks. `None` if they fit, or if that is unknown.
 fn shortfall(next: &Layout, code: Code, member: &Member, condition: &Condition, sizes: &PartitionSizes) -> Option<u64> {
     let size = sizes.estimator(next);
-    let coded_size = |partition| match next.is_block_partition(partition) {
-        true => size(partition) / u64::from(code.data()),
-        false => size(partition),
+    let coded_size = |partition| {
+        if next.is_block_partition(partition) { size(partition) / u64::from(code.data()) } else { size(partition) }
     };
     let held = next.partitions().filter(|partition| next.holds(member.id, *partition));
     let needed_bytes = held.map(coded_size).fold(0, u64::saturating_add);

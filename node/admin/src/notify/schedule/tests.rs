@@ -131,9 +131,10 @@ impl Cluster {
         let peers: Vec<_> = peers.iter().map(|(name, shared)| (name.as_str(), shared)).collect();
         let node = &mut self.nodes[me];
         node.schedule.begin(&round, DELAY, &peers);
-        let update = match self.sends_heartbeats {
-            true => node.schedule.heartbeat(&round)?,
-            false => node.schedule.message(&round, DELAY)?,
+        let update = if self.sends_heartbeats {
+            node.schedule.heartbeat(&round)?
+        } else {
+            node.schedule.message(&round, DELAY)?
         };
         let mut text = format!("{me}:");
         for (sign, sightings) in [('+', &update.started), ('=', &update.ongoing), ('-', &update.ended)] {

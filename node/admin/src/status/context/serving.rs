@@ -99,9 +99,10 @@ impl AdminContext {
         let is_unconfirmed = !self.inner.components.standing.has_majority()
             && member(&snapshot, self.name().id()).is_some_and(|member| member.role.stores());
         // If every request fails anyway, the unreachable nodes are the more useful explanation.
-        match is_unconfirmed && missing_system_replicas(&snapshot, &votes.readers).is_empty() {
-            true => votes.with_unconfirmed(self.name()),
-            false => votes,
+        if is_unconfirmed && missing_system_replicas(&snapshot, &votes.readers).is_empty() {
+            votes.with_unconfirmed(self.name())
+        } else {
+            votes
         }
     }
 
@@ -148,15 +149,13 @@ impl AdminContext {
         let snapshot = self.layouts();
         let total = snapshot.newest_layout()?.assignment.len();
         let partitions = self.unavailable_partitions(&snapshot, &votes.readers)?.partitions;
-        let state = match votes.readers == votes.connected {
-            true => "are reachable",
-            false => "can vote",
-        };
-        let effect = match missing_system_replicas(&snapshot, &votes.readers).is_empty() {
-            true => format!(
+        let state = if votes.readers == votes.connected { "are reachable" } else { "can vote" };
+        let effect = if missing_system_replicas(&snapshot, &votes.readers).is_empty() {
+            format!(
                 "{partitions} of {total} partitions have no quorum, and only the objects in those partitions are unavailable"
-            ),
-            false => SYSTEM_OUTAGE.to_owned(),
+            )
+        } else {
+            SYSTEM_OUTAGE.to_owned()
         };
         Some(format!("too few replicas {state}: {effect}"))
     }
@@ -182,13 +181,15 @@ impl AdminContext {
             ),
             _ => String::new(),
         };
-        let scope = match missing_system_replicas(&snapshot, &votes.readers).is_empty() {
-            true => "only the objects in those partitions are unavailable",
-            false => SYSTEM_OUTAGE,
+        let scope = if missing_system_replicas(&snapshot, &votes.readers).is_empty() {
+            "only the objects in those partitions are unavailable"
+        } else {
+            SYSTEM_OUTAGE
         };
-        let (state, nodes) = match votes.readers == votes.connected {
-            true => ("are reachable", "unreachable nodes"),
-            false => ("can vote", "unreachable or rejected nodes"),
+        let (state, nodes) = if votes.readers == votes.connected {
+            ("are reachable", "unreachable nodes")
+        } else {
+            ("can vote", "unreachable or rejected nodes")
         };
         Some(format!(
             "too few replicas {state}: {} of {total} partitions have no quorum ({nodes}: {}); {scope}{advice}",
@@ -232,9 +233,10 @@ impl AdminContext {
         let serving = state == HealthState::Well;
         ServingReport {
             serving,
-            reason: match serving && !has_quorum {
-                true => SYSTEM_OUTAGE.to_owned(),
-                false => reason.replace(&self.name().to_string(), "ID"),
+            reason: if serving && !has_quorum {
+                SYSTEM_OUTAGE.to_owned()
+            } else {
+                reason.replace(&self.name().to_string(), "ID")
             },
         }
     }
@@ -248,8 +250,9 @@ pub(super) fn missing_system_replicas(snapshot: &LayoutSnapshot, connected: &BTr
     };
     let sets = knowledge.replica_sets::<NodeRules>(partition, knowledge.view(partition));
     let is_connected = |node| member(snapshot, node).is_some_and(|member| connected.contains(&PeerId(member.key)));
-    match sets.verdict(|node| if is_connected(node) { Vote::Yes } else { Vote::No }) == Verdict::Reached {
-        true => Vec::new(),
-        false => sets.members().into_iter().filter(|node| !is_connected(*node)).collect(),
+    if sets.verdict(|node| if is_connected(node) { Vote::Yes } else { Vote::No }) == Verdict::Reached {
+        Vec::new()
+    } else {
+        sets.members().into_iter().filter(|node| !is_connected(*node)).collect()
     }
 }

@@ -45,10 +45,7 @@ pub(crate) fn nodes(
     listed_nodes
         .insert(own_contact.name, listed_node(own_contact.name, LinkState::ThisNode, Some(own_contact.host.clone())));
     listed_nodes.extend(known_peers.iter().map(|peer| {
-        let state = match peer.addresses.is_empty() {
-            true => LinkState::NoAddress,
-            false => LinkState::Connecting,
-        };
+        let state = if peer.addresses.is_empty() { LinkState::NoAddress } else { LinkState::Connecting };
         (peer.name, listed_node(peer.name, state, peer.host.clone()))
     }));
     for member in &newest.members {

@@ -237,17 +237,11 @@ fn build_status(
     };
     let describe_partition = |partition: &UnderReplicated| PartitionCopies {
         partition: partition.partition.0,
-        holds: match row_partitions.contains(&partition.partition) {
-            true => PartitionKind::Rows,
-            false => PartitionKind::Blocks,
-        },
+        holds: if row_partitions.contains(&partition.partition) { PartitionKind::Rows } else { PartitionKind::Blocks },
         replicas: partition.replicas.iter().map(replica).collect(),
     };
     CopiesStatus {
-        state: match redundancy.lacks.is_empty() {
-            true => CopiesState::Full,
-            false => CopiesState::Lacking,
-        },
+        state: if redundancy.lacks.is_empty() { CopiesState::Full } else { CopiesState::Lacking },
         full_until_ms,
         full_until_seconds_ago: full_until_ms.map(seconds_ago),
         blocks_read_since_seconds_ago: redundancy.scrubbed_since_us().map(|us| seconds_ago(us / 1000)),

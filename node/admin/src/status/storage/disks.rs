@@ -116,9 +116,10 @@ impl DiskMonitor {
             let directory = path.display().to_string();
             let waited = self.pending_writes.observe(&directory, progress, now)?;
             // A block directory that is not reported is on the disk of the data directory.
-            match disks.iter().any(|disk| disk.directory == directory) {
-                true => Some((directory, waited)),
-                false => Some((self.disks.data.display().to_string(), waited)),
+            if disks.iter().any(|disk| disk.directory == directory) {
+                Some((directory, waited))
+            } else {
+                Some((self.disks.data.display().to_string(), waited))
             }
         };
         progress.into_iter().filter_map(blocked).collect_tree()
@@ -201,10 +202,7 @@ impl Disks {
     fn data_state(&self, free_bytes: Option<u64>) -> (DiskState, Option<String>) {
         let is_read_only = statvfs(&self.data).is_ok_and(|stats| stats.f_flag.contains(StatVfsMountFlags::RDONLY));
         if let Some(fault) = is_read_only.then_some(StorageFault::ReadOnly).or(self.rows.fault()) {
-            let state = match fault == StorageFault::ReadOnly {
-                true => DiskState::ReadOnly,
-                false => DiskState::Resting,
-            };
+            let state = if fault == StorageFault::ReadOnly { DiskState::ReadOnly } else { DiskState::Resting };
             return (state, Some(fault.to_string()));
         }
         // Block writes leave a reserve of inodes for the row store. The row store is therefore in danger only when

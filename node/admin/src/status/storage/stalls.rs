@@ -71,9 +71,10 @@ impl Probes {
             // A write that fails is not a stall. The stores report their own I/O errors.
             let result = probe(Path::new(&directory));
             let result = result.inspect_err(|error| tracing::debug!(directory, %error, "disk probe failed"));
-            match result.is_err_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem) {
-                true => probes.read_only.lock().insert(directory.clone()),
-                false => probes.read_only.lock().remove(&directory),
+            if result.is_err_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem) {
+                probes.read_only.lock().insert(directory.clone())
+            } else {
+                probes.read_only.lock().remove(&directory)
             };
             probes.in_flight.lock().remove(&directory);
         }))

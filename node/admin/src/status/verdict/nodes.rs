@@ -51,9 +51,10 @@ fn outage(status: &Status, facts: &Facts) -> Option<Diagnosis> {
         let action = "resolve the problems with nodes and disks; reads continue";
         return Some(Problem::new(ProblemCode::NoWriteQuorum, facts.writes.as_ref()?, action).into());
     }
-    let (code, general_action) = match facts.lacks_quorum {
-        true => (ProblemCode::NoQuorum, "resolve the problems with nodes and disks"),
-        false => (ProblemCode::NotServing, "if this persists, check this node's log and the other problems"),
+    let (code, general_action) = if facts.lacks_quorum {
+        (ProblemCode::NoQuorum, "resolve the problems with nodes and disks")
+    } else {
+        (ProblemCode::NotServing, "if this persists, check this node's log and the other problems")
     };
     if let Some(exclusion) = &facts.exclusion {
         return Some(Problem::new(code, &exclusion.summary, exclusion.action).into());

@@ -97,10 +97,7 @@ impl Profiles {
             // A new profile is stored with the absolute path.
             let file = if is_new { std::path::absolute(file)? } else { file.to_owned() };
             if let Some(reason) = why_unreadable(&file, user, is_sandboxed) {
-                let place = match is_new {
-                    true => String::new(),
-                    false => format!(" in {}", quoted(&FILES.profiles())),
-                };
+                let place = if is_new { String::new() } else { format!(" in {}", quoted(&FILES.profiles())) };
                 return Err(format!(
                     "the nightly backup cannot read {}, because {reason}; copy the file to {} with mode 644, and name the \
                      copy as ca_bundle of the profile {}{place}",

@@ -233,10 +233,7 @@ impl Job<'_> {
 
     /// Prints human-readable text. With `--json`, standard output is reserved for the result.
     fn show(&self, text: &str) {
-        match self.options.admin.is_json() {
-            true => note(text),
-            false => print_line(text),
-        }
+        if self.options.admin.is_json() { note(text) } else { print_line(text) }
     }
 
     fn print_json(&self, summary: &Summary) -> CliResult {

@@ -17,9 +17,12 @@ impl BlockStore {
     ) -> Result<(), CellsError> {
         let _lock = self.inner.lock(reference.block).await;
         let references = &self.inner.references;
-        let restore = || match references.is_corrupt(partition, reference) {
-            true => references.refer(partition, reference, SpaceClass::Upkeep).map(drop),
-            false => Ok(()),
+        let restore = || {
+            if references.is_corrupt(partition, reference) {
+                references.refer(partition, reference, SpaceClass::Upkeep).map(drop)
+            } else {
+                Ok(())
+            }
         };
         read(&*self.inner.rows, restore).await
     }

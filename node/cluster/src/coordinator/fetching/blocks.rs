@@ -162,9 +162,10 @@ impl Coordinator {
     async fn read_block(&self, read: BlockRead) -> Result<Bytes, BlockFailure> {
         let (mut place, mut retries) = (self.place(&Placement::Block(read.block.name)), 0);
         loop {
-            let fetched = match self.is_any_active(&place, Layout::has_shares) {
-                true => self.read_with_shares(&place, &read).await,
-                false => self.read_copy(&place, self.block_sources(&place), &read).await,
+            let fetched = if self.is_any_active(&place, Layout::has_shares) {
+                self.read_with_shares(&place, &read).await
+            } else {
+                self.read_copy(&place, self.block_sources(&place), &read).await
             };
             match (fetched, self.changed_place(&place)) {
                 (Err(failure), Some(new_place))

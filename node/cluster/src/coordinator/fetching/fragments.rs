@@ -49,18 +49,16 @@ pub(crate) struct Shortfall {
 impl Shortfall {
     /// Records that an owner has replied with an error, whose body is `body`.
     pub(super) fn record_error(&mut self, node: NodeId, body: &[u8]) {
-        match BlockFailure::is_disk_fault(body) {
-            true => self.failing.push(node),
-            false => self.silent.push(node),
-        }
+        if BlockFailure::is_disk_fault(body) { self.failing.push(node) } else { self.silent.push(node) }
     }
 }
 
 impl From<Shortfall> for BlockFailure {
     fn from(shortfall: Shortfall) -> Self {
-        let error = match shortfall.silent.is_empty() && shortfall.failing.is_empty() {
-            true => BlockError::Missing,
-            false => BlockError::NoQuorum,
+        let error = if shortfall.silent.is_empty() && shortfall.failing.is_empty() {
+            BlockError::Missing
+        } else {
+            BlockError::NoQuorum
         };
         BlockFailure { error, cause: shortfall.cause }
     }
@@ -159,9 +157,10 @@ impl Coordinator {
         };
         Box::pin(async move {
             let sources = self.rank_sources(vec![node], |_| true);
-            let mut fetch = match demand.is_background && node != self.me() {
-                true => self.fetch_in_background(sources, demand.bytes, send).await,
-                false => Fetch::new(self, sources, demand, send),
+            let mut fetch = if demand.is_background && node != self.me() {
+                self.fetch_in_background(sources, demand.bytes, send).await
+            } else {
+                Fetch::new(self, sources, demand, send)
             };
             Some(fetch.next_reply().await?.1)
         })
@@ -245,10 +244,11 @@ impl<'a> Gathering<'a> {
     }
 
     fn stalled(&self, holder: Holder) -> Boxed<'a, ()> {
-        match self.demand.is_background {
+        if self.demand.is_background {
             // The request may be waiting for the limit on background traffic. It is replaced only when it fails.
-            true => Box::pin(pending()),
-            false => self.coordinator.until_stalled(holder.node, 1),
+            Box::pin(pending())
+        } else {
+            self.coordinator.until_stalled(holder.node, 1)
         }
     }
 

@@ -92,10 +92,7 @@ impl Coordinator {
         bytes: u64,
         request: impl Fn(NodeId) -> Boxed<'a, SizedReply<T>> + Send + 'a,
     ) -> Fetch<'a, T> {
-        let size = match self.scheduler.is_short(bytes) {
-            true => TransferSize::Small,
-            false => TransferSize::Large,
-        };
+        let size = if self.scheduler.is_short(bytes) { TransferSize::Small } else { TransferSize::Large };
         let best = sources.iter().map(|source| source.rank).min();
         let best = sources.iter().filter(|source| Some(source.rank) == best);
         let best: Vec<NodeId> = best.map(|source| source.node).collect();
@@ -115,9 +112,10 @@ impl Coordinator {
     fn hedge_delay(&self, source: &Source) -> Duration {
         let hedge = Duration::from_millis(self.limits.hedge_ms);
         let records_us = (self.scheduler.bytes_per_s(source.node)).map_or(0, |rate| RECORDS_BYTES * 1_000_000 / rate);
-        match source.is_local() {
-            true => hedge * LOCAL_HEDGE_FACTOR,
-            false => hedge.max(source.round_trip.unwrap_or_default() * 3) + Duration::from_micros(records_us),
+        if source.is_local() {
+            hedge * LOCAL_HEDGE_FACTOR
+        } else {
+            hedge.max(source.round_trip.unwrap_or_default() * 3) + Duration::from_micros(records_us)
         }
     }
 
@@ -208,9 +206,10 @@ impl<'a, T> Fetch<'a, T> {
                 () = next_check => waiting = self.check(waiting.take()),
                 () = &mut deadline => {
                     let is_progressing = self.is_progressing(&mut watches);
-                    deadline = clock.sleep(match is_progressing {
-                        true => timeout,
-                        false => self.deadline_extension(timeout, waiting.is_some())?,
+                    deadline = clock.sleep(if is_progressing {
+                        timeout
+                    } else {
+                        self.deadline_extension(timeout, waiting.is_some())?
                     });
                 }
             }
@@ -276,10 +275,7 @@ impl<'a, T> Fetch<'a, T> {
     fn hedge_delay(&self, source: &Source) -> Duration {
         let (delay, timeout) = (self.coordinator.hedge_delay(source), self.coordinator.block_timeout());
         let longest = delay.max(timeout / BACKGROUND_HEDGE_FRACTION);
-        match self.demand.is_background {
-            true => longest,
-            false => delay.saturating_mul(self.backoff).min(longest),
-        }
+        if self.demand.is_background { longest } else { delay.saturating_mul(self.backoff).min(longest) }
     }
 
     /// Checks which sources are delivering, and returns what the request should wait for from now on.

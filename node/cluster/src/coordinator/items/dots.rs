@@ -37,9 +37,10 @@ impl Dots {
     pub(super) fn issue(&self, partition: Partition, key: &RowKey, is_insert: bool, env: &Env) -> Dot {
         let mut partitions = self.lock();
         let issuers = partitions.entry(partition).or_default();
-        let issuer = match (is_insert && issuers.are_disks_full) || issuers.full_items.contains(key) {
-            true => &mut issuers.spare,
-            false => &mut issuers.usual,
+        let issuer = if (is_insert && issuers.are_disks_full) || issuers.full_items.contains(key) {
+            &mut issuers.spare
+        } else {
+            &mut issuers.usual
         };
         (issuer.get_or_insert_with(|| DotIssuer::new(Incarnation(env.random_u64())))).issue::<NodeRules>()
     }

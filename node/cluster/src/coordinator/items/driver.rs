@@ -118,12 +118,11 @@ impl Coordinator {
                 }
             };
             let has_timers = !machine.is_waiting();
-            match has_timers {
-                true => quorum.start_deadline(),
-                false => {
-                    quorum.stop_timers();
-                    budget::record_waiting();
-                }
+            if has_timers {
+                quorum.start_deadline()
+            } else {
+                quorum.stop_timers();
+                budget::record_waiting();
             }
             let input = tokio::select! {
                 biased;
@@ -276,10 +275,7 @@ impl Calls {
         let mut is_bulk = matches!(call, ItemCall::Summary | ItemCall::Pull(_));
         loop {
             let body = encode(&ItemMessage { call, watch, is_bulk });
-            let lane = match is_bulk || body.len() > CONTROL_REQUEST_MAX_BYTES {
-                true => Lane::Bulk,
-                false => Lane::Control,
-            };
+            let lane = if is_bulk || body.len() > CONTROL_REQUEST_MAX_BYTES { Lane::Bulk } else { Lane::Control };
             let (call_reply, body) =
                 (self.call(node, lane, place.envelope(Call::Items), Payload::Received(body))).await;
             if !matches!(call_reply, CallReply::Items { .. }) {

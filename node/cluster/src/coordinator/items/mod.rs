@@ -65,10 +65,7 @@ impl<'a> ItemClient<'a> {
     /// The state of the bucket's gate. It is closed if any replica has reported so, in which case the bucket may have
     /// been deleted.
     pub fn gate(&self) -> Gate {
-        match self.has_seen_closed_gate.load(Ordering::Relaxed) {
-            true => Gate::Closed,
-            false => Gate::Open,
-        }
+        if self.has_seen_closed_gate.load(Ordering::Relaxed) { Gate::Closed } else { Gate::Open }
     }
 
     /// Reads an item.

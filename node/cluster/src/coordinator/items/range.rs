@@ -149,10 +149,7 @@ impl ItemClient<'_> {
     /// Fails if a deletion since this date may have been purged by now.
     fn check_marker(&self, date_ms: Option<u64>) -> Result<(), ItemError> {
         let lifetime = self.coordinator.limits.marker_lifetime();
-        match lifetime.has_expired::<NodeRules>(date_ms, self.now_ms()) {
-            true => Err(ItemError::MarkerExpired),
-            false => Ok(()),
-        }
+        if lifetime.has_expired::<NodeRules>(date_ms, self.now_ms()) { Err(ItemError::MarkerExpired) } else { Ok(()) }
     }
 
     /// The time by the clock that also dates tombstones.

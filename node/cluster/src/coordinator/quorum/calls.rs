@@ -234,9 +234,10 @@ impl Calls {
             if let Some(trust) = self.replica.peer_trust().filter(|trust| trust.awaits_check(peer))
                 && !Box::pin(trust.is_accepted_by(peer)).await
             {
-                match trust.is_refused() {
-                    true => return (CallReply::Failed, Bytes::new()),
-                    false => continue,
+                if trust.is_refused() {
+                    return (CallReply::Failed, Bytes::new());
+                } else {
+                    continue;
                 }
             }
             match self.network.call(peer, lane, message.clone()).await {

@@ -370,10 +370,7 @@ impl<'a> Quorum<'a> {
         let cannot_succeed = !self.retries_rejections && self.tracker.is_quorum_impossible(&self.place.sets);
         // After the first expiry, the attempt may still continue in another way.
         let is_blocked = std::mem::replace(&mut self.is_late, true) && self.is_blocked_by_corruption();
-        Poll::Ready(match cannot_succeed || is_blocked {
-            true => Timeout::Deadline,
-            false => Timeout::Stragglers,
-        })
+        Poll::Ready(if cannot_succeed || is_blocked { Timeout::Deadline } else { Timeout::Stragglers })
     }
 
     /// Ends the attempt.

@@ -217,9 +217,10 @@ impl<'a> OnceQuorum<'a> {
         let node = self.quorum.place.node_of(member);
         let earlier = self.take_reservation(member);
         let reservation = earlier.unwrap_or_else(|| Reservation::new(&self.coordinator.calls, member, node, stamp));
-        match member == self.coordinator.me() {
-            true => self.attempt.own_reservation = Some(reservation),
-            false => self.attempt.reservations.push(reservation),
+        if member == self.coordinator.me() {
+            self.attempt.own_reservation = Some(reservation);
+        } else {
+            self.attempt.reservations.push(reservation)
         }
     }
 

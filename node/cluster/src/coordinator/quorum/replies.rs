@@ -85,18 +85,12 @@ pub struct Rejections {
 impl Rejections {
     /// The error of an attempt that may have stored its value.
     pub(in crate::coordinator) fn or_unknown(self) -> ClusterError {
-        match self.by_all {
-            true => self.or_no_quorum(),
-            false => ClusterError::Unknown,
-        }
+        if self.by_all { self.or_no_quorum() } else { ClusterError::Unknown }
     }
 
     /// The error of a read of several rows or items that found no quorum.
     pub(in crate::coordinator) fn of_range(self) -> ClusterError {
-        match self.fault == Some(StorageFault::Overloaded) {
-            true => ClusterError::Overloaded,
-            false => ClusterError::NoQuorum,
-        }
+        if self.fault == Some(StorageFault::Overloaded) { ClusterError::Overloaded } else { ClusterError::NoQuorum }
     }
 
     /// The error of an attempt that has stored no value.

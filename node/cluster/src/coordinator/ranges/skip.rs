@@ -121,10 +121,8 @@ impl Coordinator {
         let Some(skipped) = shards.and_then(|shards| shards.into_iter().min_by(|a, b| a.to.cmp(&b.to))) else {
             return (below, true);
         };
-        let end = match skipped.to == span.to {
-            true => Position::at(RowKey::new(), Stamp::ZERO),
-            false => position_of(&skipped.to),
-        };
+        let end =
+            if skipped.to == span.to { Position::at(RowKey::new(), Stamp::ZERO) } else { position_of(&skipped.to) };
         (end.below.unwrap_or(below), skipped.is_end_of_run)
     }
 

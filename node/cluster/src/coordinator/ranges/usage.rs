@@ -73,9 +73,10 @@ impl Calls {
             let Some(reply) = self.send_once(node, Message { head, body }).await else {
                 return UsageReply::default();
             };
-            let (versions, counts) = match with_counts {
-                true => decode(&reply.body).unwrap_or_default(),
-                false => (decode(&reply.body).unwrap_or_default(), Vec::new()),
+            let (versions, counts) = if with_counts {
+                decode(&reply.body).unwrap_or_default()
+            } else {
+                (decode(&reply.body).unwrap_or_default(), Vec::new())
             };
             return UsageReply { reports: decode(&reply.head).unwrap_or_default(), versions, counts };
         }
@@ -83,9 +84,10 @@ impl Calls {
             Some(peer_trust) => !PeerTrust::is_refused(peer_trust) && peer_trust.is_accepted().await,
             None => true,
         };
-        match is_trusted && self.layouts().now().fenced().is_none() {
-            true => self.replica.rows().report_usage(&request, with_counts).await,
-            false => UsageReply::default(),
+        if is_trusted && self.layouts().now().fenced().is_none() {
+            self.replica.rows().report_usage(&request, with_counts).await
+        } else {
+            UsageReply::default()
         }
     }
 }
@@ -142,9 +144,10 @@ impl Coordinator {
         scope: Scope<'_>,
     ) -> BTreeMap<BucketId, (Usage, Option<ObjectCounts>)> {
         let mut reports = BTreeMap::new();
-        let chunk_size = match scope.with_items.len() < BUCKETS_MAX / usize::from(ITEM_SHARDS) {
-            true => BUCKETS_MAX,
-            false => BUCKETS_MAX / usize::from(ITEM_SHARDS),
+        let chunk_size = if scope.with_items.len() < BUCKETS_MAX / usize::from(ITEM_SHARDS) {
+            BUCKETS_MAX
+        } else {
+            BUCKETS_MAX / usize::from(ITEM_SHARDS)
         };
         for chunk in buckets.chunks(chunk_size) {
             let (mut queries, mut maps) = self.query_shards(chunk, scope).await;

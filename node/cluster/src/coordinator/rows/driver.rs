@@ -100,9 +100,10 @@ impl Coordinator {
                     // Stay above the previous stamp even if the clock went back. Otherwise an earlier value that a
                     // minority accepted could override the one that is acknowledged now.
                     stamp = self.stamp(above.max(stamp));
-                    match row.hold.zip(retry).is_some_and(|(hold, retry)| hold.ends_read(retry)) {
-                        true => Some(Input::Deadline),
-                        false => Some(Input::Again(stamp)),
+                    if row.hold.zip(retry).is_some_and(|(hold, retry)| hold.ends_read(retry)) {
+                        Some(Input::Deadline)
+                    } else {
+                        Some(Input::Again(stamp))
                     }
                 }
                 Step::Wait => self.next_input(&mut quorum, row, &mut ready, is_fetching).await,
@@ -148,8 +149,9 @@ impl Coordinator {
 
 /// The request to one replica. Only some replicas return the inline body for a read.
 pub(in crate::coordinator) fn request_for<V: Clone>(request: &Request<V>, needs_body: bool) -> Request<V> {
-    match matches!(request, Request::Read(Fetch::Full)) && !needs_body {
-        true => Request::Read(Fetch::Metadata),
-        false => request.clone(),
+    if matches!(request, Request::Read(Fetch::Full)) && !needs_body {
+        Request::Read(Fetch::Metadata)
+    } else {
+        request.clone()
     }
 }

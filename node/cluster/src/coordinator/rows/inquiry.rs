@@ -76,10 +76,7 @@ impl Coordinator {
                 Err(_) => return Finding::NoQuorum,
             }
         }
-        match recovery.proves_absence::<NodeRules>(self.recovery.now()) {
-            true => outcome,
-            false => Finding::NoQuorum,
-        }
+        if recovery.proves_absence::<NodeRules>(self.recovery.now()) { outcome } else { Finding::NoQuorum }
     }
 
     /// Finds at most `limit` rows of the key that may store the object, whatever its attempt log lists.

@@ -231,17 +231,16 @@ impl Log {
             };
             let swap = AttemptLog::appending(last_value.as_ref(), self.object, attempts);
             let op = OpId(coordinator.env.random_id());
-            let appended = match is_first {
-                true => {
-                    let content = swap.content;
-                    let written = coordinator.write_row(&row, op, content.clone(), until_us).await;
-                    written.map(|ballot| {
-                        let base = None;
-                        Swapped::Written(Accepted { ballot, op, base, content })
-                    })
-                }
+            let appended = if is_first {
+                let content = swap.content;
+                let written = coordinator.write_row(&row, op, content.clone(), until_us).await;
+                written.map(|ballot| {
+                    let base = None;
+                    Swapped::Written(Accepted { ballot, op, base, content })
+                })
+            } else {
                 // This variant takes no key lock, because the caller may hold that of the key's current row.
-                false => coordinator.swap_row_when(&row, op, until_us, async { Ok(swap) }).await,
+                coordinator.swap_row_when(&row, op, until_us, async { Ok(swap) }).await
             };
             match appended {
                 Ok(Swapped::Written(log)) => {

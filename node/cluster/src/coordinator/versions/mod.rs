@@ -161,19 +161,17 @@ impl Coordinator {
             },
             None => None,
         };
-        let spread = match options.needs_all_replicas {
-            true => Spread::AllReplicas,
-            false => Spread::Majorities,
-        };
+        let spread = if options.needs_all_replicas { Spread::AllReplicas } else { Spread::Majorities };
         let place = self.place_key(target.key.bucket, &target.key.key, spread);
         if matches!(command, KeyCommand::Put(_) | KeyCommand::PutNull(_)) {
             return self.run_put(target, command, place, options).await;
         }
         // A conditional PUT of the null version needs four round trips without interference, so competing ones would
         // preempt each other indefinitely.
-        let hold = match matches!(command, KeyCommand::PutNullIf(..)) {
-            true => Some(Hold::of_writer(self)),
-            false => (is_read(&command) || matches!(command, KeyCommand::Amend(..))).then(|| Hold::new(self)),
+        let hold = if matches!(command, KeyCommand::PutNullIf(..)) {
+            Some(Hold::of_writer(self))
+        } else {
+            (is_read(&command) || matches!(command, KeyCommand::Amend(..))).then(|| Hold::new(self))
         };
         // Writers replace the null version. If its change held the key only after a rejection, it would wait for them twice:
         // first as a delayed request, and then as the youngest holder.
@@ -350,9 +348,10 @@ impl<'a> Driver<'a> {
         input: fn(Stamp) -> Input<Object>,
     ) -> Step<Object> {
         let above = above.max(self.stamp);
-        let stamp = match is_creation {
-            true => self.options.creation_stamp(self.coordinator, self.target, above).await,
-            false => Ok(self.coordinator.stamp(above)),
+        let stamp = if is_creation {
+            self.options.creation_stamp(self.coordinator, self.target, above).await
+        } else {
+            Ok(self.coordinator.stamp(above))
         };
         match stamp {
             Ok(stamp) if stamp.time <= self.options.until_us => {

@@ -41,10 +41,8 @@ impl Coordinator {
                 Step::Done(outcome) => break Ok(outcome),
                 // The operation requests a stamp only while no replica has held its version, so a failure here is definite.
                 Step::NeedStamp { above, is_retry, .. } => {
-                    let above = match is_retry {
-                        true => quorum.prepare_retry(stamp, above, options.until_us).await,
-                        false => Some(above),
-                    };
+                    let above =
+                        if is_retry { quorum.prepare_retry(stamp, above, options.until_us).await } else { Some(above) };
                     let Some(above) = above else {
                         break Err(ClusterError::NoQuorum);
                     };

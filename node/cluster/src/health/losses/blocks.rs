@@ -58,9 +58,10 @@ pub(crate) async fn detect_lost_blocks(
     let mut partitions = coordinator.replica.partitions_of_blocks();
     let is_due = |partition| !is_routine || !repairs.disk_scans.is_valid(partition, coordinator.env.clock.monotonic());
     partitions.retain(|partition| is_due(*partition));
-    let unlisted = match partitions.iter().any(|partition| repairs.copies.is_in_sync(*partition)) {
-        true => coordinator.replica.digests().unlisted_leaves(&partitions).await?,
-        false => BTreeMap::new(),
+    let unlisted = if partitions.iter().any(|partition| repairs.copies.is_in_sync(*partition)) {
+        coordinator.replica.digests().unlisted_leaves(&partitions).await?
+    } else {
+        BTreeMap::new()
     };
     for partition in partitions {
         // A comparison may have scanned the partition in the meantime.

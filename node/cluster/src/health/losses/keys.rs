@@ -70,9 +70,10 @@ pub(crate) async fn record_before_drop(
     until_us: u64,
 ) -> Result<(), ClusterError> {
     let is_recovering = coordinator.replica.repairs().recovery.report().is_some();
-    match is_recovering && may_be_missing(coordinator, owner, until_us) {
-        true => record_if_missing(coordinator, owner).await,
-        false => Ok(()),
+    if is_recovering && may_be_missing(coordinator, owner, until_us) {
+        record_if_missing(coordinator, owner).await
+    } else {
+        Ok(())
     }
 }
 

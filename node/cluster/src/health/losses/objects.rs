@@ -185,9 +185,10 @@ impl Calls {
         let read_pages = async {
             let mut from = Some(0);
             while let Some(start) = from.take() {
-                let inquiry = match holders.is_empty() {
-                    true => Inquiry::Lost(start),
-                    false => Inquiry::Unavailable(holders.clone(), start),
+                let inquiry = if holders.is_empty() {
+                    Inquiry::Lost(start)
+                } else {
+                    Inquiry::Unavailable(holders.clone(), start)
                 };
                 let reply = self.status_reply(node, &inquiry).await;
                 let Some((head, body)) = reply.and_then(|reply| Some((decode_status::<PageHead>(&reply)?, reply.body)))

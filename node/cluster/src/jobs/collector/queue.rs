@@ -158,9 +158,10 @@ impl Collector {
             state.undecided.remove(version);
             return Ok((None, Some((key, Change::Remove))));
         };
-        match new.wait == Wait::default() {
-            true => self.state.lock().undecided.record_failure(version),
-            false => self.state.lock().undecided.remove(version),
+        if new.wait == Wait::default() {
+            self.state.lock().undecided.record_failure(version)
+        } else {
+            self.state.lock().undecided.remove(version)
         }
         // Storing the result of every early check would use up the reserve of a full disk.
         let must_store = is_unmeasured || (has_expired && new != old);

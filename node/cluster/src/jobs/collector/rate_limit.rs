@@ -39,9 +39,10 @@ impl Speed {
             Speed::Throttled(speedup) => speedup,
             Speed::Urgent => SPEEDUP_MAX,
         };
-        Speed::Throttled(match last.references > previous.references {
-            true => (2 * speedup).min(SPEEDUP_MAX),
-            false => (speedup / 2).max(1),
+        Speed::Throttled(if last.references > previous.references {
+            (2 * speedup).min(SPEEDUP_MAX)
+        } else {
+            (speedup / 2).max(1)
         })
     }
 }

@@ -268,9 +268,10 @@ impl Collector {
     }
 
     fn record_removal(&self, is_removed: bool, check: &mut Check) {
-        match is_removed {
-            true => self.state.lock().collected.rows += 1,
-            false => check.wait_for(Wait::default()),
+        if is_removed {
+            self.state.lock().collected.rows += 1;
+        } else {
+            check.wait_for(Wait::default())
         }
     }
 

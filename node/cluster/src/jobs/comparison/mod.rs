@@ -265,10 +265,7 @@ impl Comparison {
         schedule.record(partition, attempt, cause.map(|cause| (cause, ())), env.clock.monotonic());
         let is_disk_full = errors.iter().any(Interrupted::is_full);
         self.repairs().copies.record_comparison(partition, is_disk_full);
-        Some(match errors.is_empty() {
-            true => CheckResult::InSync { age },
-            false => CheckResult::Unverified,
-        })
+        Some(if errors.is_empty() { CheckResult::InSync { age } } else { CheckResult::Unverified })
     }
 
     /// Compares digests and syncs the leaves that differ. Returns the age of the disk scan that the comparison has relied
@@ -343,10 +340,8 @@ impl Comparison {
         let Some(started) = started.filter(|_| Ledger::is_renewed_by::<NodeRules>(difference.scope)) else {
             return;
         };
-        let fences = match difference.has_same_root {
-            true => Some(Fences::new()),
-            false => newest_fences(&self.coordinator, place).await,
-        };
+        let fences =
+            if difference.has_same_root { Some(Fences::new()) } else { newest_fences(&self.coordinator, place).await };
         if let Some(fences) = fences {
             let replica = &self.coordinator.replica;
             replica.rows().finish_comparison(&started, difference.doubtful, &fences);

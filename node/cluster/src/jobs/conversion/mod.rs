@@ -302,8 +302,5 @@ fn offline_owner(coordinator: &Coordinator, place: &Place) -> Option<NodeId> {
 fn local_failure(coordinator: &Coordinator, error: &BlockStoreError) -> ConversionPause {
     tracing::debug!(%error, "cannot convert a block; it will be retried");
     coordinator.progress(Job::Conversion).failed(error);
-    match error.is_full() {
-        true => ConversionPause::Full(coordinator.me()),
-        false => ConversionPause::Behind(coordinator.me()),
-    }
+    if error.is_full() { ConversionPause::Full(coordinator.me()) } else { ConversionPause::Behind(coordinator.me()) }
 }

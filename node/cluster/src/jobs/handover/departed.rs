@@ -39,10 +39,11 @@ pub async fn remove_departed_rows(coordinator: &Coordinator) {
                 }
             }
         }
-        match is_finished {
-            true => runner.after(interval).await,
+        if is_finished {
+            runner.after(interval).await
+        } else {
             // The move waits for the removal, so the first retries come soon.
-            false => runner.retry(shortest_delay, interval).await,
+            runner.retry(shortest_delay, interval).await
         }
     }
 }

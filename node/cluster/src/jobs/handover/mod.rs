@@ -179,9 +179,10 @@ impl Handover {
         let mut result = Ok(());
         for epoch in epochs {
             let (pass, attempt) = (Pass::new(coordinator), coordinator.attempt());
-            let outcome = match coordinator.replica.is_block_partition(epoch.partition) {
-                true => self.leave_blocks(&pass, epoch.partition).await,
-                false => self.leave_rows(&pass, epoch).await,
+            let outcome = if coordinator.replica.is_block_partition(epoch.partition) {
+                self.leave_blocks(&pass, epoch.partition).await
+            } else {
+                self.leave_rows(&pass, epoch).await
             };
             let mut report = pass.report();
             match outcome {
@@ -276,28 +277,27 @@ impl Handover {
     fn may_leave(&self, snapshot: &LayoutSnapshot, epoch: PartitionEpoch) -> bool {
         let replica = &self.coordinator.replica;
         let view = snapshot.peer.knowledge.view(epoch.partition);
-        let removal = match replica.is_block_partition(epoch.partition) {
-            true => Removal::HandedOverReference(epoch.partition, view),
-            false => Removal::Epoch(epoch),
+        let removal = if replica.is_block_partition(epoch.partition) {
+            Removal::HandedOverReference(epoch.partition, view)
+        } else {
+            Removal::Epoch(epoch)
         };
         is_left(snapshot, replica.block_store().cleared(), removal)
     }
 
     fn is_retained(&self, snapshot: &LayoutSnapshot, partition: Partition) -> bool {
         let replica = &self.coordinator.replica;
-        match replica.is_block_partition(partition) {
-            true => replica.block_store().cleared().retains(&snapshot.peer, partition),
-            false => retains_permanently(&snapshot.peer.knowledge, snapshot.peer.me, partition),
+        if replica.is_block_partition(partition) {
+            replica.block_store().cleared().retains(&snapshot.peer, partition)
+        } else {
+            retains_permanently(&snapshot.peer.knowledge, snapshot.peer.me, partition)
         }
     }
 
     /// A permit of this job. Without one, the next run checks the conditions again.
     fn permit(&self, removal: Removal) -> Result<Permit, Interrupted> {
         self.coordinator.permit(Job::Handover, removal).ok_or_else(|| {
-            match may_run(&*self.coordinator, Job::Handover) {
-                true => Interrupted::ViewChanged,
-                false => Interrupted::NoQuorum,
-            }
+            if may_run(&*self.coordinator, Job::Handover) { Interrupted::ViewChanged } else { Interrupted::NoQuorum }
         })
     }
 

@@ -122,9 +122,10 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     async fn request_body(&self, node: NodeId, key: &RowKey) -> SizedReply<Option<Accepted<Row>>> {
         let (coordinator, place, timeout) = (self.coordinator, &self.place, self.step_timeout());
-        let fetched = match self.sources.pull_nodes().contains(&node) {
-            true => coordinator.fetch_stored(place, node, key, timeout).await,
-            false => coordinator.fetch_unfenced(place, node, key, timeout).await,
+        let fetched = if self.sources.pull_nodes().contains(&node) {
+            coordinator.fetch_stored(place, node, key, timeout).await
+        } else {
+            coordinator.fetch_unfenced(place, node, key, timeout).await
         };
         let row = fetched.as_ref().and_then(|fetched| fetched.content.live());
         let bytes = row.map_or(0, Row::inline_bytes);

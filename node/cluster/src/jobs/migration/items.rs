@@ -163,9 +163,10 @@ impl<S: Scope> PartitionSync<'_, S> {
             let is_counted = |node| node == me || states.contains_key(&node);
             let has_quorum = sets.has_quorum(is_counted);
             // Each request has its own timeout.
-            let next = match has_quorum {
-                true => coordinator.env.timeout(straggler_timeout, pending.next()).await,
-                false => Ok(pending.next().await),
+            let next = if has_quorum {
+                coordinator.env.timeout(straggler_timeout, pending.next()).await
+            } else {
+                Ok(pending.next().await)
             };
             match next {
                 Ok(Some((node, state))) => states.extend(state.map(|state| (node, state))),

@@ -250,10 +250,8 @@ impl Migration {
             return Err(Interrupted::NoQuorum);
         }
         sync.measure().await;
-        let items = match self.coordinator.replica.is_block_partition(partition) {
-            true => Ok(()),
-            false => sync.take_over_items().await,
-        };
+        let items =
+            if self.coordinator.replica.is_block_partition(partition) { Ok(()) } else { sync.take_over_items().await };
         sync.check_view()?;
         let checkpoint = sync.checkpoint();
         // The rows are copied even if some items are not, but the announcement needs both.

@@ -228,9 +228,10 @@ impl<S: Scope> PartitionSync<'_, S> {
                     straggler_timeout = self.coordinator.straggler_timer(&self.place);
                     protocol.on(SyncInput::StragglerTimeout)
                 }
-                () = &mut deadline, if pass.calls.is_empty() => return Err(match pass.obstacles.is_empty() {
-                    true => Interrupted::NoQuorum,
-                    false => Interrupted::Rejected(explain(self.coordinator, &self.place, &pass.obstacles)),
+                () = &mut deadline, if pass.calls.is_empty() => return Err(if pass.obstacles.is_empty() {
+                    Interrupted::NoQuorum
+                } else {
+                    Interrupted::Rejected(explain(self.coordinator, &self.place, &pass.obstacles))
                 }),
             };
             self.check_view()?;

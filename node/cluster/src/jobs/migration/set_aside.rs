@@ -64,10 +64,7 @@ pub(super) fn explain(coordinator: &Coordinator, place: &Place, obstacles: &Obst
         })
     };
     let causes: Vec<String> = place.sets.members().into_iter().filter_map(cause).collect();
-    match causes.is_empty() {
-        true => "its replicas did not agree on it in time".to_owned(),
-        false => causes.join("; "),
-    }
+    if causes.is_empty() { "its replicas did not agree on it in time".to_owned() } else { causes.join("; ") }
 }
 
 /// The rows that one pass over a partition has set aside.

@@ -204,10 +204,8 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// then never acknowledged, and would otherwise fill their disks again as soon as the operator has freed some space.
     /// Returns whether the row was settled.
     async fn discard_failed_write(&self, key: &RowKey, obstacles: &Obstacles, above: Stamp) -> bool {
-        let vote = |node| match obstacles.get(&node).is_some_and(|obstacle| obstacle.is_full()) {
-            true => Vote::Yes,
-            false => Vote::No,
-        };
+        let vote =
+            |node| if obstacles.get(&node).is_some_and(|obstacle| obstacle.is_full()) { Vote::Yes } else { Vote::No };
         let has_others = self.place.sets.members().into_iter().any(|node| vote(node) == Vote::No);
         if !has_others || self.place.sets.verdict(vote) != Verdict::Reached {
             return false;

@@ -41,9 +41,10 @@ pub(super) async fn restore<'a>(
     let Some(bucket) = bucket_of_shard(coordinator, shard).await else {
         return Ok(());
     };
-    let derived_row = match row.starts_with(b"f") {
-        true => (bucket.content.live().and_then(shard_map_in)).map(|map| row_of(&map.fence(shard))),
-        false => gate_of(&bucket, *row != Address::gate(shard, 0).key),
+    let derived_row = if row.starts_with(b"f") {
+        (bucket.content.live().and_then(shard_map_in)).map(|map| row_of(&map.fence(shard)))
+    } else {
+        gate_of(&bucket, *row != Address::gate(shard, 0).key)
     };
     let Some(mut newest) = derived_row else { return Ok(()) };
     let place = coordinator.place_of(epoch.partition, Spread::Majorities);

@@ -197,10 +197,7 @@ impl Scrub {
             "rows on disk differ from what was written; missing rows will be copied from other nodes. Check the \
              system log for disk and memory errors, and replace the node if this happens again"
         );
-        let message = match self.coordinator.replica.is_block_partition(partition) {
-            true => "block references",
-            false => "rows",
-        };
+        let message = if self.coordinator.replica.is_block_partition(partition) { "block references" } else { "rows" };
         let message = format!("{message} of partition {} differed from what was written", partition.0);
         self.progress().failed(&message);
         self.repairs().report_loss(&[partition]);

@@ -73,9 +73,10 @@ async fn collect_ranges(
             }
         }
         deleted.extend(page.deleted);
-        let batch = match deleted.len() >= CONCURRENT_PURGES || ranges.is_empty() {
-            true => std::mem::take(&mut deleted),
-            false => Vec::new(),
+        let batch = if deleted.len() >= CONCURRENT_PURGES || ranges.is_empty() {
+            std::mem::take(&mut deleted)
+        } else {
+            Vec::new()
         };
         let purges = stream::iter(batch).map(|key| async move { client.purge(permit, &key, before_ms).await });
         let outcomes: Vec<bool> = purges.buffer_unordered(CONCURRENT_PURGES).try_collect().await?;

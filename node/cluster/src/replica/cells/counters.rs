@@ -99,9 +99,10 @@ pub(in crate::replica) fn count(
     }
     let usage = counters.get(&bucket).copied().unwrap_or_default();
     let usage = usage.plus(after).minus(before);
-    match usage == UsageCounters::default() {
-        true => counters.remove(&bucket),
-        false => counters.insert(bucket, usage),
+    if usage == UsageCounters::default() {
+        counters.remove(&bucket)
+    } else {
+        counters.insert(bucket, usage)
     };
     Some((bucket, usage))
 }
@@ -145,10 +146,7 @@ impl EpochCounters {
 
 /// The change that stores the counters of a bucket.
 fn counters_change(epoch: PartitionEpoch, bucket: BucketId, usage: UsageCounters) -> (Bytes, Change) {
-    let change = match usage == UsageCounters::default() {
-        true => Change::Remove,
-        false => Change::Put(encode(&usage)),
-    };
+    let change = if usage == UsageCounters::default() { Change::Remove } else { Change::Put(encode(&usage)) };
     (physical(TALLIES, epoch, &bucket.0), change)
 }
 

@@ -10,9 +10,8 @@ use super::Cells;
 impl Cells {
     /// Records the change or removal of a row, after it has been applied.
     pub(super) fn track_tombstones(&self, partition: Partition, key: &[u8], before: &Cell<Row>, after: &Cell<Row>) {
-        let [old_us, new_us] = [before, after].map(|cell| match is_unsettled(cell) {
-            true => Some(cell.promised.time),
-            false => tombstone_ballot(cell).map(|ballot| ballot.time),
+        let [old_us, new_us] = [before, after].map(|cell| {
+            if is_unsettled(cell) { Some(cell.promised.time) } else { tombstone_ballot(cell).map(|ballot| ballot.time) }
         });
         if old_us != new_us && is_purgeable(key) {
             self.row_tombstones.record(partition, key, new_us);

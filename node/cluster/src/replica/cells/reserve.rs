@@ -48,10 +48,7 @@ pub(in crate::replica) fn space_class(
         || changes.iter().any(|change| live(&change.after).and_then(Row::upload).is_some());
     // The garbage collector proposes entries of attempt logs.
     let is_attempt_log = key.is_some_and(|key| key.starts_with(b"l"));
-    match precedes_data && !is_attempt_log && !is_migrated() {
-        true => SpaceClass::WriteBack,
-        false => SpaceClass::Deletion,
-    }
+    if precedes_data && !is_attempt_log && !is_migrated() { SpaceClass::WriteBack } else { SpaceClass::Deletion }
 }
 
 fn live(cell: &Cell<Row>) -> Option<&Row> {

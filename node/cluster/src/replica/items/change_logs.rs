@@ -90,9 +90,10 @@ impl ChangeLogs {
         });
         let keys = log.changes.keys_since::<NodeRules>(marker)?;
         let keys = keys.into_iter().filter(|key| range.contains(key));
-        Some(match range.reverse {
-            false => keys.take(limit).cloned().collect(),
-            true => keys.rev().take(limit).cloned().collect(),
+        Some(if range.reverse {
+            keys.rev().take(limit).cloned().collect()
+        } else {
+            keys.take(limit).cloned().collect()
         })
     }
 

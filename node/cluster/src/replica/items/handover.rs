@@ -23,9 +23,10 @@ impl ItemReplica<'_> {
             cold::check()?;
             let values = rows.to_values();
             let content = values.iter().find(|value| value.dot == dot).map(Value::is_complete);
-            let value = match rows.lost().contains(&dot) {
-                true => Evidence::LacksMetadata,
-                false => Evidence::of_item_value(content, writer.state.replica.vector().contains(dot)),
+            let value = if rows.lost().contains(&dot) {
+                Evidence::LacksMetadata
+            } else {
+                Evidence::of_item_value(content, writer.state.replica.vector().contains(dot))
             };
             let written_at = writer.state.written_at;
             Ok(Versioned { value, written_at })

@@ -136,9 +136,10 @@ impl ItemReplica<'_> {
         watch: Option<WatchId>,
     ) -> Result<(CallReply, ItemReply), ReplicaError> {
         let slots = &self.replica.page_slots;
-        let mut slot = match matches!(call, ItemCall::Scan(_) | ItemCall::ScanAbridged(_)) {
-            true => Some(slots.acquire().await),
-            false => None,
+        let mut slot = if matches!(call, ItemCall::Scan(_) | ItemCall::ScanAbridged(_)) {
+            Some(slots.acquire().await)
+        } else {
+            None
         };
         // The size of other replies is known only once they are built. If a large one finds no free slot, the request
         // is executed again after waiting for one, which is safe for every request.

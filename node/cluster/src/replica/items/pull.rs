@@ -160,10 +160,8 @@ impl ItemReplica<'_> {
         snapshot: &Snapshot,
         PulledItems { mut page, omitted }: PulledItems,
     ) -> Result<(SyncStep<RowKey>, Amount), ReplicaError> {
-        let for_content = match self.replica.is_syncing(context.partition) {
-            true => SpaceClass::Migration,
-            false => SpaceClass::New,
-        };
+        let for_content =
+            if self.replica.is_syncing(context.partition) { SpaceClass::Migration } else { SpaceClass::New };
         self.update_items(context, |writer| {
             let (mut own_items, mut next) = (BTreeMap::new(), Some(snapshot.from.clone()));
             while let Some(from) = next {

@@ -271,8 +271,5 @@ fn put_run(tables: Tables<'_>, run: &Run) -> (Bytes, Change) {
 
 /// The change that stores these sums.
 pub(super) fn sums_row(sums: Sums) -> Change {
-    match sums == Sums::default() {
-        true => Change::Remove,
-        false => Change::Put(encode(&sums)),
-    }
+    if sums == Sums::default() { Change::Remove } else { Change::Put(encode(&sums)) }
 }

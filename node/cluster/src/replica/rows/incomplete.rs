@@ -23,9 +23,10 @@ pub(in crate::replica) fn wrap(reply: CallReply) -> ReplyWithBody {
         || matches!(&reply, CallReply::Current(page) if has_stand_in(&page.scanned))
         || matches!(&reply, CallReply::CurrentHeads(page) if has_stand_in(&page.scanned))
         || matches!(&reply, CallReply::Versions { page, .. } if page.keys.iter().any(|(_, key)| key.has_stand_in()));
-    match is_incomplete {
-        true => (CallReply::Failed, [CORRUPT_ROW, &encode(&reply)[..]].concat().into()),
-        false => (reply, Bytes::new()),
+    if is_incomplete {
+        (CallReply::Failed, [CORRUPT_ROW, &encode(&reply)[..]].concat().into())
+    } else {
+        (reply, Bytes::new())
     }
 }
 

@@ -115,9 +115,10 @@ impl RowReplica<'_> {
         let (epoch, counters, mut object_counts) = {
             let mut rows = self.replica.cells.lock(context.partition);
             let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
-            let object_counts: Option<Vec<ObjectCounts>> = match with_counts {
-                true => buckets.iter().map(|bucket| rows.object_counts(epoch, *bucket)).collect(),
-                false => None,
+            let object_counts: Option<Vec<ObjectCounts>> = if with_counts {
+                buckets.iter().map(|bucket| rows.object_counts(epoch, *bucket)).collect()
+            } else {
+                None
             };
             (epoch, rows.counters(epoch, buckets)?, object_counts)
         };

@@ -53,10 +53,7 @@ impl ActivePulls {
     }
 
     fn of(&self, partition: Partition) -> SyncActivity {
-        match self.includes(partition) {
-            true => SyncActivity::Pulling,
-            false => SyncActivity::Quiet,
-        }
+        if self.includes(partition) { SyncActivity::Pulling } else { SyncActivity::Quiet }
     }
 }
 

@@ -167,9 +167,10 @@ impl Replica {
     /// One call of the step, under the partition's lock.
     fn transact(&self, request: &StepRequest<'_>) -> Result<ControlFlow<PendingReply, Prerequisite>, ReplicaError> {
         let partition = request.context.partition;
-        let lock = match request.operation.is_read() {
-            true => Lock::Shared(self.cells.lock_shared(partition)),
-            false => Lock::Exclusive(self.cells.lock(partition)),
+        let lock = if request.operation.is_read() {
+            Lock::Shared(self.cells.lock_shared(partition))
+        } else {
+            Lock::Exclusive(self.cells.lock(partition))
         };
         if let Some(ballot) = self.blocked_ballot(request) {
             return Ok(ControlFlow::Continue(Prerequisite::Reservations(ballot)));

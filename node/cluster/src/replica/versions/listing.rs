@@ -105,9 +105,10 @@ impl VersionReplica<'_> {
     ) -> Result<Versioned<VersionsPage<Object>>, CellsError> {
         let limit = self.replica.pull_limit(range.limit);
         let page = self.replica.read(|| self.read_versions(epoch, range, below, limit)).await?;
-        match page.value.keys.iter().any(|(_, snapshot)| snapshot.has_stand_in()) {
-            true => Err(RowsError::Corrupt.into()),
-            false => Ok(page),
+        if page.value.keys.iter().any(|(_, snapshot)| snapshot.has_stand_in()) {
+            Err(RowsError::Corrupt.into())
+        } else {
+            Ok(page)
         }
     }
 

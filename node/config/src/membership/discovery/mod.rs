@@ -84,9 +84,10 @@ impl Discovery<'_> {
     pub async fn run(&self, listener: TcpListener) -> Result<InitialLayout, DiscoveryError> {
         let endpoint = Endpoint::new(&self.directory.identity, self.secret.clone());
         // A node with rows belongs to a cluster, even if its copy of the initial layout is missing.
-        let state = match self.join_only || self.directory.rows().exists() {
-            true => State::Joining,
-            false => State::New(self.offer.clone()),
+        let state = if self.join_only || self.directory.rows().exists() {
+            State::Joining
+        } else {
+            State::New(self.offer.clone())
         };
         let own =
             Announcement { id: self.directory.name(), addresses: vec![self.address.clone()], state, settings: None };
@@ -175,9 +176,10 @@ impl Discovery<'_> {
         }
         let reply = self.env.timeout(QUERY_TIMEOUT, endpoint.query(self.env, peer)).await;
         let reply = reply.unwrap_or(Err(HandshakeError::TimedOut)).map_err(|error| {
-            match error == HandshakeError::SecretDiffers {
-                true => "it has a different cluster secret".to_owned(),
-                false => error.to_string(),
+            if error == HandshakeError::SecretDiffers {
+                "it has a different cluster secret".to_owned()
+            } else {
+                error.to_string()
             }
         })?;
         Announcement::decode(&reply)

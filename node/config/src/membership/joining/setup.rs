@@ -163,14 +163,16 @@ impl Installation {
         has_first_key: bool,
         initial_layout: &str,
     ) -> String {
-        let secret = match options.variables.is_set(SECRET_VARIABLE) {
-            true => format!("# The cluster secret comes from {SECRET_VARIABLE} or {SECRET_VARIABLE}_FILE."),
-            false => format!("cluster_secret_file = {}", quoted(SECRET_FILE)),
+        let secret = if options.variables.is_set(SECRET_VARIABLE) {
+            format!("# The cluster secret comes from {SECRET_VARIABLE} or {SECRET_VARIABLE}_FILE.")
+        } else {
+            format!("cluster_secret_file = {}", quoted(SECRET_FILE))
         };
         let path = |path: &Path| quoted(&path.to_string_lossy());
-        let first_key_line = match has_first_key {
-            true => format!("first_access_key_file = {}\n", quoted(CREDENTIALS_FILE)),
-            false => String::new(),
+        let first_key_line = if has_first_key {
+            format!("first_access_key_file = {}\n", quoted(CREDENTIALS_FILE))
+        } else {
+            String::new()
         };
         let region = match region {
             ANY_REGION => NO_REGION.to_owned(),

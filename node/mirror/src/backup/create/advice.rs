@@ -15,12 +15,13 @@ pub(super) fn note_denial(client: &Client, bucket: &str, error: &Error) {
     }
     let profile = &client.profile;
     let exemption = serde_json::json!({"aws:userid": profile.access_key});
-    let alternative = match client.endpoint.is_https {
-        true => String::new(),
-        false => format!(
+    let alternative = if client.endpoint.is_https {
+        String::new()
+    } else {
+        format!(
             " If the policy only requires TLS, you can instead use https:// endpoints in the profile {}.",
             profile.name
-        ),
+        )
     };
     client.session.note(&format!(
         "The backup was denied access to the bucket {bucket}. If its policy has a Deny, the owner can exempt the backup's key by \

@@ -53,9 +53,10 @@ impl Verifier {
     pub(super) fn matches(mut self) -> bool {
         // An empty object can have an empty part.
         self.update(&[]);
-        let digest = match self.part_digests.is_empty() {
-            true => self.hasher.finish(),
-            false => Checksum::of(self.hasher.algorithm(), &self.part_digests),
+        let digest = if self.part_digests.is_empty() {
+            self.hasher.finish()
+        } else {
+            Checksum::of(self.hasher.algorithm(), &self.part_digests)
         };
         digest.to_bytes() == self.expected
     }

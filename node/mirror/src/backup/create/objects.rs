@@ -164,9 +164,10 @@ impl Reader {
                         (versions, index, changes) = (self.records(&key, entries), 0, changes + 1);
                         continue;
                     }
-                    match matches!(error, Error::Corrupt(_)) {
-                        true => self.lose(Loss::Integrity, &key, format!("not copied: {error}")),
-                        false => self.session.fail(&self.bucket.name, Some(&key), error.to_string()),
+                    if matches!(error, Error::Corrupt(_)) {
+                        self.lose(Loss::Integrity, &key, format!("not copied: {error}"))
+                    } else {
+                        self.session.fail(&self.bucket.name, Some(&key), error.to_string())
                     }
                     note_denial(&self.bucket.client, &self.bucket.name, &error);
                     unreadable(listed, error.to_string())

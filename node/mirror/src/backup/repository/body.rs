@@ -84,9 +84,10 @@ impl Run {
     pub(crate) async fn relocate(&self, extents: &mut [Extent]) -> Result<()> {
         for extent in extents.iter_mut().filter(|extent| !self.can_reuse_body(&[**extent])) {
             let old = *extent;
-            let copy = match old.length() >= SHARED_MIN_BYTES {
-                true => Arc::clone(self.relocations().lock().entry(old).or_default()),
-                false => Arc::default(),
+            let copy = if old.length() >= SHARED_MIN_BYTES {
+                Arc::clone(self.relocations().lock().entry(old).or_default())
+            } else {
+                Arc::default()
             };
             *extent = *copy.get_or_try_init(|| self.copy_extent(old)).await?;
         }

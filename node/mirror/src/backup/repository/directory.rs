@@ -115,10 +115,7 @@ impl Directory {
         let advice = known.iter().find(|(kind, _)| *kind == cause.kind());
         let advice = advice.map_or("check that the disk is connected and mounted", |(_, advice)| advice);
         let message = format!("cannot {action} {}: {cause}; {advice}", self.root.join(name).display());
-        let error = match advice == FULL_ADVICE {
-            true => Error::Full(message),
-            false => Error::Other(message),
-        };
+        let error = if advice == FULL_ADVICE { Error::Full(message) } else { Error::Other(message) };
         self.require_presence().err().unwrap_or(error)
     }
 

@@ -97,10 +97,7 @@ impl Prefix {
             String::new()
         };
         let message = format!("cannot use the repository in the bucket {}: {error}{advice}", self.bucket);
-        match is_full {
-            true => Error::Full(message),
-            false => Error::Other(message),
-        }
+        if is_full { Error::Full(message) } else { Error::Other(message) }
     }
 
     /// Creates the bucket unless it exists.

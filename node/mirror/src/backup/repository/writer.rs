@@ -115,9 +115,10 @@ impl Repository {
                 Some(Ok(base)) => {
                     used.push(record);
                     start.segments.extend_from_slice(&base.segments);
-                    match record.1 == Kind::Snapshot {
-                        true => bases.snapshot = Some(base),
-                        false => bases.checkpoint = Some(base),
+                    if record.1 == Kind::Snapshot {
+                        bases.snapshot = Some(base);
+                    } else {
+                        bases.checkpoint = Some(base);
                     }
                 }
             }
@@ -183,9 +184,10 @@ impl Run {
 
     /// Waits until there is memory for a body of this size.
     pub(crate) async fn body(&self, size: u64) -> BodyWriter {
-        let permit = match size > SMALL_BODY_MAX_BYTES {
-            true => Arc::clone(&self.0.large_bodies).acquire_owned().await.ok(),
-            false => None,
+        let permit = if size > SMALL_BODY_MAX_BYTES {
+            Arc::clone(&self.0.large_bodies).acquire_owned().await.ok()
+        } else {
+            None
         };
         BodyWriter::new(self.clone(), size, permit)
     }

@@ -90,9 +90,10 @@ impl Paths {
         for component in name.split('/') {
             let end = start + component.len();
             let is_taken = self.files.iter().any(|file| file.len() == end);
-            components.push(match is_taken || !is_plain(component) {
-                true => substitute(component, end < name.len() || is_directory),
-                false => component.to_owned(),
+            components.push(if is_taken || !is_plain(component) {
+                substitute(component, end < name.len() || is_directory)
+            } else {
+                component.to_owned()
             });
             start = end + 1;
         }
@@ -141,20 +142,22 @@ impl File {
         if !session.options.overwrite
             && let Ok(existing) = path.symlink_metadata()
         {
-            let is_copy = match self.is_directory {
-                true => existing.is_dir(),
-                false => files::is_copy(&path, &existing, version, &self.context.repository)
+            let is_copy = if self.is_directory {
+                existing.is_dir()
+            } else {
+                files::is_copy(&path, &existing, version, &self.context.repository)
                     .await
-                    .map_err(|cause| Error::Other(format!("cannot compare {path:?} with the snapshot: {cause}")))?,
+                    .map_err(|cause| Error::Other(format!("cannot compare {path:?} with the snapshot: {cause}")))?
             };
-            match is_copy {
-                true => session.count(|counts| counts.unchanged += 1),
-                false => session.lose(
+            if is_copy {
+                session.count(|counts| counts.unchanged += 1)
+            } else {
+                session.lose(
                     Loss::Conflicts,
                     &self.bucket,
                     Some(&version.key),
                     "not copied: another file has this name".to_owned(),
-                ),
+                )
             }
             return Ok(());
         }
@@ -195,9 +198,10 @@ impl File {
                 && let Err(error) = std::fs::create_dir(&directory)
                 && !exists()
             {
-                return Err(match error.kind() == ErrorKind::AlreadyExists {
-                    true => io::Error::other(format!("{directory:?} is a file or a symbolic link; move it away")),
-                    false => error,
+                return Err(if error.kind() == ErrorKind::AlreadyExists {
+                    io::Error::other(format!("{directory:?} is a file or a symbolic link; move it away"))
+                } else {
+                    error
                 });
             }
         }
@@ -209,9 +213,10 @@ impl File {
         let message = format!("cannot write {:?}: {cause}", self.root.join(&self.path));
         let is_general =
             [ErrorKind::StorageFull, ErrorKind::QuotaExceeded, ErrorKind::ReadOnlyFilesystem].contains(&cause.kind());
-        match is_general || !self.root.is_dir() {
-            true => self.context.halt(&Error::Other(format!("{message}; check the disk, and run the command again"))),
-            false => Error::Other(message),
+        if is_general || !self.root.is_dir() {
+            self.context.halt(&Error::Other(format!("{message}; check the disk, and run the command again")))
+        } else {
+            Error::Other(message)
         }
     }
 }

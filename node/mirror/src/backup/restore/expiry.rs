@@ -80,10 +80,7 @@ fn deletes_any(lifecycle: &Lifecycle, history: &[StoredVersion], calendar: Calen
             if calendar.keeps_times {
                 time = Timestamp::from_ms(version.modified_ms);
             }
-            let tags = match lifecycle.needs_tags() {
-                true => tags_of(version),
-                false => Tags::default(),
-            };
+            let tags = if lifecycle.needs_tags() { tags_of(version) } else { Tags::default() };
             let subject = VersionSubject {
                 key: &version.key,
                 modified: time,

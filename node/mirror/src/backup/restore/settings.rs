@@ -87,12 +87,13 @@ impl Restore {
             Step::Copy(setting) if job.waits_for_objects(setting) => {}
             Step::Copy(setting) if setting.query == LIFECYCLE.query => self.write_rules(target).await?,
             Step::Copy(setting) => return job.mirror_setting(setting).await,
-            Step::PostponePolicy => job.session.note(&match policy().is_in_place(job).await? {
-                true => format!(
+            Step::PostponePolicy => job.session.note(&if policy().is_in_place(job).await? {
+                format!(
                     "The policy of {name} may deny the restoring key. With --settings --overwrite, and without --dry-run, the \
                      restore exempts that key while it runs."
-                ),
-                false => format!("The policy of {name} exempts the restoring key until all objects are restored."),
+                )
+            } else {
+                format!("The policy of {name} exempts the restoring key until all objects are restored.")
             }),
             Step::Block => {
                 let put = |block: &String| job.destination.put(PUBLIC_ACCESS_BLOCK, None, block.clone().into());
@@ -184,10 +185,7 @@ impl Restore {
         {
             document.body = wanted.to_document();
         }
-        let is_disabled = match is_present {
-            true => existing == Some(&wanted),
-            false => job.mirror_setting(LIFECYCLE).await?,
-        };
+        let is_disabled = if is_present { existing == Some(&wanted) } else { job.mirror_setting(LIFECYCLE).await? };
         for name in expiry::names(rules, &due).into_iter().filter(|_| is_disabled) {
             job.session.note(&format!(
                 "The lifecycle rule {name} of {bucket} is disabled, because it would expire restored objects at once. Copy \

@@ -231,9 +231,10 @@ impl Target {
         }
         while !versions.is_empty() {
             // If both lists are empty, the mirror looks up the key, and does not count its progress.
-            let source: Vec<_> = match std::mem::take(&mut is_absent) {
-                true => versions.iter().map(StoredVersion::entry).collect(),
-                false => Vec::new(),
+            let source: Vec<_> = if std::mem::take(&mut is_absent) {
+                versions.iter().map(StoredVersion::entry).collect()
+            } else {
+                Vec::new()
             };
             uncounted -= source.len();
             let history = Arc::new(History::new(std::mem::take(&mut versions)));

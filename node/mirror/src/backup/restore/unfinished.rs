@@ -110,10 +110,7 @@ impl Unfinished {
         let counts = report.counts;
         let was_stopped = backup.session.stop.is_cancelled();
         let has_started = was_stopped || counts.versions + counts.unchanged + counts.items > 0;
-        let is_kept = |run: &RunId| match has_started {
-            true => *run == self.current,
-            false => self.earlier.contains(run),
-        };
+        let is_kept = |run: &RunId| if has_started { *run == self.current } else { self.earlier.contains(run) };
         for run in self.earlier.iter().chain([&self.current]).filter(|run| !is_kept(run)) {
             self.journal.remove(Mark::Snapshot(&run.to_string()));
         }

@@ -79,10 +79,7 @@ impl BlockDir {
     /// The free space for the status. A quota or a pool of disks can reject a write although the file system reports free
     /// space. The result is then 0 until a block has been written, so this must not decide whether to attempt a write.
     pub(crate) fn reported_free_bytes(&self) -> Option<u64> {
-        match self.is_unexpectedly_full.load(Ordering::Relaxed) {
-            true => Some(0),
-            false => self.free_bytes().ok(),
-        }
+        if self.is_unexpectedly_full.load(Ordering::Relaxed) { Some(0) } else { self.free_bytes().ok() }
     }
 
     pub(super) fn is_out_of_inodes(&self) -> bool {

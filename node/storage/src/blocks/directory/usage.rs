@@ -146,10 +146,7 @@ impl BlockDir {
         if self.check_open().is_err() || std::mem::replace(&mut usage.is_saved, true) {
             return Ok(());
         }
-        let mode = match std::mem::take(&mut usage.may_create_file) {
-            true => OpenFor::Create,
-            false => OpenFor::Write,
-        };
+        let mode = if std::mem::take(&mut usage.may_create_file) { OpenFor::Create } else { OpenFor::Write };
         let counters = usage.counters.clone();
         drop(usage);
         let file = self.files.open(&self.dir.join(USAGE_FILE), mode)?;

@@ -101,9 +101,10 @@ impl Resolver {
     ) -> Result<Identity, StoreError> {
         let attachments = &row.attachments;
         let mut groups: Vec<String> = attachments.groups.iter().cloned().collect();
-        let mut policies = match attachments.is_empty() {
-            true => Vec::new(),
-            false => self.read_policies(attachments.policies.clone(), &groups, catalogue).await?,
+        let mut policies = if attachments.is_empty() {
+            Vec::new()
+        } else {
+            self.read_policies(attachments.policies.clone(), &groups, catalogue).await?
         };
         for (name, text) in &attachments.inline {
             policies.push(self.attached(format!("the inline policy \"{name}\""), Some(text.as_bytes())));

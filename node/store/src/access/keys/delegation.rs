@@ -211,9 +211,10 @@ impl AccessKeys {
     /// All access keys with the limits that apply to them, including those that children inherit.
     pub async fn list_effective_keys(&self) -> Result<Vec<KeyReport>, StoreError> {
         let rows = self.key_rows().await?;
-        let buckets = match rows.iter().any(|row| row.delegation().is_some()) {
-            true => self.buckets.all_buckets().await?,
-            false => Vec::new(),
+        let buckets = if rows.iter().any(|row| row.delegation().is_some()) {
+            self.buckets.all_buckets().await?
+        } else {
+            Vec::new()
         };
         let owners: BTreeMap<BucketId, &str> =
             buckets.iter().map(|bucket| (bucket.id, bucket.owner.as_str())).collect();
@@ -247,9 +248,10 @@ impl AccessKeys {
     pub(crate) async fn find_named(&self, bucket: &BucketInfo, name: &str) -> Result<Vec<AccessKey>, StoreError> {
         let bucket_id = hex(&bucket.id.0);
         let mut keys: Vec<KeySummary> = self.key_rows().await?.into_iter().map(summary).collect();
-        match keys.iter().any(|key| key.has_name_in(&bucket_id, name)) {
-            true => keys.retain(|key| key.has_name_in(&bucket_id, name)),
-            false => keys.retain(|key| key.has_global_name(name)),
+        if keys.iter().any(|key| key.has_name_in(&bucket_id, name)) {
+            keys.retain(|key| key.has_name_in(&bucket_id, name))
+        } else {
+            keys.retain(|key| key.has_global_name(name))
         }
         Ok(keys.into_iter().map(|key| AccessKey(key.id)).collect())
     }

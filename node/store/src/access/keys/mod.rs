@@ -374,10 +374,7 @@ fn change_failed(error: ClusterError, unknown_outcome: impl FnOnce(StoreError) -
 }
 
 pub(crate) fn stored_rights(creates_buckets: bool) -> rows::KeyRights {
-    match creates_buckets {
-        true => rows::KeyRights::CreateBuckets,
-        false => rows::KeyRights::None,
-    }
+    if creates_buckets { rows::KeyRights::CreateBuckets } else { rows::KeyRights::None }
 }
 
 pub(crate) fn summary(row: KeyRow) -> KeySummary {

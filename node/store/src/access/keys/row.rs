@@ -149,10 +149,7 @@ impl KeyRow {
         }
         let is_hidden = [ATTACHMENTS, ROLE, HIDDEN].iter().any(|field| fields.contains_key(field));
         let row = Row::Extended(Extended { base: Base::AccessKey(self.key), document: None, fields });
-        match is_hidden {
-            true => Row::Entry(Entry { text: identity_text(&encode(&row)) }),
-            false => row,
-        }
+        if is_hidden { Row::Entry(Entry { text: identity_text(&encode(&row)) }) } else { row }
     }
 }
 

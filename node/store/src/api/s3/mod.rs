@@ -242,9 +242,10 @@ impl ObjectStore for ClusterStore {
     }
 
     async fn scan_versions(&self, bucket: &BucketInfo, scan: VersionScan) -> Result<VersionPage, StoreError> {
-        match scan.with_tokens {
-            true => self.objects.scan_tracked_versions(bucket, &scan).await,
-            false => self.objects.scan_versions(bucket, &scan).await,
+        if scan.with_tokens {
+            self.objects.scan_tracked_versions(bucket, &scan).await
+        } else {
+            self.objects.scan_versions(bucket, &scan).await
         }
     }
 

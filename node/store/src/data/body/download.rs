@@ -216,10 +216,7 @@ async fn fetch(
 /// Copies `bytes` if they are a small part of their block. They can be a slice of the whole block's buffer, which would
 /// otherwise stay in memory.
 fn detach(bytes: Bytes, block: Block) -> Bytes {
-    match bytes.len() <= block.length.min(1 << 20) as usize / 4 {
-        true => Bytes::copy_from_slice(&bytes),
-        false => bytes,
-    }
+    if bytes.len() <= block.length.min(1 << 20) as usize / 4 { Bytes::copy_from_slice(&bytes) } else { bytes }
 }
 
 /// Fetches a range of a block from any replica. The future is large, so it is boxed: downloads that hit the page cache

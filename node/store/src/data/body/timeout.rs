@@ -54,10 +54,7 @@ impl<'a> UploadTimeout<'a> {
 
     /// Fails if the timeout has expired.
     pub(crate) fn check(self) -> Result<(), StoreError> {
-        match self.has_expired() {
-            true => Err(self.report()),
-            false => Ok(()),
-        }
+        if self.has_expired() { Err(self.report()) } else { Ok(()) }
     }
 
     pub(crate) fn has_expired(self) -> bool {
@@ -75,17 +72,18 @@ impl<'a> UploadTimeout<'a> {
     /// the cluster was slow only for a while.
     pub(crate) fn report(self) -> StoreError {
         let limits = &self.coordinator.limits;
-        let advice = match self.coordinator.upload_timeout_s(self.size) < limits.upload_timeout_max_s {
-            true => format!(
+        let advice = if self.coordinator.upload_timeout_s(self.size) < limits.upload_timeout_max_s {
+            format!(
                 "its timeout is limits.upload_timeout_min_s ({}) plus its transfer time at \
                  limits.upload_min_rate_kib_s ({}). Run fewer uploads at once, or lower that rate on the node",
                 limits.upload_timeout_min_s, limits.upload_min_rate_kib_s
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "its timeout is limits.upload_timeout_max_s ({}). Upload it in smaller parts, or raise that limit on \
                  all nodes",
                 limits.upload_timeout_max_s
-            ),
+            )
         };
         tracing::warn!(bytes = self.size, "an upload was too slow and has failed: {advice}");
         StoreError::Unavailable(format!("the upload was too slow: {advice}"))

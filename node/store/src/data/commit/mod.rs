@@ -131,10 +131,7 @@ impl Committer {
         let has_client_condition = matches!(mode, CommitMode::Request { .. } | CommitMode::Version(_));
         require_writable(&self.coordinator, bucket).await?;
         let recovery = self.buckets.admit_write(bucket).await?;
-        let lock = match matches!(mode, CommitMode::Version(_)) {
-            true => detach_lock(&mut content),
-            false => Lock::default(),
-        };
+        let lock = if matches!(mode, CommitMode::Version(_)) { detach_lock(&mut content) } else { Lock::default() };
         let permit = self.permit(bucket, key, &content, &mode).await?;
         match mode {
             CommitMode::Request { .. } => self.coordinator.record_client_operation(),
@@ -196,9 +193,12 @@ impl Committer {
             // A replacement encrypts nothing new.
             CommitMode::Replace { .. } => return Ok(Permit::without_intent(u64::MAX)),
         };
-        let row = || match matches!(mode, CommitMode::Version(_)) {
-            true => BucketIndex::of(bucket).versioned(key).attempt_log(object_id(content)),
-            false => BucketIndex::of(bucket).object(key).address,
+        let row = || {
+            if matches!(mode, CommitMode::Version(_)) {
+                BucketIndex::of(bucket).versioned(key).attempt_log(object_id(content))
+            } else {
+                BucketIndex::of(bucket).object(key).address
+            }
         };
         self.encryption_keys.permit(row, content, until_us).await
     }

@@ -77,10 +77,8 @@ impl Items {
         let recovery = self.buckets.admit_write(bucket).await?;
         self.buckets.allow_items(bucket).await?;
         let client = &self.client();
-        let _reservation = match self.quotas.applies_to(bucket).await? {
-            true => Some(self.admit(bucket, &writes).await?),
-            false => None,
-        };
+        let _reservation =
+            if self.quotas.applies_to(bucket).await? { Some(self.admit(bucket, &writes).await?) } else { None };
         // After a failure, the writes in flight still finish. The dot of a dropped write would remain a gap in the
         // version vector of its partition.
         let failure = &OnceLock::new();
@@ -241,9 +239,10 @@ impl Items {
                      and write with the causality token to replace them",
                     ITEM_BYTES_MAX >> 20
                 );
-                match is_rejected_by_all {
-                    true => StoreError::InvalidRequest(reason),
-                    false => StoreError::Unavailable(format!("{reason}. Some replicas may have stored this value")),
+                if is_rejected_by_all {
+                    StoreError::InvalidRequest(reason)
+                } else {
+                    StoreError::Unavailable(format!("{reason}. Some replicas may have stored this value"))
                 }
             }
             ItemError::MarkerExpired => StoreError::InvalidRequest(

@@ -23,9 +23,8 @@ impl Objects {
     ) -> Option<Page<String, String>> {
         let index = BucketIndex::of(bucket);
         let is_versioned = self.buckets.versioning(bucket).await.ok()?.is_some();
-        let row_key = |key: &str| match is_versioned {
-            true => index.id().currents_from(key.as_bytes()),
-            false => index.objects_from(key.as_bytes()),
+        let row_key = |key: &str| {
+            if is_versioned { index.id().currents_from(key.as_bytes()) } else { index.objects_from(key.as_bytes()) }
         };
         let mut span = index.span(row_key(&scan.prefix), scan.limit);
         span.from = match &scan.from {

@@ -143,10 +143,7 @@ impl Objects {
         protection: Protection,
     ) -> Result<(), StoreError> {
         // If the sole replica has lost the content, the annotation stays corrupt, but can still be listed.
-        let fetch = match self.coordinator.is_lost_here(target) {
-            true => Fetch::Metadata,
-            false => Fetch::Full,
-        };
+        let fetch = if self.coordinator.is_lost_here(target) { Fetch::Metadata } else { Fetch::Full };
         let Some(row) = self.annotation_row(target, fetch).await?.filter(|row| row.op == op) else {
             return Ok(());
         };
@@ -253,14 +250,16 @@ impl Objects {
         let Some(replaced_op) = replaced_op else {
             let scan = AnnotationScan::first(ANNOTATIONS_MAX);
             let (rows, _) = (self.annotation_rows(&change.rows.prefix, &scan).await).map_err(ChangeError::Store)?;
-            return match rows.len() < ANNOTATIONS_MAX {
-                true => Ok(()),
-                false => Err(ChangeError::Store(StoreError::TooManyAnnotations)),
+            return if rows.len() < ANNOTATIONS_MAX {
+                Ok(())
+            } else {
+                Err(ChangeError::Store(StoreError::TooManyAnnotations))
             };
         };
-        let protections = match rereads_lock::<NodeRules>() {
-            true => self.reread_protections(change).await.map_err(ChangeError::Store)?,
-            false => vec![change.rows.protection],
+        let protections = if rereads_lock::<NodeRules>() {
+            self.reread_protections(change).await.map_err(ChangeError::Store)?
+        } else {
+            vec![change.rows.protection]
         };
         let (now_ms, skew_ms) = (self.coordinator.due_ms(), self.coordinator.limits.clock_skew_max_ms);
         for protection in protections {
@@ -302,9 +301,6 @@ impl Objects {
     }
 
     fn check_deadline(&self, deadline: Duration) -> Result<(), StoreError> {
-        match self.coordinator.env.clock.monotonic() < deadline {
-            true => Ok(()),
-            false => Err(StoreError::SlowDown),
-        }
+        if self.coordinator.env.clock.monotonic() < deadline { Ok(()) } else { Err(StoreError::SlowDown) }
     }
 }

@@ -210,9 +210,10 @@ impl Objects {
         name: AnnotationName,
         row: Accepted<Row>,
     ) -> Result<Option<Annotation>, StoreError> {
-        let text = match rows.protection.needs_seal::<NodeRules>(row.op) {
-            true => self.sealed_text(rows, &name, Fetch::Metadata).await?,
-            false => text_in(&row).cloned(),
+        let text = if rows.protection.needs_seal::<NodeRules>(row.op) {
+            self.sealed_text(rows, &name, Fetch::Metadata).await?
+        } else {
+            text_in(&row).cloned()
         };
         let Some(text) = text else { return Ok(None) };
         let key = rows.target(&name).address.key;

@@ -145,13 +145,15 @@ impl Objects {
         chosen_row: &mut Option<(Address, Stamp)>,
     ) -> Result<Option<FoundVersion>, StoreError> {
         let target = BucketIndex::of(object_ref.bucket).object(object_ref.key);
-        let to_store_error =
-            |error| match error != ClusterError::Overloaded && self.coordinator.is_corrupt_here(&target) {
-                true => StoreError::Unavailable(
+        let to_store_error = |error| {
+            if error != ClusterError::Overloaded && self.coordinator.is_corrupt_here(&target) {
+                StoreError::Unavailable(
                     "the object is corrupt on this node, and no intact replica responded".to_owned(),
-                ),
-                false => read_failed(error),
-            };
+                )
+            } else {
+                read_failed(error)
+            }
+        };
         let found = self.coordinator.read_row(&target, fetch).await.map_err(to_store_error)?;
         if !self.buckets.check_unversioned_read(object_ref.bucket, found.gate).await? {
             return Ok(None);

@@ -126,9 +126,10 @@ impl PartList {
     /// The parts of an object that is going to be read or verified. An envelope authenticates the entire list, so it is
     /// loaded for every object that has one.
     async fn load(self, coordinator: &Coordinator, object: &Object) -> Result<Vec<PartRef>, StoreError> {
-        match self == PartList::Needed || is_authenticated(&object.headers) {
-            true => parts_of(coordinator, PageReads::Nearest, object).await,
-            false => Ok(Vec::new()),
+        if self == PartList::Needed || is_authenticated(&object.headers) {
+            parts_of(coordinator, PageReads::Nearest, object).await
+        } else {
+            Ok(Vec::new())
         }
     }
 }

@@ -68,9 +68,10 @@ impl ModalRead<'_> {
 
     /// The row that a report is about.
     fn reported_row(self, is_legacy: bool) -> Address {
-        match is_legacy {
-            true => BucketIndex::of(self.object_ref.bucket).object(self.object_ref.key).address,
-            false => self.target.address.clone(),
+        if is_legacy {
+            BucketIndex::of(self.object_ref.bucket).object(self.object_ref.key).address
+        } else {
+            self.target.address.clone()
         }
     }
 

@@ -109,9 +109,10 @@ enum KeyFailure {
 impl From<StoreError> for KeyFailure {
     fn from(error: StoreError) -> Self {
         // `NoSuchKey` is the result of `If-Match` on a deleted key.
-        match matches!(error, StoreError::PreconditionFailed | StoreError::NoSuchKey) {
-            true => KeyFailure::Modified,
-            false => KeyFailure::Store(error),
+        if matches!(error, StoreError::PreconditionFailed | StoreError::NoSuchKey) {
+            KeyFailure::Modified
+        } else {
+            KeyFailure::Store(error)
         }
     }
 }
@@ -223,10 +224,7 @@ impl Restore<'_> {
         // The result is only a warning and must not keep a key from being restored. If this read fails, rules that
         // filter by tags are skipped.
         let head = HeadObject::new(self.address(version));
-        let info = match lifecycle.needs_tags() {
-            true => self.store.head_object(head).await.result.ok(),
-            false => None,
-        };
+        let info = if lifecycle.needs_tags() { self.store.head_object(head).await.result.ok() } else { None };
         let subject = Subject::Object {
             key: version.key.as_str(),
             size: version.object.as_ref()?.size,

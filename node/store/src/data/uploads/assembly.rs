@@ -97,9 +97,10 @@ impl Uploads {
             return fingerprint(completion);
         }
         let seal = Seal::from_internal_metadata(&upload.row.headers).ok().flatten();
-        let digest = match seal.is_some_and(|seal| seal.method.key_name().is_some()) {
-            true => fingerprint(completion),
-            false => fingerprint(&CompletionBody { checksum: None, ..without_part_checksums(completion) }),
+        let digest = if seal.is_some_and(|seal| seal.method.key_name().is_some()) {
+            fingerprint(completion)
+        } else {
+            fingerprint(&CompletionBody { checksum: None, ..without_part_checksums(completion) })
         };
         let generations = self.encryption_keys.generations();
         let keyed = |keys: &DerivedKeys| keys.objects.mac("completion", &digest);

@@ -155,9 +155,10 @@ impl Uploads {
                 Err(ClaimError::Gated) => Err(self.buckets.closed_gate_error(bucket).await),
                 Err(ClaimError::Failed(error)) => Err(error),
             }?;
-        let parts = match pages.is_empty() {
-            true => parts_of(&self.coordinator, PageReads::Quorum, &object).await?,
-            false => pages.into_iter().flat_map(parts_in).collect(),
+        let parts = if pages.is_empty() {
+            parts_of(&self.coordinator, PageReads::Quorum, &object).await?
+        } else {
+            pages.into_iter().flat_map(parts_in).collect()
         };
         let row = BucketIndex::of(bucket).object(key).address.key;
         let info = self.envelopes.describe_with_key(&row, &object, parts, request.customer).await?;
@@ -366,9 +367,10 @@ impl Uploads {
         let (upload, completion) = (&plan.upload, &plan.completion);
         let mut written = (None, SessionToken::Quorum);
         let write_object = async {
-            let result = match upload.row.is_versioned() {
-                true => Box::pin(self.add_completed_version(origin, bucket, key, completion, condition)).await?,
-                false => self.write_claimed(origin, bucket, key, completion, condition).await?,
+            let result = if upload.row.is_versioned() {
+                Box::pin(self.add_completed_version(origin, bucket, key, completion, condition)).await?
+            } else {
+                self.write_claimed(origin, bucket, key, completion, condition).await?
             };
             match result {
                 CommitResult::Done { version, token, .. } => written = (version, token),
@@ -421,9 +423,10 @@ impl Uploads {
             op: completion.op,
             content: Content::Value(object_row(completion.object.clone())),
             trigger: ChangeCause::CompleteUpload.by(origin),
-            mode: match condition.is_none() {
-                true => CommitMode::Claimed(stamp),
-                false => CommitMode::Request { condition, until_us },
+            mode: if condition.is_none() {
+                CommitMode::Claimed(stamp)
+            } else {
+                CommitMode::Request { condition, until_us }
             },
         };
         self.committer.commit(commit).await?.finish()

@@ -159,9 +159,10 @@ impl Uploads {
             return Err(StoreError::NoSuchUpload);
         }
         let rest = if parts.len() > limit { Rest::More } else { rest };
-        let body_key = match is_authenticated(&stored.row.headers) {
-            true => self.envelopes.available_key(&stored.row.headers, customer).await?,
-            false => None,
+        let body_key = if is_authenticated(&stored.row.headers) {
+            self.envelopes.available_key(&stored.row.headers, customer).await?
+        } else {
+            None
         };
         let attribute_key = body_key.as_ref().and_then(BodyKey::attribute_key);
         let parts = parts
@@ -268,10 +269,7 @@ impl Uploads {
 
 /// The row of an upload. Releases that do not support encryption cannot read the row of an encrypted upload.
 fn upload_row(upload: Upload) -> Row {
-    match is_encrypted(&upload.headers) {
-        true => extended_row(Base::Upload(upload)),
-        false => Row::Upload(upload),
-    }
+    if is_encrypted(&upload.headers) { extended_row(Base::Upload(upload)) } else { Row::Upload(upload) }
 }
 
 /// Converts an upload's row to its description for clients.

@@ -107,9 +107,10 @@ impl LifecycleWorker {
     pub(super) async fn advance(&self, scan: &mut BucketScan) -> Result<bool, StoreError> {
         let shards = self.local_shards(&scan.bucket);
         // The rules are read for every slice, because they may have been changed or removed.
-        let rules = match self.coordinator.permit(Job::Lifecycle, Removal::Rows).is_some() && !shards.is_empty() {
-            true => self.rules_of(&scan.bucket).await?,
-            false => None,
+        let rules = if self.coordinator.permit(Job::Lifecycle, Removal::Rows).is_some() && !shards.is_empty() {
+            self.rules_of(&scan.bucket).await?
+        } else {
+            None
         };
         let Some(rules) = rules else {
             scan.empty = None;
@@ -140,9 +141,12 @@ impl LifecycleWorker {
         prefixes.dedup_by(|longer, shorter| longer.starts_with(*shorter));
         for shard in &shards {
             let index = BucketIndex::from_id(shard.id);
-            let objects = prefixes.iter().map(|prefix| match is_versioned {
-                true => (*prefix, Cursor::Key(RowKey::new())),
-                false => (*prefix, Cursor::Objects(index.objects_from(prefix.as_bytes()))),
+            let objects = prefixes.iter().map(|prefix| {
+                if is_versioned {
+                    (*prefix, Cursor::Key(RowKey::new()))
+                } else {
+                    (*prefix, Cursor::Objects(index.objects_from(prefix.as_bytes())))
+                }
             });
             let uploads = ("", Cursor::Uploads(index.uploads_from(b"", None)));
             scan.ranges.extend(objects.chain([uploads]).map(|(prefix, cursor)| Range {

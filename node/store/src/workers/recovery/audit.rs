@@ -57,10 +57,7 @@ enum CheckError {
 
 impl From<ClusterError> for CheckError {
     fn from(error: ClusterError) -> Self {
-        match error == ClusterError::Corrupt {
-            true => CheckError::Corrupt,
-            false => CheckError::Temporary(error.to_string()),
-        }
+        if error == ClusterError::Corrupt { CheckError::Corrupt } else { CheckError::Temporary(error.to_string()) }
     }
 }
 
@@ -148,9 +145,10 @@ impl Reconciler {
         for reference in Vec::from_iter(previous.lost.references().cloned()) {
             findings.add(self.check_row(reference.owner).await)?;
         }
-        match findings.lost.is_empty() && previous.lost.is_truncated() {
-            true => self.audit_partition(partition).await,
-            false => Ok(findings),
+        if findings.lost.is_empty() && previous.lost.is_truncated() {
+            self.audit_partition(partition).await
+        } else {
+            Ok(findings)
         }
     }
 
@@ -273,10 +271,7 @@ impl Reconciler {
                 },
             }
         }
-        match first.is_none() && has_corrupt_row {
-            true => Err(CheckError::Corrupt),
-            false => Ok(first),
-        }
+        if first.is_none() && has_corrupt_row { Err(CheckError::Corrupt) } else { Ok(first) }
     }
 
     async fn restore_reference(&self, block: Block, (owner, version): &Owner) {

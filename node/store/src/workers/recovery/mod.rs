@@ -130,9 +130,10 @@ impl Reconciler {
     async fn reconcile_buckets(&self) -> Result<(), String> {
         let (coordinator, progress) = (&*self.coordinator, &self.coordinator.replica.repairs().recovery);
         let may_be_rolled_back = coordinator.recovery.is_metadata_suspect();
-        let survey = match may_be_rolled_back {
-            true => Survey::read(coordinator).await.map_err(|error| error.to_string())?,
-            false => Survey::default(),
+        let survey = if may_be_rolled_back {
+            Survey::read(coordinator).await.map_err(|error| error.to_string())?
+        } else {
+            Survey::default()
         };
         progress.begin(RecoveryStage::Buckets, 0);
         let ids = self.bucket_ids(&survey).await;

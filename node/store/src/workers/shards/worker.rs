@@ -173,9 +173,10 @@ impl Sharding {
         };
         let bytes = |permille: u16| (u128::from(loads[index].bytes) * u128::from(permille) / 1000) as u64;
         let (is_growing, is_entire_shard) = (loads[index].growth >= bytes(permille).max(1), permille == 1000);
-        let cut = match is_growing || !is_entire_shard {
-            true => ShardClient::new(&self.coordinator, map).cut(index, permille).await?,
-            false => None,
+        let cut = if is_growing || !is_entire_shard {
+            ShardClient::new(&self.coordinator, map).cut(index, permille).await?
+        } else {
+            None
         };
         let tail = cut.as_ref().and_then(|cut| cut.tail.clone()).filter(|_| is_growing);
         let is_tail = tail.is_some();

@@ -248,9 +248,10 @@ fn a_corrupt_reference_keeps_its_block_when_another_object_releases_it() {
             let mut cluster = Cluster::with_short_deadlines(&simulation, 1).await;
             cluster.put(0, "kept", &large()).await.unwrap();
             let is_reference = |stored_key: &[u8]| stored_key[0] == BLOCK_REFERENCES;
-            match salvages {
-                true => drop(cluster.salvage_without(&simulation, is_reference).await),
-                false => cluster.corrupt_all(is_reference),
+            if salvages {
+                drop(cluster.salvage_without(&simulation, is_reference).await)
+            } else {
+                cluster.corrupt_all(is_reference)
             }
             cluster.put(0, "deleted", &large()).await.unwrap();
             cluster.delete(0, "deleted").await.unwrap();

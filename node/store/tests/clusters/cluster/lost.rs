@@ -145,10 +145,11 @@ fn error_of_the_last_holder_is_attributed_to_its_disk_only_if_it_reports_a_fault
             let older_copy = cluster.nodes[2].durable.rows.copy();
             cluster.put(0, "cat", &body(1)).await.unwrap();
             simulation.sleep(REPAIR_ROUND).await;
-            match has_fault {
-                true => cluster.nodes[2].durable.blocks.set_offline(true),
+            if has_fault {
+                cluster.nodes[2].durable.blocks.set_offline(true)
+            } else {
                 // The node then rejects every request.
-                false => cluster.restart(2, older_copy),
+                cluster.restart(2, older_copy)
             }
             simulation.sleep(SETTLE_TIME).await;
             for node in &cluster.nodes[..2] {

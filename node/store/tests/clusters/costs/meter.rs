@@ -63,9 +63,10 @@ impl Meter {
 
     /// Charges reads from the table of this key.
     fn charge_rows(&self, key: &[u8], count: usize) {
-        match key.starts_with(&[BLOCK_REFERENCES]) {
-            true => self.charge_blocks(count),
-            false => self.0.lock().entry(account()).or_default().rows += count,
+        if key.starts_with(&[BLOCK_REFERENCES]) {
+            self.charge_blocks(count)
+        } else {
+            self.0.lock().entry(account()).or_default().rows += count;
         }
     }
 

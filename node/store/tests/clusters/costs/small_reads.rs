@@ -56,9 +56,10 @@ fn listing_reads_neither_the_contents_of_folders_nor_far_beyond_its_limit() {
                 {
                     let list = async |store: &ClusterStore| {
                         let query = query(delimiter, limit);
-                        let count = match lists_versions {
-                            true => list_versions(store, bucket, query).await.unwrap().entries.len(),
-                            false => list_objects(store, bucket, query).await.unwrap().entries.len(),
+                        let count = if lists_versions {
+                            list_versions(store, bucket, query).await.unwrap().entries.len()
+                        } else {
+                            list_objects(store, bucket, query).await.unwrap().entries.len()
                         };
                         assert_eq!(count, expected);
                     };

@@ -21,10 +21,7 @@ const BLOCK_BYTES: usize = 300_000;
 /// All files below a directory that have the size of a full block.
 fn full_blocks(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let files = entries.flat_map(|path| match path.is_dir() {
-        true => full_blocks(&path),
-        false => vec![path],
-    });
+    let files = entries.flat_map(|path| if path.is_dir() { full_blocks(&path) } else { vec![path] });
     files.filter(|path| fs::metadata(path).unwrap().len() == BLOCK_BYTES as u64).collect()
 }
 

@@ -285,10 +285,7 @@ fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
         }
         let serve = |node: usize, alters: bool| {
             let service = ReplicaService::new(cluster.stores[node].coordinator.replica.clone(), None);
-            let service: Arc<dyn Service> = match alters {
-                true => Arc::new(AlteringService(service)),
-                false => Arc::new(service),
-            };
+            let service: Arc<dyn Service> = if alters { Arc::new(AlteringService(service)) } else { Arc::new(service) };
             let id = PeerId(cluster.members[node].key);
             cluster.network.attach(&cluster.nodes[node], id, service)
         };

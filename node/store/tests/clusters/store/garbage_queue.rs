@@ -77,9 +77,10 @@ fn missed_garbage_waits_for_a_requested_or_scheduled_sweep() {
             cluster.delete("old").await.unwrap();
             cluster.restart(4);
             assert!(!cluster.has_only_kept_blocks_soon().await, "a write or a restart caused a sweep");
-            match is_requested {
-                true => cluster.stores[4].coordinator.replica.repairs().scrub_now(),
-                false => cluster.sleep(110 * SECOND).await,
+            if is_requested {
+                cluster.stores[4].coordinator.replica.repairs().scrub_now()
+            } else {
+                cluster.sleep(110 * SECOND).await
             }
             assert!(cluster.has_only_kept_blocks_soon().await);
         });

@@ -95,9 +95,10 @@ fn listing_has_exactly_the_current_folders() {
                 for _ in 0..count {
                     let separator = if simulation.draw(9) == 0 { "-" } else { "/" };
                     let name = format!("{:02}{separator}{}", simulation.draw(24), simulation.draw(7));
-                    match keys.insert(name.clone()) {
-                        true => cluster.put(&name, b"x").await.unwrap(),
-                        false => cluster.delete(&keys.take(&name).unwrap()).await.unwrap(),
+                    if keys.insert(name.clone()) {
+                        cluster.put(&name, b"x").await.unwrap()
+                    } else {
+                        cluster.delete(&keys.take(&name).unwrap()).await.unwrap()
                     }
                 }
             };

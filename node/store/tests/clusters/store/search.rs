@@ -120,9 +120,10 @@ fn a_failed_write_on_one_replica_does_not_hide_an_object_from_only_one_search() 
             store.settings(bucket).await.unwrap();
             cluster.network.cut(first, second);
             let (key, body) = (key("key"), Body::from_bytes(vec![1]));
-            let failed = match is_delete {
-                true => store.delete_object(origin, bucket, &key, DeleteObject::default()).await.map(drop),
-                false => store.put_object(origin, bucket, &key, tagged("mars"), body).await.map(drop),
+            let failed = if is_delete {
+                store.delete_object(origin, bucket, &key, DeleteObject::default()).await.map(drop)
+            } else {
+                store.put_object(origin, bucket, &key, tagged("mars"), body).await.map(drop)
             };
             assert_eq!(failed, Err(StoreError::OutcomeUnknown));
             for (isolated, node) in [(1, 0), (0, 1)] {

@@ -59,9 +59,10 @@ pub(crate) async fn list_objects_v2(server: &ServerState, request: &S3Request) -
         let next = last.map(|entry| encode_token(entry.name()));
         (listing, next)
     };
-    let attributes = match minio::wants_metadata(&request.query) {
-        true => Some(Box::pin(attributes::read(server, request, &bucket, &listing)).await?),
-        false => None,
+    let attributes = if minio::wants_metadata(&request.query) {
+        Some(Box::pin(attributes::read(server, request, &bucket, &listing)).await?)
+    } else {
+        None
     };
     let owner = (request.query.get("fetch-owner") == Some("true")).then_some(bucket.owner.as_str());
     let mut writer = Writer::new("ListBucketResult");

@@ -43,10 +43,7 @@ pub(crate) async fn handle(
         let text = settings.get(Setting::Policy).ok_or(Code::NoSuchBucketPolicy)?;
         if operation.name == "GetBucketPolicy" {
             let mut response = S3Response::empty(StatusCode::OK).header(CONTENT_TYPE, "application/json");
-            let body = match has_key_ids {
-                true => resolved(text, &bucket, &settings).to_bytes(),
-                false => text.into(),
-            };
+            let body = if has_key_ids { resolved(text, &bucket, &settings).to_bytes() } else { text.into() };
             response.content = Content::Short(body.into());
             return Ok(response);
         }
@@ -88,10 +85,11 @@ async fn receive(request: S3Request, has_key_ids: bool) -> Result<ResolvedPolicy
         document => document?,
     };
     let text = String::from_utf8(document.into()).map_err(|_| malformed("The policy is not valid UTF-8".to_owned()))?;
-    match has_key_ids {
-        true => serde_json::from_str(&text)
-            .map_err(|error| malformed(format!("With {INSPECT}, the body must have policy and key_ids: {error}"))),
-        false => Ok(ResolvedPolicy::new(text, BTreeMap::new())),
+    if has_key_ids {
+        serde_json::from_str(&text)
+            .map_err(|error| malformed(format!("With {INSPECT}, the body must have policy and key_ids: {error}")))
+    } else {
+        Ok(ResolvedPolicy::new(text, BTreeMap::new()))
     }
 }
 
@@ -181,10 +179,7 @@ async fn resolve_key_names(
     let mut names = Vec::new();
     for key in policy.keys().collect::<BTreeSet<_>>() {
         let as_id = AccessKey(key.to_owned());
-        let ids = match store.has_key(&as_id).await? {
-            true => vec![as_id],
-            false => store.keys_named(bucket, key).await?,
-        };
+        let ids = if store.has_key(&as_id).await? { vec![as_id] } else { store.keys_named(bucket, key).await? };
         let [prefix, name] = REJECTED_PRINCIPAL;
         let invalid = |reason: &str| S3Error::with(Code::MalformedPolicy, format!("{prefix}{reason}{name}\"{key}\""));
         let id = match ids.as_slice() {

@@ -120,9 +120,10 @@ impl<'a, S: Scope> Search<'a, S> {
             if reply != CallReply::Block {
                 if reply != CallReply::NoBlock && !optional.contains(&holder) {
                     // In both cases, the holder may have the block, so it does not count as lost.
-                    match BlockFailure::is_disk_fault(&data) {
-                        true => self.failing.push(holder),
-                        false => self.unreachable.push(holder),
+                    if BlockFailure::is_disk_fault(&data) {
+                        self.failing.push(holder)
+                    } else {
+                        self.unreachable.push(holder)
                     }
                 }
                 continue;

@@ -162,9 +162,6 @@ impl ClusterStore {
             let cached = self.access_keys.cached_key(key).await?.ok_or(IssueError::NoParent)?;
             expires_ms = expires_ms.min(cached.expires_ms.unwrap_or(u64::MAX));
         }
-        match expires_ms > session.issued_ms {
-            true => Ok(expires_ms),
-            false => Err(IssueError::NoParent),
-        }
+        if expires_ms > session.issued_ms { Ok(expires_ms) } else { Err(IssueError::NoParent) }
     }
 }

@@ -34,9 +34,10 @@ pub(super) struct ProviderEntry {
 /// Whether a session has only the attributes that its kind of parent can have. Otherwise, an access key and a former
 /// cluster secret would be enough to forge a session with any claims and groups.
 pub(super) fn fits_parent(session: &Session, parent: &Identity) -> bool {
-    match parent.is_role {
-        true => session.is_of_role(),
-        false => !session.is_of_role() && session.claims.is_empty() && session.groups.is_empty(),
+    if parent.is_role {
+        session.is_of_role()
+    } else {
+        !session.is_of_role() && session.claims.is_empty() && session.groups.is_empty()
     }
 }
 
@@ -64,10 +65,7 @@ impl ClusterStore {
             return Err(Rejection::NotARole.into());
         }
         let group_names = self.check_source(&token).await?;
-        let groups = match group_names.is_empty() {
-            true => Vec::new(),
-            false => self.group_policies(&group_names).await?,
-        };
+        let groups = if group_names.is_empty() { Vec::new() } else { self.group_policies(&group_names).await? };
         // This check is last, because a node that has missed a revocation learns of it during the lookups.
         if token.generation < self.keychain().state().history().last_revocation() {
             return Err(Rejection::NodeRevoked.into());
@@ -101,9 +99,10 @@ impl ClusterStore {
         let (generation, generations) = (token.generation, self.access_keys.wrapping.generations());
         let Some(derived_keys) = generations.get(generation as usize) else {
             // During a rotation, another node can switch to the next secret first.
-            return Err(match generation as usize == generations.len() {
-                true => StoreError::Unavailable("the cluster secret is being rotated".to_owned()).into(),
-                false => Rejection::NotAuthentic.into(),
+            return Err(if generation as usize == generations.len() {
+                StoreError::Unavailable("the cluster secret is being rotated".to_owned()).into()
+            } else {
+                Rejection::NotAuthentic.into()
             });
         };
         let keys = SessionKeys { cluster_key: &derived_keys.sessions, parent_secret: &parent_secret, key };
@@ -120,10 +119,7 @@ impl ClusterStore {
         if now_ms >= session.expires_ms {
             return Err(Rejection::Expired);
         }
-        match session.issued_ms > now_ms.saturating_add(ISSUE_SKEW_MAX_MS) {
-            true => Err(Rejection::NotYetValid),
-            false => Ok(()),
-        }
+        if session.issued_ms > now_ms.saturating_add(ISSUE_SKEW_MAX_MS) { Err(Rejection::NotYetValid) } else { Ok(()) }
     }
 
     /// Checks that the credential which was exchanged for the session is still valid, and returns the session's groups.

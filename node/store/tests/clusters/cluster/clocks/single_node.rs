@@ -49,9 +49,10 @@ fn single_node_that_is_often_off_frees_deleted_objects_but_expires_none() {
             let kept = cluster.stored_blocks();
             cluster.put(0, "week 0", &large(1)).await.unwrap();
             for week in 1..3_u8 {
-                match is_suspended {
-                    true => cluster.nodes[0].process.jump_clock(WEEK_US),
-                    false => cluster.restart_with_clock(0, WEEK_US),
+                if is_suspended {
+                    cluster.nodes[0].process.jump_clock(WEEK_US)
+                } else {
+                    cluster.restart_with_clock(0, WEEK_US)
                 }
                 let upload = cluster.initiate_upload("parts").await;
                 cluster.finish_upload("parts", upload, &large(10 + week)).await;

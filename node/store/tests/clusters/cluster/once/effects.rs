@@ -90,9 +90,12 @@ fn racing_completion_takes_effect_once() {
     for (seed, put_writers) in [(1, 0), (2, 2)] {
         Simulation::run(seed, |simulation| async move {
             let sites = Sites::start(simulation, 3, LAN, Versioning::Unversioned).await;
-            let write = async |writer: usize, round| match writer < put_writers {
-                true => sites.put(writer % 3, format!("put {writer} {round}")).await,
-                false => sites.upload(writer % 3, format!("upload {writer} {round}")).await,
+            let write = async |writer: usize, round| {
+                if writer < put_writers {
+                    sites.put(writer % 3, format!("put {writer} {round}")).await
+                } else {
+                    sites.upload(writer % 3, format!("upload {writer} {round}")).await
+                }
             };
             let read = async |node| sites.cluster.get(node, KEY).await;
             let (responses, readers) = sites.observe_during(sites.race(9 + put_writers, 20, write), 9, read).await;

@@ -78,9 +78,10 @@ fn a_restored_version_keeps_the_blocks_of_its_deleted_source() {
             if !is_legacy {
                 cluster.configure(Versioning::Enabled, None).await;
             }
-            match is_multipart {
-                true => cluster.put_multipart("a", &content).await,
-                false => cluster.put("a", &content).await.unwrap(),
+            if is_multipart {
+                cluster.put_multipart("a", &content).await
+            } else {
+                cluster.put("a", &content).await.unwrap()
             }
             cluster.configure(Versioning::Enabled, None).await;
             let mut source = cluster.all_ids().await.remove(0);

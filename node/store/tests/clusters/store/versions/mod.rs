@@ -105,9 +105,10 @@ fn pages_of_any_size_list_each_version_once_and_in_order() {
                 for number in 0..if is_null { 1 } else { 9 } {
                     let id = cluster.put_via(0, name, b"content").await;
                     // Runs of tombstones that are longer than a page.
-                    match (2..7).contains(&number) {
-                        true => cluster.delete_by_id(name, &id).await.unwrap(),
-                        false => expected.insert(0, (name, id)),
+                    if (2..7).contains(&number) {
+                        cluster.delete_by_id(name, &id).await.unwrap()
+                    } else {
+                        expected.insert(0, (name, id))
                     }
                 }
             }

@@ -35,10 +35,8 @@ fn a_rebuild_merges_an_object_whose_body_is_lost() {
                 }
             }
             let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
-            let map = match is_merge {
-                true => store.sharding.merge(bucket, &key("m")).await.unwrap(),
-                false => disaster.split().await,
-            };
+            let map =
+                if is_merge { store.sharding.merge(bucket, &key("m")).await.unwrap() } else { disaster.split().await };
             disaster.advance(map, 1).await;
             // These writes store the fences of the new stage.
             for name in ["a", "z"] {

@@ -74,9 +74,10 @@ fn a_restored_lifecycle_rule_is_paused_until_it_is_confirmed_or_written_again() 
             let observer = &disaster.cluster.stores[disaster.stale];
             assert_eq!(observer.buckets.paused_lifecycles(), std::slice::from_ref(&bucket.name));
 
-            match is_written_again {
-                true => disaster.set(Setting::Lifecycle, Some(RULES)).await,
-                false => store.buckets.confirm_lifecycle(bucket, RULES.to_owned()).await.unwrap(),
+            if is_written_again {
+                disaster.set(Setting::Lifecycle, Some(RULES)).await
+            } else {
+                store.buckets.confirm_lifecycle(bucket, RULES.to_owned()).await.unwrap()
             }
             disaster.cluster.sleep(SYNC_TIME).await;
             assert_eq!(disaster.get("old").await, Err(StoreError::NoSuchKey));
