@@ -61,7 +61,8 @@ pub fn check(
     let mut outcome = Outcome::AsClaimed;
     writeln!(out, "{}: {}", claim.name, claim.sentence)?;
     for size in claim.sizes.iter().filter(|size| is_selected(size)) {
-        let (world, strategy) = (size.subject(None).erased(), engine.equivalent(size.search));
+        let world = size.subject(None).erased();
+        let strategy = engine.equivalent(size.search);
         let (report, duration) = timed(|| world.search(strategy));
         let as_recorded = matches_record(size, &report);
         let status = match (as_recorded, size.verdict()) {
@@ -126,7 +127,8 @@ fn explain_difference<W>(size: &Size, report: &check::Report<W>) -> Option<Strin
 
 /// Checks that each mutant, or only the one named `only_name`, violates its claim.
 pub fn mutants(out: &mut impl Write, only_name: Option<&str>, save: Option<&Path>) -> io::Result<Outcome> {
-    let (mut caught, mut total) = (0, 0);
+    let mut caught = 0;
+    let mut total = 0;
     let claims = claim::all();
     let names = || claims.iter().flat_map(|claim| &claim.mutants).map(|mutant| mutant.name);
     if let Some(only_name) = only_name.filter(|only_name| !names().any(|name| name == *only_name)) {

@@ -213,7 +213,8 @@ fn check_within_limit(claim: &Claim) {
     }
 
     for size in small_sizes(claim, Verdict::Broken) {
-        let (title, report) = (size.title(), size.search());
+        let title = size.title();
+        let report = size.search();
         assert_violated(claim, &title, &report);
         assert!(report.unique <= STATES_MAX, "{name} {title}: {} states", report.unique);
     }
@@ -222,7 +223,8 @@ fn check_within_limit(claim: &Claim) {
 }
 
 fn check_size(claim: &Claim, size: &Size) {
-    let (title, report) = (format!("{} {}", claim.name, size.title()), size.search());
+    let title = format!("{} {}", claim.name, size.title());
+    let report = size.search();
     let is_random_walk = matches!(size.search, Search::Biased { .. });
     assert!(report.failure.is_none(), "{title}: {:?}", report.failure);
     assert!(report.complete || is_random_walk, "{title} is not searched completely");

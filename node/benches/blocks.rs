@@ -117,7 +117,8 @@ async fn put(blocks: Arc<BlockFiles>, input: Vec<Block>) {
 
 /// Formats the blocks per second and the CPU time per block.
 fn timed(work: impl FnOnce()) -> String {
-    let (start, before) = (Instant::now(), cpu_ms());
+    let start = Instant::now();
+    let before = cpu_ms();
     work();
     let rate = BLOCKS as f64 / start.elapsed().as_secs_f64();
     format!("{rate:.0} | {:.1}", (cpu_ms() - before) / BLOCKS as f64)

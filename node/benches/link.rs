@@ -29,7 +29,8 @@ const BLOCK_BYTES: usize = 1 << 20;
 #[tokio::main(flavor = "multi_thread")]
 async fn main() {
     let meshes = connected_meshes().await;
-    let (mesh, peer) = (&meshes[0], meshes[1].me());
+    let mesh = &meshes[0];
+    let peer = meshes[1].me();
     println!("{:<52} {:>12} {:>12}", "on loopback, both ends in this process", "bare TCP", "link");
     for callers in [1, 64] {
         let bare = calls_per_second(bare_callers(callers, ROW_BYTES, ROW_BYTES).await).await;
@@ -164,7 +165,8 @@ async fn bare_callers(number: usize, request_bytes: usize, reply_bytes: usize) -
 async fn bare_echo(listener: TcpListener, request_bytes: usize, reply_bytes: usize) {
     let (mut socket, _) = listener.accept().await.expect("the caller connects");
     socket.set_nodelay(true).expect("TCP supports this option");
-    let (mut request, reply) = (vec![0; request_bytes], vec![0; reply_bytes]);
+    let mut request = vec![0; request_bytes];
+    let reply = vec![0; reply_bytes];
     while socket.read_exact(&mut request).await.is_ok() && socket.write_all(&reply).await.is_ok() {}
 }
 

@@ -91,7 +91,8 @@ fn run_workload(operation: Operation, percent: u8, objects: u64) {
         // All read benchmarks store the same objects first.
         let stored = if operation == Operation::Put { objects } else { OBJECTS[0] };
         for number in 0..stored {
-            let (key, body) = (key(number), Body::from_bytes(vec![7_u8; OBJECT_BYTES]));
+            let key = key(number);
+            let body = Body::from_bytes(vec![7_u8; OBJECT_BYTES]);
             let put = stores[0].put_object(&origin, &bucket, &key, PutObject::default(), body);
             put.await.unwrap();
             drain(&recorders);
@@ -137,7 +138,8 @@ fn start(
     member: &Member,
     recorder: Option<Arc<Recorder>>,
 ) -> ClusterStore {
-    let (env, limits) = (node.env(), Limits::default());
+    let env = node.env();
+    let limits = Limits::default();
     let flush = Flush::After { least: Duration::from_micros(100), most: Duration::from_micros(200) };
     let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
     let blocks = MemoryBlocks::open(&MemoryBlockDisk::new(), env.clone(), Duration::from_millis(2));

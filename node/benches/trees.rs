@@ -40,15 +40,18 @@ fn main() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap();
     runtime.block_on(async {
         let node = Arc::new(Node::open(&home));
-        let (mut times_without, mut times_with) = (Vec::new(), Vec::new());
+        let mut times_without = Vec::new();
+        let mut times_with = Vec::new();
         for round in 0..ROUNDS {
-            let (without_tree, with_tree) = (Partition(2 * round), Partition(2 * round + 1));
+            let without_tree = Partition(2 * round);
+            let with_tree = Partition(2 * round + 1);
             node.root(with_tree).await;
             times_without.push(write_all(&node, without_tree).await);
             times_with.push(write_all(&node, with_tree).await);
         }
         println!("a write without a tree: {:.1} µs; with one: {:.1} µs", median(times_without), median(times_with));
-        let (mut first_root_times, mut later_root_times) = (Vec::new(), Vec::new());
+        let mut first_root_times = Vec::new();
+        let mut later_root_times = Vec::new();
         for round in 0..ROUNDS {
             let partition = Partition(2 * round);
             let before = cpu_us();
@@ -77,7 +80,8 @@ struct Node {
 
 impl Node {
     fn open(home: &std::path::Path) -> Self {
-        let (env, dir) = (Env::real(), DataDirectory::open(home).unwrap());
+        let env = Env::real();
+        let dir = DataDirectory::open(home).unwrap();
         let (rows, _) = DiskRows::open(&dir, RowsConfig::default(), env.random.clone()).unwrap();
         let blocks = BlockFiles::open(&dir, &BlockSetup::default(), env.random.as_ref()).unwrap();
         let member = Member::storage([1; 32], [1; 16], "zone".to_owned(), 1 << 40);
@@ -96,7 +100,8 @@ impl Node {
             newest: LayoutMark::of(&self.layout.hash()),
             call,
         };
-        let (head, body) = (encode(&envelope), Bytes::new());
+        let head = encode(&envelope);
+        let body = Bytes::new();
         let reply = self.service.serve(PeerId([2; 32]), Message { head, body }).await;
         decode(&reply.head).unwrap()
     }

@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn changes_recorded_after_the_first_query_do_not_delay_delivery() {
-        let (me, other) = (NodeId(1), NodeId(2));
+        let me = NodeId(1);
+        let other = NodeId(2);
         let mut barrier = DeliveryBarrier::new::<Sound>(Stamp::new(5, 0), me, [other]);
         let poll = |barrier: &mut DeliveryBarrier, last_sequence, pending: &[PendingChange]| {
             let (node, query) = barrier.queries().next().expect("a node has not reported yet");

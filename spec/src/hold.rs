@@ -339,7 +339,8 @@ mod tests {
 
     #[test]
     fn all_rows_of_an_object_key_are_held_together() {
-        let (bucket, key) = (BucketId([7; 16]), b"key".to_vec());
+        let bucket = BucketId([7; 16]);
+        let key = b"key".to_vec();
         let key = VersionedKey { bucket, shard: 0, key };
         let read = |row| Call::Row { key: key.row(row).key, gate: None, request: Request::Read(Fetch::Metadata) };
         let scan = Call::Key {
@@ -355,14 +356,16 @@ mod tests {
 
     #[test]
     fn read_settles_only_after_a_read_that_held_the_key() {
-        let (mut escalation, read) = (Escalation::default(), Request::<()>::Read(Fetch::Full));
+        let mut escalation = Escalation::default();
+        let read = Request::<()>::Read(Fetch::Full);
         escalation.on_request(Audience::All, &read);
         escalation.on_request(Audience::One(Default::default()), &read);
         assert!(!escalation.is_holding());
         assert_eq!(escalation.on_rejection(), Retry::Reread);
         escalation.on_request(Audience::All, &read);
         assert_eq!(escalation.on_rejection(), Retry::Settle);
-        let (ballot, purpose) = (Stamp::ZERO, Purpose::Settle);
+        let ballot = Stamp::ZERO;
+        let purpose = Purpose::Settle;
         escalation.on_request(Audience::All, &Request::<()>::Prepare { ballot, purpose });
         assert_eq!(escalation.on_rejection(), Retry::Reread);
     }

@@ -95,7 +95,8 @@ pub fn last_force(knowledge: &Knowledge) -> LayoutVersion {
 /// The newest forced layout that may have rolled back the rows of buckets; zero if there is none.
 pub fn last_metadata_loss(knowledge: &Knowledge) -> LayoutVersion {
     let mut losses = knowledge.newest_first().filter(|layout| {
-        let (forced, system) = (layout.forced.as_ref(), Placement::System.partition(layout));
+        let forced = layout.forced.as_ref();
+        let system = Placement::System.partition(layout);
         forced.is_some_and(|forced| forced.doubtful.contains(&system) || forced.gone.contains(&system))
     });
     losses.next().map(|layout| layout.version).unwrap_or_default()
@@ -251,7 +252,8 @@ mod tests {
 
     #[test]
     fn shards_inherit_only_the_versioned_gate_of_an_active_bucket() {
-        let (versioned, none) = (record(Gate::Enabled), GateState::default());
+        let versioned = record(Gate::Enabled);
+        let none = GateState::default();
         assert_eq!(versioned.inherited_gate(&BucketState::Active), versioned.gate);
         assert_eq!(versioned.inherited_gate(&BucketState::Deleted), none);
         assert_eq!(record(Gate::Open).inherited_gate(&BucketState::Active), none);
@@ -268,7 +270,8 @@ mod tests {
 
     #[test]
     fn only_the_gates_of_an_inactive_bucket_are_repaired() {
-        let (by, since_ms) = (Default::default(), 0);
+        let by = Default::default();
+        let since_ms = 0;
         let states = [BucketState::Active, BucketState::Deleting { by, since_ms }, BucketState::Deleted];
         let expected = [None, Some(GateRepair::AbortDeletion), Some(GateRepair::Close)];
         assert_eq!(states.map(|state| GateRepair::of::<Sound>(&state)), expected);

@@ -47,7 +47,8 @@ pub enum DefectError {
 
 /// Gives every node in this process the bug and the clock skew that the environment specifies, if any.
 pub fn select_from_environment() -> Result<(), DefectError> {
-    let (bug, skew) = (variable(BUG_VARIABLE), variable(CLOCK_SKEW_VARIABLE));
+    let bug = variable(BUG_VARIABLE);
+    let skew = variable(CLOCK_SKEW_VARIABLE);
     if bug.is_none() && skew.is_none() {
         return Ok(());
     }

@@ -14,7 +14,8 @@ pub async fn until_interrupted<T, E>(work: impl Future<Output = Result<T, E>>) -
 where
     E: From<io::Error> + From<Interrupted>,
 {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
         result = work => result,
         _ = interrupt.recv() => Err(Interrupted.into()),

@@ -137,7 +137,8 @@ mod tests {
     proptest! {
         #[test]
         fn physical_key_survives_a_round_trip(partition in any::<u16>(), entered in any::<u64>(), key in any::<Vec<u8>>()) {
-            let (partition, entered) = (Partition(partition), LayoutVersion(entered));
+            let partition = Partition(partition);
+            let entered = LayoutVersion(entered);
             prop_assert_eq!(parse(&row(partition, entered, &key)), Some((partition, entered, key)));
         }
     }
@@ -145,7 +146,8 @@ mod tests {
     #[test]
     fn physical_key_has_the_layout_that_nodes_use() {
         let physical = [&b"h\x01\x02"[..], &7_u64.to_be_bytes(), b"key"].concat();
-        let (partition, entered) = (Partition(0x102), LayoutVersion(7));
+        let partition = Partition(0x102);
+        let entered = LayoutVersion(7);
         assert_eq!(parse(&physical), Some((partition, entered, b"key".to_vec())));
         assert_eq!(row(partition, entered, b"key"), physical);
         assert_eq!(parse(b"h"), None);

@@ -32,7 +32,8 @@ impl<A> Scenario<A> {
 /// Converts a saved scenario into a title and a plan that a test can follow on real or simulated nodes.
 pub fn for_nodes(json: &[u8]) -> io::Result<(String, ReplayPlan)> {
     let header: Scenario<IgnoredAny> = serde_json::from_slice(json)?;
-    let (start, title) = (header.start, format!("{} {}", header.claim, header.world));
+    let start = header.start;
+    let title = format!("{} {}", header.claim, header.world);
     let subject = header.subject().map_err(io::Error::other)?;
     let unsupported = |reason: &str| Err(io::Error::other(format!("{reason}; use `trellis-model replay` instead")));
     let plan = if let Subject::Rows(world) = &subject {

@@ -358,6 +358,7 @@ fn mutant(guarantee: Guarantee, flaw: Flaw, script: &'static str, setup: Setup, 
 
 /// Walks that search for a violation of one guarantee.
 fn violation_search(guarantee: Guarantee, script: &'static str, setup: Setup, seed: u64) -> Size {
-    let (only, walks) = (Some(guarantee), 1_000_000);
+    let only = Some(guarantee);
+    let walks = 1_000_000;
     size(script, Setup { only, ..setup }, Search::Biased { seed, walks }, None)
 }

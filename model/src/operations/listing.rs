@@ -268,7 +268,8 @@ impl AsRef<[u8]> for Key {
 
 /// Computes a replica's reply to a request to skip consecutive tombstones, from the page that the replica holds.
 fn tombstone_run(page: &Scanned<Key, RowValue>) -> TombstoneRun<Key> {
-    let (mut tombstones, mut rows) = (Tombstones::default(), page.rows.iter());
+    let mut tombstones = Tombstones::default();
+    let mut rows = page.rows.iter();
     let until = rows.find(|(key, row)| !tombstones.try_add(&[key.0], row, u64::MAX));
     let until = until.map(|(key, _)| *key).or(page.bound);
     TombstoneRun { tombstones, until }

@@ -132,7 +132,8 @@ where
 
 impl AnyWorld for Case {
     fn search(&self, strategy: Search) -> Report<Trail<Value>> {
-        let (start, seed) = (0, None);
+        let start = 0;
+        let seed = None;
         Case::search(self, strategy).map(|steps| encoded(Trail { start, steps, seed }))
     }
 

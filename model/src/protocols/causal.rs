@@ -158,7 +158,8 @@ impl Protocol for Causal {
             length: Some(1),
             time_ms: u64::from(op),
         };
-        let (dot, bytes) = (dot(op), Some([op]));
+        let dot = dot(op);
+        let bytes = Some([op]);
         let command = if request.is_read() {
             Command::Read(Audience::One(NodeId(u64::from(ctx.nearest))))
         } else {

@@ -167,7 +167,8 @@ impl ChainReaction {
             *current = version;
         }
         ctx.store();
-        let (site, write) = (self.site(ctx.me), version.op);
+        let site = self.site(ctx.me);
+        let write = version.op;
         let chain = self.chain(site, key, ctx.config);
         let length = self.eager.min(chain.members.len());
         let responder = if self.flaw == Flaw::HeadAcknowledges { 1 } else { length };

@@ -96,7 +96,8 @@ pub struct Proposer {
 
 impl Consensus {
     fn prepare(proposer: &mut Proposer, above: u8, ctx: &mut Context<'_, Message>) {
-        let (number, op) = (above + 1, proposer.request.op);
+        let number = above + 1;
+        let op = proposer.request.op;
         proposer.ballot = Ballot { number, op };
         proposer.ballots += 1;
         proposer.agreed = Nodes::default();

@@ -156,7 +156,8 @@ impl Fawn {
 
     /// Routes a request at the front end.
     fn route(&self, node: &mut Node, request: Request, ctx: &mut Context<'_, Message>) {
-        let (op, chain) = (request.op, self.chain(node, ctx));
+        let op = request.op;
+        let chain = self.chain(node, ctx);
         let (server, message) = if !request.is_read() {
             let (value, outcome) = request.apply(None);
             (chain.head(), Message::Put(Record { op, value, outcome }))

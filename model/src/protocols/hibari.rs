@@ -159,7 +159,8 @@ impl Hibari {
             Side::Destination => has_handover(&brick.log) || self.flaw == Flaw::DestinationServesAtOnce,
         };
         let responsible = if has_moved { Side::Destination } else { Side::Source };
-        let (op, (value, outcome)) = (request.op, request.apply(Self::value(brick)));
+        let op = request.op;
+        let (value, outcome) = request.apply(Self::value(brick));
         match self.server(responsible, request, ctx.config) {
             Some(server) if server != ctx.me => {
                 let hops = hops.saturating_add(u8::from(self.flaw != Flaw::HopsNotCounted));
@@ -284,7 +285,8 @@ impl Protocol for Hibari {
     }
 
     fn reconfigured(&self, brick: &mut Brick, old: &Config, ctx: &mut Context<'_, Message>) {
-        let (me, new) = (ctx.me, ctx.config);
+        let me = ctx.me;
+        let new = ctx.config;
         let heads = |config| [Side::Source, Side::Destination].map(|side| self.head(side, config));
         let is_sweeper = self.head(Side::Source, new) == Some(me);
         if is_sweeper && heads(old) != heads(new) && has_handover(&brick.log) && self.flaw != Flaw::KeyNotResent {
@@ -326,7 +328,8 @@ impl Protocol for Hibari {
             let bricks = self.chain(side, state.newest()).members.into_iter();
             bricks.filter_map(|node| Some(state.node(node)?.log.as_slice())).collect()
         };
-        let (source, destination) = (logs(Side::Source), logs(Side::Destination));
+        let source = logs(Side::Source);
+        let destination = logs(Side::Destination);
         let has_started = source.iter().any(|log| has_handover(log));
         let has_finished = source.iter().all(|log| log.contains(&Entry::Delete))
             && destination.iter().all(|log| has_handover(log) && *log == destination[0]);

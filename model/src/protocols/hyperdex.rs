@@ -163,7 +163,8 @@ impl HyperDex {
         if !node.delayed.is_empty() && !is_blocked {
             let old = node.log.value();
             let record = node.log.append(node.delayed.remove(0));
-            let (op, new) = (record.op, record.value);
+            let op = record.op;
+            let new = record.value;
             return Some(Update { op, old, new });
         }
         let ready = node.deferred.iter().position(|update| {

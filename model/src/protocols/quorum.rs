@@ -94,7 +94,8 @@ impl Quorum {
             return Some(outcome);
         }
         if !is_read {
-            let (number, writer) = (client.newest.number + 1, client.request.op);
+            let number = client.newest.number + 1;
+            let writer = client.request.op;
             client.newest = Version { number, writer, value };
         }
         client.phase = Phase::Storing(outcome);

@@ -70,7 +70,10 @@ where
             visited.visit(state, None);
         }
     });
-    let (starts, mut depth, mut violation, mut next) = (visited.visits, 0, None, 0);
+    let starts = visited.visits;
+    let mut depth = 0;
+    let mut violation = None;
+    let mut next = 0;
     while violation.is_none() && next < visited.states.len().min(max_states) {
         depth = depth.max(visited.states[next].depth);
         match check_properties(model, &properties, &mut has_held, &visited.states[next].state) {

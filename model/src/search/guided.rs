@@ -180,7 +180,8 @@ impl<W: Guided> Walker<'_, W> {
     /// Walks until no action is possible. A situation counts as visited when the walk enters it.
     fn walk(&mut self, mut position: Position<W::State, W::Action>) -> Option<Failure<Trail<W::Action>>> {
         let mut speeds = Speeds::new(self.world.agents(&position.state), &mut self.rng);
-        let (mut previous, mut current) = (Vec::new(), Vec::new());
+        let mut previous = Vec::new();
+        let mut current = Vec::new();
         self.world.situations(&position.state, &mut previous);
         while position.steps.len() < STEPS_MAX {
             let (action, next) = self.step(&position.state, &mut speeds)?;

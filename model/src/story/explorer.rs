@@ -56,7 +56,8 @@ pub(crate) fn serve<W>(world: W, address: &str)
 where
     W: Replayable<State: Hash + Send + Sync> + Send + Sync + 'static,
 {
-    let (properties, world) = (Arc::new(world.properties()), Arc::new(world));
+    let properties = Arc::new(world.properties());
+    let world = Arc::new(world);
     let mut explored = Explored { starts: Vec::new(), properties: expectations(&properties) };
     for state in world.init_states() {
         explored.starts.push(State(Arc::new(Typed { world: world.clone(), properties: properties.clone(), state })));
@@ -110,7 +111,8 @@ impl<W: Replayable<State: Hash + Send + Sync> + Send + Sync + 'static> AnyState 
         }
         let walk = walk(&*self.world, String::new(), self.state.clone(), &actions).ok()?;
         // The Explorer prints the state below the diagram.
-        let (diagram, state) = (&walk.diagram, None);
+        let diagram = &walk.diagram;
+        let state = None;
         Some(Picture { diagram, state }.to_string())
     }
 

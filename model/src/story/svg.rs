@@ -46,19 +46,22 @@ impl Display for Picture<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let mut canvas = Canvas::new(self.diagram);
         canvas.heading(self.diagram.title());
-        let (top, lifelines) = (canvas.y, canvas.parties());
+        let top = canvas.y;
+        let lifelines = canvas.parties();
         for event in self.diagram.events() {
             canvas.event(event);
         }
         let lines = lifelines.into_iter().map(|x| {
-            let (from, to) = (top + 2 * LINE_PX, canvas.y);
+            let from = top + 2 * LINE_PX;
+            let to = canvas.y;
             format!("<line class=\"life\" x1=\"{x}\" x2=\"{x}\" y1=\"{from}\" y2=\"{to}\"/>")
         });
         let lines: String = lines.collect();
         if let Some(state) = self.state {
             canvas.table(state);
         }
-        let (width, height) = (canvas.width, canvas.y + MARGIN_PX);
+        let width = canvas.width;
+        let height = canvas.y + MARGIN_PX;
         write!(
             f,
             "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" viewBox=\"0 0 {width} \
@@ -106,7 +109,8 @@ impl Canvas {
     fn event(&mut self, event: &Event) {
         match event {
             Event::Message { from, to, line, text } => {
-                let (from, to) = (self.lifeline_x(*from), self.lifeline_x(*to));
+                let from = self.lifeline_x(*from);
+                let to = self.lifeline_x(*to);
                 self.message(from, to, *line, text);
             }
             Event::Note(NoteScope::One(party), text) => {

@@ -112,7 +112,8 @@ pub fn walk<W: Replayable>(
     start: W::State,
     steps: &[W::Action],
 ) -> Result<Walk<W::Verdict>, ReplayError> {
-    let (mut state, mut names) = (start, world.names());
+    let mut state = start;
+    let mut names = world.names();
     let mut text = String::new();
     let mut diagram = Diagram::new(title, world.parties(&state));
     for (index, step) in steps.iter().enumerate() {
@@ -126,7 +127,8 @@ pub fn walk<W: Replayable>(
         (state, names) = (next, next_names);
         diagram.include(world.parties(&state));
     }
-    let (table, verdict) = (world.table(&state, &names), world.verdict(&state));
+    let table = world.table(&state, &names);
+    let verdict = world.verdict(&state);
     let _ = writeln!(text, "\n{table}");
     let violated = violated_properties(world, &state);
     if violated.is_empty() {

@@ -172,7 +172,9 @@ impl Display for Case {
             WriteMode::Available => "available",
             WriteMode::Strict => "strict",
         };
-        let (script, initial_state, clocks) = (&self.script, self.initial_state, self.clock_order());
+        let script = &self.script;
+        let initial_state = self.initial_state;
+        let clocks = self.clock_order();
         f.pad(&format!("{script} ({initial_state}, {mode}, clocks in {clocks})"))
     }
 }

@@ -83,7 +83,8 @@ struct Slice {
 /// covered.
 pub fn run(out: &mut impl Write, options: &Options) -> io::Result<Outcome> {
     let all = Configuration::all(&options.worlds(), options.operations.into());
-    let (total, Slice { index, count }) = (all.len(), options.slice);
+    let total = all.len();
+    let Slice { index, count } = options.slice;
     let cases = Vec::from_iter(all.iter().skip(index - 1).step_by(count).cloned());
     if cases.is_empty() {
         return Err(io::Error::other(format!(
@@ -91,11 +92,14 @@ pub fn run(out: &mut impl Write, options: &Options) -> io::Result<Outcome> {
         )));
     }
     writeln!(out, "searching {} of {total} cases for up to {} s", cases.len(), options.seconds)?;
-    let (schedule, mut continues) = (Schedule::new(options, &cases), true);
+    let schedule = Schedule::new(options, &cases);
+    let mut continues = true;
     while continues {
         continues = schedule.run_for(PROGRESS_INTERVAL);
-        let (seconds, totals) = (schedule.elapsed().as_secs(), Totals::of(&schedule.groups()));
-        let (started, exhaustive) = (totals.started, totals.exhaustive);
+        let seconds = schedule.elapsed().as_secs();
+        let totals = Totals::of(&schedule.groups());
+        let started = totals.started;
+        let exhaustive = totals.exhaustive;
         writeln!(out, "{seconds:>6} s  {started} cases started, {exhaustive} cases exhausted")?;
     }
     let groups = schedule.groups();
@@ -109,7 +113,8 @@ pub fn run(out: &mut impl Write, options: &Options) -> io::Result<Outcome> {
         return Ok(Outcome::AsClaimed);
     };
     writeln!(out, "\nVIOLATION in {case}")?;
-    let (world, title) = (case.subject(options.without).erased(), case.title(options.without));
+    let world = case.subject(options.without).erased();
+    let title = case.title(options.without);
     print_trail(out, (NAME, &title), &*world, trail, options.save.as_deref())?;
     Ok(Outcome::Otherwise)
 }

@@ -32,7 +32,8 @@ impl Totals {
     }
 
     fn print(&self, out: &mut impl Write, group: &str) -> io::Result<()> {
-        let (partial, not_started) = (self.started - self.exhaustive, self.cases - self.started);
+        let partial = self.started - self.exhaustive;
+        let not_started = self.cases - self.started;
         writeln!(
             out,
             "{group:<24} {:>7} {:>11} {partial:>8} {not_started:>12} {:>12} {:>10}",
@@ -86,15 +87,18 @@ pub(super) fn pairs(
     all_cases: impl Iterator<Item = Features>,
 ) -> io::Result<()> {
     let searched = cases(groups).filter(|progress| progress.coverage.is_started());
-    let (covered, possible) = (Pairs::of(searched.map(|progress| progress.case.features())), Pairs::of(all_cases));
+    let covered = Pairs::of(searched.map(|progress| progress.case.features()));
+    let possible = Pairs::of(all_cases);
     let mut features = Feature::ALL.to_vec();
     features.retain(|feature| possible.contains(*feature, *feature));
     writeln!(out, "\npairs of features (x: covered, -: not reached, blank: no case has both)")?;
-    let (mut covered_count, mut possible_count) = (0, 0);
+    let mut covered_count = 0;
+    let mut possible_count = 0;
     for (row, feature) in features.iter().enumerate() {
         let mut cells = String::new();
         for other in &features[..row] {
-            let (is_covered, is_possible) = (covered.contains(*feature, *other), possible.contains(*feature, *other));
+            let is_covered = covered.contains(*feature, *other);
+            let is_possible = possible.contains(*feature, *other);
             covered_count += usize::from(is_covered);
             possible_count += usize::from(is_possible);
             cells += match (is_covered, is_possible) {

@@ -103,7 +103,8 @@ impl Group {
     /// Shuffles the cases, so that an unfinished pass is a fair sample. Among the cases of the register, which take far
     /// longer, the cheaper ones with ordered clocks come first, and then those that mix more kinds of operation.
     fn new(cases: &[Configuration], options: &Options) -> Self {
-        let (mut cases, mut rng) = (cases.to_vec(), Rng(options.seed.into()));
+        let mut cases = cases.to_vec();
+        let mut rng = Rng(options.seed.into());
         for position in 1..cases.len() {
             cases.swap(position, rng.below(position as u64 + 1) as usize);
         }
@@ -124,7 +125,8 @@ impl Group {
     /// to end within the remaining time.
     fn next_search(&mut self, max_states: usize, remaining: Duration) -> Option<(usize, usize)> {
         loop {
-            let (limit, index) = (self.limit?, self.next);
+            let limit = self.limit?;
+            let index = self.next;
             self.next += 1;
             let Some(progress) = self.cases.get(index) else {
                 let minimum = match self.cases[0].case.strategy() {
@@ -199,9 +201,13 @@ impl<'a> Schedule<'a> {
     }
 
     fn search(&self, turn: Turn) {
-        let (started, limit, strategy) = (now(), turn.limit, turn.case.strategy());
+        let started = now();
+        let limit = turn.limit;
+        let strategy = turn.case.strategy();
         let world = || turn.case.subject(self.options.without);
-        let (mut coverage, mut work, mut failure) = (Coverage::default(), SETUP_WORK, None);
+        let mut coverage = Coverage::default();
+        let mut work = SETUP_WORK;
+        let mut failure = None;
         if strategy != Strategy::Walks {
             let report = if limit < STATERIGHT_BLOCK {
                 world().erased().search(Search::Plain(limit))
@@ -236,7 +242,8 @@ impl<'a> Schedule<'a> {
         progress.coverage.is_exhausted |= coverage.is_exhausted;
         progress.last_duration = now() - started;
         if let Some(failure) = failure {
-            let (case, trail) = (turn.case, failure.counterexample);
+            let case = turn.case;
+            let trail = failure.counterexample;
             // If two threads find a violation, the first one is reported.
             let _ = self.violation.set(Violation { case, trail });
         }

@@ -45,7 +45,8 @@ pub(super) fn multisets(letters: &str, length: usize) -> Vec<String> {
 
 /// Returns every script of exactly `length` operations, except those that differ only in the order of their clients.
 pub fn distinct_scripts(length: usize) -> Vec<String> {
-    let (texts, mut seen) = (scripts(length), BTreeSet::new());
+    let texts = scripts(length);
+    let mut seen = BTreeSet::new();
     let distinct = texts.iter().filter(|text| seen.insert(canonical_form(text)));
     distinct.cloned().collect()
 }
@@ -62,7 +63,8 @@ fn canonical_form(text: &str) -> Vec<(&str, Vec<(&str, usize)>)> {
         else {
             return None;
         };
-        let (earlier, client) = (&ops[..usize::from(write.0)], ops[usize::from(write.0)].client);
+        let earlier = &ops[..usize::from(write.0)];
+        let client = ops[usize::from(write.0)].client;
         let position = earlier.iter().filter(|operation| operation.client == client).count();
         Some((clients[usize::from(client)], position))
     };

@@ -410,7 +410,8 @@ fn version_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, i
 fn shard_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, bucket: Bucket) -> Subject {
     let moves = [(Setting::Split, Moves::Split), (Setting::Merge, Moves::Merge), (Setting::Moves, Moves::Chain)];
     let moves = moves.into_iter().find(|(option, _)| settings.has(*option));
-    let (has_faults, purges) = (settings.has(Setting::Crashes), settings.has(Setting::Purges));
+    let has_faults = settings.has(Setting::Crashes);
+    let purges = settings.has(Setting::Purges);
     let setup = shards::Setup {
         replicas: [3, 3],
         moves: moves.map_or(Moves::Fixed, |(_, moves)| moves),
@@ -433,7 +434,8 @@ fn shard_world(script: &'static str, settings: Settings, flaw: Option<Flaw>, buc
 }
 
 fn recovery_world(script: &'static str, settings: Settings, flaw: Option<Flaw>) -> Subject {
-    let (is_split, has_moves) = (settings.has(Setting::Split), settings.has(Setting::Moves));
+    let is_split = settings.has(Setting::Split);
+    let has_moves = settings.has(Setting::Moves);
     let setup = recovery::Setup {
         keys: if has_moves { 3 } else { 1 + usize::from(is_split) },
         splits: is_split.into(),

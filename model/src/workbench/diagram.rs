@@ -51,7 +51,8 @@ impl<P: Protocol> Replayable for Bench<P> {
 
     fn table(&self, state: &State<P>, _: &Names) -> Table {
         let mut table = state.table();
-        let (guarantee, verdict) = (self.guarantee.name(), self.verdict(state));
+        let guarantee = self.guarantee.name();
+        let verdict = self.verdict(state);
         table.below.push(format!("{guarantee}: {verdict}"));
         table
     }

@@ -21,7 +21,8 @@ pub fn words<T: Debug>(value: &T) -> String {
 /// Formats each field of a value as a name and a text. The text is empty if the field has its default value. A value
 /// without named fields is treated as a single field.
 pub fn fields<T: Debug + Default>(value: &T) -> Vec<(String, String)> {
-    let (tree, default) = (DebugTree::of(value), DebugTree::of(&T::default()));
+    let tree = DebugTree::of(value);
+    let default = DebugTree::of(&T::default());
     if !tree.has_fields() || tree.name != default.name {
         let words = if tree == default { String::new() } else { words(value) };
         return vec![("state".to_owned(), words)];

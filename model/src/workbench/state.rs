@@ -118,7 +118,8 @@ impl<P: Protocol> State<P> {
 
     /// Starts an operation on its client, and returns the first messages.
     pub(super) fn begin(&mut self, protocol: &P, request: Request, origin: Origin) -> Vec<Sent<P::Message>> {
-        let (me, epoch) = (Party::Client(request.op), origin.epoch);
+        let me = Party::Client(request.op);
+        let epoch = origin.epoch;
         let mut ctx = Context::new(me, &self.configs[usize::from(epoch)], epoch, origin.nearest);
         ctx.key = origin.key;
         let client = match origin.previous.and_then(|op| self.sessions.remove(&op)) {

@@ -135,7 +135,8 @@ impl<P: Protocol> Subject for P {
 
     fn tables(&self, case: &Case) -> Vec<Table> {
         const STATES: usize = 200;
-        let (world, mut rng) = (bench(self, case), Rng(7));
+        let world = bench(self, case);
+        let mut rng = Rng(7);
         let mut states = world.init_states();
         while states.len() < STATES {
             let next = world.next_states(&states[states.len() - 1]);
@@ -166,7 +167,8 @@ fn bench<P: Protocol>(protocol: &P, case: &Case) -> Bench<P> {
 /// The actions up to the first state that violates the guarantee. A search may report a path that continues beyond that
 /// state.
 pub(super) fn up_to_failure<P: Protocol>(world: &Bench<P>, mut actions: Vec<Action>) -> Vec<Action> {
-    let (mut state, mut taken) = (world.init_states().swap_remove(0), 0);
+    let mut state = world.init_states().swap_remove(0);
+    let mut taken = 0;
     while taken < actions.len() && world.verdict(&state) == Verdict::Kept {
         state = world.next_state(&state, actions[taken]).unwrap_or(state);
         taken += 1;

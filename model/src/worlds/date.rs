@@ -122,11 +122,13 @@ impl Model for DateWorld {
 
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         select_rules(self.missing_guard);
-        let (mut next, now) = (last.clone(), last.clocks[0].now());
+        let mut next = last.clone();
+        let now = last.clocks[0].now();
         match action {
             Action::Set(node, clock) => next.clocks[node] = clock,
             Action::Reply(peer) => {
-                let (wall_us, sent_us) = (last.clocks[peer].now().wall_us, 0);
+                let wall_us = last.clocks[peer].now().wall_us;
+                let sent_us = 0;
                 let reading = Some(Reading { wall_us, sent_us });
                 next.calendar.on_reading::<MutantRules>(peer, reading, now);
                 next.was_wrong[peer] = last.clocks[peer] != Clock::Right;

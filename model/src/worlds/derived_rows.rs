@@ -125,7 +125,8 @@ impl Replica {
     fn repair(self) -> Option<bool> {
         Some(match self {
             Replica::Gate { local, peer, read, .. } => {
-                let ((is_deleting, settings_gate, _), by) = (BUCKET[read?], OpId::default());
+                let (is_deleting, settings_gate, _) = BUCKET[read?];
+                let by = OpId::default();
                 let state = if is_deleting { BucketState::Deleting { by, since_ms: 0 } } else { BucketState::Active };
                 let from_bucket = gate_row(read?, derived::gate::<MutantRules>(&state, settings_gate));
                 let restored = derived::newest::<_, MutantRules>(from_bucket, Some(gate_row(peer, BUCKET[peer].2)));

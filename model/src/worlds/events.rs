@@ -84,7 +84,8 @@ impl EventWorld {
     }
 
     fn advance(&self, state: &State, change: usize) -> State {
-        let (mut next, coordinator) = (state.clone(), self.coordinators[change]);
+        let mut next = state.clone();
+        let coordinator = self.coordinators[change];
         next.changes[change] = match &state.changes[change] {
             Stage::NotStarted => {
                 let last = &mut next.sequence_numbers[coordinator.0 as usize];
@@ -212,7 +213,8 @@ impl Narrated for EventWorld {
         let (Action::MovesOn(change) | Action::Receives(change, ..)) = action;
         let coordinator = Party::node(self.coordinators[change].0 as usize);
         if let Action::Receives(_, node, _) = action {
-            let (peer, pending) = (Party::node(node.0 as usize), self.pending_changes(last, node).len());
+            let peer = Party::node(node.0 as usize);
+            let pending = self.pending_changes(last, node).len();
             return vec![
                 coordinator.sends(peer, format!("#{change} query earlier events")),
                 peer.replies(coordinator, format!("{pending} pending"), true),

@@ -102,7 +102,8 @@ impl<V: Value> Store for RowStore<'_, V> {
     }
 
     fn window(&mut self, _: Window) -> Loaded<VersionPage<V>> {
-        let (rows, bound) = (Vec::new(), None);
+        let rows = Vec::new();
+        let bound = None;
         Ok(VersionPage { rows, bound })
     }
 

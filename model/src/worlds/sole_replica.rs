@@ -98,7 +98,8 @@ impl SoleReplicaWorld {
         replica: &mut Option<Cell<Value>>,
         operation: Operation<'_, Value, RowValue>,
     ) -> Option<Reply<Value, RowValue>> {
-        let (mut rows, row) = (KeyRows::default(), RowId::Version(VERSION));
+        let mut rows = KeyRows::default();
+        let row = RowId::Version(VERSION);
         rows.versions.extend(replica.clone().map(|cell| (VERSION, cell)));
         let mut store = KeyStore {
             gate: ALREADY_VERSIONED,

@@ -169,7 +169,8 @@ impl State {
     }
 
     fn check(&mut self, index: usize) -> Option<()> {
-        let (process, position) = (self.process.as_mut()?, self.peers[index].position);
+        let process = self.process.as_mut()?;
+        let position = self.peers[index].position;
         if process.history.contains::<MutantRules>(position) {
             process.peers[index] = Trust::Checked;
         } else {
@@ -180,7 +181,8 @@ impl State {
     }
 
     fn report(&mut self, index: usize) -> Option<()> {
-        let (process, peer) = (self.process.as_mut()?, &mut self.peers[index]);
+        let process = self.process.as_mut()?;
+        let peer = &mut self.peers[index];
         let reported = Position { incarnation: process.incarnation, commits: self.directory.commits };
         match updated_position(Some(peer.position), reported, process.opened_at) {
             Ok(position) => {

@@ -107,7 +107,8 @@ impl State {
             nulls: first_key(|key| key.null.is_some()),
             currents: first_key(|key| key.has_current_version),
         };
-        let (key, below) = (vec![0], below.map(stamp));
+        let key = vec![0];
+        let below = below.map(stamp);
         let start = Position { key, below };
         let end = runs.resume::<MutantRules>(&start, self.keys[0].null.map(stamp));
 
@@ -157,7 +158,8 @@ impl Model for SkipWorld {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let (keys, listing) = (vec![Key::default(); self.keys.into()], Listing::NotStarted);
+        let keys = vec![Key::default(); self.keys.into()];
+        let listing = Listing::NotStarted;
         vec![State { keys, listing }]
     }
 

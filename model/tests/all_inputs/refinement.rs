@@ -46,7 +46,8 @@ impl Structure for Domains {
 fn replay(system: &System, step: Step) -> Result<(), String> {
     let [ballot, promised, watermark, offered] =
         [step.before.ballot, step.before.promised, step.watermark, step.offered].map(|rank| 2 * rank);
-    let (domains, mut run) = (Domains(offered), Run::new(system));
+    let domains = Domains(offered);
+    let mut run = Run::new(system);
     let parameters = |name| system.actions.iter().find(|action| action.name == name).map(|action| &action.parameters);
     // `register.sys` has no watermarks and no syncs, and fewer parameters.
     let mut act = |name, arguments: &[(&str, u64)]| {

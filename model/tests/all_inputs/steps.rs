@@ -78,7 +78,8 @@ pub fn all<R: Rules>() -> BTreeSet<Step> {
     let mut steps = BTreeSet::new();
     for (cell, watermark) in cells().flat_map(|cell| (0..=RANK_MAX).map(move |watermark| (cell.clone(), watermark))) {
         for new in values(1, &[0, 1]) {
-            let (before, ballot) = (Row::of(&cell), new.ballot);
+            let before = Row::of(&cell);
+            let ballot = new.ballot;
             let unchanged = Step {
                 before,
                 watermark,

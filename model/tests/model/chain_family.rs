@@ -69,7 +69,8 @@ fn causal_checker_rejects_values_from_the_future_or_from_another_key() {
 #[test]
 fn fawn_and_hibari_write_at_the_cost_of_a_plain_chain() {
     let zones = Zones::default();
-    let (chain, fawn) = (sheet(&CHAIN, &zones), sheet(&FAWN, &zones));
+    let chain = sheet(&CHAIN, &zones);
+    let fawn = sheet(&FAWN, &zones);
     assert_eq!(sheet(&HIBARI, &zones), chain);
     assert_eq!(fawn.write, chain.write);
     // Client, front end, tail, client.
@@ -79,7 +80,8 @@ fn fawn_and_hibari_write_at_the_cost_of_a_plain_chain() {
 #[test]
 fn chainreaction_responds_before_a_write_reaches_the_far_zone() {
     let zones = Zones::default();
-    let (local, geo) = (sheet(&CHAIN_REACTION, &zones), sheet(&SHORT_CHAINS, &zones));
+    let local = sheet(&CHAIN_REACTION, &zones);
+    let geo = sheet(&SHORT_CHAINS, &zones);
     assert_eq!(local.write.zones_us[0], ZONES[0][0] + 2 * ZONES[0][1]);
     assert_eq!([geo.write.zones_us[0], geo.write.zones_us[2]], [2 * ZONES[0][0]; 2]);
     assert_eq!(local.read.zones_us, [2 * ZONES[0][0]; 3]);
@@ -89,7 +91,8 @@ fn chainreaction_responds_before_a_write_reaches_the_far_zone() {
 fn hyperdex_search_finds_the_object_in_its_new_region_in_one_round_trip() {
     let mut run = Run::new(HYPERDEX, Zones::default());
     let mut perform = |kind| run.perform(kind, 0).expect("no node has failed");
-    let ((_, create), (_, moved)) = (perform(Kind::Write), perform(Kind::Write));
+    let (_, create) = perform(Kind::Write);
+    let (_, moved) = perform(Kind::Write);
     assert_eq!((create.messages, moved.messages), (4, 6));
     let (found, search) = perform(Kind::List);
     assert_eq!(found, Outcome::Listed(vec![(Key(0), OpIndex(1))]));
@@ -100,7 +103,8 @@ fn hyperdex_search_finds_the_object_in_its_new_region_in_one_round_trip() {
 fn counterexamples_of_the_chain_family_are_saved_replayed_and_drawn() {
     let file = std::env::temp_dir().join(format!("trellis-model-family-{}.json", std::process::id()));
     let drawing = file.with_extension("svg");
-    let (name, drawing_name) = (file.to_str().unwrap(), drawing.to_str().unwrap());
+    let name = file.to_str().unwrap();
+    let drawing_name = drawing.to_str().unwrap();
     for (command, expected) in [
         (&["mutants", "fawn-nothing-flushed"][..], "to node 3: flush nothing"),
         (&["check", "hibari", "--size", "every write is served"], "hops 3"),

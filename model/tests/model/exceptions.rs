@@ -20,7 +20,8 @@ fn sizes() -> Vec<(&'static str, Exception, Size)> {
 
 #[test]
 fn the_consistency_page_lists_each_exception_with_the_claims_that_expect_it() {
-    let (sizes, page) = (sizes(), PAGE.split_whitespace().collect::<Vec<_>>().join(" "));
+    let sizes = sizes();
+    let page = PAGE.split_whitespace().collect::<Vec<_>>().join(" ");
     for exception in Exception::ALL {
         let expecting = sizes.iter().filter(|(_, expected, _)| expected == exception);
         let claims: Vec<&str> = expecting.map(|(claim, ..)| *claim).collect();

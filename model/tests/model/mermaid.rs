@@ -70,7 +70,9 @@ fn assert_well_formed(diagram: &str) -> Vec<&str> {
     assert_eq!(lines.next(), Some("sequenceDiagram"));
     let title = lines.next().and_then(|line| line.strip_prefix("    title "));
     assert!(title.is_some_and(is_escaped), "{title:?}");
-    let (mut declared, mut used, mut arrows) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    let mut declared = BTreeSet::new();
+    let mut used = BTreeSet::new();
+    let mut arrows = Vec::new();
     for line in lines {
         if let Some(participant) = line.strip_prefix("    participant ") {
             let (id, name) = participant.split_once(" as ").expect("the participant has a label");

@@ -94,7 +94,8 @@ fn a_mutant_is_caught_saved_and_replayed() {
 #[test]
 fn block_counterexample_is_saved_replayed_and_drawn() {
     let file = std::env::temp_dir().join(format!("trellis-model-blocks-{}.json", std::process::id()));
-    let (name, drawing) = (file.to_str().unwrap(), file.with_extension("svg"));
+    let name = file.to_str().unwrap();
+    let drawing = file.with_extension("svg");
     let caught = run(&["mutants", "data-before-reference", "--save", name]);
     let replayed = run(&["replay", name, "--svg", drawing.to_str().unwrap()]);
     let svg = fs::read_to_string(&drawing).unwrap();
@@ -119,7 +120,9 @@ fn workbench_counterexample_is_saved_replayed_and_drawn() {
     let directory = std::env::temp_dir().join(format!("trellis-model-bench-{}", std::process::id()));
     fs::create_dir_all(&directory).unwrap();
     let file = |name: &str| directory.join(name).to_str().unwrap().to_owned();
-    let (saved, svg, mermaid) = (file("scenario.json"), file("scenario.svg"), file("scenario.mmd"));
+    let saved = file("scenario.json");
+    let svg = file("scenario.svg");
+    let mermaid = file("scenario.mmd");
     let caught = run(&["mutants", "chain-head-answers", "--save", &saved]);
     let replayed = run(&["replay", &saved, "--svg", &svg, "--mermaid", &mermaid]);
     let [svg, mermaid] = [svg, mermaid].map(|path| fs::read_to_string(path).unwrap_or_default());
@@ -153,7 +156,9 @@ fn counterexample_of_every_kind_of_world_is_saved_replayed_and_drawn() {
     let directory = std::env::temp_dir().join(format!("trellis-model-worlds-{}", std::process::id()));
     fs::create_dir_all(&directory).unwrap();
     let file = |name: &str| directory.join(name).to_str().unwrap().to_owned();
-    let (saved, svg, mermaid) = (file("scenario.json"), file("scenario.svg"), file("scenario.mmd"));
+    let saved = file("scenario.json");
+    let svg = file("scenario.svg");
+    let mermaid = file("scenario.mmd");
     let mut kinds = HashSet::new();
     for mutant in claim::all().into_iter().flat_map(|claim| claim.mutants) {
         if !kinds.insert(mem::discriminant(&mutant.size.subject(None))) {

@@ -131,7 +131,8 @@ fn each_covered_mutant_violates_its_guard() {
 
 #[test]
 fn each_safety_rule_of_a_clients_write_is_a_guard_of_once_sys() {
-    let (system, claim) = (once_system(), claim::find("C3").unwrap());
+    let system = once_system();
+    let claim = claim::find("C3").unwrap();
     let size = claim.sizes.iter().find(|size| size.title() == "W|W (once AB)").unwrap();
     for (flaw, rule) in [
         (Flaw::OffersUnreserved, "send.completes_quorum"),
@@ -168,7 +169,8 @@ fn violations_of_mutants_are_caused_by_their_flaws() {
 
 #[test]
 fn sync_that_is_its_own_only_source_settles_its_promises() {
-    let (claim, title) = (claim::find("C6").unwrap(), "INM (A, then AB, syncs compare first)");
+    let claim = claim::find("C6").unwrap();
+    let title = "INM (A, then AB, syncs compare first)";
     let world = claim.subject(title).unwrap().rows().unwrap();
     assert!(refinement::is_in_scope(&system(), &world));
     let report = refinement::check(&system(), title, &world, NEAREST, &mut Premises::default());

@@ -50,7 +50,8 @@ fn hash(value: &impl Hash) -> u64 {
 
 /// Returns the observations of all reachable states, and the number of states.
 fn explore(world: &World, next: impl Fn(&State) -> Vec<State>) -> (HashSet<u64>, usize) {
-    let (mut visited, mut observations) = (HashSet::new(), HashSet::new());
+    let mut visited = HashSet::new();
+    let mut observations = HashSet::new();
     let mut waiting: VecDeque<State> = world.init_states().into();
     while let Some(state) = waiting.pop_front() {
         observations.insert(observable_hash(&state));
@@ -83,7 +84,8 @@ fn strides(world: &World) -> (HashSet<u64>, usize) {
 
 fn assert_strides_reach_every_observable_state(about: &str, script: &str) {
     let world = world("C6", about, script);
-    let ((by_steps, step_states), (by_strides, stride_states)) = (steps(&world), strides(&world));
+    let (by_steps, step_states) = steps(&world);
+    let (by_strides, stride_states) = strides(&world);
     assert!(by_steps.is_subset(&by_strides), "{script} {about}");
     assert!(stride_states < step_states, "{script} {about}: {stride_states} states, not {step_states}");
 }

@@ -197,7 +197,9 @@ fn clients_contact_the_nearest_node() {
 
 #[test]
 fn invalid_zones_file_is_rejected_with_the_reason() {
-    let (two_zones, square, nodes) = (r#"["X", "Y"]"#, "[[0, 1], [1, 0]]", r#"["X", "Y", "Y"]"#);
+    let two_zones = r#"["X", "Y"]"#;
+    let square = "[[0, 1], [1, 0]]";
+    let nodes = r#"["X", "Y", "Y"]"#;
     assert!(parsed(two_zones, square, nodes).is_ok());
     for (zones, delays, nodes, expected) in [
         (r#"["X", "X"]"#, square, nodes, "two zones are called X"),

@@ -10,7 +10,8 @@ use super::*;
 /// An election in which two of three electors accept the layout.
 pub(super) fn election() -> Entry {
     let sets = ReplicaSets::new(vec![NODES.to_vec()]);
-    let (op, candidate) = (OpId([7; 16]), Candidate(LayoutMark(7)));
+    let op = OpId([7; 16]);
+    let candidate = Candidate(LayoutMark(7));
     let mut election: Election<Candidate, Sound> =
         Conditional::new(sets.clone(), op, Nomination::new(candidate), u64::MAX);
     let mut events = Vec::new();

@@ -54,7 +54,9 @@ impl Node {
     }
 
     fn write(&mut self, number: u64) {
-        let (key, rows, request) = (KEY.to_vec(), self.rows.clone(), Request::Write(value(number)));
+        let key = KEY.to_vec();
+        let rows = self.rows.clone();
+        let request = Request::Write(value(number));
         let (response, batch) =
             self.replica.serve::<_, Sound>(&key, &rows, Gate::Open, &request, &ContentDigests::new());
         let rule = Rule::Serve { key, rows, gate: Gate::Open, request, digests: Default::default(), response };
@@ -76,7 +78,8 @@ impl Node {
             bound: None,
             generation: 0,
         };
-        let (before, rows) = (self.replica.clone(), BTreeMap::from([(KEY.to_vec(), self.rows.clone())]));
+        let before = self.replica.clone();
+        let rows = BTreeMap::from([(KEY.to_vec(), self.rows.clone())]);
         let (step, batch) = self.replica.on_page::<_, Sound>(id, from, &page, &rows);
         let rule = Rule::Join { id, from, page, rows, step };
         self.apply(before, rule, batch);
@@ -123,7 +126,8 @@ fn assert_diverges(report: &ReplayReport, expected: &[&str]) {
 
 /// A write that two replicas acknowledge. Its events are the start, the request and the two responses.
 fn write_run() -> OperationRun {
-    let (sets, argument) = (ReplicaSets::new(vec![NODES.to_vec()]), Command::Write(value(1)));
+    let sets = ReplicaSets::new(vec![NODES.to_vec()]);
+    let argument = Command::Write(value(1));
     let mut operation = Operation::<_, Sound>::new(argument.clone(), sets.clone());
     let response = |index: usize| Input::Response(1, NODES[index], Response::Written);
     let inputs = [Input::Start, response(0), response(2)];

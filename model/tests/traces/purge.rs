@@ -76,7 +76,8 @@ fn lifecycle() -> Vec<Entry> {
     page.cells.clear();
     page.durable = 22;
     page.of = PageOf::Pull { extent: Extent::Everything, watermark: stamp(7) };
-    let (start, end) = ([header(1, 0), layout_snapshot()], [raised(1), pulled]);
+    let start = [header(1, 0), layout_snapshot()];
+    let end = [raised(1), pulled];
     let middle = [write, deleted, reported(stamp(5)), purge_decision(), purge(), read_after_purge];
     start.into_iter().chain(middle).chain(end).collect()
 }
@@ -165,7 +166,8 @@ fn decreasing_watermark_is_reported() {
 #[test]
 fn new_owner_serving_before_its_watermark_is_raised_is_reported() {
     // The node leaves in the second layout, and rejoins in the third.
-    let (first, second) = (knowledge().newest().unwrap().clone(), second_layout());
+    let first = knowledge().newest().unwrap().clone();
+    let second = second_layout();
     let third = Layout { version: LayoutVersion(3), previous: second.hash(), ..first };
     let mut newer = knowledge();
     newer.learn(second).unwrap();

@@ -122,7 +122,8 @@ impl Store for MemoryKey {
 impl MemoryKey {
     /// Serves a request under this version of the shard map, and returns its record.
     fn serve(&mut self, map_version: u64, operation: Operation<'_, Row, Object>) -> Entry {
-        let (knowledge, key) = (knowledge(), row_key(RowRef::Target));
+        let knowledge = knowledge();
+        let key = row_key(RowRef::Target);
         let input = fencing_input(&knowledge, knowledge.view(PARTITION));
         let header = Header { fence: fence(map_version), watermark: Stamp::ZERO, gate: ENABLED };
         let request = replica::Request {

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn verified_key_is_kept_until_it_is_old_revoked_or_demoted() {
-        let (operators, id) = (OperatorKeyCache::default(), AccessKey("key".to_owned()));
+        let operators = OperatorKeyCache::default();
+        let id = AccessKey("key".to_owned());
         let lookup = |operator: bool| {
             let key = serde_json::json!({
                 "id": "key", "name": "", "created_ms": 0, "creates_buckets": true, "operator": operator,

@@ -89,7 +89,8 @@ impl PortalHandler for AdminPages {
 
 impl AdminPages {
     pub fn new(context: AdminContext) -> Self {
-        let (audit, sign_in) = (PortAudit::new(context.clone()), SignIn::new(context.clone()));
+        let audit = PortAudit::new(context.clone());
+        let sign_in = SignIn::new(context.clone());
         AdminPages(context, Arc::default(), audit, sign_in)
     }
 
@@ -108,7 +109,8 @@ impl AdminPages {
             Ok(request) => request,
             Err(error) => return response(Err(authentication_error(error, audit))),
         };
-        let (method, path) = (&request.method, request.uri.path());
+        let method = &request.method;
+        let path = request.uri.path();
         if path.starts_with("/v1/") {
             let revocation = self.last_revocation();
             let arrival = self.0.store().remote_arrival();
@@ -194,7 +196,9 @@ impl AdminPages {
         arrival: Arrival,
         audit: &'a mut Option<PendingRequest>,
     ) -> Result<Bytes, AdminError> {
-        let (context, method, path) = (&self.0, &request.method, request.uri.path());
+        let context = &self.0;
+        let method = &request.method;
+        let path = request.uri.path();
         if (method, path) == (&Method::GET, openapi::PATH) {
             return Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes()));
         }

@@ -63,7 +63,8 @@ impl SignIn {
         is_secure: bool,
         audit: &mut Option<PendingRequest>,
     ) -> Result<Bytes, AdminError> {
-        let (identity, path) = (self.context.identity(), request.uri.path());
+        let identity = self.context.identity();
+        let path = request.uri.path();
         let segments: Vec<&str> = path.trim_start_matches('/').split('/').skip(2).collect();
         match (request.method.clone(), segments.as_slice()) {
             (Method::GET, []) => Ok(to_json(&identity.sign_in_choices().await.map_err(public_error)?)),

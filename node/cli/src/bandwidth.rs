@@ -149,12 +149,14 @@ fn report_text(report: &BandwidthReport) -> String {
         node.map_or(short_id(id), |node| &node.name).to_owned()
     };
     let rows = |node: &NodeBandwidth| {
-        let (from, limit) = (name(&node.id), rate_text(node.background_limit_bytes_per_s));
+        let from = name(&node.id);
+        let limit = rate_text(node.background_limit_bytes_per_s);
         let Some(links) = &node.links else {
             return vec![[from.as_str(), "-", "not reported", "-", "-"].map(str::to_owned)];
         };
         let rows = links.iter().map(|link| {
-            let (rate, total) = (link.throughput.sent_bytes_per_s, link.throughput.sent_bytes);
+            let rate = link.throughput.sent_bytes_per_s;
+            let total = link.throughput.sent_bytes;
             [from.clone(), name(&link.id), bit_rate(rate), bytes(total), limit.clone()]
         });
         rows.collect()

@@ -138,7 +138,8 @@ impl Check {
         let system_config = Path::new(SYSTEM_CONFIG);
         let default =
             (system_config.exists() && path_variable(DATA_DIR).is_none()).then_some(system_config.as_os_str());
-        let (env, argument) = (Env::real(), config_file(self.file.as_deref().or(default)));
+        let env = Env::real();
+        let argument = config_file(self.file.as_deref().or(default));
         let (config, file) = trellis_config::Config::load_optional(argument)?;
         let mut report = preflight::run(env.clock.wall_us(), &config, file)?;
         let is_running = is_locked(&config.data_dir);
@@ -155,10 +156,13 @@ impl Check {
                 listeners => drop(listeners?),
             }
         }
-        let (layout, name) = (&config.initial_layout, report.name);
+        let layout = &config.initial_layout;
+        let name = report.name;
         let capacity = config.block_dirs.iter().map(|directory| directory.capacity.0);
         let capacity = capacity.fold(0, u64::saturating_add);
-        let (nodes, replicas, partitions) = (layout.nodes.len(), layout.replication_factor, layout.partitions);
+        let nodes = layout.nodes.len();
+        let replicas = layout.replication_factor;
+        let partitions = layout.partitions;
         let current = if is_running { current_layout(&config.data_dir).await } else { None };
         let output = json!({
             "current_layout": current.as_ref().map(|layout| json!({
@@ -237,7 +241,8 @@ fn describe_initial_layout(layout: &InitialLayout, name: NodeName, first_layout_
 
 impl Generate {
     fn run(self) -> CliResult {
-        let (env, folder) = (Env::real(), std::path::absolute(self.folder)?);
+        let env = Env::real();
+        let folder = std::path::absolute(self.folder)?;
         let instruction = if self.hosts.is_empty() {
             "Start each node in a separate terminal or as a background job:"
         } else {

@@ -90,7 +90,8 @@ impl Find {
             } else if self.print0 {
                 write!(out, "{}\0", object.key)?;
             } else if self.long {
-                let (modified, size) = (utc_time(object.modified_ms), bytes(object.size));
+                let modified = utc_time(object.modified_ms);
+                let size = bytes(object.size);
                 writeln!(out, "{modified}  {size:>10}  {}", printable(&object.key))?;
             } else {
                 writeln!(out, "{}", printable(&object.key))?;

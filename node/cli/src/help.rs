@@ -39,7 +39,8 @@ fn with_body(command: Command, body: &str) -> Command {
 
 /// The template for the [`GROUPS`] and the options. Clap itself prints subcommands only as one list.
 fn groups(cli: &Command, columns: usize) -> String {
-    let (header, literal) = (*cli.get_styles().get_header(), *cli.get_styles().get_literal());
+    let header = *cli.get_styles().get_header();
+    let literal = *cli.get_styles().get_literal();
     let names = cli.get_subcommands().map(Command::get_name);
     let width = names.map(str::len).max().unwrap_or_default();
     let indent = " ".repeat(width + 4);
@@ -79,7 +80,8 @@ mod tests {
         let help = arrange(Cli::command(), None).render_help().to_string();
         assert!(help.contains("<COMMAND>\n\nEveryday commands:\n  status  "), "{help}");
         for command in Cli::command().get_subcommands() {
-            let (name, about) = (command.get_name(), command.get_about().unwrap().to_string());
+            let name = command.get_name();
+            let about = command.get_about().unwrap().to_string();
             let describes = |line: &str| line.starts_with(&format!("  {name} ")) && line.ends_with(&about);
             assert!(help.lines().any(describes), "{name} is missing from\n{help}");
         }

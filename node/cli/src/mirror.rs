@@ -133,9 +133,11 @@ impl Mirror {
 
     /// Runs the mirror and prints its report. Succeeds only if the mirror is complete.
     fn mirror(&self) -> Result<Report, Failure> {
-        let (source, destination) = (Profile::load(&self.source.profile)?, Profile::load(&self.destination.profile)?);
+        let source = Profile::load(&self.source.profile)?;
+        let destination = Profile::load(&self.destination.profile)?;
         let rename = |name: String| (name.clone(), self.destination.bucket.clone().unwrap_or(name));
-        let (buckets, options) = (self.source.bucket.clone().map(rename), self.options()?);
+        let buckets = self.source.bucket.clone().map(rename);
+        let options = self.options()?;
         let report = block_on(async {
             let mirror = trellis_mirror::Mirror::new(Env::real(), [&source, &destination], buckets, options)?;
             self.transfer.supervise(mirror.run(), &|| mirror.progress(), &|| mirror.interrupt()).await
@@ -196,7 +198,8 @@ impl TransferArgs {
         progress: &dyn Fn() -> trellis_mirror::Progress,
         interrupt: &dyn Fn(),
     ) -> Result<T, Failure> {
-        let (mut signals, mut run) = (Signals::listen()?, pin!(run));
+        let mut signals = Signals::listen()?;
+        let mut run = pin!(run);
         let with_progress = async {
             tokio::select! {
                 report = &mut run => report,
@@ -239,7 +242,9 @@ pub(super) fn ledger_directory() -> Option<PathBuf> {
 
 /// Shows the progress until it is dropped.
 async fn show_progress(progress: &dyn Fn() -> trellis_mirror::Progress) -> Infallible {
-    let (mut display, mut previous_bytes, mut bytes_per_s) = (Progress::new(), 0, 0);
+    let mut display = Progress::new();
+    let mut previous_bytes = 0;
+    let mut bytes_per_s = 0;
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let progress = progress();
@@ -304,8 +309,8 @@ fn format_sections(report: &Report, run: &str, scope: &str) -> String {
     ] {
         summary.extend((count > 0).then(|| format!("{} {state}", counted(count, singular, plural))));
     }
-    let (buckets, duration) =
-        (counted(counts.buckets, "bucket", "buckets"), format_duration(report.duration_ms / 1000));
+    let buckets = counted(counts.buckets, "bucket", "buckets");
+    let duration = format_duration(report.duration_ms / 1000);
     let mut sections = Vec::new();
     if !report.buckets.is_empty() || report.complete {
         sections.push(format!("{buckets} in {duration}: {}.", summary.join(", ")));

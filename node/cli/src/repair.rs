@@ -101,7 +101,10 @@ pub(super) struct Discard {
 
 impl Discard {
     fn run(self) -> CliResult {
-        let (admin, bucket, key, version_id) = (self.admin, self.bucket, self.key, self.version_id);
+        let admin = self.admin;
+        let bucket = self.bucket;
+        let key = self.key;
+        let version_id = self.version_id;
         let request = DiscardVersion { bucket, key, version_id };
         admin.with_node(async |mut node| {
             let (): () = node.post("/v1/repair/discard", &request).await?;

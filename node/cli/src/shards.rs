@@ -36,8 +36,9 @@ pub(super) fn report(report: &ShardReport, names: &Names<'_>) -> String {
 pub(super) fn moves(moves: &[BucketMove], names: &Names<'_>) -> String {
     let lines = moves.iter().enumerate().map(|(index, BucketMove { bucket, moving: shard_move })| {
         let heading = if index == 0 { "moves" } else { "" };
-        let (description, progress, started) =
-            (describe_move(shard_move, names), progress(shard_move), utc_time(shard_move.started_ms));
+        let description = describe_move(shard_move, names);
+        let progress = progress(shard_move);
+        let started = utc_time(shard_move.started_ms);
         format!("\n{heading:<8} {bucket}: {description}\n         started {started}; {progress}")
     });
     lines.collect()

@@ -105,7 +105,8 @@ impl DropEvents {
 
 impl Selection {
     fn path(&self) -> String {
-        let (webhook, bucket) = (url_encode(&self.webhook), url_encode(&self.bucket));
+        let webhook = url_encode(&self.webhook);
+        let bucket = url_encode(&self.bucket);
         format!("/v1/webhooks/{webhook}/buckets/{bucket}/events")
     }
 

@@ -81,7 +81,8 @@ fn row(name: &str, report: &WorkerReport) -> [String; 7] {
 /// The completed and the total steps of a worker, with partitions counted as the layout counts them. Migration and
 /// anti-entropy repair take one step for the rows of a partition, and another for its blocks.
 pub(super) fn steps_of(report: &WorkerReport) -> (u64, u64) {
-    let (done, total) = (report.steps_done, report.steps);
+    let done = report.steps_done;
+    let total = report.steps;
     if !matches!(report.worker, Job::Migration | Job::Comparison) {
         return (done, total);
     }
@@ -99,7 +100,8 @@ fn format_done(report: &WorkerReport) -> Option<String> {
 
 fn partitions(report: &WorkerReport) -> Option<String> {
     let row = |work: &PartitionWork| {
-        let (partition, done) = (work.partition, work.done);
+        let partition = work.partition;
+        let done = work.done;
         format!(
             "\n  partition {partition}: {} rows, {} blocks, {} in {}",
             done.rows,

@@ -306,7 +306,8 @@ impl LayoutServer<'_> {
         predecessor: LayoutMark,
         request: &Request<Layout>,
     ) -> Result<LayoutResponse, LayoutsError> {
-        let (layouts, snapshot) = (self.replica.layouts(), self.replica.layouts().now());
+        let layouts = self.replica.layouts();
+        let snapshot = self.replica.layouts().now();
         if version == snapshot.newest().next() && predecessor != snapshot.mark() {
             return Ok(LayoutResponse::Gossip(Gossip::summary(&snapshot)));
         }

@@ -162,7 +162,8 @@ pub(crate) fn is_reconciled(node: &dyn Node) -> bool {
 
 /// The partitions in which a forced layout may have lost references that this node has yet to restore.
 pub(crate) fn partitions_awaiting_references(node: &dyn Node) -> BTreeSet<Partition> {
-    let (forced, restored) = (node.recovery().now().forced, node.recovery().usage_scan().restored);
+    let forced = node.recovery().now().forced;
+    let restored = node.recovery().usage_scan().restored;
     if may_delete_blocks::<NodeRules>(forced, restored) {
         return BTreeSet::new();
     }
@@ -188,7 +189,8 @@ fn owns(node: &dyn Node, job: Job, removal: Removal) -> bool {
 
 /// Whether the layouts and the announcements allow a former owner to remove this data.
 pub(crate) fn is_left(snapshot: &LayoutSnapshot, cleared: &ClearedVersions, removal: Removal) -> bool {
-    let (Peer { me, knowledge }, announcements) = (&snapshot.peer, snapshot.announcements());
+    let Peer { me, knowledge } = &snapshot.peer;
+    let announcements = snapshot.announcements();
     match removal {
         Removal::Epoch(epoch) => announcements.is_obsolete::<NodeRules>(knowledge, *me, epoch.partition, epoch.entered),
         Removal::HandedOverReference(partition, view) | Removal::HandedOverFiles(partition, view) => {

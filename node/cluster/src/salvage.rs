@@ -263,7 +263,9 @@ impl Salvage<'_> {
         let (Some(key), Some(object)) = (VersionedKey::of_attempt_log(log, 0), log.last_chunk()) else {
             return Ok(());
         };
-        let (damaged_store, object, mut attempts) = (self.damaged_store, row::VersionId(*object), Vec::new());
+        let damaged_store = self.damaged_store;
+        let object = row::VersionId(*object);
+        let mut attempts = Vec::new();
         let mut visit = |physical_key: &Bytes| -> Result<(), SalvageError> {
             let Some((_, RowId::Version(id))) = VersionedKey::of_row(&physical_key[PREFIX_BYTES..], 0) else {
                 return Ok(());

@@ -71,7 +71,8 @@ pub async fn fetch(
     members: &BTreeSet<NodeKey>,
     id: SecretId,
 ) -> BTreeMap<NodeKey, Disclosure> {
-    let (request, timeout) = (SecretRequest::Fetch(id), Duration::from_millis(coordinator.limits.request_deadline_ms));
+    let request = SecretRequest::Fetch(id);
+    let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     let replies = send_to_all(coordinator, members, &request, (RECONNECT_TIME, timeout)).await;
     let disclosure = |(member, reply)| match reply {
         SecretReply::Disclosure(disclosure) => Some((member, disclosure)),
@@ -84,7 +85,8 @@ pub async fn fetch(
 /// A request to a member that is not connected is resent for `resend_time`.
 pub async fn survey_switched(coordinator: &Coordinator, history: &History, resend_time: Duration) -> BTreeSet<NodeKey> {
     const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
-    let (request, mut switched) = (SecretRequest::ListSwitched, BTreeSet::new());
+    let request = SecretRequest::ListSwitched;
+    let mut switched = BTreeSet::new();
     let replies = send_to_all(coordinator, history.members(), &request, (resend_time, REPLY_TIMEOUT)).await;
     for (member, reply) in replies {
         if let SecretReply::Switched(generation, others) = reply

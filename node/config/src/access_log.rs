@@ -87,7 +87,8 @@ fn text(record: &RequestRecord) -> String {
         or_none(record.forwarded_for.as_deref()),
     );
     if let Some(session) = &record.session {
-        let (name, subject) = (or_none(Some(&session.name)), or_none(session.subject()));
+        let name = or_none(Some(&session.name));
+        let subject = or_none(session.subject());
         let _ = write!(line, " session_key={} session=\"{name}\" subject=\"{subject}\"", session.key);
     }
     line + "\n"
@@ -235,7 +236,8 @@ mod tests {
     #[test]
     fn full_queue_drops_lines_instead_of_blocking() {
         let (_reader, writer) = std::io::pipe().unwrap();
-        let (queue, is_behind) = (LineQueue::start("test", writer, drop).unwrap(), AtomicBool::new(false));
+        let queue = LineQueue::start("test", writer, drop).unwrap();
+        let is_behind = AtomicBool::new(false);
         let mut states = Vec::new();
         for _ in 0..3 {
             send(&queue, "x".repeat(1 << 20), &is_behind);

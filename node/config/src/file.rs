@@ -111,7 +111,8 @@ impl Config {
     /// Validates the text of a file, if there is one, together with the variables.
     pub(crate) fn parse_with(text: Option<&str>, path: &Path, variables: &Variables) -> Result<Self, ConfigError> {
         let overlay = Overlay::new(variables)?;
-        let (has_file, text) = (text.is_some(), text.unwrap_or_default());
+        let has_file = text.is_some();
+        let text = text.unwrap_or_default();
         let file_error = |mut error: toml::de::Error| {
             error.set_input(Some(text));
             ConfigError::Toml { path: path.to_owned(), problem: text::toml_problem(text, &error) }

@@ -136,8 +136,8 @@ pub fn generate(env: &Env, parameters: &Generation) -> Result<Generated, Generat
     let optional_addresses = |first: Option<SocketAddr>| {
         first.map_or(Ok(Vec::new()), |first| consecutive_addresses(first, parameters.nodes))
     };
-    let (mut admin, mut k2v) =
-        (optional_addresses(parameters.admin)?.into_iter(), optional_addresses(parameters.k2v)?.into_iter());
+    let mut admin = optional_addresses(parameters.admin)?.into_iter();
+    let mut k2v = optional_addresses(parameters.k2v)?.into_iter();
     let all_addresses = (1..).zip(s3.into_iter().zip(links));
     let all_addresses = all_addresses.map(|(number, (s3, links))| NodeAddresses {
         s3,
@@ -220,7 +220,8 @@ pub fn write_cluster_secret(env: &Env, path: &Path) -> Result<(), GenerateError>
 }
 
 pub(crate) fn random_key(env: &Env) -> NewKey {
-    let (mut id, mut secret) = ([0; 9], [0; 20]);
+    let mut id = [0; 9];
+    let mut secret = [0; 20];
     env.random.fill(&mut id);
     env.random.fill(&mut secret);
     NewKey { id: AccessKey(format!("TK{}", hex(&id).to_uppercase())), secret: Secret(hex(&secret)) }
@@ -327,7 +328,8 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_on_separate_machines_dial_each_other_by_host_name() {
-        let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+        let home = tempfile::tempdir().unwrap();
+        let env = Env::real();
         let parameters = HostsGeneration {
             hosts: ["garden", "192.0.2.7", "2001:db8::1"].map(str::to_owned).into(),
             directory: home.path().join("cluster"),
@@ -346,7 +348,8 @@ mod tests {
 
     #[tokio::test]
     async fn generated_files_load_and_are_never_overwritten() {
-        let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+        let home = tempfile::tempdir().unwrap();
+        let env = Env::real();
         let parameters = Generation {
             nodes: 4,
             directory: home.path().join("cluster"),

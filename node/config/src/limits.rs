@@ -35,7 +35,10 @@ pub(crate) fn check(config: &Config) -> Result<(), BadValue> {
 /// The key, value and allowed range of each limit, except those that [`Limits::check`](trellis_cluster::Limits::check)
 /// validates.
 fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
-    let (s3, timing, limits, storage) = (&config.s3, &config.links.timing, &config.limits, &config.storage);
+    let s3 = &config.s3;
+    let timing = &config.links.timing;
+    let limits = &config.limits;
+    let storage = &config.storage;
     vec![
         ("trace_percent", u64::from(config.trace_percent), 1..=100),
         ("trace_max_bytes", config.trace_max_bytes, 16 * MIB..=TIB),

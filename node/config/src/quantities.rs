@@ -47,7 +47,8 @@ fn collect<'v, 't>(
     values: &mut Vec<(u64, &'v mut DeValue<'t>)>,
 ) -> Result<(), BadValue> {
     for (name, value) in table.iter_mut() {
-        let (name, value) = (name.get_ref(), value.get_mut());
+        let name = name.get_ref();
+        let value = value.get_mut();
         let key = format!("{prefix}{name}");
         if let Some((parse, text)) = parser(name).zip(value.as_str()) {
             let number = text.parse::<u64>().or_else(|_| parse(text));

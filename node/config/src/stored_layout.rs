@@ -24,7 +24,8 @@ struct StoredLayout {
 
 /// Stores the node's initial layout, with the currently configured addresses.
 pub fn save(data: &Path, layout: &InitialLayout) -> Result<(), SecretFileError> {
-    let (path, text) = (data.join(FILE), to_toml(layout));
+    let path = data.join(FILE);
+    let text = to_toml(layout);
     if std::fs::read_to_string(&path).is_ok_and(|stored| stored == text) {
         Ok(())
     } else {

@@ -99,7 +99,8 @@ pub fn log_queued(data_dir: &Path) {
 
 /// The actor for a local user. `sudo_user` is the user who ran `sudo`, if there is one.
 pub fn local_user(uid: u32, sudo_user: Option<&str>) -> String {
-    let (users, uid) = (blocking::run(|| std::fs::read_to_string("/etc/passwd")).unwrap_or_default(), uid.to_string());
+    let users = blocking::run(|| std::fs::read_to_string("/etc/passwd")).unwrap_or_default();
+    let uid = uid.to_string();
     let record = users.lines().find(|line| line.split(':').nth(2) == Some(uid.as_str()));
     let name = record.and_then(|line| line.split(':').next()).unwrap_or(&uid);
     match sudo_user {

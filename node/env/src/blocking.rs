@@ -27,7 +27,8 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn other_tasks_run_while_the_only_network_thread_blocks() {
-        let (env, (done, finished)) = (Env::real(), tokio::sync::oneshot::channel());
+        let env = Env::real();
+        let (done, finished) = tokio::sync::oneshot::channel();
         let spawner = env.spawner.clone();
         let blocked = async move {
             let (sender, receiver) = channel();

@@ -79,7 +79,8 @@ mod tests {
     #[tokio::test]
     async fn clocks_advance_and_random_ids_differ() {
         let env = Env::real();
-        let (before, with_suspend) = (env.clock.monotonic(), env.clock.monotonic_with_suspend());
+        let before = env.clock.monotonic();
+        let with_suspend = env.clock.monotonic_with_suspend();
         env.clock.sleep(Duration::from_millis(2)).await;
         assert!(env.clock.monotonic_with_suspend() >= with_suspend + Duration::from_millis(2));
         assert!(env.clock.monotonic() >= before + Duration::from_millis(2));

@@ -96,7 +96,8 @@ fn is_on_group_volume(path: &Path, file: &Metadata) -> bool {
 /// Whether a `TRELLIS_*_FILE` variable names the file. Docker and Kubernetes mount secrets with modes such as 0444.
 fn is_named_by_variable(path: &Path) -> bool {
     std::env::vars_os().any(|(name, value)| {
-        let (name, value) = (name.to_string_lossy(), value.to_string_lossy());
+        let name = name.to_string_lossy();
+        let value = value.to_string_lossy();
         let is_file_variable = name.starts_with("TRELLIS_") && name.ends_with("_FILE");
         is_file_variable && std::path::absolute(value.trim()).is_ok_and(|named| named == path)
     })
@@ -106,7 +107,8 @@ fn is_named_by_variable(path: &Path) -> bool {
 /// have any mode. The error does not contain the value.
 pub fn read_provided(path: &Path) -> Result<String, String> {
     const PROVIDED_MAX_BYTES: u64 = 64 << 10;
-    let (mut bytes, shown_path) = (Vec::new(), path.display());
+    let mut bytes = Vec::new();
+    let shown_path = path.display();
     let read = File::open(path).and_then(|file| file.take(PROVIDED_MAX_BYTES + 1).read_to_end(&mut bytes));
     let unreadable = |error: io::Error| format!("cannot read {shown_path}: {error}{}", advice(&error));
     if read.map_err(unreadable)? as u64 > PROVIDED_MAX_BYTES {
@@ -143,7 +145,8 @@ pub fn io_error(path: &Path) -> impl FnOnce(io::Error) -> SecretFileError {
 
 /// Writes a temporary file and renames it, so that a crash never leaves a partial file at `path`.
 fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let (temporary, dir) = (path.with_extension("new"), parent_dir(path));
+    let temporary = path.with_extension("new");
+    let dir = parent_dir(path);
     // Never reuse a leftover file: if its sync failed, later syncs may succeed without writing it.
     match std::fs::remove_file(&temporary) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

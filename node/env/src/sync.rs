@@ -19,7 +19,8 @@ mod tests {
 
     #[test]
     fn locks_stay_usable_after_a_holder_panics() {
-        let (mutex, shared) = (Mutex::new(0), RwLock::new(0));
+        let mutex = Mutex::new(0);
+        let shared = RwLock::new(0);
         let result = catch_unwind(|| {
             let mut guards = (mutex.lock(), shared.write());
             (*guards.0, *guards.1) = (1, 2);

@@ -36,7 +36,8 @@ pub(crate) fn describe_lookalike(text: &str, at: usize) -> Option<String> {
 
 /// The first look-alike character outside comments and terminated strings.
 fn find_lookalike(line: &str) -> Option<char> {
-    let (mut quote, mut quoted) = (None, None);
+    let mut quote = None;
+    let mut quoted = None;
     for character in line.chars() {
         match quote {
             None if character == '#' => return None,

@@ -70,7 +70,8 @@ impl Client {
             .header("accept", "application/json")
             .header("content-length", body.len());
         let response = request.body(body).send().await?;
-        let (status, body) = (response.status(), response.bytes().await?);
+        let status = response.status();
+        let body = response.bytes().await?;
         match status {
             StatusCode::NOT_MODIFIED => Ok(None),
             StatusCode::NOT_FOUND if method == Method::GET => Ok(None),
@@ -81,7 +82,9 @@ impl Client {
 
     fn authorization(&self, method: &Method, url: &Url, time: &str, hash: &str) -> String {
         let names = "host;x-amz-content-sha256;x-amz-date";
-        let (host, path, query) = (url.authority(), url.path(), url.query().unwrap_or_default());
+        let host = url.authority();
+        let path = url.path();
+        let query = url.query().unwrap_or_default();
         let headers = format!("host:{host}\nx-amz-content-sha256:{hash}\nx-amz-date:{time}\n");
         let request = format!("{method}\n{path}\n{query}\n{headers}\n{names}\n{hash}");
         let request_hash = hex(digest(&SHA256, request.as_bytes()).as_ref());
@@ -93,7 +96,8 @@ impl Client {
             let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), input.as_bytes());
             key = tag.as_ref().to_vec();
         }
-        let (key_id, signature) = (&self.key_id, hex(&key));
+        let key_id = &self.key_id;
+        let signature = hex(&key);
         format!("AWS4-HMAC-SHA256 Credential={key_id}/{scope}, SignedHeaders={names}, Signature={signature}")
     }
 }

@@ -75,7 +75,8 @@ impl Key {
 
     /// Derives an independent value for each purpose.
     fn derive(&self, purpose: &str) -> Result<[u8; 32]> {
-        let (secret, mut derived) = (Prk::new_less_safe(HKDF_SHA256, &self.0), [0; 32]);
+        let secret = Prk::new_less_safe(HKDF_SHA256, &self.0);
+        let mut derived = [0; 32];
         secret.expand(&[purpose.as_bytes()], HKDF_SHA256)?.fill(&mut derived)?;
         Ok(derived)
     }

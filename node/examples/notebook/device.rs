@@ -70,7 +70,8 @@ impl Device {
     }
 
     fn lock(directory: &Path) -> Result<Device> {
-        let (attachments, mut retries) = (directory.join("attachments"), 0);
+        let attachments = directory.join("attachments");
+        let mut retries = 0;
         let database = loop {
             match sled::open(directory.join("sled")) {
                 // sled has no error kind for this.
@@ -102,7 +103,8 @@ impl Device {
 
     /// Saves the state and queues the tasks in one atomic batch, so that a crash cannot leave an edit that is never sent.
     pub(crate) fn save(&self, state: &State, tasks: &[Task]) -> Result<()> {
-        let (before, mut batch) = (self.state()?, Batch::default());
+        let before = self.state()?;
+        let mut batch = Batch::default();
         batch.insert("state", postcard::to_vec(state)?);
         for task in tasks {
             let position = format!("outbox/{:020}", self.database.generate_id()?);

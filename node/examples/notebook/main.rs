@@ -122,7 +122,8 @@ async fn run(directory: &Path, command: Command) -> Result<()> {
 }
 
 async fn init(directory: &Path, bucket: String) -> Result<()> {
-    let (device, key) = (Device::create(directory)?, Key::random()?);
+    let device = Device::create(directory)?;
+    let key = Key::random()?;
     let account = Account { bucket, key };
     let server = Server::new(&account)?;
     server.create_bucket_if_missing().await?;
@@ -132,7 +133,8 @@ async fn init(directory: &Path, bucket: String) -> Result<()> {
 }
 
 async fn join(directory: &Path, bucket: String) -> Result<()> {
-    let (device, mut line) = (Device::create(directory)?, String::new());
+    let device = Device::create(directory)?;
+    let mut line = String::new();
     if stdin().is_terminal() {
         eprint!("Notebook key: ");
     }
@@ -156,7 +158,8 @@ fn list(notes: &Notes) -> Result<()> {
 }
 
 fn show(notes: &Notes, title: &str) -> Result<()> {
-    let (parts, texts) = (existing_parts(notes, title)?, notes.texts(title));
+    let parts = existing_parts(notes, title)?;
+    let texts = notes.texts(title);
     for (number, (_, text)) in (1..).zip(&texts) {
         if texts.len() > 1 {
             print(&format!("--- version {number} of {} ---\n", texts.len()))?;
@@ -192,7 +195,8 @@ fn attach(device: &Device, title: String, path: &Path) -> Result<()> {
     let read = || read_at_most(File::open(path)?, ATTACHMENT_MAX_BYTES);
     let data = read().map_err(|error| format!("cannot attach {path:?}: {error}"))?;
     let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let (replaced, bytes) = (device.state()?.notes.attachments(&title, &name), data.len());
+    let replaced = device.state()?.notes.attachments(&title, &name);
+    let bytes = data.len();
     let (id, part) = new_part(title, Content::Attachment { name, bytes })?;
     device.store_attachment(id, &data)?;
     device.record(Notes::operation(replaced, Some((id, part))), Some(id))
@@ -221,7 +225,8 @@ async fn synchronise(device: &Device, compact_at: usize) -> Result<()> {
     let server = Server::new(&device.account()?)?;
     let sent = sync::push(device, &server).await?;
     let pulled = sync::pull(device, &server, server.log().await?).await?;
-    let (changed, entries) = (pulled.titles.len(), pulled.log.len());
+    let changed = pulled.titles.len();
+    let entries = pulled.log.len();
     print(&format!("Operations sent: {sent}. Notes changed: {changed}. Log entries: {entries}.\n"))?;
     if entries >= compact_at {
         sync::compact(device, &server, &pulled).await?;

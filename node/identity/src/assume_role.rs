@@ -14,7 +14,8 @@ impl Identity {
     pub(crate) async fn role_for_key(&self, role_arn: &str, request: &QueryRequest) -> Result<Role, QueryError> {
         let signer = request.signer.as_ref();
         let signer = signer.ok_or_else(|| QueryError::access_denied("Sign the request with an access key."))?;
-        let (caller, values) = ((&signer.key, signer.identity.as_deref()), condition_values(request));
+        let caller = (&signer.key, signer.identity.as_deref());
+        let values = condition_values(request);
         let result = self.authorize_key(role_arn, caller, &request.context, &values).await;
         let log = |error: &IdentityError| self.log_rejection("AssumeRole", signer.key.as_str(), request.address, error);
         Ok(result.inspect_err(log)?.0)
@@ -54,7 +55,8 @@ impl Identity {
         let applicant = Applicant::Key { id: key.as_str(), trusted_keys: &role.trusted_keys };
         let statement = role.check_trust(applicant, values)?;
         if let Some(parent) = identity.and_then(|identity| identity.parent.as_deref()) {
-            let (id, trusted_keys) = (parent.id.as_str(), &role.trusted_keys);
+            let id = parent.id.as_str();
+            let trusted_keys = &role.trusted_keys;
             let result = role.policy()?.check_denials(Applicant::Key { id, trusted_keys }, values);
             result.map_err(|reason| role.denial(&format!("{reason} to {id}, on which the access key depends")))?;
         }

@@ -134,14 +134,16 @@ impl Identity {
             Ok(token) => token,
             Err(error) => return report.record("format", Err(error)),
         };
-        let (settings, claims) = (&provider.settings, &token.claims);
+        let settings = &provider.settings;
+        let claims = &token.claims;
         (report.claims, report.groups) = (Some(claims.clone()), settings.mapped_groups(claims));
         report.record("issuer", token.check_issuer(&settings.issuer).map(|()| settings.issuer.clone()))?;
         let signature = self.check_signature(provider, &token).await;
         report.record("signature", signature.map(|()| "valid".to_owned()))?;
         let lifetime = token.check_lifetime(self.now_ms());
         report.record("lifetime", lifetime.map(|()| "not expired".to_owned()))?;
-        let (audiences, subject) = (settings.accepted_audiences(claims), jwt::subject(claims));
+        let audiences = settings.accepted_audiences(claims);
+        let subject = jwt::subject(claims);
         let can_evaluate_trust = audiences.is_ok() && subject.is_ok();
         report.record("audience", audiences.map(|audiences| audiences.join(", ")))?;
         report.record("subject", subject.map(str::to_owned))?;

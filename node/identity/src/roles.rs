@@ -313,7 +313,8 @@ impl Identity {
             if let Some(seconds) = change.max_duration_s {
                 stored.data["max_duration_s"] = seconds.into();
             }
-            let (key, attachments) = (&mut stored.key, &mut stored.attachments);
+            let key = &mut stored.key;
+            let attachments = &mut stored.attachments;
             key.creates_buckets = change.creates_buckets.unwrap_or(key.creates_buckets);
             key.operator = change.operator.unwrap_or(key.operator);
             if let Some(policies) = &change.policies {

@@ -65,7 +65,8 @@ impl<T> Snapshot<T> {
             if let Some(rows) = cached() {
                 return Ok(rows);
             }
-            let (number, started_at) = (self.count_scan(), self.now());
+            let number = self.count_scan();
+            let started_at = self.now();
             let rows: Rows<T> = scan.await?.into_iter().map(Arc::new).collect();
             self.state.lock().latest = Some(Completed { number, started_at, rows: rows.clone() });
             Ok(rows)

@@ -96,7 +96,8 @@ impl Identity {
         claims: &Claims,
         options: SessionOptions,
     ) -> Result<WebSession, IdentityError> {
-        let (role, name) = (options.role.as_deref(), options.name.as_deref());
+        let role = options.role.as_deref();
+        let name = options.name.as_deref();
         let admission = self.admit(provider, claims, role, name, &options.context.values).await;
         let mut admission =
             admission.inspect_err(|error| self.log_rejection("sign-in", &provider.name, None, error))?;
@@ -128,7 +129,8 @@ impl Identity {
         let (provider, token) = self.provider_of(token).await.inspect_err(|error| log("unknown", error))?;
         let admit = async {
             let claims = self.verify_parsed(&provider, token).await?;
-            let (role, name) = (options.role_arn.as_deref(), options.name.as_deref());
+            let role = options.role_arn.as_deref();
+            let name = options.name.as_deref();
             self.admit(&provider, &claims, role, name, &condition_values(request)).await
         };
         let mut admission = admit.await.inspect_err(|error| log(&provider.name, error))?;
@@ -169,7 +171,8 @@ impl Identity {
         request: &[(String, String)],
     ) -> Result<Admission, IdentityError> {
         let settings = &provider.settings;
-        let (subject, audiences) = (jwt::subject(claims)?.to_owned(), settings.accepted_audiences(claims)?);
+        let subject = jwt::subject(claims)?.to_owned();
+        let audiences = settings.accepted_audiences(claims)?;
         let mut claims = claims.clone();
         claims.insert("aud".to_owned(), audiences.clone().into());
         let no_role = || IdentityError::Invalid("the provider has no default role, so RoleArn is required".to_owned());
@@ -183,7 +186,8 @@ impl Identity {
 
     /// Adds the condition keys for the time, unless the request has them.
     fn with_time(&self, request: &[(String, String)]) -> Vec<(String, String)> {
-        let (mut values, now_ms) = (request.to_vec(), self.now_ms());
+        let mut values = request.to_vec();
+        let now_ms = self.now_ms();
         for (key, value) in [("aws:CurrentTime", iso_time(now_ms)), ("aws:EpochTime", (now_ms / 1000).to_string())] {
             if request.iter().all(|(existing, _)| !existing.eq_ignore_ascii_case(key)) {
                 values.push((key.to_owned(), value));
@@ -218,7 +222,8 @@ pub(crate) fn new_session(
     claims: &Claims,
     name: Option<&str>,
 ) -> Result<Session, IdentityError> {
-    let (settings, subject) = (&provider.settings, jwt::subject(claims)?);
+    let settings = &provider.settings;
+    let subject = jwt::subject(claims)?;
     let source = Source::Provider { name: provider.name.clone(), id: provider.id.clone(), subject: subject.to_owned() };
     let mut session = Session::new(AccessKey(role.id.clone()), valid_session_name(name.unwrap_or(subject)), source);
     // An unverified address is kept, because a `Deny` applies to it.
@@ -226,7 +231,8 @@ pub(crate) fn new_session(
     if session.claims.contains_key(jwt::EMAIL) && !jwt::is_unverified(claims, jwt::EMAIL) {
         session.claims.insert(identity::Session::EMAIL_VERIFIED.to_owned(), Vec::new());
     }
-    let (mappings, values) = (settings.mappings(), settings.group_values(claims));
+    let mappings = settings.mappings();
+    let values = settings.group_values(claims);
     if !jwt::is_unverified(claims, settings.groups_claim()) {
         mappings.record(&mut session, &role.name, values);
     } else if values.iter().any(|value| mappings.contains(value)) {

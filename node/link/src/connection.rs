@@ -224,7 +224,8 @@ impl Connection {
             };
             self.fill(reader, &mut payload, self.own_call_lane(true)).await?;
             if let Some(started_us) = started_us.filter(|_| self.lane == Lane::Bulk) {
-                let (start, end) = (Duration::from_micros(started_us), self.env.clock.monotonic());
+                let start = Duration::from_micros(started_us);
+                let end = self.env.clock.monotonic();
                 self.meters.received.rate().record(bytes, start, end);
             }
         }

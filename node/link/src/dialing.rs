@@ -36,7 +36,8 @@ pub(crate) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
     if let Some(source) = shared.incoming.source_address(peer.id) {
         peer.set_source(source);
     }
-    let (mut attempt, mut backoff) = (0, None);
+    let mut attempt = 0;
+    let mut backoff = None;
     loop {
         let replaced = peer.stop.child_token();
         let direct = async {
@@ -86,7 +87,8 @@ async fn redial(
     is_handshaking: &AtomicBool,
 ) -> Dialed {
     let mut reachability_hints = peer.reachability_hints.subscribe();
-    let (mut wrong_node_rounds, mut failures) = (0, 0);
+    let mut wrong_node_rounds = 0;
+    let mut failures = 0;
     loop {
         if let Some(backoff) = backoff {
             tokio::select! {
@@ -103,7 +105,8 @@ async fn redial(
             shared.roster.changed();
             let _ = reachability_hints.changed().await;
         }
-        let (mut errors, mut wrong_nodes) = (0_usize, 0_usize);
+        let mut errors = 0_usize;
+        let mut wrong_nodes = 0_usize;
         let on_failure = |address: &str, failure: HandshakeError| {
             errors += 1;
             wrong_nodes += usize::from(matches!(failure, HandshakeError::WrongKey(_)));
@@ -161,8 +164,10 @@ pub(crate) async fn dial(
     is_handshaking: &AtomicBool,
     mut on_failure: impl FnMut(&str, HandshakeError),
 ) -> Option<Dialed> {
-    let (env, limit) = (&shared.env, shared.timing.handshake_timeout());
-    let (mut reachability_hints, mut tried) = (peer.reachability_hints.subscribe(), Vec::new());
+    let env = &shared.env;
+    let limit = shared.timing.handshake_timeout();
+    let mut reachability_hints = peer.reachability_hints.subscribe();
+    let mut tried = Vec::new();
     loop {
         let addresses = peer.candidates();
         let connected = tokio::select! {
@@ -192,7 +197,8 @@ pub(crate) async fn dial(
             Ok(session) => return Some(Dialed { address, to, session }),
             Err(failure) => failure,
         };
-        let (is_final, is_wrong_node) = (failure.is_disagreement(), matches!(failure, HandshakeError::WrongKey(_)));
+        let is_final = failure.is_disagreement();
+        let is_wrong_node = matches!(failure, HandshakeError::WrongKey(_));
         shared.record_if_too_old(&failure);
         on_failure(&address, failure);
         if is_final {
@@ -259,7 +265,8 @@ pub(crate) async fn use_connection(
     session: Session,
     unneeded: &CancellationToken,
 ) -> bool {
-    let (stop, started_at) = (unneeded.child_token(), shared.env.clock.monotonic());
+    let stop = unneeded.child_token();
+    let started_at = shared.env.clock.monotonic();
     let version = session.version();
     let Session { stream, generation } = session;
     let connection = shared.connection(peer.id, lane, Side::Dialer);

@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn samples_are_distinct_and_reach_every_peer() {
         Simulation::run(1, |simulation| async move {
-            let (env, mut reached) = (simulation.node("node").env(), BTreeSet::new());
+            let env = simulation.node("node").env();
+            let mut reached = BTreeSet::new();
             for _ in 0..200 {
                 let drawn: BTreeSet<u8> = sample(&env, (0..20).collect()).into_iter().collect();
                 assert_eq!(drawn.len(), GOSSIP_PEERS);

@@ -93,11 +93,15 @@ pub struct Header {
 impl Header {
     pub fn decode(bytes: &[u8; HEADER_BYTES], lane: Lane) -> Result<Self, Violation> {
         let mut bytes = bytes.as_slice();
-        let (kind, number, head, body) = (bytes.get_u8(), bytes.get_u64_le(), bytes.get_u32_le(), bytes.get_u32_le());
+        let kind = bytes.get_u8();
+        let number = bytes.get_u64_le();
+        let head = bytes.get_u32_le();
+        let body = bytes.get_u32_le();
         if !(REQUEST..=CANCEL).contains(&kind) {
             return Err(Violation::UnknownKind(kind));
         }
-        let (total, limit) = (u64::from(head) + u64::from(body), lane.message_max_bytes());
+        let total = u64::from(head) + u64::from(body);
+        let limit = lane.message_max_bytes();
         if total > limit as u64 {
             return Err(Violation::Oversize { bytes: total, limit });
         }

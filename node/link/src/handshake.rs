@@ -133,7 +133,8 @@ impl Handshaker {
             Direction::Leg => encode_lane(lane) | LEG,
         };
         let state = self.keychain.state();
-        let (history, lane) = (state.history(), lane | rotation_flag(state.history()));
+        let history = state.history();
+        let lane = lane | rotation_flag(state.history());
         self.send_hello(&mut stream, history.current(), Role::Dials, lane, &binding).await?;
         self.authenticate(stream, history, (peer, Role::Listens, &theirs), &binding).await
     }
@@ -158,7 +159,8 @@ impl Handshaker {
         let binding = binding(&stream)?;
         // The dialer chooses the lane, so the lane in this hello is ignored.
         let state = self.keychain.state();
-        let (history, lane) = (state.history(), encode_lane(Lane::Control) | rotation_flag(state.history()));
+        let history = state.history();
+        let lane = encode_lane(Lane::Control) | rotation_flag(state.history());
         self.send_hello(&mut stream, history.current(), Role::Listens, lane, &binding).await?;
         if stream.fill_buf().await?.is_empty() {
             return Ok(Caller::VersionCheck);
@@ -288,7 +290,8 @@ impl Handshaker {
         hmac::verify(&key(secret), &proof_input(role, binding, claims), proof)
             .map_err(|_| HandshakeError::SecretDiffers)?;
         if cluster != self.cluster {
-            let (ours, theirs) = (PeerId(self.cluster), PeerId(cluster));
+            let ours = PeerId(self.cluster);
+            let theirs = PeerId(cluster);
             return Err(HandshakeError::ClusterDiffers { ours: format!("{ours:.8}"), theirs: format!("{theirs:.8}") });
         }
         lane_of(lane)

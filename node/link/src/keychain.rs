@@ -153,7 +153,8 @@ impl Keychain {
         let Some((env, _)) = &self.store else {
             return self.apply(change).await;
         };
-        let ((sender, receiver), this) = (oneshot::channel(), Arc::clone(self));
+        let (sender, receiver) = oneshot::channel();
+        let this = Arc::clone(self);
         let task = async move { drop(sender.send(this.apply(change).await)) };
         env.spawner.spawn("keychain", Box::pin(task));
         let stopped = |_| Err(SaveError("the node is stopping".to_owned()));

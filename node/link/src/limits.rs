@@ -230,7 +230,8 @@ mod tests {
     #[test]
     fn backoff_grows_within_its_bounds() {
         let timing = Timing::default();
-        let (min, max) = (Duration::from_millis(20), Duration::from_millis(2_000));
+        let min = Duration::from_millis(20);
+        let max = Duration::from_millis(2_000);
         assert_eq!(timing.backoff(0, u64::MAX), min);
         for attempt in 0..100 {
             let backoffs = (0..3_000).map(|random| timing.backoff(attempt, random));

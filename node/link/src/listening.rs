@@ -290,7 +290,8 @@ mod tests {
 
     #[test]
     fn repeated_rejection_is_logged_once_a_day() {
-        let (mut rejections, from) = (RejectionLog::default(), IpAddr::from([192, 0, 2, 1]));
+        let mut rejections = RejectionLog::default();
+        let from = IpAddr::from([192, 0, 2, 1]);
         let mut record = |reason, minute: u64| rejections.record(from, reason, Duration::from_secs(60 * minute));
         let counts: Vec<_> = (0..1_442).filter_map(|minute| record("another node", minute)).collect();
         assert_eq!(counts, [0, 1_439]);

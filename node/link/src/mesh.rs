@@ -223,7 +223,8 @@ impl Mesh {
     /// The directions in which each peer is connected.
     pub fn directions(&self) -> Vec<Directions> {
         let directions = self.shared.roster.all().into_iter().map(|peer| {
-            let (outgoing, incoming) = (peer.calling(Lane::Control), self.shared.incoming.control(peer.id));
+            let outgoing = peer.calling(Lane::Control);
+            let incoming = self.shared.incoming.control(peer.id);
             let outgoing = outgoing.map(|calling| calling.connection.silence());
             let incoming = incoming.map(|entry| entry.connection.silence());
             Directions {
@@ -328,7 +329,8 @@ impl Network for Mesh {
 /// service.
 async fn call_self(shared: Arc<Shared>, lane: Lane, message: Message) -> Result<Message, LinkError> {
     let (sender, receiver) = oneshot::channel();
-    let (service, me) = (Arc::clone(&shared.service), shared.me);
+    let service = Arc::clone(&shared.service);
+    let me = shared.me;
     let serving = async move {
         // The receiver is gone if the caller abandoned the call.
         let _ = sender.send(service.serve(me, message).await);
@@ -339,6 +341,7 @@ async fn call_self(shared: Arc<Shared>, lane: Lane, message: Message) -> Result<
 }
 
 pub(crate) fn check_size(lane: Lane, message: &Message) -> Result<(), LinkError> {
-    let (bytes, limit) = (message.size_bytes(), lane.message_max_bytes());
+    let bytes = message.size_bytes();
+    let limit = lane.message_max_bytes();
     if bytes > limit { Err(LinkError::TooLarge { bytes, limit }) } else { Ok(()) }
 }

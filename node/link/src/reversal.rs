@@ -31,7 +31,8 @@ const ACCEPTED: u8 = 1;
 /// Requests a reversed connection whenever the peer is connected to this node directly, until one arrives. No request
 /// is sent while `is_handshaking` is set, because the peer is then slow rather than unreachable.
 pub(crate) async fn request(shared: &Shared, peer: &Peer, lane: Lane, is_handshaking: &AtomicBool) -> Session {
-    let (mut reachability_hints, mut reversed) = (peer.reachability_hints.subscribe(), peer.expect_reversed(lane));
+    let mut reachability_hints = peer.reachability_hints.subscribe();
+    let mut reversed = peer.expect_reversed(lane);
     let control = || {
         let control = shared.incoming.control(peer.id);
         control.filter(|control| control.origin != Origin::Relayed)

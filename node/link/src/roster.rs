@@ -416,7 +416,8 @@ impl Peer {
     fn record_conflict(&self, address: &str, failure: &HandshakeError) {
         let mut conflict = None;
         if let HandshakeError::WrongKey(Some(by)) = failure {
-            let (address, by) = (address.to_owned(), *by);
+            let address = address.to_owned();
+            let by = *by;
             conflict = Some(AddressConflict { address, by });
         }
         *self.conflict.lock() = conflict;
@@ -429,7 +430,8 @@ impl Peer {
 
     fn status(&self) -> PeerStatus {
         let round_trip = self.calling(Lane::Control).and_then(|calling| calling.connection.round_trip());
-        let (control, bulk) = (self.slot(Lane::Control).status(), self.slot(Lane::Bulk).status());
+        let control = self.slot(Lane::Control).status();
+        let bulk = self.slot(Lane::Bulk).status();
         PeerStatus {
             peer: self.id,
             address: self.address(),

@@ -71,9 +71,12 @@ impl Serving {
     }
 
     fn serve(&self, number: u64, message: Message, credit: Credit) {
-        let (slots, service, peer) = (Arc::clone(&self.slots), Arc::clone(&self.service), self.peer);
+        let slots = Arc::clone(&self.slots);
+        let service = Arc::clone(&self.service);
+        let peer = self.peer;
         let connection = Arc::clone(&self.connection);
-        let (awaited, backlog) = (self.awaited.clone(), Arc::clone(&self.backlog));
+        let awaited = self.awaited.clone();
+        let backlog = Arc::clone(&self.backlog);
         if let Some(awaited) = &awaited {
             awaited.lock().insert(number);
         }
@@ -128,7 +131,8 @@ struct ReplyGuard {
 
 impl ReplyGuard {
     fn reply(&mut self, reply: Message, backlog: &Arc<Backlog>) {
-        let (number, bytes) = (self.number, reply.size_bytes());
+        let number = self.number;
+        let bytes = reply.size_bytes();
         let limit = self.connection.lane.message_max_bytes();
         let frame = if bytes > limit {
             tracing::error!(bytes, limit, "a reply exceeds the size limit of its lane");

@@ -82,7 +82,8 @@ async fn connect_except(
 fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let prefers_ipv6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (preferred, others): (Vec<_>, Vec<_>) = addresses.into_iter().partition(|to| to.is_ipv6() == prefers_ipv6);
-    let (mut others, mut ordered) = (others.into_iter(), Vec::new());
+    let mut others = others.into_iter();
+    let mut ordered = Vec::new();
     for address in preferred {
         ordered.push(address);
         ordered.extend(others.next());
@@ -94,7 +95,9 @@ fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 /// Starts each attempt after [`ATTEMPT_DELAY`], or as soon as another has failed. Returns the first success, or all
 /// errors in the order in which they occurred.
 async fn first_success<T, E>(env: &Env, attempts: Vec<impl Future<Output = Result<T, E>>>) -> Result<T, Vec<E>> {
-    let (mut waiting, mut running, mut errors) = (attempts.into_iter(), FuturesUnordered::new(), Vec::new());
+    let mut waiting = attempts.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut errors = Vec::new();
     loop {
         running.extend(waiting.next());
         let has_more = !waiting.as_slice().is_empty();

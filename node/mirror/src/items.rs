@@ -215,7 +215,8 @@ impl Job {
             Cursor::new(destination, &self.destination.name, Some(partition), self.destination.exists),
         ];
         // The writes of each item, which are sent together.
-        let (mut batch, mut batch_bytes) = (Vec::<Vec<Write>>::new(), 0);
+        let mut batch = Vec::<Vec<Write>>::new();
+        let mut batch_bytes = 0;
         while let Some((sort_key, [original, copy])) = next_pair(&mut cursors).await? {
             self.session.progress().done += 1;
             let subject = Subject::Item(partition, &sort_key);

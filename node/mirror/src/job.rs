@@ -175,7 +175,8 @@ impl Job {
             return Ok(());
         }
         let enable = || async {
-            let (subject, destination) = (Subject::Setting(VERSIONING.query), &self.destination);
+            let subject = Subject::Setting(VERSIONING.query);
+            let destination = &self.destination;
             self.record_attempt(subject, Some(&"Enabled"));
             destination.client.send(destination.put_versioning("Enabled")).await?;
             self.record_copy(subject, Some(&"Enabled"));
@@ -203,7 +204,8 @@ impl Job {
     pub(crate) async fn mirror_keys(self: &Arc<Self>, mut keys: Merge) -> Result<()> {
         let permits = Arc::new(Semaphore::new(VERSIONS_IN_PROGRESS_MAX as usize));
         let least_weight = VERSIONS_IN_PROGRESS_MAX / self.options().concurrency.max(1);
-        let (mut started, mut result) = (0, Ok(()));
+        let mut started = 0;
+        let mut result = Ok(());
         while !self.session.stop.is_cancelled() {
             let versions = match keys.next_key() {
                 Ok(Some(versions)) if is_record_key(&versions.key) => {

@@ -67,7 +67,8 @@ fn digest_of(value: Option<&impl Serialize>) -> [u8; 8] {
 
 /// The offset of a subject's slot, and its content.
 fn find(file: &File, subject: [u8; 16]) -> io::Result<(u64, Copies)> {
-    let (hash, mut pages) = (u128::from_le_bytes(subject) as u64, FIRST_LEVEL_PAGES);
+    let hash = u128::from_le_bytes(subject) as u64;
+    let mut pages = FIRST_LEVEL_PAGES;
     loop {
         let start = (pages - FIRST_LEVEL_PAGES + hash % pages) * PAGE_BYTES as u64;
         // The file can end within or before the page.
@@ -106,7 +107,8 @@ impl Ledger {
     }
 
     fn update(&self, subject: Subject<'_>, change: impl FnOnce(Copies) -> Copies) -> io::Result<()> {
-        let (subject, file) = (fingerprint(&subject), self.file.lock());
+        let subject = fingerprint(&subject);
+        let file = self.file.lock();
         let (offset, previous) = find(&file, subject)?;
         let copies = change(previous);
         if previous == copies {
@@ -121,7 +123,8 @@ impl Job {
         let Some(directory) = &self.options().ledger_directory else {
             return;
         };
-        let (source, destination) = (&self.source, &self.destination);
+        let source = &self.source;
+        let destination = &self.destination;
         let names = [
             source.client.profile.name.as_str(),
             source.name.as_str(),
@@ -241,10 +244,12 @@ mod tests {
     #[test]
     fn entries_in_several_levels_are_found_after_reopening_with_any_names() {
         let long_name = "p".repeat(300);
-        let (directory, names) = (tempfile::tempdir().unwrap(), ["a/b", &long_name, "..", "photos"]);
+        let directory = tempfile::tempdir().unwrap();
+        let names = ["a/b", &long_name, "..", "photos"];
         let open = |is_dry_run: bool| Ledger::open(directory.path(), names, is_dry_run).unwrap();
         assert!(open(true).is_none());
-        let (ledger, keys) = (open(false).unwrap(), (0..2000).map(|number| number.to_string()));
+        let ledger = open(false).unwrap();
+        let keys = (0..2000).map(|number| number.to_string());
         for key in keys.clone() {
             let copies = [fingerprint(&key); 2];
             ledger.update(Subject::Object(&key), |_| copies).unwrap();

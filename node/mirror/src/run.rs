@@ -83,7 +83,8 @@ impl Mirror {
 
     /// Mirrors the buckets. This blocks its thread while it sorts large listings in a temporary file.
     pub async fn run(&self) -> Report {
-        let (session, started) = (&self.session, self.session.env.clock.monotonic());
+        let session = &self.session;
+        let started = self.session.env.clock.monotonic();
         if let Err(error) = self.mirror_buckets().await {
             session.halt(error.to_string());
         }
@@ -178,7 +179,8 @@ impl Mirror {
 
     /// Lists both buckets and checks them, and only then changes the destination. Returns `None` to skip the bucket.
     async fn prepare(&self, from: &str, to: &str, keeps_times: bool, stores: Stores<'_>) -> Result<Option<Work>> {
-        let (session, options) = (&self.session, &self.session.options);
+        let session = &self.session;
+        let options = &self.session.options;
         session.start_phase(from, Phase::Listing, 0);
         let buckets = try_join(Bucket::open(&self.source, from), Bucket::open(&self.destination, to));
         let (source, destination) = buckets.await?;
@@ -245,7 +247,8 @@ fn infer(state: Versioning, listing: &Sorter, assumption: Versioning) -> Version
 
 /// Lists the buckets of a store. Unless that `is_required`, a key without the permission sees none.
 pub(crate) async fn list_buckets(client: &Client, is_required: bool) -> Result<Store> {
-    let (mut store, mut token) = (Store::default(), None::<String>);
+    let mut store = Store::default();
+    let mut token = None::<String>;
     loop {
         let call = Call::new("ListBuckets", Method::GET, "").header(INSPECT, "true");
         let call = call.optional("continuation-token", token.as_deref());

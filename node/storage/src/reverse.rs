@@ -9,7 +9,8 @@ use crate::rows::{Rows, RowsError};
 ///
 /// This bisects the key space, so it scans `limit` keys about as many times as the logarithm of the range's size.
 pub fn start_of_last(rows: &dyn Rows, from: &[u8], to: &[u8], limit: usize) -> Result<Bytes, RowsError> {
-    let (mut remaining, mut high) = (limit, Bytes::copy_from_slice(to));
+    let mut remaining = limit;
+    let mut high = Bytes::copy_from_slice(to);
     let mut first = rows.keys(from, to, remaining + 1)?.value;
     if first.len() <= remaining {
         return Ok(Bytes::copy_from_slice(from));
@@ -37,7 +38,8 @@ pub fn start_of_last(rows: &dyn Rows, from: &[u8], to: &[u8], limit: usize) -> R
 /// The mean of two keys, taken as fractions in base 256.
 fn midpoint(low: &[u8], high: &[u8]) -> Bytes {
     let digit = |key: &[u8], at: usize| u16::from(key.get(at).copied().unwrap_or(0));
-    let (mut sum, mut carry) = (vec![0; low.len().max(high.len()) + 1], 0);
+    let mut sum = vec![0; low.len().max(high.len()) + 1];
+    let mut carry = 0;
     for (at, byte) in sum.iter_mut().enumerate().rev() {
         let total = digit(low, at) + digit(high, at) + carry;
         (*byte, carry) = (total as u8, total >> 8);
@@ -68,8 +70,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_last_keys_of_a_range_are_found(keys in btree_set(key(), 1..60), from in key(), to in key(), limit in 1..9_usize) {
-            let (from, to) = (from.clone().min(to.clone()), from.max(to));
+        fn the_last_keys_of_a_range_are_found(keys in btree_set(key(), 1..60), one in key(), other in key(), limit in 1..9_usize) {
+            let from = one.clone().min(other.clone());
+            let to = one.max(other);
             let mut expected: Vec<Bytes> = keys.range(from.clone()..to.clone()).rev().take(limit).cloned().map(Bytes::from).collect();
             expected.reverse();
             let found = Simulation::run(1, |simulation| async move {

@@ -61,7 +61,8 @@ pub struct Replacement {
 impl Remains {
     /// Reads the store in `dir`. `scratch` is an empty directory.
     pub fn read(dir: &Path, scratch: &Path) -> Result<Self, OpenError> {
-        let (files, log) = (ReadOnlyFiles, dir.join(LOG_DIR));
+        let files = ReadOnlyFiles;
+        let log = dir.join(LOG_DIR);
         let extent = Extent::read(&files, dir).map_err(OpenError::io(dir))?;
         let index = copy_index(&dir.join(INDEX_DIR), scratch).map_err(OpenError::io(scratch))?;
         let oldest = oldest_useful_segment(&log, extent.as_ref())?;

@@ -49,7 +49,8 @@ mod tests {
         let counter = WriteCounter::default();
         let state = || (counter.progress().finished, counter.progress().is_pending);
         assert_eq!(state(), (0, false));
-        let (first, second) = (counter.begin(), counter.begin());
+        let first = counter.begin();
+        let second = counter.begin();
         drop(second);
         assert_eq!(state(), (1, true));
         drop(first);

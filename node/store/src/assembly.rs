@@ -200,7 +200,8 @@ impl AssembledNode {
 
     /// All background workers, with their names. The caller spawns them, and drops them to stop the node.
     pub fn workers(&self, on_gc_round: Arc<dyn Fn(GcRound) + Send + Sync>) -> Vec<(&'static str, Boxed<'static, ()>)> {
-        let (coordinator, store) = (|| self.coordinator.clone(), || self.store.clone());
+        let coordinator = || self.coordinator.clone();
+        let store = || self.store.clone();
         let layouts = self.coordinator.layouts().clone();
         let track_layouts = depend_on_active_layouts(self.trust.clone(), layouts, self.key);
         let report = on_gc_round.clone();

@@ -72,7 +72,8 @@ fn token_grants_access_only_within_its_scope() {
 #[test]
 fn apply_configures_a_cluster_and_is_idempotent() {
     let home = tempfile::tempdir().unwrap();
-    let (data, file) = (text(home.path()), home.path().join("cluster.toml"));
+    let data = text(home.path());
+    let file = home.path().join("cluster.toml");
     let _running = start_dev(home.path(), &["--admin", "off"]);
     assert_eq!(run_json(&["status", "--json", "--data", data])["console"], Value::Null);
     let declaration = "[[key]]\nname = \"backups\"\n[[bucket]]\nname = \"photos\"\nowner = \"backups\"\nread = [\"dev\"]\n\
@@ -99,7 +100,8 @@ fn apply_configures_a_cluster_and_is_idempotent() {
 
 #[test]
 fn without_a_quorum_operators_can_read_the_status_and_nothing_else() {
-    let (servers, port) = (Servers::generate(2, 4), free_ports(1));
+    let servers = Servers::generate(2, 4);
+    let port = free_ports(1);
     let config = fs::read_to_string(servers.config(1)).unwrap();
     let config = format!("{config}\n[admin]\nlisten = \"127.0.0.1:{port}\"\n");
     fs::write(servers.config(1), config).unwrap();

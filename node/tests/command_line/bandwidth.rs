@@ -8,7 +8,8 @@ use super::support::{fails, status};
 #[test]
 fn limit_replaces_the_configured_one_on_every_node_and_survives_restarts() {
     let servers = Servers::generate(2, 6);
-    let (config, text) = (servers.config(2), std::fs::read_to_string(servers.config(2)).unwrap());
+    let config = servers.config(2);
+    let text = std::fs::read_to_string(servers.config(2)).unwrap();
     std::fs::write(&config, text + "\n[bandwidth]\nbackground_bytes_per_s = 125_000\n").unwrap();
     let start = || {
         let nodes = [1, 2].map(|number| servers.start(number));

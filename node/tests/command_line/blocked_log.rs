@@ -8,7 +8,8 @@ use crate::support::{Process, get, text, trellis};
 
 #[test]
 fn node_keeps_serving_and_later_reports_the_dropped_lines() {
-    let (directory, (reader, writer)) = (tempfile::tempdir().unwrap(), std::io::pipe().unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let (reader, writer) = std::io::pipe().unwrap();
     let data = directory.path();
     let mut command = trellis(&["dev", "--s3", "127.0.0.1:0", "--data", text(data)]);
     command.args(["--log", "warn,trellis_s3api=debug,trellis_node::cli=info"]);

@@ -100,7 +100,8 @@ fn option_table<'a>(options: impl IntoIterator<Item = &'a Entry>) -> String {
 /// The description of a command, followed by those of its subcommands.
 fn describe(command: &[&str], common: &[Entry]) -> String {
     let help = Help::of(command);
-    let (level, name) = ("#".repeat(command.len()), command.join(" "));
+    let level = "#".repeat(command.len());
+    let name = command.join(" ");
     let about = escape(&help.about);
     let mut text = format!("{level} trellis {name}\n\n{about}\n\n```text\n{}\n```\n", help.usage);
     let (shared, specific): (Vec<&Entry>, Vec<&Entry>) =
@@ -154,7 +155,8 @@ fn pages() -> BTreeMap<String, String> {
 #[test]
 fn the_manual_matches_the_help_texts() {
     let reference = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
-    let (pages, is_update) = (pages(), std::env::var_os("UPDATE_DOCS").is_some());
+    let pages = pages();
+    let is_update = std::env::var_os("UPDATE_DOCS").is_some();
     for (name, text) in &pages {
         if is_update {
             std::fs::write(reference.join(name), text).unwrap();

@@ -35,7 +35,8 @@ impl Clock for SettableClock {
 
 #[test]
 fn jump_is_reported_until_the_clock_is_corrected_or_confirmed() {
-    let (home, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+    let home = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let _runtime_guard = runtime.enter();
     let real = Env::real();
     let clock = Arc::new(SettableClock { real: real.clock.clone(), origin_us: AtomicU64::new(NOON_US[0]) });
@@ -51,7 +52,8 @@ fn jump_is_reported_until_the_clock_is_corrected_or_confirmed() {
         tls: false,
     };
     let start = || runtime.block_on(DevCluster::start(&env, &options, &Settings::default()));
-    let (dev, data) = (start().unwrap(), text(home.path()));
+    let dev = start().unwrap();
+    let data = text(home.path());
     let warnings = || json(&["status", "--json", "--data", data])["warnings"].to_string();
     let warnings_at = |noon_us| {
         clock.origin_us.store(noon_us, Ordering::SeqCst);

@@ -17,7 +17,8 @@ struct SingleNode {
 
 impl SingleNode {
     fn new() -> SingleNode {
-        let (home, address) = (tempfile::tempdir().unwrap(), format!("127.0.0.1:{}", free_ports(2)));
+        let home = tempfile::tempdir().unwrap();
+        let address = format!("127.0.0.1:{}", free_ports(2));
         let fixture = SingleNode { home, address };
         ok(&fixture.generate());
         let config = fs::read_to_string(fixture.path("node-1.toml")).unwrap();
@@ -57,7 +58,8 @@ impl SingleNode {
 #[test]
 fn data_without_a_fingerprint_rejects_a_wrong_secret_and_records_the_right_one() {
     let fixture = SingleNode::new();
-    let (secret, fingerprint) = (fs::read(fixture.path("cluster.secret")).unwrap(), fixture.fingerprint());
+    let secret = fs::read(fixture.path("cluster.secret")).unwrap();
+    let fingerprint = fixture.fingerprint();
     fs::remove_file(fixture.path("node-1/secret-fingerprint")).unwrap();
     fs::write(fixture.path("cluster.secret"), OTHER_SECRET).unwrap();
     assert!(fixture.rejection().contains("decrypts none of the stored keys"));
@@ -89,7 +91,8 @@ fn no_command_generates_a_secret_for_existing_data() {
     for file in ["cluster.secret", "credentials.env", "node-1.toml"] {
         fs::remove_file(fixture.path(file)).unwrap();
     }
-    let (data, home) = (fixture.path("node-1"), text(fixture.home.path()));
+    let data = fixture.path("node-1");
+    let home = text(fixture.home.path());
     let up = ["up", "--prepare", "--zone", "a", "--address", "127.0.0.1", "--data", &data];
     let dev = ["dev", "--data", home, "--s3", &fixture.address];
     for command in [&fixture.generate()[..], &up, &dev] {

@@ -126,7 +126,8 @@ fn new_node_accepts_the_initial_layout_of_an_older_cluster() {
 fn configuration_accepts_crlf_byte_order_marks_and_utf16() {
     let cluster = Servers::empty(1);
     let config = cluster.config(1);
-    let (check, plain) = (["config", "check", &config], fs::read_to_string(&config).unwrap());
+    let check = ["config", "check", &config];
+    let plain = fs::read_to_string(&config).unwrap();
     let check_output = ok(&check);
     let dos = plain.replace('\n', "\r\n");
     let utf16 = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
@@ -151,7 +152,8 @@ fn configuration_accepts_crlf_byte_order_marks_and_utf16() {
 #[test]
 fn options_take_precedence_over_variables_that_select_the_node() {
     let cluster = Servers::empty(1);
-    let (config, data) = (cluster.config(1), cluster.path("node-1"));
+    let config = cluster.config(1);
+    let data = cluster.path("node-1");
     let run = |arguments: &[&str], variables: &[(&str, &str)]| {
         let mut command = trellis(arguments);
         command.envs(variables.iter().copied()).env("HOME", cluster.home.path());
@@ -159,7 +161,8 @@ fn options_take_precedence_over_variables_that_select_the_node() {
         let error = String::from_utf8(output.stderr).unwrap();
         output.status.success().then_some(()).ok_or(error)
     };
-    let (by_config, by_data) = (("TRELLIS_CONFIG", &*config), ("TRELLIS_DATA", text(&data)));
+    let by_config = ("TRELLIS_CONFIG", &*config);
+    let by_data = ("TRELLIS_DATA", text(&data));
     assert_eq!(run(&["config", "check"], &[by_config]), Ok(()));
     let node = cluster.run(1);
     let list = &["key", "list"][..];
@@ -220,7 +223,8 @@ fn owners(dir: &Path) -> Vec<(String, u32)> {
 #[test]
 fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
     let cluster = Servers::empty(2);
-    let (mut first, mut original) = (cluster.spawn(1), cluster.spawn(2));
+    let mut first = cluster.spawn(1);
+    let mut original = cluster.spawn(2);
     first.wait_until_healthy(&cluster.endpoint(1));
     original.wait_until_healthy(&cluster.endpoint(2));
     // A write needs both replicas, so its success proves that node 1 has accepted the running process of node 2.
@@ -229,7 +233,8 @@ fn node_reports_a_duplicate_that_runs_on_a_copy_of_its_directory() {
     original.signal(Signal::STOP).unwrap();
     let copied = Command::new("cp").arg("-a").arg(cluster.path("node-2")).arg(cluster.path("copy")).status();
     assert!(copied.unwrap().success());
-    let (config, ports) = (fs::read_to_string(cluster.config(2)).unwrap(), free_ports(2));
+    let config = fs::read_to_string(cluster.config(2)).unwrap();
+    let ports = free_ports(2);
     let copy_config = config
         .replace("data_dir = \"node-2\"", "data_dir = \"copy\"")
         .replacen(
@@ -372,7 +377,8 @@ fn check_unmount_detection() {
 /// unmounts the disk on the host. `/mnt/a` in `allowed` stands for the disk's mount point.
 fn start_and_unmount(allowed: &str, data: &str) -> (Servers, Process) {
     let cluster = Servers::empty(1);
-    let (disk, dir) = (cluster.path("disk"), cluster.path("disk/blocks"));
+    let disk = cluster.path("disk");
+    let dir = cluster.path("disk/blocks");
     fs::create_dir(&disk).unwrap();
     run_checked("mount", &["-t", "tmpfs", "none", text(&disk)]);
     fs::create_dir(&dir).unwrap();
@@ -396,7 +402,8 @@ fn start_and_unmount(allowed: &str, data: &str) -> (Servers, Process) {
 
 #[test]
 fn metrics_are_served_on_the_configured_port() {
-    let (cluster, port) = (Servers::empty(1), free_ports(1));
+    let cluster = Servers::empty(1);
+    let port = free_ports(1);
     cluster.edit(1, "[s3]", &format!("[metrics]\nlisten = \"127.0.0.1:{port}\"\n\n[s3]"));
     let mut node = cluster.spawn(1);
     node.wait_until_healthy(&cluster.endpoint(1));

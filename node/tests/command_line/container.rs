@@ -25,7 +25,8 @@ struct Container {
 
 impl Container {
     fn new() -> Container {
-        let (volume, port) = (tempfile::tempdir().unwrap(), free_ports(4));
+        let volume = tempfile::tempdir().unwrap();
+        let port = free_ports(4);
         let mut command = container(volume.path(), port);
         command.envs([
             ("TRELLIS_ACCESS_KEY_ID", "app"),
@@ -146,7 +147,8 @@ fn first_start_keeps_all_earlier_secrets_and_listens_on_all_interfaces_without_m
 #[test]
 fn second_container_on_a_volume_waits_for_the_setup_and_changes_nothing() {
     let mut container = Container::new();
-    let (volume, data) = (container.volume.path().canonicalize().unwrap(), container.path("data"));
+    let volume = container.volume.path().canonicalize().unwrap();
+    let data = container.path("data");
     let lock = File::open(&volume).unwrap();
     lock.lock().unwrap();
     let mut second = container.spawn();
@@ -186,11 +188,13 @@ fn second_container_on_a_volume_waits_for_the_setup_and_changes_nothing() {
 
 #[test]
 fn signal_during_the_setup_is_handled() {
-    let (mut container, silent_host) = (Container::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut container = Container::new();
+    let silent_host = TcpListener::bind("127.0.0.1:0").unwrap();
     silent_host.set_nonblocking(true).unwrap();
     let invitation = format!("{}.{}@{}", "1".repeat(32), "2".repeat(64), silent_host.local_addr().unwrap());
     container.command.env("TRELLIS_JOIN", invitation);
-    let (mut node, mut connections) = (container.spawn(), Vec::new());
+    let mut node = container.spawn();
+    let mut connections = Vec::new();
     node.wait_until("the container presents its invitation", || {
         connections.extend(silent_host.accept().ok());
         !connections.is_empty()
@@ -209,7 +213,8 @@ fn process_1_starts_without_a_network_and_collects_orphans() {
     if !unshare().arg("true").status().is_ok_and(|status| status.success()) {
         return println!("skipped, because user namespaces are not available");
     }
-    let (container, mut command) = (Container::new(), unshare());
+    let container = Container::new();
+    let mut command = unshare();
     // The entry point inherits the child of the shell that it replaces.
     command.args(["/bin/sleep 600 & exec \"$0\"", START_SCRIPT]).env_clear().env("PATH", bin());
     command.env("TRELLIS_CONFIG", container.path("trellis.toml")).env("TRELLIS_DATA_DIR", container.path("data"));
@@ -253,9 +258,12 @@ fn wait_on_the_inviting_node_covers_a_pending_join() {
 
 #[test]
 fn variables_of_the_first_start_take_effect_later_or_are_reported() {
-    let (mut home, mut office, mut garden) = (Container::new(), Container::new(), Container::new());
+    let mut home = Container::new();
+    let mut office = Container::new();
+    let mut garden = Container::new();
     let _home = home.start(&[]);
-    let (invitation, node) = (home.invitation(), office.start(&[]));
+    let invitation = home.invitation();
+    let node = office.start(&[]);
     assert_eq!(office.send("app", "PUT /uploads/note"), 200);
     stop(node);
     let mut node =
@@ -281,7 +289,8 @@ fn new_key_id_gets_the_buckets_of_the_previous_first_key_once() {
     let node = container.start(&[("TRELLIS_BUCKETS", "uploads,private,shared")]);
     // Only a key that is not an operator key has child keys.
     container.run("key deny app --operator");
-    let (admin, body) = (Endpoint::new(&url(container.port + 3)), r#"{"name":"child","writes":true}"#);
+    let admin = Endpoint::new(&url(container.port + 3));
+    let body = r#"{"name":"child","writes":true}"#;
     let response = admin.send(&caller("app"), "POST /v1/buckets/shared/keys", body);
     let child = Caller::of_key(&serde_json::from_str(&response.body).unwrap());
     assert_eq!(container.send("app", "PUT /uploads/note"), 200);
@@ -335,7 +344,8 @@ fn replaced_first_key_works_only_while_the_variables_name_it() {
 
 #[test]
 fn nodes_that_change_their_first_key_one_after_another_apply_each_change_once() {
-    let (mut home, mut office) = (Container::new(), Container::new());
+    let mut home = Container::new();
+    let mut office = Container::new();
     // Each node must see the changes of the other at once.
     let no_cache = ("TRELLIS_LIMITS_METADATA_CACHE_TTL_MS", "0");
     let mut nodes = [Some(home.start(&[no_cache])), None];
@@ -375,7 +385,8 @@ fn changed_variables_that_cannot_take_effect_are_reported_with_the_next_step() {
     assert!(error.contains("Remove the variable") && !error.contains("config secret"), "{error}");
     container.command.env_remove("TRELLIS_CLUSTER_SECRET");
 
-    let (data, other) = (container.path("data"), container.path("other"));
+    let data = container.path("data");
+    let other = container.path("other");
     container.command.env("TRELLIS_DATA_DIR", other);
     let error = container.error();
     assert!(error.contains("TRELLIS_DATA_DIR, revert") && !error.contains("node init"), "{error}");

@@ -15,7 +15,8 @@ struct Machine {
 
 impl Machine {
     fn new(parent: &Path, name: &str, secret: &Path) -> Self {
-        let (root, port) = (parent.join(name), free_ports(2));
+        let root = parent.join(name);
+        let port = free_ports(2);
         std::fs::create_dir(&root).unwrap();
         Machine {
             data: root.join("data"),

@@ -66,8 +66,10 @@ fn wait_until_key_is_operator(node: &mut Process, data: &Path) {
 
 #[test]
 fn container_serves_an_applications_bucket_on_its_first_start() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports(8));
-    let (volume, log) = (home.path().join("volume"), home.path().join("container.log"));
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports(8);
+    let volume = home.path().join("volume");
+    let log = home.path().join("container.log");
     let data = volume.join("data");
     let mut command = container(&volume, port);
     command.envs([
@@ -128,8 +130,10 @@ fn container_serves_an_applications_bucket_on_its_first_start() {
 fn container_with_a_separate_data_volume_needs_its_secret_from_a_variable() {
     // `/dev/shm` is a separate mount. Each container gets a new volume for its configuration, as after
     // `docker compose down`.
-    let (home, mount) = (tempfile::tempdir().unwrap(), tempfile::tempdir_in("/dev/shm").unwrap());
-    let (port, log) = (free_ports(4), home.path().join("container.log"));
+    let home = tempfile::tempdir().unwrap();
+    let mount = tempfile::tempdir_in("/dev/shm").unwrap();
+    let port = free_ports(4);
+    let log = home.path().join("container.log");
     let recreate = |name: &str, secret: &str| {
         let mut command = container(&mount.path().join(name), port);
         command.env("TRELLIS_DATA_DIR", home.path().join("data")).env("TRELLIS_ZONE", name);
@@ -165,8 +169,10 @@ fn container_with_a_separate_data_volume_needs_its_secret_from_a_variable() {
 
 /// The first container of a cluster restarts with an empty volume, because its disk is not mounted.
 fn check_unmounted_volume(cluster_secret: Option<&str>) {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports(8));
-    let (log, empty) = (home.path().join("container.log"), home.path().join("empty/data"));
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports(8);
+    let log = home.path().join("container.log");
+    let empty = home.path().join("empty/data");
     let start_first = |volume: &str| {
         let mut command = container(&home.path().join(volume), port);
         command.envs(cluster_secret.map(|secret| ("TRELLIS_CLUSTER_SECRET", secret)));
@@ -263,7 +269,8 @@ fn invalid_variable_stops_the_first_start_before_it_writes_a_configuration() {
 
 #[test]
 fn nodes_without_files_create_the_key_and_buckets_once_they_have_a_quorum() {
-    let (home, first_port) = (tempfile::tempdir().unwrap(), free_ports(6));
+    let home = tempfile::tempdir().unwrap();
+    let first_port = free_ports(6);
     let data = |node: u16| home.path().join(format!("node-{node}"));
     let mut shared = Vec::new();
     let mut set = |name: &str, value: &str| shared.push((format!("TRELLIS_{name}"), value.to_owned()));
@@ -313,7 +320,8 @@ fn nodes_without_files_create_the_key_and_buckets_once_they_have_a_quorum() {
 
 #[test]
 fn dev_creates_the_requested_key_and_buckets() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports(1));
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports(1);
     let data = home.path().join("dev");
     let mut command = trellis(&["dev", "--data", text(&data), "--s3", &format!("127.0.0.1:{port}")]);
     command.envs([

@@ -80,7 +80,8 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
     });
     assert!(third.stop_by(Signal::TERM).success());
     servers.create_fourth();
-    let (new_id, mut fourth) = (servers.short_id(4), servers.start(4));
+    let new_id = servers.short_id(4);
+    let mut fourth = servers.start(4);
     let conflict_message =
         format!("node {old_id} is no longer at 127.0.0.1:{}: node {new_id} responds there. ", servers.ports + 5);
     let status_of = |number: u16| status(&["--config", &servers.config(number)]);
@@ -121,10 +122,8 @@ fn replaced_node_is_forgotten_by_all_nodes_until_it_restarts() {
     });
     assert!(!servers.lists(1, &old_id) && !status_of(1).contains(&old_id));
     for number in [1, 2, 4] {
-        let (other, error) = (
-            servers.log_lines(number, "a different node responded at this address"),
-            servers.log_lines(number, "expects a different node at this address"),
-        );
+        let other = servers.log_lines(number, "a different node responded at this address");
+        let error = servers.log_lines(number, "expects a different node at this address");
         assert!(other <= 2 && error <= 2, "node {number}: {other}, {error}");
     }
 

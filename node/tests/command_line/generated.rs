@@ -27,7 +27,8 @@ pub(super) struct Servers {
 impl Servers {
     /// Generates configurations for `nodes` nodes, and reserves `ports` consecutive ports.
     pub(super) fn generate(nodes: u16, ports: u16) -> Self {
-        let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(ports));
+        let home = tempfile::tempdir().unwrap();
+        let ports = free_ports(ports);
         let endpoints = generate(home.path(), nodes, ports);
         Servers { home, ports, endpoints }
     }

@@ -22,19 +22,19 @@ struct Node {
 impl Node {
     /// Runs `trellis up`, appends the manual's snippet to its configuration, and starts the node.
     fn start() -> Node {
-        let (home, first) = (tempfile::tempdir().unwrap(), free_ports(5));
+        let home = tempfile::tempdir().unwrap();
+        let first = free_ports(5);
         let [s3, https, k2v, admin, links] = [0, 1, 2, 3, 4].map(|offset| first + offset);
-        let (path, directory) = (|name: &str| home.path().join(name), text(home.path()));
+        let path = |name: &str| home.path().join(name);
+        let directory = text(home.path());
         let up = format!(
             "up --prepare --zone home --capacity 1GB --s3 127.0.0.1:{s3} --k2v 127.0.0.1:{k2v} --admin 127.0.0.1:{admin} \
              --links 127.0.0.1:{links} --data"
         );
         ok(&Vec::from_iter(up.split(' ').chain([text(&path("data"))])));
         // Like a real certificate, this one is not valid for the address in `credentials.env`.
-        let (params, pair) = (
-            CertificateParams::new(["localhost", "*.web.example.org"].map(str::to_owned)),
-            KeyPair::generate().unwrap(),
-        );
+        let params = CertificateParams::new(["localhost", "*.web.example.org"].map(str::to_owned));
+        let pair = KeyPair::generate().unwrap();
         fs::write(path("fullchain.pem"), params.unwrap().self_signed(&pair).unwrap().pem()).unwrap();
         fs::write(path("privkey.pem"), pair.serialize_pem()).unwrap();
 
@@ -54,7 +54,8 @@ impl Node {
 
 /// Sends a plain request. `head` is its version and its headers.
 fn get_health(port: u16, head: &str) -> Option<String> {
-    let (mut stream, mut response) = (TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?, String::new());
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
+    let mut response = String::new();
     let request = format!("GET /health {head}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).ok()?;
     stream.read_to_string(&mut response).ok()?;
@@ -162,7 +163,8 @@ fn plain_http_is_rejected_if_the_request_may_come_through_a_proxy() {
 #[test]
 fn https_listener_needs_a_certificate_and_its_own_address() {
     let home = tempfile::tempdir().unwrap();
-    let (data, config) = (home.path().join("data"), home.path().join("trellis.toml"));
+    let data = home.path().join("data");
+    let config = home.path().join("trellis.toml");
     ok(&["up", "--prepare", "--zone", "home", "--address", "127.0.0.1", "--data", text(&data)]);
     let mut content = fs::read_to_string(&config).unwrap();
     for (addition, problem) in [

@@ -84,9 +84,12 @@ fn data_of_minio_is_not_mistaken_for_an_empty_volume_or_a_node() {
 
 #[test]
 fn changed_variables_take_effect_and_unchanged_ones_do_not_undo_commands() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports(4));
-    let (volume, log) = (home.path().join("volume"), home.path().join("container.log"));
-    let (data, s3) = (volume.join("data"), Endpoint::new(&url(port)));
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports(4);
+    let volume = home.path().join("volume");
+    let log = home.path().join("container.log");
+    let data = volume.join("data");
+    let s3 = Endpoint::new(&url(port));
     let mut command = container(&volume, port);
     command.envs([
         ("TRELLIS_ACCESS_KEY_ID", "shop"),

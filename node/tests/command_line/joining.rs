@@ -21,7 +21,8 @@ impl Servers {
     /// Writes the configuration of the third node with the peer port `peer_port`. Only its address for the first node
     /// is correct.
     fn write_third(&self, peer_port: u16) {
-        let (first_s3_port, second_peer_port) = (self.ports, self.ports + 3);
+        let first_s3_port = self.ports;
+        let second_peer_port = self.ports + 3;
         let config = fs::read_to_string(self.path("node-1.toml")).unwrap();
         let wrong_address = format!("address = \"127.0.0.1:{}\"", self.ports + 7);
         let config = config
@@ -71,7 +72,8 @@ fn node_init_is_idempotent_and_rejects_a_directory_with_other_files() {
     let home = tempfile::tempdir().unwrap();
     let path = |name: &str| text(&home.path().join(name)).to_owned();
     let init = |name: &str| trellis(&["node", "init", "--data", &path(name)]).output().unwrap();
-    let (created, repeated) = (init("node"), init("node"));
+    let created = init("node");
+    let repeated = init("node");
     assert!(created.status.success() && repeated.status.success(), "{created:?} {repeated:?}");
     assert_eq!(created.stdout, repeated.stdout, "the same id");
     assert_eq!(String::from_utf8_lossy(&created.stderr), "");
@@ -88,7 +90,8 @@ fn node_init_is_idempotent_and_rejects_a_directory_with_other_files() {
 #[test]
 fn new_node_joins_through_one_address_and_is_found_after_it_moves() {
     let pair = Servers::pair();
-    let (first_port, second_port) = (pair.ports + 5, pair.ports + 6);
+    let first_port = pair.ports + 5;
+    let second_port = pair.ports + 6;
     pair.write_third(first_port);
     let mut nodes = [1, 2, 3].map(|number| pair.start(number));
     pair.wait_until_third_is_connected(&mut nodes[2], first_port);
@@ -151,7 +154,8 @@ fn node_with_a_different_secret_reports_the_mismatch_not_a_wrong_address() {
     let config = fs::read_to_string(pair.path("node-3.toml")).unwrap();
     let new_config = config.replace("\"cluster.secret\"", "\"other.secret\"");
     fs::write(pair.path("node-3.toml"), new_config).unwrap();
-    let (_first, mut third) = (pair.start(1), pair.start(3));
+    let _first = pair.start(1);
+    let mut third = pair.start(3);
     third.wait_until("it reports the different secret", || {
         let status = status(&["--config", &pair.config(3)]);
         let has_advice = status.contains("cluster secret differs; copy the file");
@@ -163,7 +167,8 @@ fn node_with_a_different_secret_reports_the_mismatch_not_a_wrong_address() {
 /// it.
 #[test]
 fn cluster_outlives_all_its_initial_nodes() {
-    let (home, ports) = (tempfile::tempdir().unwrap(), free_ports(6));
+    let home = tempfile::tempdir().unwrap();
+    let ports = free_ports(6);
     let path = |name: &str| text(&home.path().join(name)).to_owned();
     let endpoints = generate(home.path(), 1, ports);
     let first_config = fs::read_to_string(path("node-1.toml")).unwrap();

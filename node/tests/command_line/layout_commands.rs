@@ -86,7 +86,8 @@ fn assert_contains_all(text: &str, words: &[&str]) {
 #[test]
 fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
     let mut cluster = Cluster::start(4);
-    let (first, last) = (cluster.id(1), cluster.id(4));
+    let first = cluster.id(1);
+    let last = cluster.id(4);
     let output = cluster.run(1, &["show"]);
     assert_contains_all(&output, &["layout  1", "3 replicas, in as many zones", "192 ", &first, "zone-4", "1.0 TiB"]);
 
@@ -122,7 +123,8 @@ fn node_is_removed_and_added_again_and_each_command_prints_the_next_step() {
     let (result, progress) = cluster.run_waiting(3, &["apply"]);
     assert_contains_all(&result, &["layout 3 was applied, and the migration has finished"]);
     assert!(!progress.contains('\r'), "no terminal: {progress:?}");
-    let (layout, history_versions) = (cluster.json(3, &["show"]), cluster.versions(3));
+    let layout = cluster.json(3, &["show"]);
+    let history_versions = cluster.versions(3);
     assert_eq!((&layout["state"], &layout["version"]), (&"settled".into(), &3.into()));
     assert_eq!(history_versions[0]["shares_synced"], history_versions[0]["shares"]);
     cluster.wait_until_settled(3);
@@ -165,7 +167,8 @@ fn replication_settings_change_and_invalid_changes_are_explained() {
         &["3 replicas cannot be stored on 2 storage nodes", "add nodes or lower the replication factor"],
     );
     cluster.run(1, &["config", "--replication-factor", "2"]);
-    let (data, mut staged_changes) = (cluster.home.path().to_owned(), cluster.json(1, &["show"])["staged"].take());
+    let data = cluster.home.path().to_owned();
+    let mut staged_changes = cluster.json(1, &["show"])["staged"].take();
     assert_eq!(
         (staged_changes["nodes"].as_array().unwrap().len(), &staged_changes["replication_factor"]),
         (1, &Value::from(2))
@@ -233,8 +236,11 @@ fn force_arguments(dir: &str, lost: &[&str], options: &[&str]) -> Vec<String> {
 #[test]
 fn layout_is_forced_only_if_necessary_and_confirmed() {
     let mut cluster = Cluster::start(3);
-    let (first_id, second_id, third_id) = (cluster.id(1), cluster.id(2), cluster.id(3));
-    let (own_dir, lost_dir) = (cluster.dir(1), cluster.dir(2));
+    let first_id = cluster.id(1);
+    let second_id = cluster.id(2);
+    let third_id = cluster.id(3);
+    let own_dir = cluster.dir(1);
+    let lost_dir = cluster.dir(2);
     let run_failing = |lost: &[&str], options: &[&str]| {
         let arguments = force_arguments(&own_dir, lost, options);
         fails(1, &arguments.iter().map(String::as_str).collect::<Vec<_>>())
@@ -302,7 +308,8 @@ fn stage_and_disconnect(listener: &UnixListener) {
         "replication_factor": null, "zone_redundancy": null, "away": null,
         "shares": {"erasure_code": null, "allow_zone_loss": false, "witnesses": {}}}"#;
     for response in ["[]", staged] {
-        let (mut line, mut bytes) = (String::new(), 0);
+        let mut line = String::new();
+        let mut bytes = 0;
         while reader.read_line(&mut line).unwrap() > 2 {
             if let Some(length) = line.to_ascii_lowercase().strip_prefix("content-length:") {
                 bytes = length.trim().parse().unwrap();

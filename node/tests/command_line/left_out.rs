@@ -27,13 +27,15 @@ impl Servers {
 
     /// Applies a layout that keeps the offline fourth node, and checks that all commands report the wait for that node.
     fn assert_waits_for_fourth(&self) {
-        let (first, fourth) = (self.id(1), self.id(4));
+        let first = self.id(1);
+        let fourth = self.id(4);
         let fourth = &fourth[..16];
         self.run_on(1, &["layout", "config", "--away", "keep"]);
         self.run_on(1, &["layout", "assign", &first, "--zone", "attic"]);
         let config = self.config(1);
         let wait_error = fails(1, &["layout", "apply", "--wait", "--config", &config]);
-        let (history, status) = (self.run_on(1, &["layout", "history"]), self.status_text());
+        let history = self.run_on(1, &["layout", "history"]);
+        let status = self.status_text();
         for output in [wait_error, history] {
             assert!(output.contains(&format!("Waiting for {fourth}, which is unreachable")), "{output}");
         }

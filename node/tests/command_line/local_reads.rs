@@ -20,7 +20,8 @@ fn outcome(response: &Response) -> (u16, &str) {
 
 #[test]
 fn a_bounded_website_keeps_serving_without_a_quorum() {
-    let (servers, website) = (Servers::generate(3, 6), format!("127.0.0.1:{}", free_ports(1)));
+    let servers = Servers::generate(3, 6);
+    let website = format!("127.0.0.1:{}", free_ports(1));
     let config = servers.config(1);
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, format!("{text}\n[website]\nlisten = \"{website}\"\n")).unwrap();
@@ -30,7 +31,8 @@ fn a_bounded_website_keeps_serving_without_a_quorum() {
     }
     let run = |command: &str| ok(&command.split(' ').chain(["--config", &config]).collect::<Vec<_>>());
     let owner = Caller::of_key(&json(&["key", "create", "owner", "--json", "--config", &config]));
-    let (s3, website) = (Endpoint::new(&servers.endpoints[0]), Endpoint::new(&format!("http://{website}")));
+    let s3 = Endpoint::new(&servers.endpoints[0]);
+    let website = Endpoint::new(&format!("http://{website}"));
     let visit = |path: &str| {
         let headers = [("host", "blog.localhost")];
         website.send_with(&Caller::Anonymous, &format!("GET {path}"), &headers, "")

@@ -10,7 +10,8 @@ use super::support::{Process, fails, free_ports, json, ok, spawn, status, text, 
 fn machine(home: &Path, name: &str) -> Vec<String> {
     let data = home.join(name).join("data");
     let port = free_ports(2);
-    let (s3, links) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1));
+    let s3 = format!("127.0.0.1:{port}");
+    let links = format!("127.0.0.1:{}", port + 1);
     let options = ["--data", text(&data), "--s3", &s3, "--links", &links, "--capacity", "1GB", "--zone", name];
     options.map(str::to_owned).to_vec()
 }

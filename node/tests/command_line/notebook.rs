@@ -196,7 +196,8 @@ fn attachment_is_shared_and_deleted(laptop: &Device, phone: &Device, data: &Path
     // Incompressible, so that compression on the server could not hide plaintext.
     let mut content: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(100_000).collect();
     content.splice(50_000..50_000, SECRET.bytes());
-    let (note, name) = (title("scan"), format!("{SECRET}.bin"));
+    let note = title("scan");
+    let name = format!("{SECRET}.bin");
     let file = data.with_file_name(&name);
     std::fs::write(&file, &content).unwrap();
     let [checkpoint] = laptop.objects().try_into().unwrap();

@@ -50,7 +50,8 @@ impl Receiver {
 
     /// Starts a receiver, and adds it with these arguments of `trellis notify add` and the URL on standard input.
     fn add(servers: &Servers, arguments: &str) -> Self {
-        let (receiver, file) = (Receiver::start(), servers.path("url"));
+        let receiver = Receiver::start();
+        let file = servers.path("url");
         fs::write(&file, format!("\u{feff}\r\n{} \r\n", receiver.url)).unwrap();
         let mut command = trellis(&["notify", "add", "--config", &servers.config(1)]);
         let output = command.args(arguments.split(' ')).stdin(File::open(file).unwrap()).output().unwrap();
@@ -197,7 +198,8 @@ fn disk_problems_arrive_once_while_other_receivers_hang_or_fail() {
     let original = fs::read_to_string(servers.config(1)).unwrap();
     // The reserve leaves 512 MiB. It is set again if other processes change the free space of the disk.
     let mut node = loop {
-        let (free, is_reported) = (free_bytes(), || receiver.count("started", "disk-filling") > 0);
+        let free = free_bytes();
+        let is_reported = || receiver.count("started", "disk-filling") > 0;
         let storage = format!("[storage]\nmin_free_bytes = {}\n", free - (512 << 20));
         fs::write(servers.config(1), format!("{original}{storage}")).unwrap();
         let mut node = servers.spawn(1);
@@ -235,7 +237,8 @@ fn events_that_one_node_has_lost_are_a_problem_on_all_nodes() {
 #[test]
 fn heartbeat_is_added_only_after_a_successful_test_and_can_be_removed() {
     let servers = Servers::generate(1, 2);
-    let (mut node, config) = (servers.spawn(1), servers.config(1));
+    let mut node = servers.spawn(1);
+    let config = servers.config(1);
     node.wait_until_healthy(&servers.endpoints[0]);
     let rejects = |arguments: &[&str], expected: &str| {
         let error = fails(1, &[&["notify"], arguments, &["--config", &config]].concat());

@@ -68,7 +68,8 @@ fn node_keeps_serving_unless_the_partition_of_buckets_and_keys_is_unavailable() 
         nodes.remove(1).kill();
         nodes[0].wait_until("the outage is detected", || probes(endpoint(survivor))[0] == Some(503));
         let status = servers.status(survivor + 1);
-        let (summary, action) = (first_problem(&status, "summary"), first_problem(&status, "action"));
+        let summary = first_problem(&status, "summary");
+        let action = first_problem(&status, "action");
         if probes(endpoint(survivor))[1] == Some(200) {
             serving_nodes += 1;
             assert!(summary.contains("only the objects in those partitions"), "{summary}");

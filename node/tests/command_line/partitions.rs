@@ -23,7 +23,8 @@ fn dev_keeps_its_partition_count_and_warns_if_it_is_too_low() {
 #[test]
 fn up_and_generate_write_the_partition_count() {
     let home = tempfile::tempdir().unwrap();
-    let (up, generated) = (home.path().join("up/data"), home.path().join("generated"));
+    let up = home.path().join("up/data");
+    let generated = home.path().join("generated");
     let links = format!("127.0.0.1:{}", free_ports(1));
     let prepare = ["up", "--zone", "a", "--prepare", "--machines", "40", "--links", &links];
     ok(&[&prepare[..], &["--data", text(&up)]].concat());

@@ -47,7 +47,8 @@ fn small_requests_stay_within_their_limits() {
     let mut is_within = true;
     for nodes in [1, 3] {
         for (method, cost) in Simulation::run(1, |simulation| measure(simulation, nodes)) {
-            let (name, kib) = (format!("{method}/{nodes}"), cost.bytes.div_ceil(1024));
+            let name = format!("{method}/{nodes}");
+            let kib = cost.bytes.div_ceil(1024);
             let line = limits.lines().find_map(|line| line.strip_prefix(&name)).unwrap();
             let limit: Vec<u64> = line.split_whitespace().map(|word| word.parse().unwrap()).collect();
             println!("{name}: {:?}, limits {limit:?}", [cost.messages, cost.allocations, kib]);
@@ -59,7 +60,8 @@ fn small_requests_stay_within_their_limits() {
 }
 
 async fn measure(simulation: Simulation, nodes: u8) -> Vec<(&'static str, Cost)> {
-    let (network, meter) = (SimulatedNetwork::new(&simulation, Faults::none()), Meter::default());
+    let network = SimulatedNetwork::new(&simulation, Faults::none());
+    let meter = Meter::default();
     let member = |number| Member::storage([number; 32], [number; 16], format!("zone-{number}"), 1 << 40);
     let members: Vec<Member> = (1..=nodes).map(member).collect();
     let processes: Vec<SimulatedNode> = members.iter().map(|_| simulation.node("site")).collect();
@@ -69,9 +71,11 @@ async fn measure(simulation: Simulation, nodes: u8) -> Vec<(&'static str, Cost)>
     }
     let key = stores[0].create_key("client", true).await.unwrap();
     let config = S3ServerConfig { clock: Arc::new(|| WallTime::from_seconds(0)), ..S3ServerConfig::default() };
-    let (region, time) = (config.region.clone(), sign::timestamp(OffsetDateTime::UNIX_EPOCH));
+    let region = config.region.clone();
+    let time = sign::timestamp(OffsetDateTime::UNIX_EPOCH);
     let signer = Signer { key_id: key.id.as_str(), secret: &key.secret.0, region: &region, service: "s3", time: &time };
-    let (server, (mut client, socket)) = (S3Server::new(Arc::new(stores.remove(0)), config), duplex(64 << 10));
+    let server = S3Server::new(Arc::new(stores.remove(0)), config);
+    let (mut client, socket) = duplex(64 << 10);
     let requests = async {
         send(&mut client, &signer, "PUT", "/costs", "").await;
         let mut medians = Vec::new();
@@ -103,7 +107,8 @@ fn start_node(
     network: &SimulatedNetwork,
     meter: &Meter,
 ) -> ClusterStore {
-    let (env, latency) = (process.env(), Duration::from_millis(1));
+    let env = process.env();
+    let latency = Duration::from_millis(1);
     let disk = MemoryDisk::with_config(RowsConfig {
         min_free_bytes: 1 << 20,
         segment_bytes: 256 << 10,
@@ -179,7 +184,8 @@ impl Service for MeteredService {
         if message.head.first() == Some(&GREETING) {
             return self.0.serve(from, message);
         }
-        let (reply, meter) = (self.0.serve(from, message), self.1.clone());
+        let reply = self.0.serve(from, message);
+        let meter = self.1.clone();
         let mut cost = self.1.0.lock();
         // A request and its reply, and the box of the future.
         cost.messages += 2;

@@ -56,7 +56,8 @@ impl Cluster {
 
     /// Creates a node that is in no layout, with the configuration of node 2 and the spare ports. Returns its number.
     fn create_outsider(&self) -> u16 {
-        let (servers, number) = (&self.servers, self.nodes + 1);
+        let servers = &self.servers;
+        let number = self.nodes + 1;
         ok(&["node", "init", "--data", text(&servers.path(&format!("node-{number}")))]);
         let listen = |offset: u16| format!("listen = \"127.0.0.1:{}\"", servers.ports + offset);
         let config = (fs::read_to_string(servers.config(2)).unwrap())
@@ -118,7 +119,8 @@ impl Cluster {
     fn write_objects(&self, number: u16, owner: &Caller, prefix: &str) -> Vec<StoredObject> {
         let s3 = Endpoint::new(&self.url(number));
         let write = |(index, (headers, repeats)): (usize, (&[_], usize))| {
-            let (path, body) = (format!("/photos/{prefix}-{index}"), format!("{prefix:>10}").repeat(repeats));
+            let path = format!("/photos/{prefix}-{index}");
+            let body = format!("{prefix:>10}").repeat(repeats);
             let response = s3.send_with(owner, &format!("PUT {path}"), headers, &body);
             assert_eq!(response.status, 200, "{}", response.body);
             let etag = response.header("etag").unwrap().to_owned();
@@ -141,8 +143,10 @@ impl Cluster {
 
     /// Overwrites and reads an encrypted object until `stop` is set. Returns the number of rounds.
     fn run_client(&self, number: u16, owner: &Caller, stop: &AtomicBool) -> usize {
-        let (s3, path) = (Endpoint::new(&self.url(number)), format!("/photos/load-{number}"));
-        let (mut rounds, mut etag) = (0, None::<String>);
+        let s3 = Endpoint::new(&self.url(number));
+        let path = format!("/photos/load-{number}");
+        let mut rounds = 0;
+        let mut etag = None::<String>;
         while !stop.load(Ordering::Relaxed) {
             let body = format!("{rounds:>10}").repeat([1, 1, 1, 7_000][rounds % 4]);
             let mut headers = SSE_S3.to_vec();
@@ -190,7 +194,8 @@ fn element<'a>(document: &'a str, name: &str) -> &'a str {
 #[test]
 fn revoked_node_is_excluded_under_load_while_a_member_is_offline() {
     let cluster = Cluster::generate(5);
-    let (servers, first_secret) = (&cluster.servers, &cluster.first_secret);
+    let servers = &cluster.servers;
+    let first_secret = &cluster.first_secret;
     let [mut first, second, third, offline, mut stolen] =
         [1, 2, 3, 4, 5].map(|number| cluster.spawn(number, first_secret));
     (1..=5).for_each(|number| first.wait_until_healthy(&cluster.url(number)));
@@ -234,7 +239,8 @@ fn revoked_node_is_excluded_under_load_while_a_member_is_offline() {
         });
     }
     std::thread::scope(|scope| {
-        let (cluster, owner) = (&cluster, &owner);
+        let cluster = &cluster;
+        let owner = &owner;
         for number in [5, outsider] {
             scope.spawn(move || cluster.error(number, "key create again --operator"));
             for request in ["GET /photos/kept-1-0", "DELETE /photos/kept-0-0"] {
@@ -250,7 +256,8 @@ fn revoked_node_is_excluded_under_load_while_a_member_is_offline() {
         assert!(response.status >= 400 && response.body.contains("revo"), "{}", response.body);
     }
     drop((stolen, impostor));
-    let (data, links) = (servers.path("joiner/data"), format!("127.0.0.1:{}", servers.ports + 12));
+    let data = servers.path("joiner/data");
+    let links = format!("127.0.0.1:{}", servers.ports + 12);
     let s3 = cluster.url(outsider).replace("http://", "");
     let options = ["--data", text(&data), "--links", &links, "--s3", &s3, "--zone", "z", "--capacity", "1GB"];
     let error = fails(1, &[&["join", invitation(&earlier_invitation)][..], &options].concat());
@@ -294,7 +301,8 @@ fn revoked_node_is_excluded_under_load_while_a_member_is_offline() {
 #[test]
 fn single_node_keeps_its_data_with_either_secret_and_one_copy_of_its_keychain() {
     let cluster = Cluster::generate(1);
-    let (first_secret, path) = (&cluster.first_secret, |name: &str| cluster.servers.path("node-1").join(name));
+    let first_secret = &cluster.first_secret;
+    let path = |name: &str| cluster.servers.path("node-1").join(name);
     let node = cluster.start(1, first_secret);
     let owner = cluster.create_bucket();
     let mut objects = cluster.write_objects(1, &owner, "kept-0");

@@ -103,7 +103,8 @@ fn every_status_names_the_missing_connection_between_two_nodes_without_a_relay()
 #[test]
 fn node_with_an_ipv6_address_listens_on_ipv6_and_ipv4() {
     let servers = Servers::generate(3, 6);
-    let (config, data) = (servers.path("up/trellis.toml"), servers.path("up/data"));
+    let config = servers.path("up/trellis.toml");
+    let data = servers.path("up/data");
     let up = ["up", "--zone", "home", "--address", "2001:db8::7", "--prepare"];
     ok(&[&up[..], &["--config", text(&config), "--data", text(&data)]].concat());
     let content = fs::read_to_string(config).unwrap();

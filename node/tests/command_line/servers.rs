@@ -55,7 +55,8 @@ fn dev_keeps_its_data_after_sigkill_and_rejects_another_node_count() {
     let list = ["key", "list", "--json", "--data", text(data)];
     let dev = start_dev(data, &["--nodes", "3"]);
     ok(&["key", "create", "kept", "--data", text(data)]);
-    let (keys, first_credentials) = (json(&list), credentials());
+    let keys = json(&list);
+    let first_credentials = credentials();
     dev.kill();
     let other = fails(1, &["dev", "--nodes", "2", "--data", text(data)]);
     assert!(other.contains("a cluster of 3 nodes"), "{other}");
@@ -110,7 +111,8 @@ fn keys_and_buckets_are_created_listed_and_deleted() {
     let run_failing = |arguments: &[&str]| fails(1, &[arguments, &["--data", data]].concat());
 
     let created = run(&["key", "create", "backups"]);
-    let (id, secret) = (created["id"].as_str().unwrap(), created["secret"].as_str().unwrap());
+    let id = created["id"].as_str().unwrap();
+    let secret = created["secret"].as_str().unwrap();
     assert_eq!(secret.len(), 40);
     let table = ok(&["key", "list", "--data", data]);
     assert!(table.contains(id) && table.contains("backups"), "{table}");
@@ -273,7 +275,8 @@ fn server_on_an_older_copy_of_its_directory_does_not_serve() {
         node.wait_until_healthy(endpoint);
     }
     assert!(nodes.remove(2).stop_by(Signal::TERM).success());
-    let (dir, copy) = (servers.path("node-3"), servers.path("copy"));
+    let dir = servers.path("node-3");
+    let copy = servers.path("copy");
     let copied = Command::new("cp").arg("-a").arg(&dir).arg(&copy).status();
     assert!(copied.unwrap().success());
 
@@ -311,7 +314,8 @@ fn server_on_an_older_copy_of_its_directory_does_not_serve() {
 #[test]
 fn configuration_mistakes_are_reported() {
     let servers = Servers::generate(3, 6);
-    let (config, check) = (servers.config(1), ["config", "check", &servers.config(1)].map(str::to_owned));
+    let config = servers.config(1);
+    let check = ["config", "check", &servers.config(1)].map(str::to_owned);
     let check = check.each_ref().map(String::as_str);
     let check_output = ok(&check);
     assert!(check_output.contains("3 nodes, 3 replicas") && check_output.contains("zone-1"), "{check_output}");
@@ -332,7 +336,8 @@ fn configuration_mistakes_are_reported() {
     ok(&["node", "init", "--data", text(&servers.path("other"))]);
     let other = text_before.replace("data_dir = \"node-1\"", "data_dir = \"other\"");
     fs::write(&config, other).unwrap();
-    let (newcomer, id) = (ok(&check), ok(&["node", "id", "--data", text(&servers.path("other"))]));
+    let newcomer = ok(&check);
+    let id = ok(&["node", "id", "--data", text(&servers.path("other"))]);
     assert!(newcomer.contains("does not include this node") && newcomer.contains(id.trim()), "{newcomer}");
     fs::write(&config, &text_before).unwrap();
 
@@ -377,7 +382,8 @@ fn the_log_can_be_json() {
 #[test]
 fn a_layout_cannot_be_changed_in_place_once_another_node_has_joined() {
     let servers = Servers::generate(3, 6);
-    let (mut node, other) = (servers.spawn(1), servers.spawn(2));
+    let mut node = servers.spawn(1);
+    let other = servers.spawn(2);
     node.wait_until("it knows the other", || persisted_position(&servers, 1, 2).is_some());
     node.kill();
     other.kill();

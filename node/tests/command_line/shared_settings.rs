@@ -22,7 +22,8 @@ struct Machine {
 
 impl Machine {
     fn new() -> Machine {
-        let (root, port) = (tempfile::tempdir().unwrap(), free_ports(3));
+        let root = tempfile::tempdir().unwrap();
+        let port = free_ports(3);
         Machine { root, port }
     }
 
@@ -99,7 +100,8 @@ fn replacement_encrypts_and_sends_events_and_remembers_the_old_listen_addresses(
     assert_eq!(old.endpoint(0).send(&app(), "PUT /files?notification", rules).status, 200);
 
     // The options that `set_up` appends override the listen address, as they would in a command from the console.
-    let (new, line) = (Machine::new(), old.run(&["invite"]));
+    let new = Machine::new();
+    let line = old.run(&["invite"]);
     let join = format!("join {} --replace home --yes --s3 {}", invitation(&line), old.address(0));
     let node = new.set_up(&join, &[]);
     assert!(new.log().contains("inherits the cluster's settings for encryption.default, webhook"), "{}", new.log());
@@ -118,7 +120,8 @@ fn replacement_encrypts_and_sends_events_and_remembers_the_old_listen_addresses(
         connection = webhook.accept().ok();
         connection.is_some()
     });
-    let (mut stream, mut request) = (connection.unwrap().0, Vec::new());
+    let mut stream = connection.unwrap().0;
+    let mut request = Vec::new();
     while !request.ends_with(b"payroll") {
         let mut byte = [0];
         stream.read_exact(&mut byte).unwrap();
@@ -137,7 +140,8 @@ fn replacement_encrypts_and_sends_events_and_remembers_the_old_listen_addresses(
 #[test]
 fn differences_are_reported_on_all_nodes_without_secrets_until_they_are_corrected() {
     let (first, mut first_node) = Machine::first(free_ports(1));
-    let (second, line) = (Machine::new(), first.run(&["invite", "--machines", "2"]));
+    let second = Machine::new();
+    let line = first.run(&["invite", "--machines", "2"]);
     let variables = [
         ("TRELLIS_ENCRYPTION_DEFAULT", "none"),
         ("TRELLIS_WEBHOOK_NAME", "app"),
@@ -165,15 +169,18 @@ fn differences_are_reported_on_all_nodes_without_secrets_until_they_are_correcte
 
 #[test]
 fn discovery_writes_the_layout_and_the_settings_to_the_configuration() {
-    let ((first, _first_node), new) = (Machine::first(free_ports(1)), Machine::new());
-    let (secret, config) = (first.path("cluster.secret"), new.path("trellis.toml"));
+    let (first, _first_node) = Machine::first(free_ports(1));
+    let new = Machine::new();
+    let secret = first.path("cluster.secret");
+    let config = new.path("trellis.toml");
     let own = format!(
         "data_dir = \"data\"\ncluster_secret_file = {secret:?}\ns3.listen = {:?}\nlinks.listen = {:?}\nadmin.listen = \"off\"\n",
         new.address(0),
         new.address(1)
     );
     fs::write(&config, own).unwrap();
-    let (peer, address) = (first.address(1), new.address(1));
+    let peer = first.address(1);
+    let address = new.address(1);
     let options = [
         ["--config", text(&config)],
         ["--cluster-secret-file", text(&secret)],

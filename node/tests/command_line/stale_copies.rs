@@ -20,7 +20,8 @@ fn opened_at(servers: &Servers, node: u16) -> Option<u64> {
 
 /// Replaces a directory with a copy of another.
 fn copy(servers: &Servers, from: &str, to: &str) {
-    let (from, to) = (servers.path(from), servers.path(to));
+    let from = servers.path(from);
+    let to = servers.path(to);
     if to.exists() {
         fs::remove_dir_all(&to).unwrap();
     }
@@ -43,7 +44,8 @@ fn wait_until_rejected(servers: &Servers, number: u16, node: &mut Process) {
 #[test]
 fn restored_node_stops_when_a_peer_with_newer_state_returns_and_stays_stopped() {
     let servers = Servers::generate(3, 6);
-    let (data, snapshot) = (servers.path("node-3"), servers.path("snapshot"));
+    let data = servers.path("node-3");
+    let snapshot = servers.path("snapshot");
     let create_key = |number, name: &str| ok(&["key", "create", name, "--config", &servers.config(number)]);
     let mut first = servers.spawn(1);
     assert!(start_healthy(&servers, 3).stop_by(Signal::TERM).success());
@@ -117,7 +119,8 @@ fn adopted_majority_serves_the_newer_rows_of_the_surviving_node_and_a_second_res
         node.kill();
         restore(number);
     }
-    let (mut second, mut third) = (servers.spawn(2), servers.spawn(3));
+    let mut second = servers.spawn(2);
+    let mut third = servers.spawn(3);
     wait_until_rejected(&servers, 2, &mut second);
     wait_until_rejected(&servers, 3, &mut third);
     for number in 1..=3 {

@@ -299,7 +299,8 @@ fn data_directory_cases() -> Vec<FailureCase> {
 }
 
 fn assert_start_fails(case: &FailureCase) {
-    let (name, mut fixture) = (case.name, Fixture::new());
+    let name = case.name;
+    let mut fixture = Fixture::new();
     (case.setup)(&mut fixture);
     let before = fixture.content();
     let output = fixture.run_as(case.user, &["server", "--config"]);

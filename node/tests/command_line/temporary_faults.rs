@@ -25,7 +25,8 @@ impl Server {
     /// one.
     fn start(home: &Path, settings: &str, wrapper: &[&str]) -> Self {
         let port = free_ports(3);
-        let (s3, metrics) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 2));
+        let s3 = format!("127.0.0.1:{port}");
+        let metrics = format!("127.0.0.1:{}", port + 2);
         let dir = home.join("cluster");
         generate(&dir, 1, port);
         let config = text(&dir.join("node-1.toml")).to_owned();
@@ -40,7 +41,8 @@ impl Server {
         let log = home.join("log");
         let mut process = Process::spawn(&mut command, &log);
         process.wait_until("the node listens", || fs::read_to_string(&log).unwrap().contains("listening"));
-        let (s3, metrics) = (format!("http://{s3}"), format!("http://{metrics}"));
+        let s3 = format!("http://{s3}");
+        let metrics = format!("http://{metrics}");
         Server { process, config, s3, metrics }
     }
 
@@ -75,7 +77,8 @@ fn has_status(config: &str, verdict: &str, cause: &str) -> bool {
 #[test]
 fn expired_certificate_is_reported_until_sighup_loads_a_new_one() {
     let home = tempfile::tempdir().unwrap();
-    let (file, key) = (home.path().join("chain.pem"), home.path().join("key.pem"));
+    let file = home.path().join("chain.pem");
+    let key = home.path().join("key.pem");
     let issue = |last_year| {
         let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
         params.not_after = date_time_ymd(last_year, 1, 1);
@@ -115,7 +118,8 @@ fn leaked_connections_leave_descriptors_for_storage_and_status() {
     let home = tempfile::tempdir().unwrap();
     let mut server = Server::start(home.path(), "", &[]);
     let upload = server.uploader();
-    let (current, maximum) = (Some(LIMIT), Some(LIMIT));
+    let current = Some(LIMIT);
+    let maximum = Some(LIMIT);
     prlimit(Some(server.process.id().unwrap()), Resource::Nofile, Rlimit { current, maximum }).unwrap();
     let connect = |_| TcpStream::connect(server.s3.trim_start_matches("http://")).unwrap();
     // Silent connections time out, so each attempt opens new ones.
@@ -139,7 +143,8 @@ fn block_disk_that_is_read_only_or_out_of_inodes_is_reported_and_used_again() {
     assert!(probe.is_ok_and(|output| output.status.success()), "this test needs user namespaces");
     let settings = format!("[[block_dir]]\npath = {disk:?}\ncapacity = \"1GB\"\n");
     let mut server = Server::start(home.path(), &settings, &wrapper);
-    let (upload, id) = (server.uploader(), server.process.id().unwrap().as_raw_nonzero().to_string());
+    let upload = server.uploader();
+    let id = server.process.id().unwrap().as_raw_nonzero().to_string();
     let remount = |options: &str| {
         let mut command = Command::new("nsenter");
         command.args(["--target", &id, "--user", "--mount", "--preserve-credentials"]);

@@ -21,7 +21,8 @@ fn put(home: &Path, key: &Value, resource: &str, body: &str) -> String {
     const EXPIRES: u64 = 4_000_000_000;
     let endpoints = fs::read_to_string(home.join("endpoints.txt")).unwrap();
     let address = endpoints.trim().strip_prefix("http://").unwrap();
-    let (id, secret) = (key["id"].as_str().unwrap(), key["secret"].as_str().unwrap());
+    let id = key["id"].as_str().unwrap();
+    let secret = key["secret"].as_str().unwrap();
     let signature = sign_version_2(secret, &format!("PUT\n\n\n{EXPIRES}\n{resource}")).replace('+', "%2B");
     let separator = if resource.contains('?') { '&' } else { '?' };
     let request = format!(
@@ -29,7 +30,8 @@ fn put(home: &Path, key: &Value, resource: &str, body: &str) -> String {
          Host: {address}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
         body.len()
     );
-    let (mut stream, mut response) = (TcpStream::connect(address).unwrap(), String::new());
+    let mut stream = TcpStream::connect(address).unwrap();
+    let mut response = String::new();
     stream.write_all(request.as_bytes()).unwrap();
     stream.read_to_string(&mut response).unwrap();
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");

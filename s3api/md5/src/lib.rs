@@ -198,7 +198,8 @@ fn transpose<S: Simd>(simd: S, blocks: [&Block; 4]) -> [u32x4<S>; 16] {
     unrolled!(number in [0 1 2 3] => {
         let [a, b, c, d]: [u32x4<S>; 4] =
             unrolled!(lane in [0 1 2 3] => words_of::<4>(&blocks[lane][16 * number..]).simd_into(simd));
-        let (even, odd) = ((a.zip_low(c), a.zip_high(c)), (b.zip_low(d), b.zip_high(d)));
+        let even = (a.zip_low(c), a.zip_high(c));
+        let odd = (b.zip_low(d), b.zip_high(d));
         quarters[number] = [
             even.0.zip_low(odd.0),
             even.0.zip_high(odd.0),

@@ -277,7 +277,8 @@ mod tests {
         let allows = |canned, action, on_object, caller: &Caller| {
             Acl::canned(canned).unwrap().allows(caller, action, on_object, false)
         };
-        let (anonymous, key) = (Caller::Anonymous, Caller::Key(AccessKey("k".to_owned())));
+        let anonymous = Caller::Anonymous;
+        let key = Caller::Key(AccessKey("k".to_owned()));
         assert!(allows("public-read", "GetObject", true, &anonymous));
         assert!(!allows("public-read", "GetObject", false, &anonymous));
         assert!(allows("public-read", "ListBucket", false, &anonymous));

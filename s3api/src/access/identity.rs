@@ -159,7 +159,8 @@ impl Identity {
     /// Evaluates all policies of the caller. The error describes a denial.
     pub(super) fn evaluate(&self, query: Query<'_>, facts: &dyn Facts) -> Result<Findings<'_>, String> {
         let is_action = |name: &str| matches!(query, Query::S3 { action, .. } if action == name);
-        let (mut findings, mut counts_allows) = (Findings::default(), true);
+        let mut findings = Findings::default();
+        let mut counts_allows = true;
         for (depth, identity) in self.lineage().enumerate() {
             let facts = IdentityFacts::new(identity, facts);
             let meter = Meter::new(&facts);

@@ -89,7 +89,8 @@ impl Json {
 
 /// The spellings of all [`Float`]s in a valid document, in order. Serde passes only their values to a visitor.
 fn floats_in(text: &str) -> Vec<String> {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     let tokens = text.split(|character: char| {
         let was_in_string = is_in_string;
         is_in_string ^= character == '"' && !is_escaped;
@@ -130,7 +131,8 @@ impl<'de> Visitor<'de> for JsonVisitor {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<Json, E> {
-        let (spelling, value) = (value.to_string(), value.to_string());
+        let spelling = value.to_string();
+        let value = value.to_string();
         Ok(Json::Float(Float { spelling, value }))
     }
 

@@ -171,7 +171,8 @@ pub(crate) fn decide<'q>(identity: Option<&'q Identity>, request: &Request<'q>, 
             if *subject == Subject::Unknown && identity.needs(Some(query.action), |needs| needs.existing_tags) {
                 return Decision::NeedsObject;
             }
-            let (action, resource) = (query.action, &query.resource());
+            let action = query.action;
+            let resource = &query.resource();
             identity.evaluate(Query::S3 { action, resource }, facts)
         }
         (Some(identity), Request::Global { query, .. }) => identity.evaluate(*query, facts),

@@ -403,9 +403,11 @@ mod tests {
     fn long_patterns_match_quickly() {
         let text = "a".repeat(1024);
         assert!(!matches(&format!("{}b", "*a".repeat(1000)), &text));
-        let (segment, text) = ("a".repeat(200_000), "a".repeat(400_000));
+        let segment = "a".repeat(200_000);
+        let text = "a".repeat(400_000);
         assert!(!matches(&format!("*{segment}b*"), &text));
-        let (segment, text) = ("a".repeat(4_000), "a".repeat(8_000));
+        let segment = "a".repeat(4_000);
+        let text = "a".repeat(8_000);
         assert!(!matches(&format!("*?{segment}b*"), &text));
         assert!(matches(&format!("*?{segment}b?*"), &format!("{text}bc")));
         assert!(!matches(&format!("*?{segment}b?*"), &format!("{text}b")));

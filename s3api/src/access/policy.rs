@@ -147,7 +147,8 @@ impl Policy {
     }
 
     pub(crate) fn evaluate(&self, query: &PolicyQuery<'_>, facts: &dyn Facts) -> PolicyDecision<'_> {
-        let (meter, resource) = (Meter::new(facts), query.resource());
+        let meter = Meter::new(facts);
+        let resource = query.resource();
         evaluate_statements(&mut self.statements.iter(), query.caller, query.action, &resource, &meter)
     }
 

@@ -244,8 +244,11 @@ mod tests {
 
     #[test]
     fn requests_beyond_the_burst_are_spaced_and_long_waits_are_rejected() {
-        let (rates, anna, other) = (Rates::default(), AccessKey("anna".into()), AccessKey("other".into()));
-        let (mut now, limit) = (now(), rate(10, 0).or(Rate::default()));
+        let rates = Rates::default();
+        let anna = AccessKey("anna".into());
+        let other = AccessKey("other".into());
+        let mut now = now();
+        let limit = rate(10, 0).or(Rate::default());
         for index in 0..110_u64 {
             let delay = Duration::from_millis(100 * index.saturating_sub(9));
             assert_eq!(rates.reserve(&anna, limit, 0, now), Ok(delay));
@@ -267,8 +270,10 @@ mod tests {
 
     #[test]
     fn an_unpaced_body_delays_the_next_request() {
-        let (rates, anna) = (Rates::default(), AccessKey("anna".into()));
-        let (now, limit) = (now(), rate(0, 1000).or(Rate::default()));
+        let rates = Rates::default();
+        let anna = AccessKey("anna".into());
+        let now = now();
+        let limit = rate(0, 1000).or(Rate::default());
         assert_eq!(rates.reserve(&anna, limit, 15_000, now), Ok(Duration::ZERO));
         assert_eq!(rates.reserve(&anna, limit, 0, now), Err(Duration::from_secs(14)));
         let later = now + Duration::from_secs(4);
@@ -279,7 +284,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_uploads_and_downloads_share_the_limit() {
-        let (metered, started) = (metered(1 << 20), now());
+        let metered = metered(1 << 20);
+        let started = now();
         let download = async |_| {
             let source = stream::iter((0..4).map(|byte| Ok(Bytes::from(vec![byte; 256 << 10]))));
             let chunks: Vec<Bytes> = metered.clone().paced(Box::pin(source)).map(Result::unwrap).collect().await;
@@ -296,7 +302,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_upload_is_not_slowed_until_it_times_out() {
-        let (metered, started) = (metered(1000), now());
+        let metered = metered(1000);
+        let started = now();
         upload(&metered, 100).await;
         assert_eq!(now().duration_since(started).as_secs(), UPLOAD_DELAY_GRACE.as_secs() + 99);
         assert!(metered.charge(0) > Duration::from_secs(6000), "the excess is still counted");

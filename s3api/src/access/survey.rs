@@ -96,7 +96,8 @@ fn survey(
     settings: &Settings,
     operations: &[Operation],
 ) -> Vec<Finding> {
-    let (rules, first) = (settings.rules(bucket), identities.first());
+    let rules = settings.rules(bucket);
+    let first = identities.first();
     let caller = first.map_or(Caller::Anonymous, Identity::caller);
     let has_rules = rules.parsed_policy().is_some() || rules.acl.is_some();
     let has_policies = identities.iter().any(Identity::has_any_policy);
@@ -120,7 +121,8 @@ fn survey(
 
 /// Whether a caller can create some bucket other than the `existing` ones. `is_granted` means that it needs no policy.
 pub fn may_create_bucket(identity: &Identity, is_granted: bool, existing: &BTreeSet<String>) -> bool {
-    let (action, resource) = ("CreateBucket", "");
+    let action = "CreateBucket";
+    let resource = "";
     is_possible(identity, Query::S3 { action, resource }, is_granted, existing.clone())
 }
 
@@ -201,7 +203,8 @@ impl Surveyor<'_> {
 
     /// The rule that allows every request under the prefix, with every identity.
     fn complete_source(&self, operation: &Operation, prefix: &str, lower: &Evaluation) -> Option<String> {
-        let (action, mut first) = (*operation.actions.first()?, None);
+        let action = *operation.actions.first()?;
+        let mut first = None;
         for identity in &self.identities {
             let Decision::Allowed(basis) = self.decide(*identity, operation, action, prefix, lower) else {
                 return None;

@@ -276,7 +276,8 @@ fn public_access_block_revokes_public_access() {
         json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"}),
     );
     let read = read.to_string();
-    let (policy, acl) = ((Setting::Policy, read.as_str()), (Setting::Acl, "public-read"));
+    let policy = (Setting::Policy, read.as_str());
+    let acl = (Setting::Acl, "public-read");
     let block = |name| (Setting::PublicAccessBlock, name);
     let public_bucket = bucket(&[(EVERYONE, Access::Read), ("guest", Access::Write)]);
     let private_bucket = bucket(&[("guest", Access::Write)]);

@@ -55,7 +55,8 @@ fn invalid(text: impl std::fmt::Display) -> S3Error {
 fn standard_json(policy: &[u8]) -> Vec<u8> {
     let policy = policy.strip_prefix("\u{feff}".as_bytes()).unwrap_or(policy);
     let mut json = Vec::with_capacity(policy.len());
-    let (mut bytes, mut in_string) = (policy.iter(), false);
+    let mut bytes = policy.iter();
+    let mut in_string = false;
     while let Some(&byte) = bytes.next() {
         in_string ^= byte == b'"';
         match byte {

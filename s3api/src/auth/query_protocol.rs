@@ -57,7 +57,8 @@ pub(crate) async fn authenticate<'r, F: Future<Output = Result<Option<Verifier>,
     let key = AccessKey(params.access_key.to_owned());
     let verifier = find_verifier(key.clone(), token).await?;
     let verifier = verifier.ok_or_else(|| unknown_key(&key))?;
-    let (secret, hash) = (&verifier.signer.credential.secret, hex(&sha256(body)));
+    let secret = &verifier.signer.credential.secret;
+    let hash = hex(&sha256(body));
     find_signed_hash(&params, parts, service, secret, &[&hash])?;
     Ok(Some((key, verifier)))
 }

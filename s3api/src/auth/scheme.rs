@@ -104,7 +104,9 @@ fn from_header<'r>((algorithm, fields): (&str, &'r str), parts: &'r Parts) -> Re
         return Err(unsupported());
     }
     let malformed = |text: &'static str| S3Error::with(Code::AuthorizationHeaderMalformed, text);
-    let (mut credential, mut signed_headers, mut signature) = (None, None, None);
+    let mut credential = None;
+    let mut signed_headers = None;
+    let mut signature = None;
     for field in fields.split(',').map(str::trim_ascii) {
         credential = credential.or(field.strip_prefix("Credential="));
         signed_headers = signed_headers.or(field.strip_prefix("SignedHeaders="));
@@ -173,7 +175,10 @@ fn from_query(query: &Query) -> Result<AuthParams<'_>, S3Error> {
 pub(super) fn split_credential(text: &str) -> Option<(&str, Scope<'_>)> {
     let mut fields = text.rsplitn(5, '/');
     let terminator = fields.next()?;
-    let (service, region, date) = (fields.next()?, fields.next()?, fields.next()?);
-    let (access_key, scope) = (fields.next()?, Scope { date, region, service });
+    let service = fields.next()?;
+    let region = fields.next()?;
+    let date = fields.next()?;
+    let access_key = fields.next()?;
+    let scope = Scope { date, region, service };
     (terminator == "aws4_request" && !access_key.is_empty()).then_some((access_key, scope))
 }

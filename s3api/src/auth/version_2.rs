@@ -197,7 +197,8 @@ impl AuthParams {
             headers.push(required_headers);
         }
         let header_text = |name: &str| header(parts, name).unwrap_or_default();
-        let (md5, content_type) = (header_text("content-md5"), header_text("content-type"));
+        let md5 = header_text("content-md5");
+        let content_type = header_text("content-type");
         let dates = match &self.validity {
             Validity::Until(expires) => vec![expires.as_str()],
             // `x-amz-date` is signed with the other headers, so this line should be empty. Some clients (boto3) sign
@@ -253,7 +254,8 @@ fn covered_parameters(query: &Query) -> String {
     let mut pairs: Vec<(&str, &str)> = query.iter().filter(|(name, _)| COVERED.contains(name)).collect();
     pairs.sort_by_key(|(name, _)| *name);
     let texts = pairs.iter().enumerate().map(|(index, (name, value))| {
-        let (separator, equals) = (if index == 0 { '?' } else { '&' }, if value.is_empty() { "" } else { "=" });
+        let separator = if index == 0 { '?' } else { '&' };
+        let equals = if value.is_empty() { "" } else { "=" };
         format!("{separator}{name}{equals}{value}")
     });
     texts.collect()
@@ -307,7 +309,8 @@ mod tests {
             params.check_time(WallTime::from_seconds(1_175_024_202))?;
             params.check_signature(&parts, &Query::default(), path, &Secret(SECRET.to_owned()))
         };
-        let (date, signature) = ("Tue, 27 Mar 2007 19:36:42 +0000", "bWq2s1WEIj+Ydj0vQ697zp+IXMU=");
+        let date = "Tue, 27 Mar 2007 19:36:42 +0000";
+        let signature = "bWq2s1WEIj+Ydj0vQ697zp+IXMU=";
         assert_eq!(check("/johnsmith/photos/puppy.jpg", signature, date), Ok(()));
         let renamed = "/awsexamplebucket1/photos/puppy.jpg";
         assert_eq!(check(renamed, "qgk2+6Sv9/oM7G3qLEjTH1a1l1g=", date), Ok(()));

@@ -275,7 +275,8 @@ impl Body {
 
     /// Reads `bytes` bytes, or fewer at the end. A result that is one small chunk is not copied.
     async fn fill(&mut self, bytes: usize) -> Result<Bytes, BodyError> {
-        let (mut single_chunk, mut block) = (Bytes::new(), BytesMut::new());
+        let mut single_chunk = Bytes::new();
+        let mut block = BytesMut::new();
         while single_chunk.len() + block.len() < bytes && self.has_more().await? {
             let missing = bytes - single_chunk.len() - block.len();
             let chunk = self.unconsumed.split_to(missing.min(self.unconsumed.len()));

@@ -28,7 +28,8 @@ async fn reading_in_blocks_yields_the_same_bytes_and_digests() {
             let chunks: Vec<Bytes> = bytes.chunks(chunk_bytes).map(Bytes::copy_from_slice).collect();
             Body::from_stream(stream_of(chunks), size).with_batch_hashing()
         };
-        let (mut blocks, mut reader) = (Vec::new(), body(300_000));
+        let mut blocks = Vec::new();
+        let mut reader = body(300_000);
         while !reader.is_exhausted() {
             blocks.push(reader.block(block_bytes).await.unwrap());
         }
@@ -80,7 +81,8 @@ async fn authenticated_bodies_fill_every_block_and_decrypt() {
         let (_, unencrypted) = Body::from_bytes(plaintext.clone()).collect(1 << 20).await.unwrap();
         assert_eq!(digests, unencrypted);
         for (declared, block_bytes) in [(None, 65_536), (Some(size), 65_536), (None, 100_000), (Some(size), 9_999)] {
-            let (mut blocks, mut body) = (Vec::new(), body(declared).with_batch_hashing());
+            let mut blocks = Vec::new();
+            let mut body = body(declared).with_batch_hashing();
             while !body.is_exhausted() {
                 blocks.push(body.block(block_bytes).await.unwrap());
             }

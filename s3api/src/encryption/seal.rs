@@ -170,7 +170,8 @@ impl Seal {
     /// Generates the key of an object that is encrypted with `scheme`. Returns it wrapped by `wrapping_key`, and
     /// unwrapped.
     pub fn new(ring: &dyn KeyRing, scheme: Scheme, method: Method, wrapping_key: &ClusterKey) -> (Seal, BodyKey) {
-        let (mut salt, mut key) = ([0; SALT_BYTES], [0; 32]);
+        let mut salt = [0; SALT_BYTES];
+        let mut key = [0; 32];
         ring.fill_random(&mut salt);
         ring.fill_random(&mut key);
         let mut sealed = key.to_vec();
@@ -333,7 +334,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_customer_key_is_stored_only_as_a_salted_hmac() {
-        let (ring, customer) = (EmptyRing, CustomerKey::new([1; 32]));
+        let ring = EmptyRing;
+        let customer = CustomerKey::new([1; 32]);
         let (stored, key) = seal(&ring, &customer);
         assert!(stored.values().all(|value| !value.contains(customer.md5())));
         assert_ne!(stored[CUSTOMER_KEY_HMAC], seal(&ring, &customer).0[CUSTOMER_KEY_HMAC]);
@@ -345,7 +347,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_seal_relabelled_as_counter_mode_does_not_open() {
-        let (ring, customer) = (EmptyRing, CustomerKey::new([1; 32]));
+        let ring = EmptyRing;
+        let customer = CustomerKey::new([1; 32]);
         let (mut stored, _) = seal(&ring, &customer);
         stored.insert(SEALED_KEY.to_owned(), stored[SEALED_KEY].replace(GCM_PREFIX, ""));
         stored.insert(CUSTOMER_KEY_MD5.to_owned(), customer.md5().to_owned());

@@ -82,7 +82,8 @@ pub fn targets(data: &[u8]) {
     }
     let _ = Target::parse(path, query, Some(DOMAIN));
     if let Ok(Target::Object(bucket, key)) = Target::parse(path, "", None) {
-        let (host, key_path) = (format!("{bucket}.{DOMAIN}"), format!("/{}", encode(key.as_str().as_bytes(), b"/")));
+        let host = format!("{bucket}.{DOMAIN}");
+        let key_path = format!("/{}", encode(key.as_str().as_bytes(), b"/"));
         let in_path = Target::parse(&format!("/{bucket}{key_path}"), DOMAIN, Some(DOMAIN));
         assert_eq!(in_path.ok(), Some(Target::Object(bucket.clone(), key.clone())));
         let in_host = Target::parse(&key_path, &host, Some(DOMAIN));

@@ -255,7 +255,8 @@ impl<P: PortalHandler> Portal<P> {
     async fn authenticate(&self, parts: &mut Parts) -> Result<(PortalCaller, Payload), S3Error> {
         let query = Query::parse(parts.uri.query().unwrap_or_default())?;
         let head = &*parts;
-        let (path, now) = (head.uri.path(), (self.config().clock)());
+        let path = head.uri.path();
+        let now = (self.config().clock)();
         let identity =
             auth::authenticate(head, &query, path, auth::Service::S3, &self.config().region, now, |key, token| {
                 self.verifier(head, key, token)

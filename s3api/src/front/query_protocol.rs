@@ -97,7 +97,8 @@ impl<'a> Call<'a> {
             Ok((action, result)) => return result.into_response(self.service, action, request_id),
             Err(error) => error,
         };
-        let (action, code) = (details.operation_name(), error.code);
+        let action = details.operation_name();
+        let code = error.code;
         details.record_error(code);
         if let Some(cause) = &error.cause {
             misconfiguration::log(cause, request_id, details.peer.address);
@@ -111,7 +112,8 @@ impl<'a> Call<'a> {
     }
 
     async fn run(&self) -> Result<(&'static str, Xml), QueryError> {
-        let (config, details) = (&self.server.config, &self.raw_body.details);
+        let config = &self.server.config;
+        let details = &self.raw_body.details;
         let unread_body = UnreadBody {
             raw_body: self.raw_body.clone(),
             payload: Payload::Unsigned,
@@ -156,12 +158,14 @@ impl<'a> Call<'a> {
             return Ok(None);
         };
         let key = verifier.principal(signing_key);
-        let (Verifier { signer, session }, caller) = (verifier, Caller::Key(key.clone()));
+        let Verifier { signer, session } = verifier;
+        let caller = Caller::Key(key.clone());
         raw_body.details.record_request(&Target::Service, &caller);
         raw_body.details.record_session(session.as_ref());
         let credential = Some(&signer.credential);
         let parent = server.rate_limit_parent(&caller, credential).await?;
-        let (rates, rate_limited_caller) = (&server.config.rates, parent.as_ref().unwrap_or(&caller));
+        let rates = &server.config.rates;
+        let rate_limited_caller = parent.as_ref().unwrap_or(&caller);
         rates.admit(rate_limited_caller, credential, &parts.headers, raw_body).await?;
         Ok(Some(QuerySigner { key, secret: signer.credential.secret, identity: signer.identity, session }))
     }

@@ -188,7 +188,8 @@ async fn handshake_and_serve(
     activity: Activity,
     shutdown: BoxFuture<'static, ()>,
 ) {
-    let (mut peer, shutdown) = (Peer::from_stream(&stream), shutdown.shared());
+    let mut peer = Peer::from_stream(&stream);
+    let shutdown = shutdown.shared();
     if certificates.is_some() {
         let first_byte = before_first_request(local::plain_connection_port(&stream), &activity, shutdown.clone());
         let Some(port) = Box::pin(first_byte).await else {
@@ -236,7 +237,8 @@ async fn drive_connection(
 ) {
     let config = handler.config();
     let builder = http_builder(config);
-    let (interim, header_case) = (Interim::default(), HeaderCase::default());
+    let interim = Interim::default();
+    let header_case = HeaderCase::default();
     let socket = header_case.socket(interim.socket(Socket::new(connection, activity.clone())));
     let service =
         RequestService { handler: Arc::clone(&handler), peer, activity: activity.clone(), interim, header_case };
@@ -262,8 +264,10 @@ impl Service<Request<Incoming>> for RequestService {
         let client = self.handler.config().proxies.client(self.peer, request.headers());
         request.extensions_mut().insert(client);
         let requires_tls = local::requires_tls(&self.peer, &request);
-        let (handler, activity) = (Arc::clone(&self.handler), self.activity.clone());
-        let (interim, header_case) = (self.interim.for_request(&request), self.header_case.clone());
+        let handler = Arc::clone(&self.handler);
+        let activity = self.activity.clone();
+        let interim = self.interim.for_request(&request);
+        let header_case = self.header_case.clone();
         Box::pin(async move {
             let version = request.version();
             let is_multiplexed = version == Version::HTTP_2 && activity.has_open_request();
@@ -386,8 +390,10 @@ impl Connections {
         if *self.draining.borrow() {
             activity.close_gracefully();
         }
-        let (handler, certificates) = (self.handler.clone(), self.certificates.clone());
-        let (mut stopped, task_activity) = (self.draining.clone(), activity.clone());
+        let handler = self.handler.clone();
+        let certificates = self.certificates.clone();
+        let mut stopped = self.draining.clone();
+        let task_activity = activity.clone();
         let shutdown = Box::pin(async move { while stopped.changed().await.is_ok() {} });
         let connection = Box::pin(handshake_and_serve(handler, stream, certificates, task_activity, shutdown));
         let downloads = self.handler.config().downloads.clone();

@@ -97,7 +97,8 @@ impl ServerState {
 
     /// The name in a `Host` header, unless it is an IP address or belongs to a known domain.
     fn unknown_host<'h>(&self, host: &'h str) -> Option<&'h str> {
-        let (name, domain) = (uri::host_name(host)?, self.config.domain.as_deref());
+        let name = uri::host_name(host)?;
+        let domain = self.config.domain.as_deref();
         let is_known = self.config.prefix.is_some()
             || name.parse::<Ipv4Addr>().is_ok()
             || domain.is_some_and(|domain| domain.eq_ignore_ascii_case(name))

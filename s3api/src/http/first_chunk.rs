@@ -40,7 +40,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_a_timely_failure_of_the_first_chunk_fails_the_response() {
-        let (data, rejection) = (Ok(Bytes::from("ab")), Err(StoreError::SlowDown));
+        let data = Ok(Bytes::from("ab"));
+        let rejection = Err(StoreError::SlowDown);
         let failure = Err(StoreError::Internal("lost".to_owned()));
         for (chunks, delay_s, is_rejected) in [
             (vec![rejection.clone()], 5, true),

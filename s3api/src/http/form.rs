@@ -214,7 +214,9 @@ mod tests {
     async fn read(body: &[u8], step: usize) -> Result<(Fields, Option<String>, Vec<u8>), Code> {
         let chunks: Vec<_> = body.chunks(step).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
         let form = Form::read("x-y", Box::pin(iter(chunks))).await.map_err(|error| error.code)?;
-        let (overhead, mut file, mut content) = (form.overhead_bytes, form.file, Vec::new());
+        let overhead = form.overhead_bytes;
+        let mut file = form.file;
+        let mut content = Vec::new();
         while let Some(chunk) = file.next().await {
             content.extend_from_slice(&chunk.map_err(|_| Code::IncompleteBody)?);
         }

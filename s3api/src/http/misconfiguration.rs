@@ -22,8 +22,10 @@ pub(crate) fn log(error: &S3Error, request_id: &str, address: Option<IpAddr>) {
     }
     let admission = LIMITER.lock().admit(now());
     if let Some(omitted) = admission {
-        let (address, omitted_lines) = (address.map(tracing::field::display), (omitted > 0).then_some(omitted));
-        let (code, reason) = (error.code.name(), &*error.message);
+        let address = address.map(tracing::field::display);
+        let omitted_lines = (omitted > 0).then_some(omitted);
+        let code = error.code.name();
+        let reason = &*error.message;
         warn!(%request_id, address, code, reason, omitted_lines, "request rejected");
     }
 }

@@ -48,7 +48,8 @@ pub(crate) fn log(error: &S3Error, request_id: &str, address: Option<IpAddr>) {
     let Some(check) = error.token_rejection else { return };
     let admission = LIMITER.lock().admit(now());
     if let Some(omitted) = admission {
-        let (address, omitted_lines) = (address.map(tracing::field::display), (omitted > 0).then_some(omitted));
+        let address = address.map(tracing::field::display);
+        let omitted_lines = (omitted > 0).then_some(omitted);
         warn!(%request_id, address, reason = check.to_string(), omitted_lines, "session token rejected");
     }
 }
@@ -59,7 +60,8 @@ mod tests {
 
     #[test]
     fn omitted_lines_are_counted_in_the_next_window() {
-        let (mut limiter, start) = (Limiter::new(60), now());
+        let mut limiter = Limiter::new(60);
+        let start = now();
         assert_eq!((0..100).filter_map(|_| limiter.admit(start)).count(), 60);
         assert_eq!([0; 2].map(|_| limiter.admit(start + WINDOW)), [Some(40), Some(0)]);
     }

@@ -106,7 +106,8 @@ impl ReadWithMode {
         settings: &Settings,
         is_head: bool,
     ) -> Result<Option<ReadWithMode>, S3Error> {
-        let (requested, token) = (requested_mode(headers)?, parse_header(headers, SESSION)?);
+        let requested = requested_mode(headers)?;
+        let token = parse_header(headers, SESSION)?;
         let consistency = settings.consistency();
         let guarantee = match (requested.unwrap_or(consistency.mode), settings.content_addressing()) {
             (ReadMode::Linearizable, _) => Guarantee::Linearizable,

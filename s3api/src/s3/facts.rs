@@ -216,7 +216,8 @@ impl<'c> RequestFacts<'c> {
     /// How the request was signed, according to only the headers and parameters that authentication used.
     fn signature(&self) -> Option<Signature<'c>> {
         self.caller()?;
-        let (query, date) = (&self.request.query, self.header("x-amz-date"));
+        let query = &self.request.query;
+        let date = self.header("x-amz-date");
         let (auth_type, is_version_4, date) = match self.header(AUTHORIZATION.as_str()) {
             // Forms of Version 4 must have the date as a field, and those of Version 2 have none.
             _ if self.request.context.operation.is_form() => ("POST", date.is_some(), date),

@@ -67,7 +67,8 @@ impl S3Request {
             Caller::Key(key) => key.clone(),
             Caller::Anonymous => AccessKey(EVERYONE.to_owned()),
         };
-        let (operation, details) = (self.context.operation, &self.body.raw_body.details);
+        let operation = self.context.operation;
+        let details = &self.body.raw_body.details;
         let request = Some(OriginRequest {
             operation: operation.name,
             is_signed: self.caller != Caller::Anonymous,

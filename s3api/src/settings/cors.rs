@@ -97,7 +97,9 @@ impl Rule {
     fn new(rule: &Element) -> Result<Rule, S3Error> {
         let invalid = |text: String| S3Error::with(Code::InvalidRequest, text);
         let list = |name| rule.texts(name).map(str::to_owned).collect::<Vec<String>>();
-        let (headers, exposed, methods) = (list("AllowedHeader"), list("ExposeHeader"), list("AllowedMethod"));
+        let headers = list("AllowedHeader");
+        let exposed = list("ExposeHeader");
+        let methods = list("AllowedMethod");
         if let Some(method) = methods.iter().find(|name| !METHODS.contains(&name.as_str())) {
             let text = format!("Found unsupported HTTP method in CORS config. Unsupported method is {method}");
             return Err(invalid(text));

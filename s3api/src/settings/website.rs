@@ -101,7 +101,8 @@ impl Website {
         let rules = configuration.children("RoutingRules");
         let rules: Vec<&Element> = rules.flat_map(|rules| rules.children("RoutingRule")).collect();
         let value = |parent, name| configuration.child(parent)?.text(name).map(str::to_owned);
-        let (index, error) = (value("IndexDocument", "Suffix"), value("ErrorDocument", "Key"));
+        let index = value("IndexDocument", "Suffix");
+        let error = value("ErrorDocument", "Key");
         let Some(redirect_all) = configuration.child("RedirectAllRequestsTo") else {
             let index = index.ok_or_else(|| {
                 let text = "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty";

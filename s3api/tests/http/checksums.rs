@@ -27,7 +27,9 @@ fn checksum_headers(response: &Response, algorithm: Algorithm) -> (Option<&str>,
 async fn objects_keep_the_requested_checksum_algorithm() {
     let server = Server::start().await;
     for algorithm in Algorithm::ALL {
-        let (name, header, value) = (algorithm.name(), algorithm.header(), checksum(algorithm, b"hello"));
+        let name = algorithm.name();
+        let header = algorithm.header();
+        let value = checksum(algorithm, b"hello");
         let expected = (Some(value.as_str()), Some("FULL_OBJECT"));
         let put = |path: &str| Request::new("PUT", path).body("hello");
         let path = |variant: &str| format!("/bucket/{name}/{variant}");
@@ -105,7 +107,8 @@ async fn parts_have_the_checksum_of_their_upload() {
         }
         assert_eq!(initiated.header("x-amz-checksum-algorithm"), Some(algorithm.name()));
         let id = initiated.element("UploadId").unwrap();
-        let (element, value) = (algorithm.element(), checksum(algorithm, b"part"));
+        let element = algorithm.element();
+        let value = checksum(algorithm, b"part");
         let part = Request::new("PUT", &format!("{path}?partNumber=1&uploadId={id}"))
             .header(algorithm.header(), &*value)
             .body("part");

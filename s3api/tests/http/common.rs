@@ -226,8 +226,10 @@ impl Request {
         headers.push(("x-amz-date".to_owned(), self.date.clone()));
         headers.push(("x-amz-content-sha256".to_owned(), hash.clone()));
         headers.sort();
-        let (signer, message) = (self.signer(), self.message(&headers, &hash));
-        let (authorization, signature) = (signer.authorization(&message), signer.signature(&message));
+        let signer = self.signer();
+        let message = self.message(&headers, &hash);
+        let authorization = signer.authorization(&message);
+        let signature = signer.signature(&message);
         headers.push(("authorization".to_owned(), authorization));
         headers.extend(self.unsigned.clone());
         (headers, signature)

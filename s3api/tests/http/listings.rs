@@ -63,7 +63,8 @@ async fn unversioned_objects_are_listed_as_null_versions() {
     assert_eq!(list("encoding-type=url&prefix=a&versions").await.elements("Key"), ["a%20b"]);
 
     // Clients pass both markers of a page back unchanged.
-    let (mut keys, mut markers) = (Vec::new(), String::new());
+    let mut keys = Vec::new();
+    let mut markers = String::new();
     loop {
         let page = list(&format!("delimiter=%2F{markers}&max-keys=1&versions")).await;
         keys.extend(page.elements("Key"));

@@ -49,7 +49,8 @@ fn continuation(response: &Response) -> Option<String> {
 
 /// The keys of each page of a search by the guest, with one key per page.
 async fn guest_pages(server: &Server, query: &str) -> Vec<Vec<String>> {
-    let (mut pages, mut token) = (Vec::new(), Some(String::new()));
+    let mut pages = Vec::new();
+    let mut token = Some(String::new());
     while let Some(parameter) = token {
         let response = by_guest(search(&format!("&max-keys=1{parameter}"), query)).send(server).await;
         pages.push(keys(&response));
@@ -178,7 +179,8 @@ async fn pages_do_not_depend_on_tags_that_are_denied() {
 #[tokio::test]
 async fn the_metadata_of_an_sse_c_object_never_matches() {
     let server = Server::start().await;
-    let (key, md5) = ("A".repeat(43) + "=", "cLyPS3KoaSFGi/joRB3OUQ==");
+    let key = "A".repeat(43) + "=";
+    let md5 = "cLyPS3KoaSFGi/joRB3OUQ==";
     let headers = [
         ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
         ("x-amz-server-side-encryption-customer-key", key.as_str()),

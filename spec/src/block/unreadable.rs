@@ -132,7 +132,8 @@ mod tests {
 
     #[test]
     fn block_is_unreadable_only_since_its_last_version_became_unreadable() {
-        let (mut unreadable, block) = (UnreadableSince::new(SHARED_MAX), BlockName([7; 32]));
+        let mut unreadable = UnreadableSince::new(SHARED_MAX);
+        let block = BlockName([7; 32]);
         unreadable.record(version(1), None, 100);
         unreadable.record(version(1), None, 150);
         assert_eq!(unreadable.block_since_us::<Sound>(&version(1), block, 900), 100);

@@ -32,7 +32,8 @@ struct Generation<K> {
 
 impl<K> Generation<K> {
     fn after(base: &VersionVector) -> Self {
-        let (base, keys) = (base.clone(), BTreeMap::new());
+        let base = base.clone();
+        let keys = BTreeMap::new();
         Generation { base, keys }
     }
 }

@@ -49,7 +49,9 @@ pub fn needs_digests<B>(item: &Item, value: &Value<B>) -> bool {
 pub(super) fn exceeds_limits(before: &Item, after: &Item, digests: &ContentDigests) -> bool {
     let limits = [ITEM_VALUES_MAX, ITEM_BYTES_MAX, ITEM_VALUES_MAX, DUPLICATE_BYTES_MAX, ITEM_DOTS_MAX, ITEM_DOTS_MAX];
     let sizes = |item: &Item| {
-        let (mut distinct, mut duplicates, mut seen) = (Amount::default(), Amount::default(), BTreeSet::new());
+        let mut distinct = Amount::default();
+        let mut duplicates = Amount::default();
+        let mut seen = BTreeSet::new();
         for (dot, entry) in &item.entries {
             let is_distinct = digests.get(dot).is_none_or(|digest| seen.insert((entry.length, *digest)));
             let amount = if is_distinct { &mut distinct } else { &mut duplicates };

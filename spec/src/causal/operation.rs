@@ -100,7 +100,8 @@ impl<B: Clone, R: Rules> Operation<B, R> {
                 (Goal::Read, offer_or_read::<B, R>(&mut observed))
             }
             Command::Poll(token) => {
-                let (request, was_watched) = (Request::Watch(token.clone(), Offer::default()), false);
+                let request = Request::Watch(token.clone(), Offer::default());
+                let was_watched = false;
                 (Goal::Poll { token, was_watched }, request)
             }
             Command::Purge(before_ms) => (Goal::FindTombstones(before_ms), Request::Read(Audience::All)),
@@ -230,7 +231,8 @@ impl<B: Clone, R: Rules> Operation<B, R> {
     }
 
     fn on_read(&mut self, siblings: Siblings<B>) -> OperationStep<B> {
-        let (values, dots) = (siblings.values(), dots_of(siblings.values()));
+        let values = siblings.values();
+        let dots = dots_of(siblings.values());
         match &self.goal {
             Goal::Poll { token, .. } if !token.is_outdated_by::<R>(dots.iter().copied()) => {
                 // The replica that reported is behind. Unless the offer repairs it, it reports again immediately.

@@ -90,7 +90,8 @@ impl<K: Ord + Clone, B: Clone, R: Rules> Scan<K, B, R> {
                 .reduce(|combined, vector| common_dots(combined, &vector, R::has_flaw(Flaw::MarkerOfAnyReplica)))?,
         };
         let mut cursors: Vec<_> = responses.map(|scanned| scanned.items.iter().peekable()).collect();
-        let (mut items, mut reports) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut reports = Vec::new();
         while let Some(key) = cursors.iter_mut().filter_map(|cursor| Some(cursor.peek()?.0)).min()
             && bound.is_none_or(|bound| key < bound)
         {

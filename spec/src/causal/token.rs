@@ -210,7 +210,8 @@ fn parse(text: &str) -> Option<(u8, Vec<Dot>)> {
     while !rest.is_empty() {
         let (by, after) = rest.split_first_chunk()?;
         rest = after;
-        let (by, mut number) = (Incarnation(u64::from_be_bytes(*by)), 0_u64);
+        let by = Incarnation(u64::from_be_bytes(*by));
+        let mut number = 0_u64;
         for _ in 0..take_varint(&mut rest)? {
             number = number.checked_add(take_varint(&mut rest)?)?;
             dots.push(Dot { by, number });

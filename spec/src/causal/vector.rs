@@ -103,7 +103,8 @@ impl VersionVector {
     /// Removes a dot.
     pub fn remove(&mut self, dot: Dot) {
         let Ok(at) = self.find(dot) else { return };
-        let (run, number) = (self.0[at], dot.number);
+        let run = self.0[at];
+        let number = dot.number;
         let below = (run.first < number).then(|| Run { last: number - 1, ..run });
         let above = (number < run.last).then(|| Run { first: number + 1, ..run });
         self.0.splice(at..=at, below.into_iter().chain(above));
@@ -121,9 +122,12 @@ impl VersionVector {
 
     /// Returns the dots that are in both sets.
     pub fn intersection(&self, other: &VersionVector) -> VersionVector {
-        let (mut left, mut right, mut common) = (self.runs(), other.runs(), Vec::new());
+        let mut left = self.runs();
+        let mut right = other.runs();
+        let mut common = Vec::new();
         while let ([a, after_a @ ..], [b, after_b @ ..]) = (left, right) {
-            let (first, last) = (a.first.max(b.first), a.last.min(b.last));
+            let first = a.first.max(b.first);
+            let last = a.last.min(b.last);
             if a.by == b.by && first <= last {
                 common.push(Run { by: a.by, first, last });
             }

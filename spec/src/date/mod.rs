@@ -235,7 +235,8 @@ impl<P: Copy + Ord> Calendar<P> {
         match reading.filter(|reading| Some(reading.sent_us) >= self.jumped_us) {
             Some(reading) => {
                 let origin = |monotonic_us| Origin::from(reading.wall_us) - Origin::from(monotonic_us);
-                let (earliest, latest) = (origin(now.monotonic_us), origin(reading.sent_us));
+                let earliest = origin(now.monotonic_us);
+                let latest = origin(reading.sent_us);
                 self.readings.insert(peer, Bounds { earliest, latest });
             }
             None if self.readings.remove(&peer).is_none() => return,

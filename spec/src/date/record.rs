@@ -42,7 +42,8 @@ impl Record {
     /// The record after `elapsed_us` of running time, when the clock shows `wall_us`.
     pub(super) fn advanced<R: Rules>(self, elapsed_us: u64, wall_us: u64) -> Self {
         let expected_us = self.expected_us.saturating_add(elapsed_us);
-        let (jump_us, is_forward) = (wall_us.abs_diff(expected_us), wall_us > expected_us);
+        let jump_us = wall_us.abs_diff(expected_us);
+        let is_forward = wall_us > expected_us;
         let is_unguarded =
             if is_forward { R::has_flaw(Flaw::ForwardJumpAccepted) } else { R::has_flaw(Flaw::BackwardJumpAccepted) };
         if jump_us <= JUMP_MAX_US || is_unguarded {

@@ -32,7 +32,9 @@ fn single_node(record: Record) -> Calendar<usize> {
 
 #[test]
 fn trust_depends_on_the_peers_that_replied() {
-    let (correct, ahead, behind) = (Some(TODAY), Some(TODAY + YEAR), Some(TODAY - YEAR));
+    let correct = Some(TODAY);
+    let ahead = Some(TODAY + YEAR);
+    let behind = Some(TODAY - YEAR);
     let trust = |peers: &[Option<u64>]| cluster_node(TODAY, peers).dates::<Sound>(now(TODAY, 0)).trust;
     assert_eq!(trust(&[None, None]), Trust::Unknown);
     assert_eq!(trust(&[correct, ahead]), Trust::Confirmed);
@@ -47,7 +49,9 @@ fn trust_depends_on_the_peers_that_replied() {
 #[test]
 fn slow_reply_is_not_mistaken_for_skew() {
     let mut calendar = cluster_node(TODAY, &[None]);
-    let (wall_us, sent_us, later) = (TODAY, 0, now(TODAY, 60 * SECOND));
+    let wall_us = TODAY;
+    let sent_us = 0;
+    let later = now(TODAY, 60 * SECOND);
     calendar.on_reading::<Sound>(0, Some(Reading { wall_us, sent_us }), later);
     let dates = calendar.dates::<Sound>(later);
     assert_eq!((dates.trust, dates.due_us), (Trust::Confirmed, TODAY));
@@ -77,7 +81,8 @@ fn single_node_accepts_a_forward_jump_after_the_grace_period_across_restarts() {
     assert_eq!(calendar.dates::<Sound>(now(TODAY, 0)).due_us, TODAY - YEAR);
     assert!(!calendar.dates::<Sound>(now(TODAY, GRACE_US / 2)).trust.allows_expiry());
 
-    let (mut calendar, restart) = (single_node(calendar.record().unwrap()), TODAY + GRACE_US);
+    let mut calendar = single_node(calendar.record().unwrap());
+    let restart = TODAY + GRACE_US;
     let before = calendar.dates::<Sound>(now(restart, GRACE_US / 2 - 1));
     assert!(before.trust.allows_writes() && !before.trust.allows_expiry());
     let end = now(restart, GRACE_US / 2);
@@ -94,7 +99,8 @@ fn much_larger_jump_restarts_the_grace_period() {
 
 #[test]
 fn single_node_accepts_a_backward_jump_only_when_confirmed() {
-    let (mut calendar, later) = (single_node(Record::at(TODAY + YEAR)), now(TODAY, 2 * GRACE_US));
+    let mut calendar = single_node(Record::at(TODAY + YEAR));
+    let later = now(TODAY, 2 * GRACE_US);
     let dates = calendar.dates::<Sound>(later);
     assert_eq!((dates.due_us, dates.creation_us), (later.wall_us, later.wall_us + YEAR));
     calendar.confirm(later);
@@ -124,7 +130,8 @@ fn single_node_accepts_a_night_without_power() {
 fn reading_counts_only_if_it_was_requested_no_earlier_than_the_last_jump() {
     let after_jump = now(TODAY + YEAR, SECOND);
     for (sent_us, is_confirmed) in [(SECOND - 1, false), (SECOND, true)] {
-        let (mut calendar, wall_us) = (cluster_node(TODAY, &[None]), after_jump.wall_us);
+        let mut calendar = cluster_node(TODAY, &[None]);
+        let wall_us = after_jump.wall_us;
         calendar.on_reading::<Sound>(0, Some(Reading { wall_us, sent_us }), after_jump);
         assert_eq!(calendar.jumped_us(), Some(SECOND));
         let trust = calendar.dates::<Sound>(after_jump).trust;

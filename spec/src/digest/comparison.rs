@@ -159,7 +159,8 @@ mod tests {
             rows in vectors(any::<u8>(), 0..12),
             reported in any::<u8>(),
         ) {
-            let (sets, me) = (sets(), NodeId(0));
+            let sets = sets();
+            let me = NodeId(0);
             let comparison = Comparison { me, sets: &sets };
             let trees = per_node(|node| tree(node, &rows));
             let has_reported = |node: NodeId| node == me || reported >> node.0 & 1 == 1;
@@ -188,7 +189,8 @@ mod tests {
 
     #[test]
     fn leaf_is_suspect_only_if_no_quorum_agrees_on_it() {
-        let (sets, me) = (sets(), NodeId(0));
+        let sets = sets();
+        let me = NodeId(0);
         let comparison = Comparison { me, sets: &sets };
         // Different quorums agree with this node on the first two rows. On the last row, no quorum agrees with it.
         let rows = [0b00111, 0b11001, 0b11111, 0b00011];
@@ -201,7 +203,8 @@ mod tests {
 
     #[test]
     fn comparison_waits_while_outstanding_roots_could_form_a_quorum() {
-        let (sets, me) = (sets(), NodeId(0));
+        let sets = sets();
+        let me = NodeId(0);
         let comparison = Comparison { me, sets: &sets };
         let mut roots = BTreeMap::from([(NodeId(1), Digest([1; 8])), (NodeId(2), Digest([1; 8]))]);
         assert_eq!(comparison.evaluate_roots(&roots, |_| false), Roots::Open, "the node's own root is outstanding");

@@ -264,7 +264,8 @@ mod tests {
         #[test]
         fn one_differing_row_changes_only_the_root_and_its_leaf(rows in rows(), at in any::<Index>(), delta in 1_u8..) {
             let (key, value) = rows.iter().nth(at.index(rows.len())).unwrap();
-            let (mut without_row, mut changed) = (rows.clone(), rows.clone());
+            let mut without_row = rows.clone();
+            let mut changed = rows.clone();
             without_row.remove(key);
             changed.insert(key.clone(), value.wrapping_add(delta));
             let full_tree = tree(&rows);
@@ -280,7 +281,8 @@ mod tests {
             steps in vectors((0..8_u8, any::<u8>()), 0..60),
             other_rows in rows(),
         ) {
-            let (mut changed, mut expected) = (Tree::default(), Rows::new());
+            let mut changed = Tree::default();
+            let mut expected = Rows::new();
             for (key, value) in steps {
                 let key = vec![key];
                 // Repeating the current value removes the entry.
@@ -302,7 +304,8 @@ mod tests {
 
         #[test]
         fn salting_makes_exactly_the_given_leaves_differ_between_nodes(rows in rows(), salted_rows in rows()) {
-            let (full_tree, others) = (tree(&rows), tree(&salted_rows));
+            let full_tree = tree(&rows);
+            let others = tree(&salted_rows);
             let salted_tree = |node| {
                 let mut tree = full_tree.clone();
                 tree.salt_leaves(&others, NodeId(node));
@@ -325,7 +328,8 @@ mod tests {
             }
             // A leaf's digest depends only on the rows in that leaf.
             let half_trees = halves.map(|half| tree(rows.iter().filter(|(key, _)| half.has(key))));
-            let (full_tree, empty) = (tree(&rows), Tree::default());
+            let full_tree = tree(&rows);
+            let empty = Tree::default();
             for leaf in Leaf::all() {
                 let reported: Vec<Digest> = half_trees.iter().map(|half| half.leaf(leaf)).collect();
                 prop_assert!(reported.contains(&full_tree.leaf(leaf)) && reported.contains(&empty.leaf(leaf)));
@@ -354,7 +358,8 @@ mod tests {
     #[test]
     fn intersection_keeps_the_leaves_in_both_sets() {
         let every = |nth: u16| Leaf::all().filter(move |leaf| leaf.0.is_multiple_of(nth));
-        let (twos, threes): (LeafSet, LeafSet) = (every(2).collect(), every(3).collect());
+        let twos: LeafSet = every(2).collect();
+        let threes: LeafSet = every(3).collect();
         assert_eq!(twos.intersection(&threes), every(6).collect());
     }
 

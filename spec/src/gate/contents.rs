@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn table_is_empty_only_if_every_partition_is_known_to_be() {
-        let (empty, live) = (Some(Emptiness::Empty), Some(Emptiness::Live));
+        let empty = Some(Emptiness::Empty);
+        let live = Some(Emptiness::Live);
         assert_eq!(Emptiness::of_all::<Sound>(&[empty, empty]), empty);
         assert_eq!(Emptiness::of_all::<Sound>(&[empty, None]), None);
         assert_eq!(Emptiness::of_all::<Sound>(&[empty, None, live]), live);

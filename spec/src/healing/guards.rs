@@ -150,7 +150,8 @@ impl<'a, R: Rules> Guards<'a, R> {
     /// Whether an older layout is active, or a replica is still copying. A replica that is down does not count, because
     /// it may never finish.
     fn is_migrating(&self, partition: Partition, removes_all_failed: bool) -> bool {
-        let (evidence, view) = (self.evidence, self.evidence.knowledge.view(partition));
+        let evidence = self.evidence;
+        let view = self.evidence.knowledge.view(partition);
         let is_copying =
             |node| evidence.serving(node).is_some() && evidence.announcements.synced(partition, node) < view.hi;
         // With shares, a failed owner keeps the older layout active until another layout replaces it. That one may be
@@ -181,7 +182,8 @@ impl<'a, R: Rules> Guards<'a, R> {
 
     /// The optimal successor with the same requirements as the newest layout, apart from the roles of these nodes.
     fn successor(&self, change: RoleChange, nodes: &BTreeSet<NodeId>) -> Option<Layout> {
-        let (knowledge, mut requirements) = (&self.evidence.knowledge, self.newest.requirements());
+        let knowledge = &self.evidence.knowledge;
+        let mut requirements = self.newest.requirements();
         for member in requirements.members.iter_mut().filter(|member| nodes.contains(&member.id)) {
             member.role = member.role.absent_if(change == RoleChange::LeaveOut);
         }
@@ -204,7 +206,8 @@ impl<'a, R: Rules> Guards<'a, R> {
     }
 
     fn check_receivers(&self, next: &Layout) -> Result<(), Blocker> {
-        let (sizes, mut loads) = (self.evidence.partition_bytes(), BTreeMap::<NodeId, Load>::new());
+        let sizes = self.evidence.partition_bytes();
+        let mut loads = BTreeMap::<NodeId, Load>::new();
         for partition in next.partitions() {
             let bytes = sizes.get(&partition).copied().unwrap_or(0);
             for node in next.replicas(partition) {
@@ -307,7 +310,8 @@ mod tests {
         let first = Layout::test(4, 1, &[0, 1, 2]);
         let second = first.followed_by(&[1, 2, 3]);
         // There is space for the rows, but not for the blocks too.
-        let (mut evidence, hi) = (evidence(&first, 165), second.version);
+        let mut evidence = evidence(&first, 165);
+        let hi = second.version;
         evidence.knowledge.learn(second.clone()).unwrap();
         for (retired, expected) in [(0, Ok(())), (1, Err(Blocker::DiskSpace(NodeId(1))))] {
             evidence.knowledge.adopt_view(Partition(retired), View { lo: hi, hi });
@@ -349,7 +353,8 @@ mod tests {
             layout = successor(&layout, layout.requirements(), BTreeMap::new()).unwrap();
             evidence.knowledge.learn(layout.clone()).unwrap();
         }
-        let (version, observation) = (layout.version, evidence.observations[&NodeId(1)].clone());
+        let version = layout.version;
+        let observation = evidence.observations[&NodeId(1)].clone();
         evidence.observations.clear();
         for node in (last_failed + 1..=5).map(NodeId) {
             evidence.observations.insert(node, observation.clone());
@@ -373,7 +378,9 @@ mod tests {
     #[test]
     fn migration_lasts_until_the_last_serving_replica_is_synced() {
         let first = Layout::test(4, 1, &[0, 1, 2]);
-        let (mut evidence, partition, version) = (evidence(&first, 500), Partition(0), first.version.next());
+        let mut evidence = evidence(&first, 500);
+        let partition = Partition(0);
+        let version = first.version.next();
         evidence.knowledge.learn(first.followed_by(&[1, 2, 3])).unwrap();
         evidence.knowledge.adopt_view(partition, View { lo: version, hi: version });
         let is_migrating = [2, 3, 4].map(NodeId).map(|node| {

@@ -73,7 +73,8 @@ impl Timers {
             sample.elapsed_ms.min(sample.elapsed_max_ms)
         };
         let advanced = |member: &Member| {
-            let (is_connected, previous) = (sample.connected.contains(&member.id), self.elapsed_ms.get(&member.id));
+            let is_connected = sample.connected.contains(&member.id);
+            let previous = self.elapsed_ms.get(&member.id);
             let elapsed_ms = match (RoleChange::of(member, is_connected), previous) {
                 (Some(_), None) => 0,
                 (Some(_), Some(&elapsed_ms)) => elapsed_ms.saturating_add(step_ms).min(period_ms).max(elapsed_ms),

@@ -209,7 +209,8 @@ mod tests {
     #[test]
     fn assessment_covers_a_smaller_loss_but_not_a_larger_one() {
         let mut migrated = in_transition();
-        let (lo, hi) = (LayoutVersion(2), LayoutVersion(2));
+        let lo = LayoutVersion(2);
+        let hi = LayoutVersion(2);
         for partition in first_layout().partitions() {
             migrated.adopt_view(partition, View { lo, hi });
         }
@@ -220,12 +221,14 @@ mod tests {
         // With one node lost, the migration takes the blocks out of `doubtful`. With four, it moves all partitions from
         // `gone` to `doubtful`.
         for lost in [&[1][..], &[1, 2, 3, 4]] {
-            let (drafted, current) = (assess(&in_transition(), lost), assess(&migrated, lost));
+            let drafted = assess(&in_transition(), lost);
+            let current = assess(&migrated, lost);
             assert!(drafted.covers(&drafted) && drafted.covers(&current), "{lost:?}");
             assert!(!current.covers(&drafted), "{lost:?}");
         }
         let lost = [3, 4, 5];
-        let (drafted, current) = (assess(&in_transition(), &lost), assess(&migrated, &lost));
+        let drafted = assess(&in_transition(), &lost);
+        let current = assess(&migrated, &lost);
         assert!(!drafted.covers(&current), "partitions that were at risk now have no survivor");
     }
 
@@ -251,7 +254,8 @@ mod tests {
         knowledge.learn(next).unwrap();
         assert!(is_quorum(&knowledge, &[1, 2, 3]) && !is_quorum(&knowledge, &[1, 2]));
         assert!(knowledge.accepts_loss_in(P));
-        let (lo, hi) = (LayoutVersion(2), LayoutVersion(2));
+        let lo = LayoutVersion(2);
+        let hi = LayoutVersion(2);
         knowledge.adopt_view(P, View { lo, hi });
         assert!(is_quorum(&knowledge, &[1, 2]) && !knowledge.accepts_loss_in(P));
     }

@@ -260,7 +260,8 @@ mod tests {
     fn only_block_partitions_with_shares_can_be_reentered_during_a_transition() {
         let may_reenter = |change: fn(&mut Layout), partition| {
             let first = Layout::test(4, 1, &[0, 1, 2]);
-            let (mut second, mut knowledge) = (first.followed_by(&[1, 2, 3]), Knowledge::of(first));
+            let mut second = first.followed_by(&[1, 2, 3]);
+            let mut knowledge = Knowledge::of(first);
             change(&mut second);
             knowledge.learn(second).unwrap();
             may_enter::<Sound>(&knowledge, NodeId(1), partition, LayoutVersion(1))

@@ -103,7 +103,8 @@ impl Layout {
 
     /// The owners of a partition with their shares, in the order of their slots.
     pub fn shares(&self, partition: Partition) -> impl Iterator<Item = (NodeId, Share)> {
-        let (code, witness) = (self.code(), self.witness());
+        let code = self.code();
+        let witness = self.witness();
         let slots = self.member_indices(partition).iter().zip(0..=u8::MAX);
         slots.filter_map(move |(index, slot)| {
             let node = self.members.get(usize::from(*index))?.id;

@@ -129,7 +129,8 @@ mod tests {
         let first = Layout::test(4, 1, &[0, 1, 2]);
         let mut knowledge = Knowledge::of(first.clone());
         knowledge.learn(first.followed_by(&[1, 2, 3])).unwrap();
-        let (lo, hi) = (LayoutVersion(2), LayoutVersion(2));
+        let lo = LayoutVersion(2);
+        let hi = LayoutVersion(2);
         knowledge.adopt_view(ROWS, View { lo, hi });
         let with_fourth = |fourth| assess(&knowledge, ROWS, &[2, 3], [(1, Some(9)), (2, None), (2, None), fourth]);
         assert_eq!(with_fourth((1, Some(5))), Some(Unsynced));

@@ -370,7 +370,8 @@ impl<K: Ord + Clone, V: Value, R: Rules> Sync<K, V, R> {
             return SyncStep::Wait;
         };
         let bound = common_bound(pages);
-        let (mut copies, mut unsettled) = (Vec::new(), Vec::new());
+        let mut copies = Vec::new();
+        let mut unsettled = Vec::new();
         for key in keys(pages, bound.as_ref()) {
             match row_state::<K, V, R>(&self.sources.pulled, pages, &key) {
                 RowState::Settled(Some(value)) => copies.push((key, value)),

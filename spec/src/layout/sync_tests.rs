@@ -130,7 +130,8 @@ type KeyedRow = (u8, Cell<Text>);
 
 /// The summary that a node with these rows reports.
 fn summary(node: u64, rows: &[KeyedRow]) -> Summary {
-    let (mut tree, mut unsettled) = (Tree::default(), Tree::default());
+    let mut tree = Tree::default();
+    let mut unsettled = Tree::default();
     for (key, cell) in rows {
         if let Some(accepted_value) = &cell.accepted {
             tree.add(&[*key], &[&row_digest(accepted_value)]);

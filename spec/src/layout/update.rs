@@ -121,8 +121,8 @@ mod tests {
     #[test]
     fn delta_omits_known_layouts_and_updates_that_arrive_early() {
         let layout1 = Layout::test(4, 1, &[0, 1, 2]);
-        let (layout2, layout3) =
-            (layout1.followed_by(&[1, 2, 3]), layout1.followed_by(&[1, 2, 3]).followed_by(&[0, 1, 2]));
+        let layout2 = layout1.followed_by(&[1, 2, 3]);
+        let layout3 = layout1.followed_by(&[1, 2, 3]).followed_by(&[0, 1, 2]);
         let mut node = Node { knowledge: Knowledge::of(layout1.clone()), synced_nodes: AnnouncementSet::default() };
         assert!(node.apply(LayoutUpdate::Elected(vec![layout3.clone()])).unwrap().is_empty());
         assert!(node.apply(LayoutUpdate::Synced(vec![synced(2)])).unwrap().is_empty());
@@ -148,7 +148,8 @@ mod tests {
         assert!(informed.apply(LayoutUpdate::Synced(vec![synced(2)])).unwrap().raised.is_empty());
         let delta = informed.apply(LayoutUpdate::Synced(vec![synced(2), synced(1), synced(4)])).unwrap();
         assert_eq!((delta.heard, delta.raised), (vec![synced(4)], raised.clone()));
-        let (lo, hi) = (LayoutVersion(2), LayoutVersion(2));
+        let lo = LayoutVersion(2);
+        let hi = LayoutVersion(2);
         let newer_view = LayoutUpdate::Viewed(P, View { lo, hi });
         assert_eq!(node().apply(newer_view.clone()).unwrap().raised, raised);
         assert!(informed.apply(newer_view).unwrap().is_empty());

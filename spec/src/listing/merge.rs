@@ -21,7 +21,8 @@ pub(super) fn merge<K: Ord + Clone, V: Value, R: Rules>(
     let bound = common_bound::<K, V, R>(&replies);
     let truncated = |(node, scanned)| (node, rows_below::<K, V, R>(scanned, bound.as_ref()));
     let mut replies: Vec<(NodeId, RemainingRows<K, V>)> = replies.into_iter().map(truncated).collect();
-    let (mut rows, mut suspects) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut suspects = Vec::new();
     let mut holders = Vec::with_capacity(replies.len());
     while let Some((key, newest)) = next_row(&mut replies, &mut holders) {
         if is_suspect::<V, R>(sets, &holders, &newest) {

@@ -30,7 +30,8 @@ fn compare(ledger: &mut Ledger, now_ms: u64) {
 
 #[test]
 fn a_comparison_confirms_the_rows_that_were_equal_and_have_not_changed() {
-    let (mut ledger, mut differing) = (Ledger::default(), LeafSet::default());
+    let mut ledger = Ledger::default();
+    let mut differing = LeafSet::default();
     assert!(!ledger.is_confirmed::<_, Sound>(&row("a"), &value(1)));
 
     ledger.start_comparison(100, Fences::new());
@@ -47,7 +48,8 @@ fn a_comparison_confirms_the_rows_that_were_equal_and_have_not_changed() {
 
 #[test]
 fn a_comparison_confirms_a_tombstone() {
-    let (mut ledger, content) = (Ledger::default(), Content::Tombstone);
+    let mut ledger = Ledger::default();
+    let content = Content::Tombstone;
     compare(&mut ledger, 10);
     assert!(ledger.is_confirmed::<_, Sound>(&row("a"), &Accepted { content, ..value(5) }));
 }

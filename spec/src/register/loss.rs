@@ -244,7 +244,8 @@ mod tests {
 
     #[test]
     fn head_gets_a_placeholder_if_no_value_remains_and_reverts_only_under_a_force() {
-        let (row, revert) = (Some(Loss::Row), Some(Loss::Revert));
+        let row = Some(Loss::Row);
+        let revert = Some(Loss::Revert);
         let options = [(true, false), (true, true), (false, false), (false, true)];
         let losses = |letters| {
             decide(letters, |survey| options.map(|(fits, is_forced)| survey.loss_of_head::<Sound>(fits, is_forced)))
@@ -256,7 +257,8 @@ mod tests {
 
     #[test]
     fn promise_of_a_corrupt_head_admits_its_ballot_and_outlasts_a_replacement() {
-        let (ballot, purpose) = (Stamp::new(9, 1), Purpose::Settle);
+        let ballot = Stamp::new(9, 1);
+        let purpose = Purpose::Settle;
         let ceiling = promised_ceiling::<Text, Sound>(&Request::Prepare { ballot, purpose }).unwrap();
         for row in [substitute::<_, Sound>(ceiling), replacement::<_, Sound>(None, Stamp::new(5, 1), ceiling)] {
             let accepts = |time| row.serve::<Sound>(Stamp::ZERO, &Request::Accept(value(time, 1))).changed.is_some();

@@ -241,7 +241,8 @@ impl<V: Value, R: Rules> Attempt<V> for Read<V, R> {
         match &mut self.phase {
             Phase::Reading(_) => Step::Wait,
             Phase::Fetching { newest, after_fetch, .. } => {
-                let (newest, after_fetch) = (newest.clone(), *after_fetch);
+                let newest = newest.clone();
+                let after_fetch = *after_fetch;
                 self.fetch_body(newest, after_fetch)
             }
             Phase::WritingBack(_, round) => round.newest_nack().map_or(Step::Wait, |above| Step::Again { above }),

@@ -182,7 +182,8 @@ fn concurrent_settle_does_not_fail_a_conditional_write() {
     for is_deleted in [false, true] {
         let mut replicas = Replicas::new();
         if is_deleted {
-            let (sets, tombstone) = (Replicas::sets(), Content::Tombstone);
+            let sets = Replicas::sets();
+            let tombstone = Content::Tombstone;
             let mut delete = Write::<_, Sound>::new(WriteMode::Strict, sets, op(2), tombstone, u64::MAX);
             replicas.run(&mut delete, &[1, 2, 3], &[5]);
         }

@@ -148,7 +148,8 @@ fn discard<S: Store, R: Rules>(
     if !discards_version::<_, R>(request, has_lost_head, store.is_sole_replica()) {
         return Ok(None);
     }
-    let (cell, clock) = (substitute::<_, R>(store.ceiling(row)?), store.clock());
+    let cell = substitute::<_, R>(store.ceiling(row)?);
+    let clock = store.clock();
     let served = match rejection::<_, R>((&cell, Stamp::ZERO), gate, clock.now_us, clock.skew_us, request) {
         Some(reply) => register::Served { reply, changed: None },
         None => cell.serve::<R>(Stamp::ZERO, request),

@@ -78,7 +78,8 @@ pub fn serve<S: Store, R: Rules>(
     {
         return Err(Rejection::Resharded(Box::new(fence.clone())).into());
     }
-    let (target, fence) = (request.target, fence.as_ref());
+    let target = request.target;
+    let fence = fence.as_ref();
     let served = match request.operation {
         Operation::Enter => Served::unchanged(Reply::Entered),
         Operation::Row(request) => row::serve::<S, R>(store, &admitted, target, request)?,

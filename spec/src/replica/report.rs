@@ -36,8 +36,10 @@ pub(super) fn serve<S: Store, R: Rules>(
     } else {
         Subject { row: RowRef::Target, cell: store.row(RowRef::Target, fetch)?, version: None, agrees: None }
     };
-    let (now_ms, empty) = (store.ledger_ms(), Ledger::default());
-    let (ledger, key) = (store.ledger().unwrap_or(&empty), store.row_key(subject.row));
+    let now_ms = store.ledger_ms();
+    let empty = Ledger::default();
+    let ledger = store.ledger().unwrap_or(&empty);
+    let key = store.row_key(subject.row);
     let is_confirmed = match (&subject.cell.accepted, subject.version) {
         (Some(current), Some((version, ballot))) => {
             ledger.is_version_confirmed::<R>((&key, current.ballot), (&store.row_key(version), ballot))

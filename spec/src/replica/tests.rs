@@ -105,7 +105,8 @@ fn fence(shard: ShardId, version: u64) -> Fence {
 
 /// A request about a row of `SHARD`.
 fn request<'a>(header: Option<&'a Header>, operation: Operation<'a, Row, Object>) -> Request<'a, Row, Object> {
-    let (knowledge, partition) = (Knowledge::of(Layout::test(3, 1, &[0, 1, 2])), Partition(0));
+    let knowledge = Knowledge::of(Layout::test(3, 1, &[0, 1, 2]));
+    let partition = Partition(0);
     let fencing = Fencing {
         partition,
         state: knowledge.fencing_state(NodeId(1), partition),
@@ -114,7 +115,8 @@ fn request<'a>(header: Option<&'a Header>, operation: Operation<'a, Row, Object>
         sender_newest: LayoutMark(1),
         needs_watermark: false,
     };
-    let (shard, row) = (Some(SHARD), None);
+    let shard = Some(SHARD);
+    let row = None;
     Request { fencing, header, target: Target { shard, row }, operation }
 }
 
@@ -132,7 +134,8 @@ fn enter(carried: Option<Fence>) -> Outcome<Row, Object> {
 
 #[test]
 fn replica_adopts_a_newer_fence_serves_its_own_and_rejects_an_older_one() {
-    let (newer, rejection) = (fence(SHARD, 6), Rejection::Resharded(Box::new(fence(SHARD, 5))));
+    let newer = fence(SHARD, 6);
+    let rejection = Rejection::Resharded(Box::new(fence(SHARD, 5)));
     assert_eq!(enter(Some(newer.clone())), Err(Adoption::Fence(Box::new(newer)).into()));
     assert_eq!(enter(Some(fence(SHARD, 5))), Ok(Served::unchanged(Reply::Entered)));
     for older in [Some(fence(SHARD, 4)), Some(fence(OTHER_SHARD, 7)), None] {
@@ -142,7 +145,8 @@ fn replica_adopts_a_newer_fence_serves_its_own_and_rejects_an_older_one() {
 
 #[test]
 fn fence_of_the_header_is_loaded_only_once() {
-    let (mut replica, header) = (Replica::default(), Header::from(fence(SHARD, 0)));
+    let mut replica = Replica::default();
+    let header = Header::from(fence(SHARD, 0));
     assert!(serve::<_, Sound>(&mut replica, &request(Some(&header), Operation::Enter)).is_ok());
     assert_eq!(replica.fence_loads, 1);
 }
@@ -162,7 +166,8 @@ fn purge_watermark_applies_to_writes_and_is_not_loaded_for_reads() {
 #[test]
 fn record_of_a_missing_row_has_the_purge_watermark_exactly_once() {
     for operation in [register::Request::Read(Fetch::Metadata), deletion(6)] {
-        let (mut replica, request) = (Replica::default(), request(None, Operation::Row(&operation)));
+        let mut replica = Replica::default();
+        let request = request(None, Operation::Row(&operation));
         let mut store = RecordingStore::new(&mut replica, true);
         let outcome = serve::<_, Sound>(&mut store, &request);
         let record = store.finish(0, (b"key", None), &request, &outcome).unwrap();

@@ -37,7 +37,8 @@ impl VersionedKey {
             RowId::Current => self.bucket.currents_from(&self.key),
             RowId::Version(VersionId::Null) => self.bucket.objects_from(&self.key),
             RowId::Version(VersionId::Stamped(stamp)) => {
-                let (time, by) = ((!stamp.time).to_be_bytes(), (!stamp.by.0).to_be_bytes());
+                let time = (!stamp.time).to_be_bytes();
+                let by = (!stamp.by.0).to_be_bytes();
                 join(&[&self.versions(), &time, &by])
             }
         })
@@ -85,7 +86,8 @@ impl VersionedKey {
     /// Decodes the key of an attempt log in this shard.
     pub fn of_attempt_log(row: &[u8], shard: u16) -> Option<Self> {
         let (bucket, rest) = row.strip_prefix(b"l")?.split_first_chunk()?;
-        let (bucket, (key, _)) = (BucketId(*bucket), split_terminated_key(rest)?);
+        let bucket = BucketId(*bucket);
+        let (key, _) = split_terminated_key(rest)?;
         Some(VersionedKey { bucket, shard, key })
     }
 }
@@ -184,7 +186,8 @@ mod tests {
     const BUCKET: BucketId = BucketId([7; 16]);
 
     fn key(key: &[u8]) -> VersionedKey {
-        let (bucket, key) = (BUCKET, key.to_vec());
+        let bucket = BUCKET;
+        let key = key.to_vec();
         VersionedKey { bucket, shard: 0, key }
     }
 

@@ -134,7 +134,8 @@ impl<K: Ord + Clone, M, R: Rules> Search<K, M, R> {
         let chunks = self.replies.values().flatten();
         let agreed: BTreeMap<&K, _> =
             chunks.filter(|chunk| self.is_agreed(chunk)).map(|chunk| (&chunk.from, chunk)).collect();
-        let (mut plan, mut next) = (Vec::new(), Some(&self.from));
+        let mut plan = Vec::new();
+        let mut next = Some(&self.from);
         for (from, chunk) in agreed {
             let Some(position) = next.filter(|position| *position <= from) else {
                 continue;

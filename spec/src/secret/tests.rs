@@ -37,7 +37,8 @@ fn repeated_proposal_is_stored_once() {
 
 #[test]
 fn rotation_replaces_a_decision_whose_proposal_no_member_has() {
-    let (history, expected) = (History::new(OLD), Some(SecretId([6; 32])));
+    let history = History::new(OLD);
+    let expected = Some(SecretId([6; 32]));
     let mut rotation = Rotation::new(history.clone(), membership(), NEW);
     rotation.on_decision::<Sound>(expected);
     rotation.on_disclosures::<Sound>(&[(MEMBER, Disclosure::Unknown)].into(), &history);

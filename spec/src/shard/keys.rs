@@ -49,7 +49,8 @@ pub fn object_key_of(row: &[u8]) -> RowKey {
     if !row.first().copied().is_some_and(is_escaped) {
         return rest.to_vec();
     }
-    let (mut key, mut bytes) = (Vec::with_capacity(rest.len()), rest.iter());
+    let mut key = Vec::with_capacity(rest.len());
+    let mut bytes = rest.iter();
     while let Some(&byte) = bytes.next() {
         if byte == 0 && bytes.next() != Some(&0xff) {
             break;

@@ -117,7 +117,8 @@ impl ShardMap {
     /// The shards that serve a key.
     pub fn route<R: Rules>(&self, key: &[u8]) -> Route {
         let index = self.index_of(key);
-        let (shard, end) = (self.shards[index].id, self.span(index).to);
+        let shard = self.shards[index].id;
+        let end = self.span(index).to;
         let joint = None;
         let Some(moving) = self.moving.as_ref().filter(|moving| moving.source == shard) else {
             return Route { shard, joint, end };

@@ -179,7 +179,8 @@ impl ShardMap {
                 Move { stage, overlap, ..moving }
             }
             (Change::Abandon, Some(moving)) if self.can_abandon::<R>() => {
-                let (stage, overlap) = (Stage::Abandoned, None);
+                let stage = Stage::Abandoned;
+                let overlap = None;
                 Move { stage, overlap, ..moving }
             }
             (Change::Finish, Some(moving)) if !moving.stage.is_open() => return Ok(next),
@@ -220,11 +221,14 @@ impl ShardMap {
     }
 
     fn hand_over(&mut self, moving: &Move) {
-        let (index, start) = (self.index_of(&moving.keys.from), moving.keys.from.clone());
+        let index = self.index_of(&moving.keys.from);
+        let start = moving.keys.from.clone();
         match self.shards.get_mut(index + 1) {
             Some(next) if next.id == moving.destination => next.start = start,
             Some(_) | None => {
-                let (id, version, created_ms) = (moving.destination, self.version, moving.started_ms);
+                let id = moving.destination;
+                let version = self.version;
+                let created_ms = moving.started_ms;
                 let shard = Shard { id, start, version, created_ms };
                 self.shards.insert(index + 1, shard);
             }

@@ -100,7 +100,8 @@ impl Fence {
     /// The keys that the shard claims. Returns `None` for a new destination, and for a first shard that moves as a
     /// whole, which has the same fence.
     fn claim(&self) -> Option<KeySpan> {
-        let (from, to) = (self.stable.from.clone(), self.end.clone());
+        let from = self.stable.from.clone();
+        let to = self.end.clone();
         (self.stable != KeySpan::EMPTY).then_some(KeySpan { from, to })
     }
 
@@ -129,7 +130,8 @@ impl ShardMap {
     /// identical.
     pub fn rival_merge(&self) -> Option<(ShardId, KeySpan)> {
         let moving = self.moving.as_ref().filter(|moving| moving.stage == Stage::Copying)?;
-        let (from, to) = (RowKey::new(), Some(moving.keys.from.clone()));
+        let from = RowKey::new();
+        let to = Some(moving.keys.from.clone());
         let is_merge = self.shards.iter().any(|shard| shard.id == moving.destination);
         is_merge.then_some((moving.destination, KeySpan { from, to }))
     }
@@ -141,7 +143,8 @@ impl ShardMap {
         if !is_contradicted || R::has_flaw(Flaw::SurvivingFencesIgnored) {
             return None;
         }
-        let (era, mut fences) = (self.frozen_era(surviving.iter()), self.newest_fences(surviving));
+        let era = self.frozen_era(surviving.iter());
+        let mut fences = self.newest_fences(surviving);
         if !R::has_flaw(Flaw::RebuildWithoutFreeze) {
             for fence in &mut fences {
                 fence.version = era + fence.sequence();
@@ -161,10 +164,12 @@ impl ShardMap {
         let fences = frozen.iter().map(|shard| &shard.fence);
         let era = self.frozen_era(fences.clone());
         let newest = fences.map(Fence::sequence).fold(self.version % ERA, u64::max);
-        let (version, watermark) = (era + ERA + newest + SKIPPED_VERSIONS, self.watermark.max(context.watermark));
+        let version = era + ERA + newest + SKIPPED_VERSIONS;
+        let watermark = self.watermark.max(context.watermark);
         // Earlier releases acknowledged writes under a rolled-back map, and the watermark may have passed those since.
         let cutoff = context.forced.map_or(watermark, |forced| forced.min(watermark));
-        let (mut shards, mut merges) = (Vec::new(), Vec::new());
+        let mut shards = Vec::new();
+        let mut merges = Vec::new();
         for range in ranges(frozen) {
             let is_usable =
                 |shard: &&FrozenShard| shard.lowest_unclaimed.is_none() || R::has_flaw(Flaw::UnclaimedRowsKept);
@@ -264,14 +269,16 @@ fn ranges(frozen: &[FrozenShard]) -> Vec<Range<'_>> {
         let overlaps = newer.filter_map(|(_, other)| intersection(claim, other));
         let to = overlaps.map(|keys| keys.from).min().or_else(|| claim.to.clone());
         if is_below(&claim.from, to.as_ref()) {
-            let (from, claimant) = (claim.from.clone(), Some(*shard));
+            let from = claim.from.clone();
+            let claimant = Some(*shard);
             let keys = KeySpan { from, to };
             winning.push(Range { keys, claimant });
         }
     }
     winning.sort_by(|first, other| first.keys.from.cmp(&other.keys.from));
     let unclaimed = |from, to| Range { keys: KeySpan { from, to }, claimant: None };
-    let (mut ranges, mut covered) = (Vec::new(), Some(RowKey::new()));
+    let mut ranges = Vec::new();
+    let mut covered = Some(RowKey::new());
     for range in winning {
         let gap = covered.filter(|covered| *covered < range.keys.from);
         ranges.extend(gap.map(|from| unclaimed(from, Some(range.keys.from.clone()))));

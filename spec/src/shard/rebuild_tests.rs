@@ -74,7 +74,8 @@ fn a_map_is_rebuilt_only_if_it_was_rolled_back() {
 #[test]
 fn a_bucket_without_a_move_regains_its_shards_without_copying_rows() {
     for history in histories(3) {
-        let (current, fences) = (history.last().unwrap(), Vec::from_iter(history.iter().flat_map(sent_fences)));
+        let current = history.last().unwrap();
+        let fences = Vec::from_iter(history.iter().flat_map(sent_fences));
         let frozen = history[0].frozen::<Sound>(&fences, false).unwrap();
         let Rebuilt { map, merges } = rebuild(&history[0], &frozen, &[]);
         assert_eq!(merges, []);

@@ -101,7 +101,8 @@ impl JointRepair {
         if !self.full.insert(member) || R::has_flaw(Flaw::UnstoredVoteCounts) {
             return UnstoredVote::Count;
         }
-        let (mut source, mut destination) = (self.source.clone(), self.destination.clone());
+        let mut source = self.source.clone();
+        let mut destination = self.destination.clone();
         for member in &self.full {
             source.exclude_from_last(1, *member);
             destination.exclude_from_last(1, destination_member(*member));

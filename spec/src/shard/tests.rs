@@ -55,7 +55,8 @@ fn fences_forbid_purges_during_a_move_and_release_the_range_after_it() {
         assert!(!fence.allows_purge::<Sound>(fence.version, b"x"));
         assert_eq!(fence.removable_keys::<Sound>(), None);
     }
-    let (source, destination) = (moved.fence(BUCKET), moved.fence(SECOND));
+    let source = moved.fence(BUCKET);
+    let destination = moved.fence(SECOND);
     assert!(source.rejects::<Sound>(joint.fence(BUCKET).version));
     assert!(source.removable_keys::<Sound>().is_some_and(|keys| keys.contains(b"m") && !keys.contains(b"l")));
     assert!(destination.allows_purge::<Sound>(destination.version, b"x"));
@@ -128,7 +129,8 @@ fn three_replicas() -> ReplicaSets {
 fn a_node_in_both_shards_votes_separately_for_each() {
     let joint = joint_quorum::<Sound>(&three_replicas(), &three_replicas());
     let verdict = |voters: &[NodeId]| joint.verdict(|node| if voters.contains(&node) { Vote::Yes } else { Vote::No });
-    let (node1, node2) = (NodeId(1), NodeId(2));
+    let node1 = NodeId(1);
+    let node2 = NodeId(2);
     assert_eq!(verdict(&[node1, node2]), Verdict::Impossible);
     let both = [node1, node2, destination_member(node1), destination_member(node2)];
     assert_eq!(verdict(&both), Verdict::Reached);
@@ -159,7 +161,9 @@ fn a_new_owner_accepts_copies_only_after_its_sync() {
 #[test]
 fn usage_of_an_overlapping_shard_is_constant_while_its_rows_are_removed() {
     let usage = |objects| Usage { objects, ..Usage::default() };
-    let (shard, range, rest) = (BUCKET, usage(40), usage(60));
+    let shard = BUCKET;
+    let range = usage(40);
+    let rest = usage(60);
     let corrected = [100, 80, 60, 130, 50].map(|reported| Overlap { shard, range, rest }.correct(usage(reported)));
     assert_eq!(corrected, [60, 60, 60, 90, 50].map(usage));
 }

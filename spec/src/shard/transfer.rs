@@ -46,7 +46,9 @@ pub fn transfer_page<K: Ord + Clone, V: Value, R: Rules>(
     };
     let keys = pages.values().flat_map(|page| &page.rows).map(|(key, _)| key);
     let keys: BTreeSet<&K> = keys.filter(|key| bound.as_ref().is_none_or(|bound| *key < bound)).collect();
-    let (mut copies, mut unsettled, absent) = (Vec::new(), Vec::new(), Cell::default());
+    let mut copies = Vec::new();
+    let mut unsettled = Vec::new();
+    let absent = Cell::default();
     for key in keys {
         let mut cells: Vec<(NodeId, &Cell<V>)> = Vec::with_capacity(pages.len());
         for (node, page) in pages {

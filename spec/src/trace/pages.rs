@@ -305,7 +305,8 @@ mod tests {
             events: Vec::new(),
         };
         let reply = Scanned { rows: Vec::new(), bound: None, gate: Default::default() };
-        let (input, expected) = ((NodeId(1), reply.clone()), scanned(&reply));
+        let input = (NodeId(1), reply.clone());
+        let expected = scanned(&reply);
         let recorded = RecordsInput::<Listing<RowKey, Row, Sound>, _>::receive(&mut run, &input);
         let step = listing.on_scanned(input.0, input.1);
         RecordsInput::<Listing<RowKey, Row, Sound>, _>::note(&mut run, recorded, &step);

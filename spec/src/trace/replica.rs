@@ -236,7 +236,8 @@ impl<S: Store<Value = Row, Payload = Object>> Store for RecordingStore<'_, S> {
         self.logged(loaded, |loaded, values| {
             let page = map_loaded(loaded, |page| {
                 let rows = page.rows.iter().map(|(stamp, cell)| (*stamp, values.intern_cell(cell)));
-                let (rows, bound) = (rows.collect(), page.bound);
+                let rows = rows.collect();
+                let bound = page.bound;
                 VersionPage { rows, bound }
             });
             Load::Window(window, page)

@@ -138,7 +138,8 @@ impl<'a, P: Value> Comparison<'a, P> {
     }
 
     fn row_repairs<R: Rules>(&self) -> Vec<Repair<P>> {
-        let (expected, referenced) = (ballot_of(self.current.newest), version_in(self.current.newest));
+        let expected = ballot_of(self.current.newest);
+        let referenced = version_in(self.current.newest);
         let is_referenced = |version: &Version<P>| referenced.is_some_and(|referenced| referenced.is_same(version));
         let mut repairs = Vec::new();
         for (&id, row) in &self.rows {

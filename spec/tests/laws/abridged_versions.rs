@@ -31,7 +31,8 @@ fn page(state: u8) -> VersionsPage<Row> {
         agrees: state & 64 == 0,
         bound: (state >= 128).then_some(Stamp::new(1, 1)),
     };
-    let (keys, bound) = (vec![(vec![1], snapshot)], None);
+    let keys = vec![(vec![1], snapshot)];
+    let bound = None;
     VersionsPage { keys, bound }
 }
 

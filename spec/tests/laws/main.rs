@@ -87,8 +87,8 @@ fn updates() -> impl Strategy<Value = LayoutUpdate> {
 /// predecessor is missing takes effect in a later pass.
 fn apply_all(updates: &[LayoutUpdate]) -> Result<(Knowledge, AnnouncementSet), TestCaseError> {
     let first = knowledge().layout(LayoutVersion(1)).cloned();
-    let (mut node_knowledge, mut announced) =
-        (Knowledge::of(first.expect("the first layout is known")), AnnouncementSet::default());
+    let mut node_knowledge = Knowledge::of(first.expect("the first layout is known"));
+    let mut announced = AnnouncementSet::default();
     let mut is_stable = false;
     while !is_stable {
         is_stable = true;
@@ -153,7 +153,8 @@ proptest! {
 
     #[test]
     fn received_views_converge_in_any_order((inputs, shuffled) in in_two_orders((0..4_u16, views()))) {
-        let (mut in_order, mut reordered) = (knowledge(), knowledge());
+        let mut in_order = knowledge();
+        let mut reordered = knowledge();
         for (partition, view) in inputs {
             let before = in_order.view(Partition(partition));
             in_order.adopt_view(Partition(partition), view);
@@ -167,7 +168,9 @@ proptest! {
 
     #[test]
     fn sync_announcements_converge_in_any_order((inputs, shuffled) in in_two_orders(announcements())) {
-        let (knowledge, mut in_order, mut reordered) = (knowledge(), AnnouncementSet::default(), AnnouncementSet::default());
+        let knowledge = knowledge();
+        let mut in_order = AnnouncementSet::default();
+        let mut reordered = AnnouncementSet::default();
         for input in &inputs {
             let before = in_order.synced(input.partition, input.node);
             let is_new = in_order.record(&knowledge, input);
@@ -193,7 +196,8 @@ proptest! {
         tombstone in 1..9_u64,
     ) {
         let sets = ReplicaSets::new(vec![[1, 2].map(NodeId).to_vec(), [2, 3].map(NodeId).to_vec()]);
-        let (mut in_order, mut reordered) = (Reports::new(sets.clone()), Reports::new(sets));
+        let mut in_order = Reports::new(sets.clone());
+        let mut reordered = Reports::new(sets);
         for (node, time) in &inputs {
             in_order.insert(NodeId(*node), Stamp::new(*time, 1));
         }
@@ -213,7 +217,8 @@ proptest! {
         local_blocks in btree_set(0..4_u8, 0..5),
     ) {
         let sets = ReplicaSets::new(vec![[1, 2, 3].map(NodeId).to_vec(), [2, 3, 4].map(NodeId).to_vec()]);
-        let (mut in_order, mut reordered) = (Pulling::<Sound>::new(sets.clone()), Pulling::new(sets));
+        let mut in_order = Pulling::<Sound>::new(sets.clone());
+        let mut reordered = Pulling::new(sets);
         for (node, references) in &inputs {
             in_order.on_pulled(NodeId(*node), references.clone());
         }
@@ -245,7 +250,8 @@ proptest! {
         for (key, newest) in &merged.rows {
             prop_assert!(within(key));
             let scanned_row = |reply: &Scanned<u8, Row>| reply.rows.iter().find(|(row_key, _)| row_key == key).cloned();
-            let (left, right) = (scanned_row(&a), scanned_row(&b));
+            let left = scanned_row(&a);
+            let right = scanned_row(&b);
             let is_agreed = left == right;
             let best = left.into_iter().chain(right).map(|(_, value)| value).max_by_key(|value| value.ballot);
             prop_assert_eq!(best.as_ref(), Some(newest));

@@ -91,7 +91,9 @@ impl<I: Clone + Debug, S> Protocol<'_, I, S> {
         let mut is_witnessed = false;
         for seed in 0..WALKS {
             let rng = &mut TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]);
-            let (mut machine, mut input, mut round) = (initial.clone(), self.start.clone(), 0);
+            let mut machine = initial.clone();
+            let mut input = self.start.clone();
+            let mut round = 0;
             for time in 100..100 + STEPS_MAX {
                 let next = match (self.action)(machine.on(input), Stamp::new(time, 1)) {
                     Action::Done => break,
@@ -144,7 +146,8 @@ fn request_to<I>(audience: Audience, round: u32) -> Action<I> {
 
 /// Every kind of reply about a row that is absent, or holds this value.
 fn row_replies<V: Clone>(value: &Accepted<V>) -> Vec<Reply<V>> {
-    let (watermark, seen) = (Stamp::ZERO, Stamp::new(50, 1));
+    let watermark = Stamp::ZERO;
+    let seen = Stamp::new(50, 1);
     let mut replies = vec![Reply::Accept, Reply::Accept, Reply::Nack { seen }, Reply::Gated];
     for accepted in [None, Some(value.clone())] {
         let row = Reply::Row { accepted: accepted.clone() };
@@ -204,7 +207,8 @@ fn item_value(number: u64) -> causal::Value<&'static str> {
 
 #[test]
 fn register_attempts_ignore_replies_to_earlier_rounds() {
-    let (op, content) = (OpId([1; 16]), value_at(1).content);
+    let op = OpId([1; 16]);
+    let content = value_at(1).content;
     for mode in [WriteMode::Available, WriteMode::Strict] {
         check_attempt(&Write::<_, Sound>::new(mode, sets(), op, content.clone(), u64::MAX));
     }
@@ -268,7 +272,8 @@ impl version::Condition<Row> for IsAbsent {
 fn operations_on_versions_ignore_replies_to_earlier_rounds() {
     use version::{Command, Input, Operation, Request, Response, Step};
     let Content::Value(row) = value_at(1).content else { panic!("the value should be live") };
-    let (new, stamp) = (NewVersion::unlocked(Body::Object(row)), Stamp::new(5, 1));
+    let new = NewVersion::unlocked(Body::Object(row));
+    let stamp = Stamp::new(5, 1);
     let create = |command| Operation::<Row, IsAbsent, Sound>::new(command, sets(), OpId([1; 16]), u64::MAX);
     let sole_replica = ReplicaSets::new(vec![vec![NODES[0]]]);
     let mut first_put =
@@ -276,9 +281,11 @@ fn operations_on_versions_ignore_replies_to_earlier_rounds() {
     let Step::Send { request: put, .. } = first_put.on(Input::Start(stamp)) else {
         panic!("a PUT to a sole replica should start with its write")
     };
-    let (empty, mut written) = (KeyRows::<Row>::default(), KeyRows::default());
+    let empty = KeyRows::<Row>::default();
+    let mut written = KeyRows::default();
     written.serve::<Sound>(Stamp::ZERO, 0, &put);
-    let (id, window) = (version::VersionId::Stamped(stamp), Window::newest(8));
+    let id = version::VersionId::Stamped(stamp);
+    let window = Window::newest(8);
     let mut responses = Vec::new();
     for rows in [&empty, &written] {
         let read = Request::Row(RowId::Current, register::Request::Read(Fetch::Full));
@@ -286,7 +293,9 @@ fn operations_on_versions_ignore_replies_to_earlier_rounds() {
         responses.extend([read, Request::Scan(window)].map(serve));
     }
     for reply in row_replies(written.current.accepted.as_ref().expect("the PUT was accepted")) {
-        let (agrees, null, clock_ms) = (true, None, 0);
+        let agrees = true;
+        let null = None;
+        let clock_ms = 0;
         let current = Response::Current { reply: reply.clone(), agrees, null };
         responses.extend([current, Response::Version { reply, clock_ms }]);
     }
@@ -340,9 +349,11 @@ fn reads_of_item_ranges_ignore_replies_to_earlier_rounds() {
     check_item_machine(&Scan::<_, _, Sound>::new(sets()), &[scanned]);
     let reports = [RangeReport::Watching, RangeReport::Changed(1_u8, vec![item_value(1)])];
     check_item_machine(&RangeWatch::<Sound>::new(Marker::default(), sets()), &reports);
-    let (totals, bound) = (BTreeMap::new(), Some(1_u8));
+    let totals = BTreeMap::new();
+    let bound = Some(1_u8);
     check_item_machine(&IndexScan::<_, Sound>::new(sets()), &[IndexReport { totals, bound }]);
-    let (gate, ballot) = (Gate::Closed, Stamp::new(5, 1));
+    let gate = Gate::Closed;
+    let ballot = Stamp::new(5, 1);
     let occupancy = Occupancy { gate: GateState { gate, ballot }, has_live_value: false };
     check_item_machine(&EmptinessCheck::<Sound>::new(ballot, sets()), &[occupancy]);
 }
@@ -406,7 +417,8 @@ fn find_machines(sources: &Path, path: &Path, machines: &mut BTreeSet<String>) {
 
 #[test]
 fn every_machine_is_tested_here_or_has_no_rounds() {
-    let (sources, mut machines) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), BTreeSet::new());
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut machines = BTreeSet::new();
     find_machines(&sources, &sources, &mut machines);
     let listed = WITH_ROUNDS.iter().chain(WITHOUT_ROUNDS).map(ToString::to_string);
     assert_eq!(machines, listed.collect(), "test each new machine in this file, and list it");

@@ -100,7 +100,8 @@ impl Cell {
         self.warm_up(system).await;
         let clients = self.prepare_clients(system);
         let background = (self.operation == Operation::GetUnderLoad).then(|| {
-            let (size, clients) = (BACKGROUND_BYTES, BACKGROUND_CLIENTS);
+            let size = BACKGROUND_BYTES;
+            let clients = BACKGROUND_CLIENTS;
             Cell { size, clients, ..self }.prepare_clients(system)
         });
         let requests = async {
@@ -185,7 +186,8 @@ pub(super) async fn fill(system: &System, prefix: &str, size: usize, count: u64)
     let clients = FILLING_CLIENTS.min(count);
     let mut writers = JoinSet::new();
     for first in 0..clients {
-        let (mut client, prefix) = (Client::new(system, first as u32, size), prefix.to_owned());
+        let mut client = Client::new(system, first as u32, size);
+        let prefix = prefix.to_owned();
         writers.spawn(async move {
             let mut failed = 0;
             for number in (first..count).step_by(clients as usize) {
@@ -264,7 +266,9 @@ impl Measurement {
         requests: impl Future<Output = Result<Latencies, E>>,
     ) -> Result<Self, E> {
         let client = [std::process::id()];
-        let (store_before_s, client_before_s, clock) = (system.cpu_time_s()?, cpu_time_s(&client)?, Clock::start());
+        let store_before_s = system.cpu_time_s()?;
+        let client_before_s = cpu_time_s(&client)?;
+        let clock = Clock::start();
         let latencies = requests.await?;
         Ok(Measurement {
             size: 0,

@@ -77,7 +77,8 @@ impl Compare {
             self.print_rows(&stores, &directory.join(format!("nodes-{nodes}")), *nodes).await?;
         }
         let disk = |file_mib| durable_mib_per_s(&directory, file_mib, self.rounds.duration);
-        let (small, large) = (disk(1)?, disk(64)?);
+        let small = disk(1)?;
+        let large = disk(64)?;
         println!(
             "\nThe raw disk sustains {small:.0} MiB/s of synced writes in 1 MiB files, and {large:.0} in 64 MiB files."
         );
@@ -121,7 +122,8 @@ impl Compare {
             let workload = Workload { operation: name, nodes, clients: cell.clients, round_trip_ms: 0 };
             let measure = async |system: &System| cell.measure(system).await;
             let medians = self.rounds.medians(workload, &systems, measure).await?;
-            let (trellis_median, mut others) = (&medians[0], medians[1..].iter());
+            let trellis_median = &medians[0];
+            let mut others = medians[1..].iter();
             let mut row = format!("| {nodes} | {name} | {} | {} |", cell.clients, format_cell(trellis_median));
             for peer in &peers {
                 row += &match peer.as_ref().and_then(|_| others.next()) {
@@ -161,6 +163,7 @@ fn format_cell(measurement: &Measurement) -> String {
         0 => String::new(),
         failed => format!(", {failed} failed"),
     };
-    let (p99, cpu) = (measurement.p99_ms(), measurement.cpu_ms());
+    let p99 = measurement.p99_ms();
+    let cpu = measurement.cpu_ms();
     format!("{rate:.digits$} ({p99:.1}, {cpu:.2}{failed})")
 }

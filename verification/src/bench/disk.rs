@@ -18,7 +18,8 @@ const HUGE_PAGE_BYTES: usize = 2 * MIB;
 /// The durable write throughput in MiB/s for files of `file_mib` MiB. Each file is written with direct I/O, synced and
 /// renamed, and then its directory is synced.
 pub(super) fn durable_mib_per_s(directory: &Path, file_mib: u32, duration: Duration) -> io::Result<f64> {
-    let (scratch, mut random_bytes) = (tempfile::tempdir_in(directory)?, MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?);
+    let scratch = tempfile::tempdir_in(directory)?;
+    let mut random_bytes = MmapMut::map_anon(2 * HUGE_PAGE_BYTES)?;
     // Use huge pages if possible, as a node does, because a disk can be much slower with scattered pages.
     let _ = random_bytes.advise(Advice::HugePage);
     fastrand::fill(&mut random_bytes);
@@ -26,7 +27,8 @@ pub(super) fn durable_mib_per_s(directory: &Path, file_mib: u32, duration: Durat
     rustix::fs::sync();
     let clock = Clock::start();
     let write = || {
-        let (writer_directory, mut written_mib) = (tempfile::tempdir_in(&scratch)?.keep(), 0);
+        let writer_directory = tempfile::tempdir_in(&scratch)?.keep();
+        let mut written_mib = 0;
         while clock.elapsed() < duration {
             let mut file = File::create(writer_directory.join("new"))?;
             // If the file system does not support direct I/O, stores use the page cache too.

@@ -88,9 +88,11 @@ async fn measure_writes<'a>(
     duration: Duration,
     operation: impl AsyncFn(&mut Client<'a>) -> Result<Duration, String>,
 ) -> Result<Measurement, Box<dyn Error>> {
-    let (clock, operation) = (Clock::start(), &operation);
+    let clock = Clock::start();
+    let operation = &operation;
     let run = |number| async move {
-        let (mut client, mut latencies) = (Client::new(system, number), Latencies::default());
+        let mut client = Client::new(system, number);
+        let mut latencies = Latencies::default();
         while clock.elapsed() < duration {
             latencies.add(Some(operation(&mut client).await?));
         }
@@ -118,11 +120,13 @@ impl<'a> Client<'a> {
     }
 
     async fn poll(&mut self) -> Result<Duration, String> {
-        let (key, mut writer) = (self.new_key("polled"), Client::new(self.system, self.number + 1));
+        let key = self.new_key("polled");
+        let mut writer = Client::new(self.system, self.number + 1);
         writer.write(&[insert(key.clone(), None)]).await?;
         let reply = self.send(&http::read(BUCKET, &key), StatusCode::OK).await?;
         let token = http::parse_item(&reply).ok().flatten().ok_or_else(|| http::describe(&reply))?.token;
-        let (request, clock) = (http::poll_item(BUCKET, &key, &token, POLL_TIMEOUT_S), Clock::start());
+        let request = http::poll_item(BUCKET, &key, &token, POLL_TIMEOUT_S);
+        let clock = Clock::start();
         let poll = async { self.send(&request, StatusCode::OK).await.map(|_| clock.elapsed()) };
         let write = async {
             // The random part keeps the clients from writing in lockstep.
@@ -191,7 +195,9 @@ impl Operation {
     /// The cells for the rate, the latencies and the CPU times. Polls mostly wait, so they have only latencies.
     pub(super) fn cells(self, round: &Measurement) -> String {
         let latencies = format!("{:.2} | {:.2}", round.median_ms(), round.p99_ms());
-        let (rate, server, client) = (round.rate(), round.cpu_ms(), round.client_cpu_ms());
+        let rate = round.rate();
+        let server = round.cpu_ms();
+        let client = round.client_cpu_ms();
         match self {
             Operation::Poll => format!("| {latencies} | |"),
             Operation::Insert | Operation::Read | Operation::Range => {

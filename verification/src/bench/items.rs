@@ -115,7 +115,8 @@ impl CompareItems {
             _ => format!("{nodes}, {round_trip_ms} ms apart"),
         };
         for (system, median) in stores.systems.iter().zip(medians) {
-            let (store, cells) = (&system.name, operation.cells(&median));
+            let store = &system.name;
+            let cells = operation.cells(&median);
             println!("| {nodes} | {operation} | {clients} | {store} | {cells} |");
         }
         Ok(())

@@ -93,7 +93,8 @@ impl Join {
 
         let system = System::started("trellis", &cluster).through_first(usize::from(INITIAL_NODES));
         system.create_bucket().await?;
-        let (load, mut acknowledged) = (self.load(), AcknowledgedSeeds::new());
+        let load = self.load();
+        let mut acknowledged = AcknowledgedSeeds::new();
         expect_none(load.prepare(&system).await, "could not be stored")?;
         println!("| operation | per s | median ms | p99 ms | max ms | failed or wrong |");
         println!("|---|---|---|---|---|---|");
@@ -110,8 +111,8 @@ impl Join {
         let migration_s = join(&operator, NODE_JOINING_IDLE).await?.as_secs_f64();
         let blocks = directory.join(format!("node-{NODE_JOINING_IDLE}")).join("blocks");
         let (bytes, rewrite_time) = rewrite_files(&blocks, &directory.join("again"))?;
-        let (migration_rate, rewrite_rate) =
-            (bytes as f64 / MIB / migration_s, bytes as f64 / MIB / rewrite_time.as_secs_f64());
+        let migration_rate = bytes as f64 / MIB / migration_s;
+        let rewrite_rate = bytes as f64 / MIB / rewrite_time.as_secs_f64();
         println!(
             "without clients: {:.0} MiB in {migration_s:.1} s, {migration_rate:.0} MiB/s; rewriting the same \
              files, each with fdatasync: {rewrite_rate:.0} MiB/s; the migration reached {:.0} % of that",
@@ -156,7 +157,10 @@ fn expect_none(count: u64, problem: &'static str) -> Result<(), JoinError> {
 /// time.
 fn rewrite_files(from: &Path, to: &Path) -> io::Result<(u64, Duration)> {
     std::fs::create_dir(to)?;
-    let (clock, mut bytes, mut directories, mut number) = (Clock::start(), 0, vec![from.to_owned()], 0);
+    let clock = Clock::start();
+    let mut bytes = 0;
+    let mut directories = vec![from.to_owned()];
+    let mut number = 0;
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(directory)? {
             let path = entry?.path();

@@ -56,7 +56,8 @@ impl Load {
     pub(super) async fn verify(self, system: &System, acknowledged: &AcknowledgedSeeds) -> u64 {
         let mismatches =
             self.for_each_object(system, async |client, number| client.get(&object_key(number), number).await);
-        let (mut mismatches, mut client) = (mismatches.await, self.client(system, 0));
+        let mut mismatches = mismatches.await;
+        let mut client = self.client(system, 0);
         for (key, seed) in acknowledged {
             if let Some(seed) = seed {
                 mismatches += u64::from(!client.get(key, *seed).await);
@@ -72,8 +73,10 @@ impl Load {
         acknowledged: &mut AcknowledgedSeeds,
         work: impl Future<Output = T>,
     ) -> (LoadReport, T) {
-        let (clock, is_stopped) = (Clock::start(), Arc::new(AtomicBool::new(false)));
-        let (mut readers, mut writers) = (JoinSet::new(), JoinSet::new());
+        let clock = Clock::start();
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let mut readers = JoinSet::new();
+        let mut writers = JoinSet::new();
         for number in 0..self.readers {
             readers.spawn(read(self.client(system, number), self.objects, is_stopped.clone()));
         }
@@ -85,7 +88,8 @@ impl Load {
         let reads = Latencies::merge(readers.join_all().await);
         let (writes, seeds): (Vec<Latencies>, Vec<AcknowledgedSeeds>) = writers.join_all().await.into_iter().unzip();
         acknowledged.extend(seeds.into_iter().flatten());
-        let (writes, seconds) = (Latencies::merge(writes), clock.elapsed().as_secs_f64());
+        let writes = Latencies::merge(writes);
+        let seconds = clock.elapsed().as_secs_f64();
         (LoadReport { reads, writes, seconds }, work)
     }
 
@@ -94,7 +98,8 @@ impl Load {
         let clients = self.readers + self.writers;
         let work = &work;
         let workers = (0..clients).map(|first| async move {
-            let (mut client, mut failed) = (self.client(system, first), 0);
+            let mut client = self.client(system, first);
+            let mut failed = 0;
             for number in (u64::from(first)..self.objects).step_by(clients as usize) {
                 failed += u64::from(!work(&mut client, number).await);
             }
@@ -109,9 +114,11 @@ impl Load {
 }
 
 async fn read(mut client: Client, objects: u64, is_stopped: Arc<AtomicBool>) -> Latencies {
-    let (mut latencies, clock) = (Latencies::default(), Clock::start());
+    let mut latencies = Latencies::default();
+    let clock = Clock::start();
     while !is_stopped.load(Ordering::Relaxed) {
-        let (number, started_at) = (fastrand::u64(..objects), clock.elapsed());
+        let number = fastrand::u64(..objects);
+        let started_at = clock.elapsed();
         let is_correct = client.get(&object_key(number), number).await;
         latencies.add(is_correct.then(|| clock.elapsed() - started_at));
     }
@@ -119,10 +126,13 @@ async fn read(mut client: Client, objects: u64, is_stopped: Arc<AtomicBool>) -> 
 }
 
 async fn write(mut client: Client, writer: u32, is_stopped: Arc<AtomicBool>) -> (Latencies, AcknowledgedSeeds) {
-    let (mut latencies, mut acknowledged, clock) = (Latencies::default(), AcknowledgedSeeds::new(), Clock::start());
+    let mut latencies = Latencies::default();
+    let mut acknowledged = AcknowledgedSeeds::new();
+    let clock = Clock::start();
     while !is_stopped.load(Ordering::Relaxed) {
         let key = format!("written/{writer}/{}", fastrand::u64(..KEYS_PER_WRITER));
-        let (seed, started_at) = (fastrand::u64(..), clock.elapsed());
+        let seed = fastrand::u64(..);
+        let started_at = clock.elapsed();
         let is_stored = client.put(&key, seed).await;
         latencies.add(is_stored.then(|| clock.elapsed() - started_at));
         acknowledged.insert(key, is_stored.then_some(seed));
@@ -167,7 +177,9 @@ impl LoadReport {
         let row = |(name, latencies): (&str, &Latencies)| {
             let rate = latencies.count() as f64 / self.seconds;
             let percentile = |percent| latencies.percentile_ms(percent).unwrap_or(f64::NAN);
-            let (median, p99, longest) = (percentile(50), percentile(99), percentile(100));
+            let median = percentile(50);
+            let p99 = percentile(99);
+            let longest = percentile(100);
             let failed = latencies.failed;
             format!("| {name} {phase} | {rate:.0} | {median:.1} | {p99:.1} | {longest:.0} | {failed} |\n")
         };

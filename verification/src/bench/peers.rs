@@ -177,7 +177,8 @@ fn start_process(
     port: u16,
 ) -> Result<Member, PeerError> {
     let arguments = arguments.iter().map(Into::into).collect();
-    let (log, endpoints) = (directory.join("log"), vec![endpoint(port)]);
+    let log = directory.join("log");
+    let endpoints = vec![endpoint(port)];
     let mut member = Member::new(store.name(), binary.to_owned(), arguments, log, endpoints);
     let variables = [
         ("MINIO_ROOT_USER", ACCESS_KEY),
@@ -200,7 +201,8 @@ fn start_minio(binary: &Path, directory: &Path) -> Result<Peer, PeerError> {
 }
 
 fn start_seaweedfs(binary: &Path, directory: &Path) -> Result<Peer, PeerError> {
-    let (port, data) = (free_ports(PORTS_PER_NODE)?, directory.join("data"));
+    let port = free_ports(PORTS_PER_NODE)?;
+    let data = directory.join("data");
     std::fs::create_dir(&data)?;
     let config = directory.join("s3.json");
     let identity = format!(
@@ -287,7 +289,8 @@ impl<'a> Garage<'a> {
         }
         for (node, address) in advertised.iter().enumerate() {
             let id = self.run_with_retries(node, &["node", "id", "-q"]).await?;
-            let (id, zone) = (id.split('@').next().unwrap_or_default(), format!("zone-{node}"));
+            let id = id.split('@').next().unwrap_or_default();
+            let zone = format!("zone-{node}");
             for other in 0..node {
                 self.run_with_retries(other, &["node", "connect", &format!("{id}@{address}")]).await?;
             }
@@ -318,7 +321,9 @@ impl<'a> Garage<'a> {
     }
 
     fn configuration(&self, node: usize, advertised: SocketAddr) -> String {
-        let (node_directory, port, secret) = (self.node_directory(node), self.ports[node], "5e".repeat(32));
+        let node_directory = self.node_directory(node);
+        let port = self.ports[node];
+        let secret = "5e".repeat(32);
         let common = format!(
             "metadata_dir = {:?}\ndata_dir = {:?}\ndb_engine = \"lmdb\"\nreplication_factor = {}\n\
              rpc_bind_addr = \"127.0.0.1:{rpc}\"\nrpc_public_addr = \"{advertised}\"\nrpc_secret = \"{secret}\"\n\

@@ -104,9 +104,11 @@ impl Client {
     }
 
     async fn run(mut self, duration: Duration) -> Latencies {
-        let (mut latencies, clock) = (Latencies::default(), Clock::start());
+        let mut latencies = Latencies::default();
+        let clock = Clock::start();
         let requests = async {
-            let (mut index, mut signed_at) = (0, Duration::ZERO);
+            let mut index = 0;
+            let mut signed_at = Duration::ZERO;
             while clock.elapsed() < duration {
                 let started_at = clock.elapsed();
                 let has_succeeded = self.exchange(index).await.unwrap_or(false);
@@ -133,7 +135,8 @@ impl Client {
                 BufReader::with_capacity(RECEIVE_BUFFER_BYTES, stream)
             }
         };
-        let (step, (message, upload_bytes)) = (&self.steps[index], &self.messages[index]);
+        let step = &self.steps[index];
+        let (message, upload_bytes) = &self.messages[index];
         make_unique(&mut self.upload[..*upload_bytes]);
         let mut bytes = Buf::chain(&message[..], &self.upload[..*upload_bytes]);
         stream.get_mut().write_all_buf(&mut bytes).await?;
@@ -164,7 +167,9 @@ pub(super) fn make_unique(body: &mut [u8]) {
 }
 
 async fn read_response(stream: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Response> {
-    let (mut response, mut is_chunked, mut line) = (Response::default(), false, Vec::with_capacity(256));
+    let mut response = Response::default();
+    let mut is_chunked = false;
+    let mut line = Vec::with_capacity(256);
     read_line(stream, &mut line).await?;
     response.status = parse_number(line.get(9..12).unwrap_or_default(), 10)? as u16;
     while read_line(stream, &mut line).await? {

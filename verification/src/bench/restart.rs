@@ -40,12 +40,14 @@ impl Restart {
         let mut cluster = Cluster::start(&launch).await?;
         println!("| objects | PUT per s | bytes written per PUT | index bytes per object | peak MiB | start, s |");
         println!("|---|---|---|---|---|---|");
-        let (batch_objects, mut written_bytes) = (self.objects / BATCHES, 0);
+        let batch_objects = self.objects / BATCHES;
+        let mut written_bytes = 0;
         for batch in 1..=BATCHES {
             let system = System::started("trellis", &cluster);
             system.create_bucket().await?;
             // Recovery rewrites the end of the log, which must not count as a cost of the PUTs.
-            let (clock, bytes_before) = (Clock::start(), system.proc_counter("io", "write_bytes:")?);
+            let clock = Clock::start();
+            let bytes_before = system.proc_counter("io", "write_bytes:")?;
             fill(&system, &batch.to_string(), self.bytes, batch_objects).await?;
             let rate = batch_objects as f64 / clock.elapsed().as_secs_f64();
             written_bytes += system.proc_counter("io", "write_bytes:")? - bytes_before;
@@ -59,7 +61,8 @@ impl Restart {
             if !is_readable(&system, &format!("{batch}/{}", batch_objects - 1)).await {
                 return Err("the last object cannot be read after the start".into());
             }
-            let (objects, start_s) = (batch * batch_objects, clock.elapsed().as_secs_f64());
+            let objects = batch * batch_objects;
+            let start_s = clock.elapsed().as_secs_f64();
             println!(
                 "| {objects} | {rate:.0} | {} | {} | {peak_mib} | {start_s:.1} |",
                 written_bytes / objects,

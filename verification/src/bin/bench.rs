@@ -146,7 +146,8 @@ async fn measure_requests(options: &Requests) -> Result<(), Box<dyn Error>> {
             for (name, operation) in [("PUT", Operation::Put), ("GET", Operation::Get)] {
                 for system in &systems {
                     let measurement = cell(operation, *kib, *clients).measure(system).await?;
-                    let (nodes, store) = (options.nodes, &system.name);
+                    let nodes = options.nodes;
+                    let store = &system.name;
                     println!("| {nodes} | {name} | {kib} | {clients} | {store} | {measurement} |");
                 }
             }

@@ -78,7 +78,8 @@ fn main() -> io::Result<ExitCode> {
 }
 
 fn find_failing_input(target: Target, arguments: &Arguments) -> io::Result<Option<Vec<u8>>> {
-    let (seeds, mut rng) = (target.seeds()?, Rng::with_seed(arguments.seed));
+    let seeds = target.seeds()?;
+    let mut rng = Rng::with_seed(arguments.seed);
     for _ in 0..arguments.rounds {
         let input = mutated(&seeds, &mut rng);
         if catch_unwind(AssertUnwindSafe(|| (target.feed)(&input))).is_err() {

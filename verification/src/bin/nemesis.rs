@@ -172,7 +172,8 @@ fn enter_namespace(arguments: &Arguments) -> Option<Error> {
     {
         return None;
     }
-    let (flags, binary) = (namespace()?, std::env::current_exe());
+    let flags = namespace()?;
+    let binary = std::env::current_exe();
     let exec_error = binary.map(|binary| {
         let mut unshare = Command::new("unshare");
         unshare.args(flags).arg(binary).args(std::env::args_os().skip(1));
@@ -290,7 +291,8 @@ fn replication_factors(nodes: u16, faults: &[Fault]) -> Vec<u8> {
 
 fn workload_spec(workload: &Workload, common: &CommonOptions, seed: u64) -> WorkloadSpec {
     let duration = Duration::from_secs(common.seconds);
-    let (clients, keys) = (common.clients, common.keys);
+    let clients = common.clients;
+    let keys = common.keys;
     match workload {
         Workload::Race => WorkloadSpec::Race(race::Race { clients: clients.unwrap_or(64), keys: keys.unwrap_or(100) }),
         Workload::Chain => WorkloadSpec::Chain(chain::Chain { clients: clients.unwrap_or(16), duration }),

@@ -124,7 +124,9 @@ fn replay_scenario(file: &Path, seed: u64) -> io::Result<bool> {
 }
 
 fn simulate(arguments: &Arguments) -> io::Result<Totals> {
-    let (clock, mut totals, mut out) = (Clock::start(), Totals::default(), io::stdout());
+    let clock = Clock::start();
+    let mut totals = Totals::default();
+    let mut out = io::stdout();
     if let Some(directory) = &arguments.histories {
         fs::create_dir_all(directory)?;
     }
@@ -224,7 +226,8 @@ impl Totals {
     }
 
     fn report(&self, elapsed: Duration, out: &mut impl Write) -> io::Result<()> {
-        let (wall_s, simulated_s) = (elapsed.as_secs_f64(), self.virtual_time.as_secs_f64());
+        let wall_s = elapsed.as_secs_f64();
+        let simulated_s = self.virtual_time.as_secs_f64();
         write!(out, "{}", self.counters)?;
         for allowance in self.counters.unreached_allowances() {
             writeln!(out, "never reached: {allowance:?}: {}", allowance.sentence())?;

@@ -9,7 +9,10 @@ pub(super) fn behind_proxies(
     own_proxy: SocketAddr,
     all_proxies: &[SocketAddr],
 ) -> Option<(String, SocketAddr)> {
-    let (mut lines, mut addresses, mut table, mut listen_address) = (Vec::new(), all_proxies.iter(), "", None);
+    let mut lines = Vec::new();
+    let mut addresses = all_proxies.iter();
+    let mut table = "";
+    let mut listen_address = None;
     for line in text.lines() {
         if line.starts_with('[') {
             table = line;
@@ -39,7 +42,8 @@ pub(super) fn with_data_directory(text: &str, directory: &str) -> String {
 
 /// The configuration with the nodes of its initial layout assigned to this number of zones in turn.
 pub(super) fn in_zones(text: &str, zones: usize) -> String {
-    let (mut lines, mut nodes) = (String::new(), 0);
+    let mut lines = String::new();
+    let mut nodes = 0;
     for line in text.lines() {
         if key(line) == Some("zone") {
             lines += &format!("zone = \"zone-{}\"\n", nodes % zones + 1);

@@ -113,7 +113,8 @@ impl Snapshot {
         let name = read_name(directory).map_err(io::Error::other)?;
         let node = name.id();
         let data = DataDirectory::open(directory).map_err(io::Error::other)?;
-        let (config, env) = (RowsConfig::default(), Env::real());
+        let config = RowsConfig::default();
+        let env = Env::real();
         let (rows, _) = DiskRows::open(&data, config, env.random.clone()).map_err(io::Error::other)?;
         let rows: Arc<dyn Rows> = Arc::new(rows);
         let knowledge = Knowledge::default();
@@ -186,7 +187,9 @@ mod tests {
 
     #[test]
     fn value_on_a_majority_is_required_on_every_replica() {
-        let (old, new, deleted) = (cell(1, true), cell(2, true), cell(3, false));
+        let old = cell(1, true);
+        let new = cell(2, true);
+        let deleted = cell(3, false);
         let missing = |cells: &[Option<&Cell<Row>>]| {
             majority_value(cells).is_some_and(|required| !cells.iter().all(|cell| is_up_to_date(*cell, required)))
         };

@@ -52,7 +52,8 @@ impl SmallDisk {
     /// concurrently.
     pub(super) fn fill(&self, free_bytes: u64) -> io::Result<()> {
         let ballast = File::create(self.directory.join(BALLAST))?;
-        let (mut allocated, mut step) = (0, STEP_MAX_BYTES);
+        let mut allocated = 0;
+        let mut step = STEP_MAX_BYTES;
         while step >= STEP_MIN_BYTES {
             let disk = statvfs(&self.directory)?;
             let remaining = (disk.f_bavail * disk.f_frsize).saturating_sub(free_bytes);
@@ -91,7 +92,8 @@ pub(super) fn copy_directory(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        let (kind, to) = (entry.file_type()?, to.join(entry.file_name()));
+        let kind = entry.file_type()?;
+        let to = to.join(entry.file_name());
         if kind.is_dir() {
             copy_directory(&entry.path(), &to)?;
         } else if kind.is_file() {
@@ -115,7 +117,8 @@ mod tests {
     #[test]
     fn copy_includes_nested_files_but_not_sockets() {
         let temporary = tempfile::tempdir().unwrap();
-        let (directory, copy) = (temporary.path().join("a"), temporary.path().join("b"));
+        let directory = temporary.path().join("a");
+        let copy = temporary.path().join("b");
         std::fs::create_dir_all(directory.join("deep/er")).unwrap();
         std::fs::write(directory.join("deep/er/file"), "content").unwrap();
         let _socket = std::os::unix::net::UnixListener::bind(directory.join("socket")).unwrap();

@@ -115,7 +115,8 @@ impl Cluster {
     /// data directory is kept.
     pub async fn replace(&mut self, member: usize) -> Result<Replaced, ClusterError> {
         self.kill(member).await?;
-        let (old, config) = (self.data_directory(member)?, self.launch.config(member));
+        let old = self.data_directory(member)?;
+        let config = self.launch.config(member);
         self.replacements[member] += 1;
         let new = with_suffix(
             &self.launch.directory.join(self.members[member].name()),

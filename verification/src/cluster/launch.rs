@@ -138,12 +138,14 @@ impl Launch {
     /// this loopback port.
     pub(super) fn departed_node(&self, config: &Path, port: u16) -> Member {
         let arguments: Vec<OsString> = vec!["server".into(), "--config".into(), config.into()];
-        let (log, endpoint) = (self.directory.join("departed.log"), Endpoint(format!("127.0.0.1:{port}")));
+        let log = self.directory.join("departed.log");
+        let endpoint = Endpoint(format!("127.0.0.1:{port}"));
         Member::new("departed", self.binary.clone(), arguments, log, vec![endpoint])
     }
 
     fn server_process(&self, node: u16, endpoint: Endpoint) -> Member {
-        let (name, config) = (format!("node-{node}"), self.config(usize::from(node) - 1));
+        let name = format!("node-{node}");
+        let config = self.config(usize::from(node) - 1);
         let arguments: Vec<OsString> = vec!["server".into(), "--config".into(), config.into()];
         let log = self.directory.join(format!("{name}.log"));
         Member::new(&name, self.binary.clone(), arguments, log, vec![endpoint])
@@ -174,7 +176,8 @@ impl Launch {
     pub fn generate(&self) -> Result<(), ClusterError> {
         // Each node listens for clients and for its peers.
         let port = free_ports(self.nodes.saturating_mul(2))?;
-        let (nodes, s3) = (self.nodes.to_string(), format!("127.0.0.1:{port}"));
+        let nodes = self.nodes.to_string();
+        let s3 = format!("127.0.0.1:{port}");
         let arguments = ["config", "generate", "--nodes", &nodes, "--s3", &s3, "--folder"];
         command::run_on_path(&self.binary, &arguments, &self.directory)
             .and_then(|_| self.enable_tracing())
@@ -217,7 +220,8 @@ impl Launch {
     }
 
     fn bind_proxies(&self) -> io::Result<Links> {
-        let (mut links, mut listen_addresses) = (Links::bind(self.nodes.into())?, Vec::new());
+        let mut links = Links::bind(self.nodes.into())?;
+        let mut listen_addresses = Vec::new();
         let addresses = links.addresses().to_vec();
         self.configure(|node, config| {
             let proxied = configuration::behind_proxies(config, addresses[node], &addresses);
@@ -242,7 +246,8 @@ impl Launch {
         let mut disks = Vec::new();
         self.configure(|node, config| {
             let data = configuration::data_directory(config).ok_or(io::ErrorKind::NotFound)?;
-            let (from, disk) = (self.directory.join(data), format!("disk-{}", node + 1));
+            let from = self.directory.join(data);
+            let disk = format!("disk-{}", node + 1);
             disks.push(SmallDisk::mount(&self.directory.join(&disk))?);
             let name = from.file_name().map(Path::new).ok_or(io::ErrorKind::NotFound)?;
             let to = Path::new(&disk).join(name);

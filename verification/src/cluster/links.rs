@@ -162,8 +162,8 @@ async fn connect(shared: Arc<Shared>, incoming: TcpStream, (from, to): (usize, u
     let mut reset_receivers = [from, to].map(|node| shared.resets[node].subscribe());
     reset_receivers.iter_mut().for_each(watch::Receiver::mark_unchanged);
     let [from_reset, to_reset] = &mut reset_receivers;
-    let ((incoming_read, incoming_write), (outgoing_read, outgoing_write)) =
-        (incoming.into_split(), outgoing.into_split());
+    let (incoming_read, incoming_write) = incoming.into_split();
+    let (outgoing_read, outgoing_write) = outgoing.into_split();
     let mut directions = JoinSet::new();
     directions.spawn(forward(shared.clone(), incoming_read, outgoing_write, shared.flows[from][to].subscribe()));
     directions.spawn(forward(shared.clone(), outgoing_read, incoming_write, shared.flows[to][from].subscribe()));

@@ -133,7 +133,8 @@ impl Cluster {
         mut members: Vec<Member>,
         k2v_endpoints: Vec<Endpoint>,
     ) -> Result<Self, ClusterError> {
-        let (links, disks) = (launch.start_proxies()?, launch.mount_disks()?);
+        let links = launch.start_proxies()?;
+        let disks = launch.mount_disks()?;
         for (number, member) in members.iter_mut().enumerate() {
             member.start()?;
             if let Some(links) = &links {
@@ -248,7 +249,8 @@ impl Cluster {
 
 /// Polls `/health` on every endpoint of a process, until it succeeds or the timeout expires.
 async fn wait_until_ready(member: &mut Member) -> Result<(), ClusterError> {
-    let (clock, timeout) = (Clock::start(), Duration::from_millis(READY_TIMEOUT_MS));
+    let clock = Clock::start();
+    let timeout = Duration::from_millis(READY_TIMEOUT_MS);
     for endpoint in member.endpoints().to_vec() {
         while !is_healthy(&endpoint).await {
             member.check_alive()?;

@@ -33,7 +33,8 @@ impl Cluster {
 fn count_objects(directory: &Path) -> io::Result<u64> {
     let data = DataDirectory::open(directory).map_err(io::Error::other)?;
     let (rows, _) = DiskRows::open(&data, RowsConfig::default(), Env::real().random).map_err(io::Error::other)?;
-    let (mut from, mut objects) = (vec![ROWS], 0);
+    let mut from = vec![ROWS];
+    let mut objects = 0;
     loop {
         let page = rows.scan(&from, &[ROWS + 1], PAGE_ROWS).map_err(io::Error::other)?.value;
         let Some((last, _)) = page.last() else {

@@ -68,7 +68,8 @@ pub(super) fn connections(data: &[u8]) {
 /// target, headers, an empty line and a body. `ID` stands for the last upload ID that was returned. The body is chunked
 /// if a header announces a trailer.
 pub(super) fn requests(data: &[u8]) {
-    let (runtime, server) = (runtime(), server());
+    let runtime = runtime();
+    let server = server();
     let mut upload_id = String::new();
     let setup: [&[u8]; 3] = [b"PUT /bkt", b"PUT /bkt/k\n\nhello", b"POST /bkt/k?uploads"];
     for request in setup.into_iter().chain(split_requests(data)) {
@@ -153,7 +154,8 @@ mod tests {
 
     #[test]
     fn server_accepts_the_generated_signatures() {
-        let (runtime, server) = (runtime(), server());
+        let runtime = runtime();
+        let server = server();
         for (request, status) in [
             ("PUT /bkt", "200"),
             ("PUT /bkt/a%20b?x-id=PutObject\ncontent-type: text/plain\n\nhello", "200"),

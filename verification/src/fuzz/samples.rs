@@ -79,7 +79,8 @@ pub(super) fn layouts() -> Vec<Vec<u8>> {
 
 /// Layout requests to the admin API, and a file of staged changes.
 pub(super) fn admin_requests() -> Vec<Vec<u8>> {
-    let (node, newest) = ("0101".to_owned(), &all_layouts()[0]);
+    let node = "0101".to_owned();
+    let newest = &all_layouts()[0];
     let assign = Change::Assign {
         node: node.clone(),
         zone: Some("home".to_owned()),
@@ -167,7 +168,8 @@ pub(super) fn traces() -> Vec<Vec<u8>> {
 fn one_of_each_kind(parts: &[TraceFile]) -> Vec<Vec<u8>> {
     let mut kinds = BTreeMap::new();
     for part in parts {
-        let (mut rest, mut first_frame) = (part.bytes.get(MAGIC.len()..).unwrap_or_default(), None);
+        let mut rest = part.bytes.get(MAGIC.len()..).unwrap_or_default();
+        let mut first_frame = None;
         while let Some((length, record)) = rest.split_first_chunk() {
             let (frame, next) = rest.split_at((length.len() + u32::from_le_bytes(*length) as usize).min(rest.len()));
             let first_frame = *first_frame.get_or_insert(frame);

@@ -152,7 +152,8 @@ struct Rules<'a> {
 impl<'a> Rules<'a> {
     fn new(key: &'a KeyHistory, history: &'a [Operation]) -> Self {
         let mut writers: BTreeMap<State, Vec<Step>> = BTreeMap::new();
-        let (mut writes, mut reads) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut reads = Vec::new();
         for step in &key.steps {
             if let Effect::Write { to, .. } = step.effect {
                 writers.entry(to).or_default().push(*step);

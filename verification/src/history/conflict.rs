@@ -49,7 +49,8 @@ pub fn explain(name: &str, key: &KeyHistory, failing: usize) -> Finding {
 pub fn shrink(steps: &[Step], failing: usize) -> Conflict {
     let window = Window::find(steps, failing);
     let mut strict: BTreeSet<usize> = (0..steps.len()).filter(|&index| window.covers(&steps[index])).collect();
-    let (mut checked, mut group_size) = (0, strict.len().div_ceil(2).max(1));
+    let mut checked = 0;
+    let mut group_size = strict.len().div_ceil(2).max(1);
     loop {
         for candidates in chunks(&strict, failing, group_size) {
             if checked > STEPS_CHECKED_MAX {

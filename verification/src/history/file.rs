@@ -42,7 +42,8 @@ pub fn read(path: &Path) -> Result<Vec<Operation>, ReadError> {
 pub fn parse(input: impl BufRead) -> Result<Vec<Operation>, ReadError> {
     let mut history = Vec::new();
     for (index, text) in input.lines().enumerate() {
-        let (text, line) = (text?, index + 1);
+        let text = text?;
+        let line = index + 1;
         if text.trim().is_empty() {
             continue;
         }

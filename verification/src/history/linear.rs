@@ -118,7 +118,8 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(start: Start, steps: &'a [Step]) -> Self {
-        let (mut mentioned_until, mut written_until) = (BTreeMap::new(), BTreeMap::new());
+        let mut mentioned_until = BTreeMap::new();
+        let mut written_until = BTreeMap::new();
         for step in steps {
             if let Some(value) = mentioned_value(step.effect) {
                 raise_to(&mut mentioned_until, value, step.end.unwrap_or(u64::MAX));

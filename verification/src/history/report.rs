@@ -104,7 +104,8 @@ fn write_lines(f: &mut Formatter<'_>, key: &str, operations: &[&Operation]) -> f
 
 fn format_line(operation: &Operation, key: &str) -> String {
     let end = operation.response_time.map_or_else(|| "         ...".to_owned(), seconds);
-    let (call, client) = (seconds(operation.call), operation.client);
+    let call = seconds(operation.call);
+    let client = operation.client;
     format!(
         "{call} to {end}  client {client:<4} {} -> {}",
         format_action(&operation.action),

@@ -59,11 +59,13 @@ impl<B: Backend> Client<'_, B> {
     }
 
     async fn send_random_request(&mut self, period: u64) -> Result<(), Failure> {
-        let (session, key) = (self.session, self.key(period));
+        let session = self.session;
+        let key = self.key(period);
         let timeout = Duration::from_millis(self.pick(&POLL_TIMEOUTS_MS));
         match self.rng.u32(..100) {
             roll @ 0..10 => {
-                let (token, is_delete) = (None, roll == 0);
+                let token = None;
+                let is_delete = roll == 0;
                 session.write(vec![Change { key, token, is_delete }]).await
             }
             10..42 => {
@@ -107,7 +109,8 @@ impl<B: Backend> Client<'_, B> {
     }
 
     async fn read_range(&mut self, partition: &str) -> Result<(), Failure> {
-        let (reverse, limit) = (self.rng.u32(..4) == 0, self.pick(&[1, 2, 100]));
+        let reverse = self.rng.u32(..4) == 0;
+        let limit = self.pick(&[1, 2, 100]);
         let mut range = self.range(reverse);
         for _ in 0..=SORT_KEYS.len() {
             let page = self.session.read_range(partition, &range, limit).await?;

@@ -88,7 +88,8 @@ impl Log {
         for (key, history) in self.items.borrow().iter() {
             let operations: Vec<Operation> = history.iter().map(|(_, operation)| operation.clone()).collect();
             if let Some(violation) = items::check(&operations, nanos(purge_age)).first() {
-                let (rule, value) = (violation.rule, format_value(violation.value));
+                let rule = violation.rule;
+                let value = format_value(violation.value);
                 problems.push(Problem {
                     time: Duration::from_nanos(operations[violation.operation].span().end),
                     description: format!("{rule:?} ({value}) on {key:?}\n{}", format_history(history, violation)),
@@ -125,8 +126,11 @@ fn format_history(history: &[(&str, Operation)], violation: &Violation) -> Strin
         let (request, operation) = &history[index];
         let is_culprit = index == violation.operation;
         if is_culprit || position >= first_recent || violation.value.is_some_and(|value| changes(operation, value)) {
-            let (span, mark) = (operation.span(), if is_culprit { '>' } else { ' ' });
-            let (start, end, details) = (seconds(span.start), seconds(span.end), format_operation(operation));
+            let span = operation.span();
+            let mark = if is_culprit { '>' } else { ' ' };
+            let start = seconds(span.start);
+            let end = seconds(span.end);
+            let details = format_operation(operation);
             lines += &format!("{mark}{start:>10.6} {end:>10.6}  {request}: {details}\n");
         }
     }

@@ -79,7 +79,8 @@ impl<B: Backend> Session<'_, B> {
             counts.values += view.values.len() as u64;
             counts.bytes += view.values.iter().map(|value| encode(*value).len() as u64).sum::<u64>();
         }
-        let (mut range, mut indexed) = (KeyRange::default(), BTreeMap::new());
+        let mut range = KeyRange::default();
+        let mut indexed = BTreeMap::new();
         loop {
             let page = self.read_index(&range, INDEX_PAGE_KEYS).await?;
             indexed.extend(page.entries);
@@ -128,7 +129,9 @@ impl<B: Backend> Session<'_, B> {
     }
 
     pub(super) async fn insert(&self, key: &ItemKey) -> Result<(), Failure> {
-        let (key, token, is_delete) = (key.clone(), None, false);
+        let key = key.clone();
+        let token = None;
+        let is_delete = false;
         self.write(vec![Change { key, token, is_delete }]).await
     }
 

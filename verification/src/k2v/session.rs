@@ -138,7 +138,8 @@ impl<'a, B: Backend> Session<'a, B> {
             PolledItem::Changed(item) => ("k2v: an item poll returned a change", Some(item)),
             PolledItem::Purged => ("k2v: an item poll found its item purged", None),
             PolledItem::Unchanged => {
-                let (poll, view) = (Poll::Item, token.view.clone());
+                let poll = Poll::Item;
+                let view = token.view.clone();
                 self.log.count("k2v: an item poll timed out");
                 self.log.record(key.clone(), "item poll", Operation::Unchanged { span, poll, view });
                 return Ok(false);
@@ -168,7 +169,8 @@ impl<'a, B: Backend> Session<'a, B> {
         let items = changes.as_ref().map_or(&[][..], |changes| &changes.items);
         self.check_sort_keys(items, range);
         for sort in sort_keys(range) {
-            let (key, item) = (item_key(partition, sort), find(items, sort));
+            let key = item_key(partition, sort);
+            let item = find(items, sort);
             let operation = match (item, views.get(sort)) {
                 (None, Some(view)) => Operation::Unchanged { span, poll: Poll::Range, view: view.clone() },
                 (Some(_), _) | (None, None) => {

@@ -22,7 +22,8 @@ impl<B: Backend> Session<'_, B> {
     /// Polls idle items until `faults` has ended, and then checks that a write to each item makes its polls return.
     pub(crate) async fn with_waiting_polls<T>(&self, faults: impl Future<Output = T>) -> T {
         let key = |number| item_key(&format!("waiting/{number}"), SORT_KEYS[0]);
-        let (keys, faults_ended): (Vec<ItemKey>, _) = ((0..ITEMS).map(key).collect(), Cell::new(false));
+        let keys: Vec<ItemKey> = (0..ITEMS).map(key).collect();
+        let faults_ended = Cell::new(false);
         let polls = keys.iter().map(async |key| {
             tokio::join!(self.keep_polling_item(key, &faults_ended), self.keep_polling_range(key, &faults_ended));
         });

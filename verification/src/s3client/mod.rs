@@ -68,7 +68,8 @@ impl Session {
     /// Creates the client with this number, which also selects its first endpoint.
     pub fn new(client: u32, target: &Target, recorder: &Arc<Recorder>) -> Self {
         let connections = target.endpoints.iter().cloned().map(Connection::new).collect();
-        let (target, recorder) = (target.clone(), Arc::clone(recorder));
+        let target = target.clone();
+        let recorder = Arc::clone(recorder);
         Session { client, target, connections, endpoint_index: client as usize, recorder, operations: 0 }
     }
 
@@ -100,7 +101,8 @@ impl Session {
         };
         if deletion == BucketDeletion::Deleted {
             for call in [call, self.recorder.now()] {
-                let (prefix, after) = (prefix.to_owned(), String::new());
+                let prefix = prefix.to_owned();
+                let after = String::new();
                 let empty = Outcome::Page { entries: Vec::new(), until: None };
                 self.recorder.record(self.client, call, Action::List { prefix, after }, empty);
             }
@@ -165,7 +167,9 @@ impl Session {
 
     /// Lists all keys with a prefix, and returns the outcome of each page.
     pub async fn list(&mut self, prefix: &str) -> Vec<Outcome> {
-        let (mut outcomes, mut after, mut token) = (Vec::new(), String::new(), None);
+        let mut outcomes = Vec::new();
+        let mut after = String::new();
+        let mut token = None;
         loop {
             let (outcome, next) = self.list_page(prefix, &after, token.as_deref()).await;
             outcomes.push(outcome.clone());
@@ -217,7 +221,8 @@ impl Session {
     fn read(&self, key: &str, condition: &Condition, reply: Reply) -> (Outcome, Option<Bytes>) {
         match (reply.status, condition) {
             (StatusCode::OK, _) => {
-                let (body_md5, etag) = (etag_of(&reply.body), reply.etag().unwrap_or_default());
+                let body_md5 = etag_of(&reply.body);
+                let etag = reply.etag().unwrap_or_default();
                 // The ETag of a multipart object is not the MD5 of its body.
                 if etag != body_md5 && !self.recorder.has_multipart_md5(&etag, &body_md5) {
                     self.recorder.record_contradiction(format!("GET {key}: ETag {etag}, but the body is {body_md5}"));

@@ -117,7 +117,10 @@ impl Request {
     ) -> Result<hyper::Request<Full<Bytes>>, hyper::http::Error> {
         let mut headers = self.headers.clone();
         headers.push(("host".to_owned(), host.to_owned()));
-        let (method, path, query, body) = (self.method.as_str(), &self.path, &self.query, &self.body);
+        let method = self.method.as_str();
+        let path = &self.path;
+        let query = &self.query;
+        let body = &self.body;
         let signature_headers = sign::sign_for(
             self.service,
             &Unsigned { method, path, query, headers: &headers, body, payload: self.payload },

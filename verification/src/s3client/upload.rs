@@ -29,7 +29,8 @@ impl Session {
         let Some(id) = self.send(&initiate).await.response.ok().as_ref().and_then(upload_id) else {
             return not_completed("it could not be initiated");
         };
-        let (mut digests, mut part_list) = (Md5::new(), String::new());
+        let mut digests = Md5::new();
+        let mut part_list = String::new();
         for (number, part) in (1..).zip(parts) {
             if !self.send_part(key, &id, number, part).await {
                 return not_completed("a part was not stored");

@@ -130,7 +130,9 @@ async fn put(
     body: String,
     condition: WriteCondition,
 ) -> Result<Option<VersionId>, StoreError> {
-    let (origin, key, body) = (origin(), key(&name), Body::from_bytes(body.into_bytes()));
+    let origin = origin();
+    let key = key(&name);
+    let body = Body::from_bytes(body.into_bytes());
     let put = PutObject { condition, ..PutObject::default() };
     let info = store.put_object(&origin, &bucket, &key, put, body).await?.info;
     Ok(VersionId::from_metadata(&info.metadata))
@@ -144,7 +146,8 @@ impl Workload<'_> {
             self.set_versioning(Versioning::Enabled).await;
         }
         let add = async |name: String, body: &str| {
-            let (bucket, body) = (self.bucket.clone(), body.to_owned());
+            let bucket = self.bucket.clone();
+            let body = body.to_owned();
             let request = |store| put(store, bucket, name.clone(), body, WriteCondition::none());
             let version = require(self.world, 0, "PutObject", request).await.flatten();
             (name, version)
@@ -181,7 +184,8 @@ impl Workload<'_> {
         while !self.is_done.get() {
             let condition =
                 WriteCondition { if_match: is_conditional.then_some(EtagSet::Any), ..WriteCondition::none() };
-            let (bucket, body) = (self.bucket.clone(), self.world.journal.next_body_number().to_string());
+            let bucket = self.bucket.clone();
+            let body = self.world.journal.next_body_number().to_string();
             let request = |store| put(store, bucket, HOT.to_owned(), body, condition);
             let response = self.world.cluster.send(node, None, request).await;
             let is_written = matches!(response, Response::Received(Ok(_)));
@@ -199,10 +203,12 @@ impl Workload<'_> {
     async fn delete(&self, doomed: Vec<(String, Option<VersionId>)>) {
         let until = self.world.sim.now() + self.world.params.fault_time;
         let delete = |(name, version): (String, Option<VersionId>)| {
-            let (bucket, node) = (self.bucket.clone(), self.world.sim.below(self.world.cluster.len()));
+            let bucket = self.bucket.clone();
+            let node = self.world.sim.below(self.world.cluster.len());
             let delete = DeleteObject { version, ..DeleteObject::default() };
             let request = |store: ClusterStore| async move {
-                let (origin, key) = (origin(), key(&name));
+                let origin = origin();
+                let key = key(&name);
                 store.delete_object(&origin, &bucket, &key, delete).await
             };
             require(self.world, node, "DeleteObject", request)
@@ -232,7 +238,8 @@ impl Workload<'_> {
 
     /// Checks that exactly the deleted objects and versions are missing.
     async fn verify(&self, node: usize) {
-        let (body, keys) = (self.get(node, RESTORED).await, self.list_keys(node).await);
+        let body = self.get(node, RESTORED).await;
+        let keys = self.list_keys(node).await;
         let mut versions = self.list_versions(node, "").await.unwrap_or_default();
         versions.retain(|name| name != HOT);
         if body.as_deref() != Some(&b"first"[..])
@@ -245,7 +252,8 @@ impl Workload<'_> {
     }
 
     async fn get(&self, node: usize, name: &str) -> Option<Vec<u8>> {
-        let (bucket, key) = (self.bucket.clone(), key(name));
+        let bucket = self.bucket.clone();
+        let key = key(name);
         let request = |store: ClusterStore| async move {
             let reader = store.get_object(GetObject::current(&bucket, &key)).await.result?;
             let size = reader.info().size;
@@ -261,16 +269,19 @@ impl Workload<'_> {
     }
 
     async fn list_versions(&self, node: usize, prefix: &str) -> Option<Vec<String>> {
-        let (bucket, query) = (self.bucket.clone(), first_page(prefix));
+        let bucket = self.bucket.clone();
+        let query = first_page(prefix);
         let request = |store: ClusterStore| async move { list_versions(&store, &bucket, query).await };
         require(self.world, node, "ListObjectVersions", request).await.map(names)
     }
 
     async fn tag(&self, node: usize) {
         let tags = format!("number={}", self.world.journal.next_body_number());
-        let (bucket, change) = (self.bucket.clone(), InternalMetadataChange::from([(TAGS.to_owned(), Some(tags))]));
+        let bucket = self.bucket.clone();
+        let change = InternalMetadataChange::from([(TAGS.to_owned(), Some(tags))]);
         let request = |store: ClusterStore| async move {
-            let (origin, key) = (origin(), key(HOT));
+            let origin = origin();
+            let key = key(HOT);
             store
                 .change_internal_metadata(&origin, ObjectAddress::current(&bucket, &key), change)
                 .await

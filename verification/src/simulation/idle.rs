@@ -130,7 +130,8 @@ impl Round<'_> {
     }
 
     async fn run(&self) {
-        let (sim, nodes) = (&self.world.sim, 0..self.world.cluster.len());
+        let sim = &self.world.sim;
+        let nodes = 0..self.world.cluster.len();
         Box::pin(self.grant()).await;
         sim.sleep(self.lifetime()).await;
         join_all(nodes.clone().map(|node| self.send_request(node))).await;

@@ -37,7 +37,8 @@ pub(super) async fn set_rule(session: &Session, bucket: &BucketInfo, actions: &s
     let filter = format!("<Filter><Prefix>{EXPIRING}</Prefix></Filter>");
     let rule = format!("<Rule><ID>expire</ID><Status>Enabled</Status>{filter}{actions}</Rule>");
     let document = format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>");
-    let (world, change) = (&session.world, SettingsChange::from([(Setting::Lifecycle, Some(document))]));
+    let world = &session.world;
+    let change = SettingsChange::from([(Setting::Lifecycle, Some(document))]);
     if !session.change_settings(bucket, change, world.sim.now() + SETUP_TIMEOUT).await {
         let problem = format!("without faults, the lifecycle rule of {} cannot be set", bucket.name);
         world.journal.fail(problem);
@@ -98,10 +99,13 @@ impl ExpiringObjects {
 
     /// Writes objects and reads the latest ones, until `until`.
     pub(super) async fn run(&self, until: Duration) {
-        let (world, sim) = (&self.session.world, &self.session.world.sim);
+        let world = &self.session.world;
+        let sim = &self.session.world.sim;
         for number in (0_usize..).take_while(|_| sim.now() < until) {
-            let (path, call) = (self.path(number), world.journal.now());
-            let (node, size) = (sim.below(world.cluster.len()), *sim.pick(&[Size::Small, Size::Large]));
+            let path = self.path(number);
+            let call = world.journal.now();
+            let node = sim.below(world.cluster.len());
+            let size = *sim.pick(&[Size::Small, Size::Large]);
             let outcome = self.session.put(node, &path, size, Condition::Absent).await;
             self.writes.borrow_mut().push((path, call, outcome));
             sim.sleep_up_to(PAUSE_MAX).await;
@@ -111,13 +115,15 @@ impl ExpiringObjects {
     }
 
     fn path(&self, number: usize) -> ObjectPath {
-        let (bucket, key) = (self.bucket.clone(), format!("{EXPIRING}{number:03}"));
+        let bucket = self.bucket.clone();
+        let key = format!("{EXPIRING}{number:03}");
         ObjectPath { bucket, key }
     }
 
     /// Checks that every acknowledged object expires. The clocks must have been advanced.
     pub(super) async fn verify(&self) {
-        let (world, mut writes) = (&self.session.world, self.writes.borrow().clone());
+        let world = &self.session.world;
+        let mut writes = self.writes.borrow().clone();
         writes.retain(|(.., outcome)| *outcome == Outcome::Done);
         let remaining = async || {
             for (path, ..) in &writes {
@@ -147,7 +153,8 @@ impl ExpiringObjects {
         let age_min = DAY.saturating_sub(2 * inject::clock_error_max(&world.params));
         for (path, call, _) in self.writes.take() {
             let due = (call + nanos(age_min)).min(world.journal.now());
-            let (key, condition) = (path.name(), Condition::Always);
+            let key = path.name();
+            let condition = Condition::Always;
             let action = Action::Delete { key, condition };
             world.journal.record(CLIENT, due, action, unknown("a lifecycle rule"));
         }

@@ -170,7 +170,8 @@ pub fn run(setup: Setup) -> Run {
 }
 
 fn run_catching_panics(setup: Setup, workload: impl AsyncFnOnce(Setup, Simulation, World) -> Run) -> Run {
-    let (original_setup, partial) = (setup.clone(), Arc::new(OnceLock::new()));
+    let original_setup = setup.clone();
+    let partial = Arc::new(OnceLock::new());
     let shared_partial = Arc::clone(&partial);
     let result = catch_unwind(AssertUnwindSafe(|| {
         Simulation::run(setup.seed, async move |simulation| {
@@ -188,7 +189,8 @@ fn run_catching_panics(setup: Setup, workload: impl AsyncFnOnce(Setup, Simulatio
 
 /// Like [`run`], but also returns the traces that the nodes recorded. A panic is not caught.
 pub fn run_recorded(setup: Setup) -> (Run, Vec<TraceFile>) {
-    let (seed, recording) = (setup.seed, Recording::on());
+    let seed = setup.seed;
+    let recording = Recording::on();
     let shared_recording = recording.clone();
     let run = Simulation::run(seed, async move |simulation| {
         let (world, _watch) = World::begin(&setup, &simulation, &shared_recording);
@@ -249,7 +251,8 @@ async fn run_phases(world: &World, workloads: &Workloads, seed: u64) {
 /// tests offline reads runs before the random faults, and the restore of a snapshot after them. Returns whether the
 /// data of the cluster can still be checked.
 async fn fault_phase(world: &World, workloads: &Workloads, theft: Option<&Theft>) -> bool {
-    let (sim, params) = (&world.sim, &world.params);
+    let sim = &world.sim;
+    let params = &world.params;
     let head_start = dates::HEAD_START * u32::from(workloads.dates.is_some());
     let outage = (workloads.reads.as_ref()).zip(params.local_reads.filter(|reads| reads.has_outage));
     let outage_time = outage.map_or(Duration::ZERO, |(_, reads)| reads::outage::duration(reads));
@@ -279,12 +282,14 @@ async fn fault_phase(world: &World, workloads: &Workloads, theft: Option<&Theft>
 
 /// Checks the histories, and collects the violations of the run.
 fn conclude(setup: Setup, simulation: &Simulation, world: &World, workloads: &Workloads) -> Run {
-    let (journal, counters) = (&world.journal, world.counters.clone());
+    let journal = &world.journal;
+    let counters = world.counters.clone();
     if world.cluster.disk_loads() > 0 {
         counters.count("a read was repeated after a cache miss");
         journal.record_fault(Feature::ColdDisks);
     }
-    let (failures, faults) = (journal.failures(), journal.faults());
+    let failures = journal.failures();
+    let faults = journal.faults();
     let history = workloads.take_history();
     let verdict = history.check();
     let reporter = Reporter { history: &history.operations, faults: &faults };
@@ -321,7 +326,8 @@ impl World {
         let watch = errors.watch(simulation);
         let sim = SimHandle::new(simulation, setup.forced.clone());
         let params = Params::draw(&sim, setup);
-        let (counters, journal) = (Counters::default(), Journal::new(simulation));
+        let counters = Counters::default();
+        let journal = Journal::new(simulation);
         let cluster = SimulatedCluster::new(simulation, &params, setup.sabotage, recording, &journal, &counters);
         let world = World {
             sim,
@@ -398,7 +404,8 @@ impl Run {
             run.faults = journal.faults();
             run.history = journal.take().0;
             run.counters = counters.clone();
-            let (history, faults) = (&run.history, &run.faults);
+            let history = &run.history;
+            let faults = &run.faults;
             run.violations[0] += &format!("\n{}", Reporter { history, faults }.faults_until(Duration::MAX));
         }
         run

@@ -59,7 +59,8 @@ struct Restore<'a> {
 /// of the cluster can still be checked. If no clients run meanwhile, the snapshot misses so few commits that restarts
 /// can bring the log back to its earlier length.
 pub(super) async fn run(world: &World, has_clients: bool) -> bool {
-    let (sim, params) = (&world.sim, &world.params);
+    let sim = &world.sim;
+    let params = &world.params;
     inject::heal(world);
     if !has_clients {
         // The nodes repair what they have missed.
@@ -161,13 +162,15 @@ impl<'a> Restore<'a> {
     /// Takes a snapshot, lets the node commit further writes until its witnesses know of them, and restores the
     /// snapshot. Returns false if earlier faults have left the node unable to commit.
     async fn restore_snapshot(&self) -> bool {
-        let (world, sim) = (self.world, &self.world.sim);
+        let world = self.world;
+        let sim = &self.world.sim;
         for number in 0..KEYS {
             self.put("restored", number, Size::Small).await;
         }
         self.stop(&self.unaware);
         sim.sleep_up_to(STATUS_EXCHANGE_TIME / 2).await;
-        let (snapshot, commits) = (world.cluster.snapshot(VICTIM), self.commits());
+        let snapshot = world.cluster.snapshot(VICTIM);
+        let commits = self.commits();
         if world.params.restores_memory {
             self.memory.set(world.cluster.memory(VICTIM));
         }
@@ -198,7 +201,8 @@ impl<'a> Restore<'a> {
 
     /// Lets the restored node's log grow before any witness sees it: by restarts, and by writes if it has a majority.
     async fn run_without_witnesses(&self, with_unaware_peers: bool) {
-        let (world, sim) = (self.world, &self.world.sim);
+        let world = self.world;
+        let sim = &self.world.sim;
         self.stop(&self.witnesses);
         self.start(&[VICTIM]);
         if with_unaware_peers {
@@ -256,7 +260,8 @@ impl<'a> Restore<'a> {
 
     /// Restarts the rejected node while any of its peers are down.
     async fn restart_after_rejection(&self) {
-        let (world, sim) = (self.world, &self.world.sim);
+        let world = self.world;
+        let sim = &self.world.sim;
         let until = sim.now() + STATUS_EXCHANGE_TIME;
         while sim.now() < until {
             let peers = self.witnesses.iter().chain(&self.unaware).copied();

@@ -67,7 +67,8 @@ fn clients(world: &World) -> Vec<Session> {
 /// Limits the links, and runs the transfers that must all succeed.
 pub(super) async fn transfer_before_faults(world: &World) {
     limit_links(world);
-    let (clients, params) = (clients(world), &world.params);
+    let clients = clients(world);
+    let params = &world.params;
     transfer_without_failure(&clients, "first").await;
     if params.replicas >= 3 && params.injects(FaultClass::Processes) && world.sim.decide(Choice::UplinkRepair, 60) {
         Box::pin(repair(world, &clients)).await;
@@ -83,7 +84,8 @@ pub(super) async fn transfer_during_faults(world: &World, until: Duration) {
 }
 
 fn limit_links(world: &World) {
-    let (cluster, network) = (&world.cluster, world.cluster.network());
+    let cluster = &world.cluster;
+    let network = world.cluster.network();
     for (node, bytes_per_second) in world.params.uplinks.iter().enumerate() {
         network.set_uplink(&[cluster.peer(node)], *bytes_per_second);
         for other in 0..node {
@@ -148,9 +150,11 @@ async fn transfer(client: &Session, prefix: &str) -> Result<(), String> {
         bucket: world.journal.main_bucket().expect("the run starts by creating it"),
         key: format!("transfers/{prefix}-{}-{name}", client.number),
     };
-    let (large, small) = (path("large"), path("small"));
+    let large = path("large");
+    let small = path("small");
 
-    let (node, start) = (world.running_node(), world.sim.now());
+    let node = world.running_node();
+    let start = world.sim.now();
     let outcome = client.put_body(node, &large, body(world), Condition::Always).await;
     require(outcome == Outcome::Done, "upload", node, &outcome)?;
     if world.sim.now() - start > Duration::from_millis(BLOCK_TIMEOUT_MS) {
@@ -161,7 +165,8 @@ async fn transfer(client: &Session, prefix: &str) -> Result<(), String> {
     let outcome = client.put(node, &small, Size::Small, Condition::Always).await;
     require(outcome == Outcome::Done, "small write", node, &outcome)?;
 
-    let (node, start) = (world.running_node(), world.sim.now());
+    let node = world.running_node();
+    let start = world.sim.now();
     let outcome = client.get(node, &large).await;
     require(matches!(outcome, Outcome::Found { .. }), "download", node, &outcome)?;
     if world.sim.now() - start > Duration::from_millis(BLOCK_TIMEOUT_MS) {

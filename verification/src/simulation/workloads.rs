@@ -46,7 +46,8 @@ pub(super) async fn if_any<F: Future>(future: Option<F>) -> Option<F::Output> {
 impl Workloads {
     /// Creates the buckets and their initial data, before any fault.
     pub(super) async fn create(world: &World, simulation: &Simulation) -> Self {
-        let (params, selected) = (&world.params, world.params.workloads);
+        let params = &world.params;
+        let selected = world.params.workloads;
         if selected.ordinary || params.has(Feature::Snapshots) || !(selected.versions || selected.reads) {
             recovery::set_up(world).await;
         }
@@ -81,7 +82,8 @@ impl Workloads {
 
     /// Runs all clients and operators until `until`.
     pub(super) async fn run(&self, until: Duration) {
-        let (world, params) = (&self.world, &self.world.params);
+        let world = &self.world;
+        let params = &self.world.params;
         let client_host = self.simulation.node("clients");
         let ordinary = async {
             let numbers = 1..=params.clients;
@@ -140,7 +142,8 @@ impl Workloads {
 
     /// The checks of the recovery phase.
     pub(super) async fn verify(&self) {
-        let (world, is_ordinary) = (&self.world, self.world.params.workloads.ordinary);
+        let world = &self.world;
+        let is_ordinary = self.world.params.workloads.ordinary;
         // Objects must be readable at once. These checks also precede any advance of the clocks.
         if_any(self.dates.as_ref().map(Dates::verify)).await;
         Box::pin(recovery::read_main_bucket(world)).await;

@@ -123,7 +123,8 @@ impl Audit<'_> {
         let recorder = Arc::new(Recorder::start());
         let (mut session, _) = prepare(self.cluster.target(), &recorder).await?;
         self.cluster.kill(member).await?;
-        let (mut written, mut attempts) = (0, 0);
+        let mut written = 0;
+        let mut attempts = 0;
         let clock = Clock::start();
         while written < OBJECTS && attempts < ATTEMPTS_MAX && clock.elapsed() < WRITE_TIME_MAX {
             let body =

@@ -75,7 +75,8 @@ async fn write_first_line(inspector: &mut Session) -> Result<(), WorkloadError> 
 /// Appends lines for `duration`, each only after the previous one is known to be stored. Returns the client's number
 /// and its count of lines.
 async fn add_lines(client: u32, mut session: Session, duration: Duration) -> Result<(u32, u64), WorkloadError> {
-    let (clock, mut lines) = (Clock::start(), 0);
+    let clock = Clock::start();
+    let mut lines = 0;
     while clock.elapsed() < duration {
         add_line(&mut session, &format!("{client} {lines}\n")).await?;
         lines += 1;
@@ -124,7 +125,8 @@ fn check(body: &[u8], acknowledged: &BTreeMap<u32, u64>) -> Vec<String> {
         let stored = lines_by_client.remove(client).unwrap_or_default();
         let expected: Vec<u64> = (0..lines).collect();
         if stored != expected {
-            let (missing, duplicates) = (missing(&stored, lines), duplicates(&stored));
+            let missing = missing(&stored, lines);
+            let duplicates = duplicates(&stored);
             violations.push(format!(
                 "client {client}: of {lines} lines {missing:?} are missing and {duplicates:?} are duplicated"
             ));

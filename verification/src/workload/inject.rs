@@ -88,7 +88,8 @@ impl Injection<'_> {
     /// Pauses the node during several layout changes. When it resumes, it acts on outdated layouts.
     async fn pause_during_layout_changes(&mut self) -> Result<(), ClusterError> {
         let Some(operator) = self.operator else { return Ok(()) };
-        let (clock, before) = (Clock::start(), operator.applied());
+        let clock = Clock::start();
+        let before = operator.applied();
         self.cluster.pause(self.member)?;
         while operator.applied() < before + LAYOUTS_MISSED && clock.elapsed() < LAYOUT_WAIT_MAX {
             tokio::time::sleep(POLL_INTERVAL).await;

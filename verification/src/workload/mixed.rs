@@ -44,7 +44,8 @@ pub struct Mixed {
 pub async fn run(target: &Target, mixed: Mixed) -> Result<Outcome, WorkloadError> {
     let recorder = Arc::new(Recorder::start());
     let (mut inspector, target) = prepare(target, &recorder).await?;
-    let (clock, mut clients) = (Clock::start(), JoinSet::new());
+    let clock = Clock::start();
+    let mut clients = JoinSet::new();
     for number in 1..=mixed.clients {
         let rng = Rng::with_seed(mixed.seed.wrapping_mul(1_000_003).wrapping_add(number.into()));
         let session = Session::new(number, &target, &recorder);

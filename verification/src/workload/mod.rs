@@ -121,7 +121,8 @@ pub enum WorkloadError {
 async fn prepare(target: &Target, recorder: &Arc<Recorder>) -> Result<(Session, Target), WorkloadError> {
     let bucket = format!("{}-{:08x}", target.bucket, fastrand::u32(..));
     let target = Target { bucket, ..target.clone() };
-    let (clock, mut session) = (Clock::start(), Session::new(INSPECTOR, &target, recorder));
+    let clock = Clock::start();
+    let mut session = Session::new(INSPECTOR, &target, recorder);
     while let Err(last_response) = session.create_bucket().await {
         if clock.elapsed() > Duration::from_millis(RETRY_TIMEOUT_MS) {
             return Err(WorkloadError::NotServing { action: "create a bucket", last_response });

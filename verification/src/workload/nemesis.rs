@@ -199,7 +199,8 @@ async fn inject_faults(
     schedule: &Schedule,
     mut done_receiver: Receiver<()>,
 ) -> Result<FaultLog, ClusterError> {
-    let (mut rng, mut injected) = (Rng::with_seed(schedule.seed), FaultLog::default());
+    let mut rng = Rng::with_seed(schedule.seed);
+    let mut injected = FaultLog::default();
     let mut remaining = Vec::new();
     while !schedule.faults.is_empty() {
         let pause = schedule.every.mul_f64(0.5 + rng.f64());

@@ -67,7 +67,8 @@ struct Node {
 impl Operator {
     /// Changes the layout repeatedly until `done_receiver` is signalled.
     pub async fn change_repeatedly(&self, mut done_receiver: Receiver<()>) -> Changes {
-        let (mut rng, mut changes) = (Rng::with_seed(self.seed), Changes::default());
+        let mut rng = Rng::with_seed(self.seed);
+        let mut changes = Changes::default();
         while tokio::time::timeout(self.every.mul_f64(0.5 + rng.f64()), &mut done_receiver).await.is_err() {
             let via = rng.u16(1..=self.nodes);
             match self.change(&mut rng, via).await {

@@ -27,7 +27,8 @@ pub async fn run(target: &Target, race: Race) -> Result<Outcome, WorkloadError> 
     let responses = run_clients(&target, race, &recorder).await;
     let mut violations = Vec::new();
     for key in 0..race.keys {
-        let (responses, name) = (&responses[key as usize], key_name(key));
+        let responses = &responses[key as usize];
+        let name = key_name(key);
         let (final_read, _) = read_with_retries(&mut inspector, &name).await?;
         violations.extend(check(responses, &final_read).map(|violation| format!("{name}: {violation}")));
     }
@@ -40,7 +41,8 @@ async fn run_clients(target: &Target, race: Race, recorder: &Arc<Recorder>) -> V
     let start = Arc::new(Barrier::new(race.clients as usize));
     let mut clients = JoinSet::new();
     for client in 1..=race.clients {
-        let (mut session, start) = (Session::new(client, target, recorder), Arc::clone(&start));
+        let mut session = Session::new(client, target, recorder);
+        let start = Arc::clone(&start);
         clients.spawn(async move {
             let mut responses = Vec::new();
             for key in 0..race.keys {
@@ -92,7 +94,9 @@ mod tests {
 
     #[test]
     fn race_needs_one_winner_or_an_unknown_outcome() {
-        let (done, refused, unknown) = (Response::Done, Response::Refused, Response::Unknown { reason: String::new() });
+        let done = Response::Done;
+        let refused = Response::Refused;
+        let unknown = Response::Unknown { reason: String::new() };
         let stored = Response::Found { value: "x".to_owned() };
         let check = |responses: &[&Response], final_read: &Response| {
             let responses: Vec<(u32, Response)> =

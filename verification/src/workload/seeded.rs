@@ -163,7 +163,9 @@ pub const TABLE_HEADER: &str = "| guard left out | name | reported by | seconds 
 impl BugSearch {
     /// Searches for one bug.
     pub async fn run_for(&self, bug: Bug) -> std::io::Result<BugResult> {
-        let (clock, mut runs, mut detection) = (Clock::start(), 0, None);
+        let clock = Clock::start();
+        let mut runs = 0;
+        let mut detection = None;
         while detection.is_none() && (runs == 0 || clock.elapsed() < self.limit) {
             let environment = vec![(BUG_VARIABLE.to_owned(), bug.name.to_owned())];
             let (kind, violation) = match bug.detector {

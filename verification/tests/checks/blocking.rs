@@ -49,7 +49,8 @@ fn may_block(text: &str) -> bool {
 
 #[test]
 fn server_code_accesses_files_only_off_the_network_threads() {
-    let (root, mut files) = (root(), Vec::new());
+    let root = root();
+    let mut files = Vec::new();
     for directory in SERVER_DIRECTORIES {
         collect_text_files(&root.join(directory), &root, &mut files);
     }

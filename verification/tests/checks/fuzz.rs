@@ -80,7 +80,8 @@ fn corpus_is_small_and_every_directory_has_a_target() {
 #[test]
 fn mutation_finds_a_panicking_parser() {
     let fragile: fn(&[u8]) = |data| assert!(!data.windows(2).any(|pair| pair == [0xff, 0xff]));
-    let (seeds, mut rng) = (vec![b"a message".to_vec()], Rng::with_seed(1));
+    let seeds = vec![b"a message".to_vec()];
+    let mut rng = Rng::with_seed(1);
     let fails = (0..MUTATED_INPUTS).any(|_| {
         let input = mutated(&seeds, &mut rng);
         catch_unwind(AssertUnwindSafe(|| fragile(&input))).is_err()

@@ -224,7 +224,8 @@ fn conflict_in_a_long_history_is_shrunk() {
         history.push(put_if(step * 10, step * 10 + 5, &format!("step {step}"), condition, Outcome::Done));
         history.push(get(step * 10 + 6, step * 10 + 8, Some(&format!("step {step}"))));
     }
-    let (length, end) = (history.len(), 100_000);
+    let length = history.len();
+    let end = 100_000;
     history.extend([delete(end, end + 1), put_if(end + 2, end + 3, "a", Condition::Absent, unknown())]);
     history.extend([get(end + 4, end + 5, Some("a")), delete(end + 6, end + 7), get(end + 8, end + 9, None)]);
     history.push(get(end + 10, end + 11, Some("a")));

@@ -65,7 +65,8 @@ proptest! {
     fn address_book_is_independent_of_the_order_of_updates(
         (updates, shuffled) in contacts().prop_flat_map(|updates| (Just(updates.clone()), Just(updates).prop_shuffle())),
     ) {
-        let (mut first, mut second) = (book(9), book(9));
+        let mut first = book(9);
+        let mut second = book(9);
         for contact in &updates {
             let before = first.contact(contact.name.key).map_or(0, |entry| entry.number);
             first.merge(contact.clone());
@@ -79,7 +80,8 @@ proptest! {
 
     #[test]
     fn address_books_converge_after_an_exchange(first_updates in contacts(), second_updates in contacts()) {
-        let (mut first, mut second) = (book(8), book(9));
+        let mut first = book(8);
+        let mut second = book(9);
         first_updates.into_iter().for_each(|contact| first.merge(contact));
         second_updates.into_iter().for_each(|contact| second.merge(contact));
         for contact in first.contacts() {

@@ -52,7 +52,8 @@ impl Node {
             status = serde_json::from_slice(&run(arguments, "--config", &self.config).stdout).unwrap_or_default();
             status["overall"]["state"] == state
         });
-        let (overall, log) = (&status["overall"], self.process.log());
+        let overall = &status["overall"];
+        let log = self.process.log();
         assert!(is_reached, "the node does not become {state}: {overall:#}\n{log}");
         status
     }
@@ -102,7 +103,8 @@ fn full_disk_is_reported_before_a_write() {
 fn first_start_on_a_full_disk_names_the_space_it_needs() {
     in_a_namespace("disk_health::first_start_on_a_full_disk_names_the_space_it_needs", |disk| {
         run_checked("mount", &["-t", "tmpfs", "-o", "size=96m", "tmpfs"], disk);
-        let (config, filler) = (configure(disk), disk.join("filler"));
+        let config = configure(disk);
+        let filler = disk.join("filler");
         std::fs::write(&filler, vec![1; 94 << 20]).unwrap();
         let output = run(&["server"], "--config", &config);
         let message = String::from_utf8_lossy(&output.stderr);
@@ -115,7 +117,8 @@ fn first_start_on_a_full_disk_names_the_space_it_needs() {
 #[test]
 fn frozen_disk_is_named() {
     in_a_namespace("disk_health::frozen_disk_is_named", |directory| {
-        let (image, disk) = (directory.join("image"), directory.join("disk"));
+        let image = directory.join("image");
+        let disk = directory.join("disk");
         File::create(&image).unwrap().set_len(128 << 20).unwrap();
         std::fs::create_dir(&disk).unwrap();
         run_checked("mkfs.ext4", &["-q"], &image);

@@ -67,7 +67,8 @@ impl Fixture {
     /// Writes a new object with random content.
     async fn put(&mut self, bytes: usize) -> Outcome {
         self.object_count += 1;
-        let (key, mut body) = (format!("object-{:05}", self.object_count), vec![0; bytes]);
+        let key = format!("object-{:05}", self.object_count);
+        let mut body = vec![0; bytes];
         fastrand::fill(&mut body);
         let body = Bytes::from(body);
         let outcome = self.session.put(&key, body.clone(), Condition::Always).await;

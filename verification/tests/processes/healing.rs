@@ -56,7 +56,8 @@ fn full_redundancy_returns_under_load_without_a_command() {
 
 async fn lose_a_node(directory: &Path) {
     let launch = launch(directory, 4, Shape::Servers);
-    let (mut cluster, operator) = (Cluster::start(&launch).await.unwrap(), Operator(directory));
+    let mut cluster = Cluster::start(&launch).await.unwrap();
+    let operator = Operator(directory);
     let mut target = cluster.target().clone();
     target.attempts = SDK_DEFAULT_ATTEMPTS;
     assert_eq!(operator.json("status")["healing"]["after_s"], Value::Null);

@@ -231,7 +231,8 @@ async fn corrupt_block_files(fixture: &mut Fixture) {
     let stored = blocks_in(&directory);
     assert_eq!(stored.len(), 2 * OBJECTS);
     let mut files = stored.iter();
-    let ((deleted, _), (corrupt, data)) = (files.next().unwrap(), files.next().unwrap());
+    let (deleted, _) = files.next().unwrap();
+    let (corrupt, data) = files.next().unwrap();
     let mut data = data.clone();
     *data.last_mut().unwrap() ^= 1;
     fs::remove_file(deleted).unwrap();

@@ -71,7 +71,8 @@ async fn object_store_integration_suite_passes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_objects_and_buckets_return_not_found() {
     let fixture = Fixture::start().await;
-    let (store, missing) = (fixture.client().build().unwrap(), Path::from("not/there"));
+    let store = fixture.client().build().unwrap();
+    let missing = Path::from("not/there");
     assert!(matches!(store.get(&missing).await, Err(Error::NotFound { .. })));
     store.delete(&missing).await.unwrap();
     let store = fixture.client().with_bucket_name("not-there").build().unwrap();

@@ -61,8 +61,8 @@ async fn correct_store_passes_every_workload() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retrying_clients_see_no_error_from_a_node_that_disconnects() {
-    let (store, closing_listener) =
-        (FaultyStore::start(Bug::None).await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let store = FaultyStore::start(Bug::None).await;
+    let closing_listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut target = target(&store);
     target.endpoints[0] = Endpoint(closing_listener.local_addr().unwrap().to_string());
     target.attempts = SDK_DEFAULT_ATTEMPTS;

@@ -33,7 +33,8 @@ const SHORT: &str = "--profile k2v --nodes 3 --safety-max-s 6";
 const EAGER_WRITES: &str = "--profile k2v --nodes 1 --safety-max-s 6 --sabotage eager-writes";
 
 fn assert_claims_hold_and_traces_replay(runs: Runs) {
-    let (counters, mut replayed) = (Counters::default(), [0; 8]);
+    let counters = Counters::default();
+    let mut replayed = [0; 8];
     runs.until(|setup| {
         let (run, trace) = run_recorded(setup);
         let report = replay(trace);
@@ -51,7 +52,8 @@ fn assert_claims_hold_and_traces_replay(runs: Runs) {
 }
 
 fn assert_lost_writes_detected(runs: Runs) {
-    let (mut is_in_history, mut is_in_trace) = (false, false);
+    let mut is_in_history = false;
+    let mut is_in_trace = false;
     runs.until(|setup| {
         let (run, trace) = run_recorded(setup);
         let report = replay(trace);

@@ -122,7 +122,8 @@ struct Client {
 }
 
 fn start_node(process: &SimulatedNode, me: &Member, members: &[Member], network: &SimulatedNetwork) -> ClusterStore {
-    let (env, latency) = (process.env(), Duration::from_micros(100));
+    let env = process.env();
+    let latency = Duration::from_micros(100);
     let flush = Flush::After { least: latency, most: latency };
     let (rows, opened) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
     let parts = NodeParts {

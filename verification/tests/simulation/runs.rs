@@ -154,7 +154,9 @@ pub(crate) fn assert_good(run: &Run) {
 /// Requires that a seed gives the same run twice, and that the next seed gives another.
 pub(crate) fn assert_deterministic(options: &str) {
     let [setup, next_setup] = Runs::forced([options]).first();
-    let (first, second, other) = (run(setup.clone()), run(setup), run(next_setup));
+    let first = run(setup.clone());
+    let second = run(setup);
+    let other = run(next_setup);
     assert_eq!(first.digest, second.digest);
     assert_eq!(first.history, second.history);
     assert_eq!(first.faults, second.faults);

@@ -35,7 +35,8 @@ const SOUND: [&str; 2] = ["blocks-move", "space-comes-back"];
 
 #[test]
 fn correct_nodes_diverge_from_exactly_the_counterexamples() {
-    let (files, mut documented) = (saved_scenarios(), documented());
+    let files = saved_scenarios();
+    let mut documented = documented();
     assert!(files.len() >= SAVED_MIN);
     for file in files {
         let report = replay_file(&file);
@@ -108,7 +109,8 @@ fn correct_nodes_diverge_at_the_guard_that_the_mutant_removes() {
 fn scenario_replay_is_deterministic() {
     for name in ["no-write-back", "drops-early", "reference-without-data"] {
         let file = format!("{}/../model/scenarios/{name}.json", env!("CARGO_MANIFEST_DIR"));
-        let (first, second) = (replay_file(Path::new(&file)), replay_file(Path::new(&file)));
+        let first = replay_file(Path::new(&file));
+        let second = replay_file(Path::new(&file));
         assert_eq!((first.divergence, first.history), (second.divergence, second.history));
     }
 }

@@ -11,8 +11,13 @@ const SABOTAGES: [&str; 3] = ["eager-writes", "lost-batches", "old-copies"];
 /// Requires that every trace replays, and that the traces have every kind of record. For each of the cluster `sizes`, a
 /// run must have crashes and much traffic.
 fn assert_traces_replay(runs: Runs, mut sizes: Vec<usize>) {
-    let (mut syncs, mut elections, mut electors, mut deletions) = (0, 0, 0, 0);
-    let (mut rejections, mut layouts, mut purges) = (0, 0, 0);
+    let mut syncs = 0;
+    let mut elections = 0;
+    let mut electors = 0;
+    let mut deletions = 0;
+    let mut rejections = 0;
+    let mut layouts = 0;
+    let mut purges = 0;
     runs.until(|setup| {
         let nodes = setup.nodes;
         let (run, parts) = run_recorded(setup);

@@ -98,7 +98,8 @@ impl Variable {
     /// The upper-case (implicitly quantified) variable of this sort with this number. `sort` must be one of
     /// [`Sort::DOMAINS`].
     pub(super) fn numbered(sort: Sort, number: u8) -> Variable {
-        let (letter, digit) = (b"NQRSL"[sort as usize], Some(b'0'.wrapping_add(number)));
+        let letter = b"NQRSL"[sort as usize];
+        let digit = Some(b'0'.wrapping_add(number));
         Variable { letter, digit, sort }
     }
 

@@ -134,9 +134,12 @@ impl<'a> Parser<'a> {
 
     /// A chain such as `S < T <= B` is the conjunction of its comparisons.
     fn comparison(&mut self) -> Parsed<Formula> {
-        let (mut left, mut parts) = (self.atom()?, Vec::new());
+        let mut left = self.atom()?;
+        let mut parts = Vec::new();
         while ["<", "<=", "=", "!="].contains(&self.peek()) {
-            let (operator, right, sort) = (self.advance(), self.atom()?, self.sort(&left));
+            let operator = self.advance();
+            let right = self.atom()?;
+            let sort = self.sort(&left);
             self.check(&right, sort)?;
             if operator.starts_with('<') && !Sort::ORDERED.iter().any(|(ordered, _)| *ordered == sort) {
                 return Err(format!("`{operator}` compares stamps or layouts, not a {}", sort.name()));

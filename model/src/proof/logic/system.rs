@@ -135,7 +135,8 @@ impl System {
     }
 
     fn declare(&mut self, text: &str) -> Parsed<()> {
-        let (symbols, definitions) = (self.symbols.clone(), self.definitions.clone());
+        let symbols = self.symbols.clone();
+        let definitions = self.definitions.clone();
         let parser = &mut Parser::new(text, &symbols, &definitions);
         match parser.name()? {
             "fixed" => self.symbol(parser, Kind::Fixed)?,
@@ -169,7 +170,8 @@ impl System {
     }
 
     fn symbol(&mut self, parser: &mut Parser<'_>, kind: Kind) -> Parsed<()> {
-        let (name, pattern) = (self.new_name(parser)?, parser.parameters()?);
+        let name = self.new_name(parser)?;
+        let pattern = parser.parameters()?;
         if let Some(variable) = pattern.iter().find(|variable| variable.is_parameter()) {
             return Err(format!("the argument `{variable}` must be a capital"));
         }
@@ -180,7 +182,8 @@ impl System {
         }
         let arguments = pattern.iter().map(|variable| variable.sort()).collect();
         if kind != Kind::Fixed && parser.accept("=") {
-            let (symbol, value) = (self.symbols.len(), parser.of_sort(result)?);
+            let symbol = self.symbols.len();
+            let value = parser.of_sort(result)?;
             self.check_fixed(&value, "an initial value")?;
             check_value(&value, &pattern)?;
             self.initial.push(Update { symbol, pattern, value });
@@ -197,7 +200,8 @@ impl System {
     }
 
     fn definition(&mut self, parser: &mut Parser<'_>) -> Parsed<()> {
-        let (name, parameters) = (self.new_name(parser)?, parser.parameters()?);
+        let name = self.new_name(parser)?;
+        let parameters = parser.parameters()?;
         parser.expect(":")?;
         let body = parser.of_sort(Sort::Bool)?;
         check_bound(&body, &parameters)?;
@@ -274,7 +278,8 @@ fn clause(parser: &mut Parser<'_>, keyword: &str, symbols: &[Symbol], action: &m
         action.guards.push(Named { name, formula });
         return Ok(());
     }
-    let (symbol, pattern) = (parser.symbol(name)?, parser.parameters()?);
+    let symbol = parser.symbol(name)?;
+    let pattern = parser.parameters()?;
     if symbols[symbol].kind == Kind::Fixed || action.update(symbol).is_some() {
         return Err(format!("`{name}` is fixed, or is already set by this action"));
     }

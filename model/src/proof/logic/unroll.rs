@@ -82,7 +82,8 @@ impl Unrolling<'_> {
         arguments: &[Variable],
         otherwise: Formula,
     ) -> Formula {
-        let (mut terms, mut conditions) = (parameters.clone(), vec![is_taken.clone()]);
+        let mut terms = parameters.clone();
+        let mut conditions = vec![is_taken.clone()];
         for (variable, argument) in update.pattern.iter().zip(arguments) {
             let argument = Formula::Variable(*argument);
             match parameters.get(variable) {

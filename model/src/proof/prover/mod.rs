@@ -106,7 +106,8 @@ fn check_obligations(
     mut session: Session,
     save: Option<(&Path, &str)>,
 ) -> io::Result<Outcome> {
-    let (obligations, solver) = (obligations::all(system), solver.name());
+    let obligations = obligations::all(system);
+    let solver = solver.name();
     let mut proved = 0;
     for obligation in &obligations {
         let query = obligation.query.to_string();
@@ -133,7 +134,8 @@ fn check_obligations(
 /// Checks that some execution makes the premise of each theorem true. The invariants would also imply a theorem whose
 /// premise is never true.
 fn check_premises(out: &mut impl Write, system: &System, steps: usize, session: &mut Session) -> io::Result<Outcome> {
-    let (mut reachable, mut total) = (0, 0);
+    let mut reachable = 0;
+    let mut total = 0;
     for theorem in &system.theorems {
         'premises: for premise in theorem.formula.premises() {
             total += 1;
@@ -158,7 +160,8 @@ fn check_premises(out: &mut impl Write, system: &System, steps: usize, session: 
 }
 
 fn check_guards(out: &mut impl Write, system: &System, mut session: Session) -> io::Result<Outcome> {
-    let (mut needed, mut total) = (0, 0);
+    let mut needed = 0;
+    let mut total = 0;
     for action in &system.actions {
         'guards: for guard in &action.guards {
             total += 1;

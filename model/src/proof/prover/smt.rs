@@ -58,11 +58,13 @@ impl Query<'_> {
         }
         for symbol in &self.system.symbols {
             let arguments: Vec<_> = symbol.arguments.iter().map(|sort| smt_sort(*sort)).collect();
-            let (arguments, result) = (arguments.join(" "), smt_sort(symbol.result));
+            let arguments = arguments.join(" ");
+            let result = smt_sort(symbol.result);
             writeln!(out, "(declare-fun {}.old ({arguments}) {result})", symbol.name)?;
         }
         for (sort, least) in Sort::ORDERED {
-            let (le, s) = (format!("le_{}", sort.name()), smt_sort(sort));
+            let le = format!("le_{}", sort.name());
+            let s = smt_sort(sort);
             writeln!(
                 out,
                 "(declare-fun {le} ({s} {s}) Bool)\n\
@@ -90,7 +92,9 @@ impl Query<'_> {
 impl Printer<'_, '_> {
     fn definition(&mut self, update: &Update) -> fmt::Result {
         let symbol = &self.query.system.symbols[update.symbol];
-        let (mut binders, mut arguments, mut matches) = (String::new(), String::new(), String::new());
+        let mut binders = String::new();
+        let mut arguments = String::new();
+        let mut matches = String::new();
         for variable in &update.pattern {
             let mut argument = variable.to_string();
             if variable.is_parameter() {
@@ -100,7 +104,8 @@ impl Printer<'_, '_> {
             binders += &format!("({argument} {})", smt_sort(variable.sort()));
             arguments += &format!(" {argument}");
         }
-        let (symbol, result) = (&symbol.name, smt_sort(symbol.result));
+        let result = smt_sort(symbol.result);
+        let symbol = &symbol.name;
         write!(self.out, "(define-fun {symbol}.new ({binders}) {result} ")?;
         if matches.is_empty() {
             self.formula(&update.value)?;

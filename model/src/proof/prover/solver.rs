@@ -80,8 +80,10 @@ impl Drop for Session {
 /// Returns an interpreter that has the pinned solvers. The first call installs them in the target directory.
 pub(super) fn install(out: &mut impl Write) -> io::Result<PathBuf> {
     let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| repository().join("target"), PathBuf::from);
-    let (environment, requirements) = (target.join("proof-solvers"), file("requirements.txt"));
-    let (python, installed) = (environment.join("bin/python"), environment.join("requirements.txt"));
+    let environment = target.join("proof-solvers");
+    let requirements = file("requirements.txt");
+    let python = environment.join("bin/python");
+    let installed = environment.join("requirements.txt");
     let pinned = fs::read(&requirements).map_err(|error| io::Error::other(format!("{requirements:?}: {error}")))?;
     if python.exists() && fs::read(&installed).is_ok_and(|installed| installed == pinned) {
         return Ok(python);

@@ -143,7 +143,8 @@ impl<'a> Execution<'a> {
         let witness = witness.max_by_key(|reply| reply.stamp == stamp);
         let witness = witness.map_or(0, |reply| reply.node);
         self.instance.round_mut(round).sources = Some(nodes);
-        let (round, stamp) = (round as u64, encode(stamp));
+        let round = round as u64;
+        let stamp = encode(stamp);
         self.step("judge", &[("r", round), ("q", nodes), ("s", stamp), ("m", witness)])
     }
 

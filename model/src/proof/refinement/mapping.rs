@@ -112,7 +112,8 @@ impl<'a> Mapping<'a> {
                 self.view(node, old.layout_state.view, new.layout_state.view)
             }
             Action::Decide => {
-                let (newest, oldest) = (u64::from(before.decided), oldest_needed(before).0);
+                let newest = u64::from(before.decided);
+                let oldest = oldest_needed(before).0;
                 let parameters = [("k", newest), ("e", newest + 1), ("c", oldest)];
                 self.execution.step("elect", &parameters)
             }
@@ -142,8 +143,10 @@ impl<'a> Mapping<'a> {
         let Transition { world, before, .. } = *transition;
         let mut served = before.clone();
         let call_reply = world.serve_current_request(&mut served, op, column);
-        let (op, column) = (usize::from(op), usize::from(column));
-        let (node, replica) = (transition.nodes[column], &*served.columns[column]);
+        let op = usize::from(op);
+        let column = usize::from(column);
+        let node = transition.nodes[column];
+        let replica = &*served.columns[column];
         let Progress::Running(running) = &before.ops[op].progress else {
             unreachable!("only running operations send requests")
         };
@@ -188,7 +191,8 @@ impl<'a> Mapping<'a> {
     /// The state that a reply reports, or `None` for a rejection. Fields that the message omits are read from the
     /// replica.
     fn reply(&self, node: u64, replica: &Column, call: &Call, call_reply: CallReply) -> Option<Reply> {
-        let (mut cell, mut watermark) = (self.cell(replica).clone(), replica.watermark);
+        let mut cell = self.cell(replica).clone();
+        let mut watermark = replica.watermark;
         match call_reply {
             CallReply::Row(register::Reply::Row { accepted }) => cell.accepted = accepted,
             CallReply::Row(register::Reply::Accept) => cell.accepted = value_to_store(call).cloned(),
@@ -241,7 +245,8 @@ impl<'a> Mapping<'a> {
         self.view(node, old.layout_state.view, new.layout_state.view)?;
         let empty = Cell::default();
         let has_entered = old.layout_state.entered != new.layout_state.entered;
-        let (old, new) = (if has_entered { &empty } else { self.cell(old) }, self.cell(new));
+        let old = if has_entered { &empty } else { self.cell(old) };
+        let new = self.cell(new);
         match &new.accepted {
             Some(value) if new.accepted != old.accepted => self.execution.take(node, value),
             _ if new.promised != old.promised => {
@@ -280,7 +285,9 @@ impl<'a> Mapping<'a> {
         let Some(column) = transition.world.sync_column(op) else {
             return Ok(());
         };
-        let (node, old, new) = (transition.nodes[column], &from.columns[column], &transition.after.columns[column]);
+        let node = transition.nodes[column];
+        let old = &from.columns[column];
+        let new = &transition.after.columns[column];
         self.view(node, old.layout_state.view, new.layout_state.view)?;
         let copied = self.cell(new).ballot();
         if let Some(pull) = self.operations[op].pull
@@ -296,7 +303,8 @@ impl<'a> Mapping<'a> {
 
     /// The decisions of an operation's coordinator.
     fn coordinator(&mut self, transition: &Transition<'_>, op: usize) -> Checked {
-        let (old, new) = (&transition.before.ops[op], &transition.after.ops[op]);
+        let old = &transition.before.ops[op];
+        let new = &transition.after.ops[op];
         if let Some(column) = transition.world.sync_column(op) {
             self.sync(transition, op, column)?;
         }
@@ -354,7 +362,9 @@ impl<'a> Mapping<'a> {
     /// Maps the steps in which a sync raises its node's purge watermark, finishes or stops.
     fn sync(&mut self, transition: &Transition<'_>, op: usize, column: usize) -> Checked {
         let Transition { before, after, .. } = *transition;
-        let (node, old, new) = (transition.nodes[column], &before.columns[column], &after.columns[column]);
+        let node = transition.nodes[column];
+        let old = &before.columns[column];
+        let new = &after.columns[column];
         let raised_under = |state: &State| match &state.ops[op].progress {
             Progress::Running(running) if running.raised => Some(running.view),
             Progress::Running(_) | Progress::Waiting | Progress::Responded { .. } => None,
@@ -376,7 +386,8 @@ impl<'a> Mapping<'a> {
 
     /// Checks that the abstract state of a node equals its real state.
     fn compare(&mut self, node: u64, replica: &Column) -> Checked {
-        let (layout_state, cell) = (replica.layout_state, self.cell(replica));
+        let layout_state = replica.layout_state;
+        let cell = self.cell(replica);
         let layouts = [
             ("knows", layout_state.view.hi.0),
             ("beyond", layout_state.view.hi.0 - 1),

@@ -141,7 +141,9 @@ fn check_sizes(
     if limits.states + limits.walks == 0 {
         return Err(io::Error::other("nothing would be checked; raise --states or --walks"));
     }
-    let (mut transitions, mut used, mut premises) = (0, BTreeSet::new(), Premises::of(system));
+    let mut transitions = 0;
+    let mut used = BTreeSet::new();
+    let mut premises = Premises::of(system);
     writeln!(out, "{name}:")?;
     for (title, world) in worlds {
         let report = check(system, title, world, limits, &mut premises);
@@ -150,14 +152,16 @@ fn check_sizes(
             return print(out, counterexample, arguments).map(|()| Outcome::Otherwise);
         }
         let extent = if report.complete { "all" } else { "nearest" };
-        let (states, walks) = (report.states, limits.walks);
+        let states = report.states;
+        let walks = limits.walks;
         writeln!(out, "refines  {title:<66} {extent} {states} states, {walks} walks")?;
         transitions += report.transitions;
         used.extend(report.actions);
     }
     let names = system.actions.iter().map(|action| &*action.name);
     let missing: Vec<&str> = names.filter(|name| !used.contains(*name)).collect();
-    let (sizes, actions) = (worlds.len(), system.actions.len());
+    let sizes = worlds.len();
+    let actions = system.actions.len();
     writeln!(out, "{transitions} transitions in {sizes} sizes used {} of {actions} actions", used.len())?;
     if !missing.is_empty() {
         writeln!(out, "not used: {}", missing.join(", "))?;

@@ -47,7 +47,8 @@ impl Exchanges<'_> {
     {
         let name = format!("{kind} in partition {} at {}", run.partition.0, names::node(self.node));
         let mut replayer = Replayer::new(name, create(run.argument, run.sets.clone()));
-        let (mut phase, mut sets) = (Phase::Unstarted, run.sets);
+        let mut phase = Phase::Unstarted;
+        let mut sets = run.sets;
         for event in run.events {
             match event {
                 ExchangeEvent::Sent(view, recipients) => {

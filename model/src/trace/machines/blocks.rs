@@ -77,7 +77,8 @@ impl Blocks {
         let state = self.0.entry((step.partition, reference.block)).or_default();
         let reason = match &step.why {
             Release::Dead(subject) => {
-                let (version, until) = (short_version(subject.version), subject.until);
+                let version = short_version(subject.version);
+                let until = subject.until;
                 format!("version {version}, proposed until {until}, is dead")
             }
             Release::Left => "the node left the partition".to_owned(),
@@ -152,7 +153,8 @@ impl Blocks {
 pub(crate) fn check_placement(node: NodeId, run: &PlaceRun) -> Result<MachineCounts, Mismatch> {
     let machine = format!("the placement of block {} at {}", short_name(run.block.name), describe::node(node));
     let placing: Placing<Sound> = Placing::new(run.block, run.sets.clone());
-    let (mut replayer, mut replied) = (Replayer::new(machine, placing), BTreeSet::new());
+    let mut replayer = Replayer::new(machine, placing);
+    let mut replied = BTreeSet::new();
     let members = run.sets.members();
     for (from, reply, recorded) in &run.events {
         let input = || format!("{} replies: {}", describe::node(*from), describe_result(*reply));
@@ -167,10 +169,12 @@ pub(crate) fn check_placement(node: NodeId, run: &PlaceRun) -> Result<MachineCou
 
 /// Replays a pull of block references.
 pub(crate) fn check_pull(node: NodeId, run: &PullRun) -> Result<MachineCounts, Mismatch> {
-    let (partition, node) = (run.partition.0, describe::node(node));
+    let partition = run.partition.0;
+    let node = describe::node(node);
     let machine = format!("a pull of the references of partition {partition} at {node}");
     let pulling: Pulling<Sound> = Pulling::new(run.sources.clone());
-    let (mut replayer, mut replied) = (Replayer::new(machine, pulling), BTreeSet::new());
+    let mut replayer = Replayer::new(machine, pulling);
+    let mut replied = BTreeSet::new();
     let describe_flag = |yes: &'static str, no: &'static str| {
         let label = move |condition: &bool| if *condition { yes } else { no }.to_owned();
         describe::describe_both(label)
@@ -223,7 +227,8 @@ fn pulled_reference((block, version, data): &(BlockName, VersionId, Data)) -> Pu
 }
 
 fn store_name(node: NodeId, partition: Partition, block: BlockName) -> String {
-    let (partition, node) = (partition.0, describe::node(node));
+    let partition = partition.0;
+    let node = describe::node(node);
     format!("the store of block {} in partition {partition} at {node}", short_name(block))
 }
 

@@ -48,7 +48,8 @@ struct Driver<'a> {
 
 /// Replays all events of a listing.
 pub(crate) fn listing(node: NodeId, run: &ListingRun) -> Result<MachineCounts, Mismatch> {
-    let (from, node) = (describe::key(&run.from), describe::node(node));
+    let from = describe::key(&run.from);
+    let node = describe::node(node);
     let name = format!("a listing from {from} in partition {} at {node}", run.partition.0);
     let mut driver = Driver {
         run,
@@ -74,8 +75,8 @@ impl Driver<'_> {
             self.replayer.checked.sent += 1;
             return Ok(());
         }
-        let (expected, recorded) =
-            ("one request to each replica, before any reply", format!("{} was queried", describe::node(node)));
+        let expected = "one request to each replica, before any reply";
+        let recorded = format!("{} was queried", describe::node(node));
         Err(self.replayer.mismatch("the range", expected, &recorded))
     }
 
@@ -98,7 +99,8 @@ impl Driver<'_> {
         }
         let limit = usize::try_from(self.run.limit).unwrap_or(usize::MAX);
         let keys = page.rows.iter().map(|(key, _)| key);
-        let (first, end) = (Some(&self.run.from), Some(&self.run.to));
+        let first = Some(&self.run.from);
+        let end = Some(&self.run.to);
         if page.rows.len() > limit.max(1) || !is_in_order(keys, first, end, page.bound.as_ref()) {
             return invalid("rows in order, of the range that was requested, within the limit");
         }
@@ -147,7 +149,8 @@ fn describe_output(step: &Output) -> String {
         ListingStep::Overtaken => "another deletion took over".to_owned(),
         ListingStep::Done(page) => {
             let end = page.bound.as_ref().map_or("the end".to_owned(), |bound| describe::key(bound));
-            let (rows, suspects) = (page.rows.len(), page.suspects.len());
+            let rows = page.rows.len();
+            let suspects = page.suspects.len();
             format!("a page of {rows} rows up to {end}, {suspects} of them to be read again")
         }
     }

@@ -92,7 +92,8 @@ impl Context<'_> {
     }
 
     fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
-        let (step, node) = (self.step, describe::node(self.node));
+        let step = self.step;
+        let node = describe::node(self.node);
         let request = Describer(&Layouts).request(&step.request);
         Mismatch {
             machine: format!("the elector of layout {} at {node}", step.version.0),

@@ -103,10 +103,13 @@ impl<'a> Request<'a> {
     }
 
     fn mismatch(&self, expected: &str, recorded: &str) -> Mismatch {
-        let (key, partition, node) = (describe::key(self.key), self.partition.0, describe::node(self.node));
+        let key = describe::key(self.key);
+        let partition = self.partition.0;
+        let node = describe::node(self.node);
         let FencingInput { footing: fencing_state, asked: request_view, newest, opened, .. } = self.input;
         let opened = opened.map_or(String::new(), |opened| {
-            let (synced, raised) = (opened.synced.0, opened.raised.0);
+            let synced = opened.synced.0;
+            let raised = opened.raised.0;
             format!(", synced for layout {synced}, purge watermark raised for layout {raised}")
         });
         Mismatch {

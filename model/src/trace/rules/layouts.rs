@@ -283,7 +283,8 @@ fn is_behind(state: &LayoutsKnown, minimum: &LayoutsKnown) -> bool {
     let mut announcements = minimum.heard.announcements();
     minimum.knowledge.newest_first().any(is_missing)
         || partitions.any(|partition| {
-            let (lo, minimum) = (state.knowledge.view(partition).lo, minimum.knowledge.view(partition).lo);
+            let lo = state.knowledge.view(partition).lo;
+            let minimum = minimum.knowledge.view(partition).lo;
             lo < minimum
         })
         || announcements
@@ -296,7 +297,8 @@ fn summary(state: &LayoutsKnown) -> String {
     let partitions = state.knowledge.newest().into_iter().flat_map(Layout::partitions);
     let views = partitions.map(|partition| state.knowledge.view(partition));
     let retired = views.filter(|view| view.lo == view.hi).count();
-    let (announcements, written_at) = (state.heard.announcements().count(), state.at);
+    let announcements = state.heard.announcements().count();
+    let written_at = state.at;
     format!("{newest}, {retired} partitions with only the newest, {announcements} syncs, by the change at {written_at}")
 }
 

@@ -128,7 +128,8 @@ fn decision_mismatch(node: NodeId, step: &PurgeDecisionStep, row: &PurgeDecision
     let reports = row.reports.iter();
     let reports = reports.map(|(from, ballot)| format!("{} holds {}", describe::node(*from), describe::stamp(*ballot)));
     let reports: Vec<String> = reports.collect();
-    let (key, partition) = (describe::key(&row.key), step.partition.0);
+    let key = describe::key(&row.key);
+    let partition = step.partition.0;
     Mismatch {
         machine: format!("GC of the tombstone of {key} in partition {partition} at {}", describe::node(node)),
         input: format!("can the tombstone under {} be purged? {}", describe::stamp(row.tombstone), reports.join(", ")),

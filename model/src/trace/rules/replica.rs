@@ -201,7 +201,8 @@ impl Step<'_> {
     /// Checks one loaded row, and returns whether it was already tracked.
     fn check_row(self, rows: &mut Rows, row: RowRef, fetch: Fetch, cell: &Cell<ValueRef>) -> Result<bool, Mismatch> {
         let mismatch = &|expected: &str, recorded: &str| self.mismatch(expected, recorded);
-        let (id, cell) = (self.row_id(self.row_key(row)), self.cell(cell)?);
+        let id = self.row_id(self.row_key(row));
+        let cell = self.cell(cell)?;
         rows::check_body(&cell, fetch, mismatch)?;
         match (self.watermark(), &cell.accepted) {
             // Without the purge watermark, a purged row cannot be distinguished from a lost one.

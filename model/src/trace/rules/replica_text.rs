@@ -17,7 +17,8 @@ impl ValueNames for Versions<'_> {
 
     fn name(&self, version: &Version<ValueRef>) -> String {
         let body = version.body.object().map(|object| self.0.name(object));
-        let (stamp, body) = (describe::stamp(version.stamp), body.unwrap_or("a delete marker".into()));
+        let stamp = describe::stamp(version.stamp);
+        let body = body.unwrap_or("a delete marker".into());
         format!("version {stamp} ({body}, revision {})", version.revision)
     }
 }
@@ -33,7 +34,8 @@ fn row(row: RowRef) -> String {
 
 /// Describes the request of a step, and the state that it loaded.
 pub(super) fn describe_input(record: &ReplicaRecord) -> String {
-    let (rows, versions) = (Describer(&record.values), Versions(&record.values));
+    let rows = Describer(&record.values);
+    let versions = Versions(&record.values);
     let mut parts = vec![match &record.operation {
         RecordedOperation::Enter => "enter a shard".to_owned(),
         RecordedOperation::Row(request) => rows.request(request),
@@ -80,7 +82,8 @@ pub(super) fn describe_outcome(values: &Values, outcome: &Outcome<ValueRef, Valu
 }
 
 fn describe_reply(values: &Values, reply: &Reply<ValueRef, ValueRef>) -> String {
-    let (rows, versions) = (Describer(values), Versions(values));
+    let rows = Describer(values);
+    let versions = Versions(values);
     let agreement = |agrees: bool| if agrees { "agrees" } else { "disagrees" };
     match reply {
         Reply::Entered => "entered".to_owned(),

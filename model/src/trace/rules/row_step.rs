@@ -58,7 +58,8 @@ struct Context<'a> {
 
 impl Context<'_> {
     fn replay(&self, admitted: &Admitted) -> Result<(), Mismatch> {
-        let (step, rows) = (self.step, &self.step.values);
+        let step = self.step;
+        let rows = &self.step.values;
         let stored = StoredRow {
             cell: rows.resolve(|mut row| trace::cell(&step.cell, &mut row))?,
             watermark: step.watermark,

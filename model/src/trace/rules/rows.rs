@@ -343,7 +343,8 @@ fn check_page_row(
     if is_unchanged || is_newer {
         return Ok(());
     }
-    let (promised, ballot) = (describe::stamp(promised), describe::stamp(ballot));
+    let promised = describe::stamp(promised);
+    let ballot = describe::stamp(ballot);
     Err(("that row, or newer".to_owned(), format!("a value under {ballot}, promised {promised}")))
 }
 
@@ -395,7 +396,9 @@ pub(super) fn check_body(cell: &Cell<Row>, fetch: Fetch, mismatch: Reporter<'_>)
 }
 
 pub(super) fn replica_name(key: &[u8], partition: Partition, node: NodeId) -> String {
-    let (key, partition, node) = (describe::key(key), partition.0, describe::node(node));
+    let key = describe::key(key);
+    let partition = partition.0;
+    let node = describe::node(node);
     format!("the replica of {key} in partition {partition} at {node}")
 }
 

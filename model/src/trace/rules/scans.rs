@@ -85,7 +85,9 @@ impl Context<'_> {
             }
             PageOf::Pull { watermark, .. } => ("a pull", format!("purge watermark {}", describe::stamp(*watermark))),
         };
-        let (from, partition, node) = (describe::key(&step.from), step.partition.0, describe::node(self.node));
+        let from = describe::key(&step.from);
+        let partition = step.partition.0;
+        let node = describe::node(self.node);
         let rows = step.cells.len();
         let bound = step.bound.as_ref().map_or("the end".to_owned(), |bound| describe::key(bound));
         Mismatch {

@@ -135,7 +135,8 @@ impl State {
             // The compare-and-swap checks only the operation ID, so the content is arbitrary.
             content: Content::Value(Row::Gate(Gate::Open)),
         });
-        let (guard, content) = (guard::<MutantRules>(current), Content::Tombstone);
+        let guard = guard::<MutantRules>(current);
+        let content = Content::Tombstone;
         Swap { guard, content }.decide(stored.as_ref()) != Decision::Refuse
     }
 }

@@ -281,7 +281,8 @@ impl BlockWorld {
         self.end_round(state, pid);
         let process = state.process(pid);
         process.result = LastResult::Stored;
-        let (version, view) = (process.version, process.view);
+        let version = process.version;
+        let view = process.view;
         if view == super::first_view() {
             state.stored_before.insert(version);
         }
@@ -310,7 +311,8 @@ impl BlockWorld {
     fn write_at_once(&self, state: &mut State, pid: u8) {
         let process = state.process(pid);
         process.result = LastResult::StoredAndWritten;
-        let (ballot, version) = (process.stamp, process.version);
+        let ballot = process.stamp;
+        let version = process.version;
         let accepted = Accepted { ballot, op: OpId(version.0), base: None, content: Content::Value(object(version)) };
         for number in 0..ROW_REPLICAS {
             let cell = &mut state.node(number).object;
@@ -337,7 +339,8 @@ impl BlockWorld {
             return self.finish(state, pid);
         }
         process.stamp = process.stamp.max(Stamp::new(row.ballot.time + 1, process.stamp.by.0));
-        let (op, content) = (OpId([0x80 + pid * OP_IDS_PER_CLIENT; 16]), Content::Value(object(process.version)));
+        let op = OpId([0x80 + pid * OP_IDS_PER_CLIENT; 16]);
+        let content = Content::Value(object(process.version));
         let attempt = match self.plan.changes {
             Changes::Guarded => {
                 let guard = Guard::WrittenBy(row.op);

@@ -150,7 +150,8 @@ impl BlockWorld {
         let Some(request) = &last.processes[usize::from(pid)].call else {
             return Vec::new();
         };
-        let (client, server) = (Party::Client(pid), Party::Node(names.of(node)));
+        let client = Party::Client(pid);
+        let server = Party::Node(names.of(node));
         let mut served = (*last.nodes[usize::from(node)]).clone();
         let reply = self.handle(&mut served, request, false).map(|reply| show_reply(&reply));
         vec![

@@ -307,7 +307,8 @@ impl BlockWorld {
             bucket: Cell::default(),
         };
         for (client, program) in (0_u8..).zip(self.plan.programs) {
-            let (version, time) = (Self::version(client, 0), start_times[usize::from(client)]);
+            let version = Self::version(client, 0);
+            let time = start_times[usize::from(client)];
             let upload_state = match program {
                 Program::Resume => UploadState::Aborted,
                 Program::Finish => {

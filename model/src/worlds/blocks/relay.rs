@@ -93,7 +93,8 @@ impl BlockWorld {
 
     pub(super) fn continue_relay(&self, state: &mut State) {
         let Some(relay) = state.relay.take() else { return };
-        let (caller, target) = (relay.caller, relay.target);
+        let caller = relay.caller;
+        let target = relay.target;
         match (self.run_relay_step(state, relay), caller) {
             (RelayOutcome::Continues(relay), _) => state.relay = Some(relay),
             (RelayOutcome::Replies(reply), Some(pid)) => self.receive(state, pid, target, reply),

@@ -34,8 +34,10 @@ impl BlockWorld {
     /// The plan for these steps from the initial state with index `start`. Fails if a step is not enabled.
     pub(crate) fn replay_plan(&self, start: usize, steps: &[Action]) -> Result<ReplayPlan, ReplayPlanError> {
         let mut state = self.init_states().into_iter().nth(start).ok_or(ReplayPlanError::NoStart)?;
-        let (mut plan, mut replicas_by_step) = (self.empty_plan(&state), Vec::new());
-        let (mut names, mut delayed) = (self.names(), BTreeMap::new());
+        let mut plan = self.empty_plan(&state);
+        let mut replicas_by_step = Vec::new();
+        let mut names = self.names();
+        let mut delayed = BTreeMap::new();
         for (index, step) in steps.iter().enumerate() {
             if !self.is_possible(&state, *step) {
                 return Err(ReplayPlanError::Impossible(index));
@@ -61,7 +63,8 @@ impl BlockWorld {
     }
 
     fn empty_plan(&self, state: &State) -> ReplayPlan {
-        let (mut layouts, mut syncers) = (vec![OLD_NODES.to_vec()], Vec::new());
+        let mut layouts = vec![OLD_NODES.to_vec()];
+        let mut syncers = Vec::new();
         if self.has_layout_change() {
             layouts.push(NEW_NODES.to_vec());
             syncers.extend(NEW_NODES.into_iter().filter(|node| self.syncs(*node)));

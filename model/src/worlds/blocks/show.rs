@@ -71,7 +71,8 @@ impl State {
         lines.extend(self.relay.iter().map(|relay| {
             let source = relay.source.map(|source| names.of(source));
             let progress = source.map_or("has the data".to_owned(), |source| format!("will fetch from {source}"));
-            let (target, version) = (names.of(relay.target), version(relay.reference.version));
+            let target = names.of(relay.target);
+            let version = version(relay.reference.version);
             format!("relay of {version}: {target} {progress}")
         }));
         for (pid, process) in self.processes.iter().enumerate() {

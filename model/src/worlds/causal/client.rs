@@ -162,7 +162,8 @@ impl CausalWorld {
     }
 
     pub(super) fn start(&self, state: &mut State, op: usize, stage: Stage) {
-        let (line, sets) = (&self.script[op], self.sets[stage as usize].clone());
+        let line = &self.script[op];
+        let sets = self.sets[stage as usize].clone();
         let client = &state.clients[line.client];
         let (token, seen) = match line.kind {
             Kind::Insert => (Token::default(), 0),
@@ -263,7 +264,8 @@ impl CausalWorld {
         }
         let mut in_flight = coordinator.in_flight();
         in_flight.retain(|(node, ..)| *node != to);
-        let (round, mut is_watching) = (coordinator.round, false);
+        let round = coordinator.round;
+        let mut is_watching = false;
         let next = match &mut coordinator.task {
             Task::Item(key, operation, request) => {
                 let response = node.serve(to, *key, request.as_ref().expect("the operation has started"));

@@ -30,7 +30,8 @@ pub(super) fn describe_request(key: Key, request: &Request<Bytes>) -> String {
         Request::Write(value) => format!("write tombstone #{} to item {key}", value.entry.time_ms),
         Request::Read(_) => format!("read item {key}"),
         Request::Offer(offer) => {
-            let (values, replaced) = (describe_values(&offer.values), offer.gone.len());
+            let values = describe_values(&offer.values);
+            let replaced = offer.gone.len();
             format!("offer {values} and {replaced} replaced dots for item {key}")
         }
         Request::Watch(..) => format!("watch item {key}"),
@@ -92,7 +93,9 @@ impl CausalWorld {
 
     /// The request of an operation to a replica, and the response.
     fn exchange(&self, last: &State, op: usize, to: usize, is_received: bool) -> Vec<Event> {
-        let (client, replica, mut state) = (Party::client(self.script[op].client), Party::node(to), last.clone());
+        let client = Party::client(self.script[op].client);
+        let replica = Party::node(to);
+        let mut state = last.clone();
         if let Call::Waiting(stage) = state.calls[op] {
             self.start(&mut state, op, stage);
         }
@@ -147,7 +150,8 @@ impl Narrated for CausalWorld {
                 Party::node(node).note(format!("starts a repair from {}", letter(source)))
             }
             Action::DeliverPull(node, source) => {
-                let (receiver, sender) = (Party::node(node), Party::node(source));
+                let receiver = Party::node(node);
+                let sender = Party::node(source);
                 match &last.nodes[node].pulls[&source].1 {
                     PullMessage::Request(pull, _) => receiver.sends(sender, format!("pull: {}", words(pull))),
                     PullMessage::Summary(..) => sender.replies(receiver, format!("summary for {}", letter(node)), true),

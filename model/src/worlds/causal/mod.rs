@@ -173,11 +173,13 @@ fn stages(layouts: &[Vec<usize>], nodes: usize) -> Vec<Knowledge> {
     let mut knowledge = Knowledge::of(first.clone());
     let mut stages = vec![knowledge.clone()];
     if let Some(replicas) = layouts.get(1) {
-        let (version, previous) = (LayoutVersion(2), first.hash());
+        let version = LayoutVersion(2);
+        let previous = first.hash();
         let second = Layout { version, previous, ..layout(replicas) };
         knowledge.learn(second).expect("it follows the first layout");
         stages.push(knowledge.clone());
-        let (lo, hi) = (version, version);
+        let lo = version;
+        let hi = version;
         knowledge.adopt_view(PARTITION, View { lo, hi });
         stages.push(knowledge);
     }

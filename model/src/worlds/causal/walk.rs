@@ -21,8 +21,10 @@ const ACTOR_WEIGHTS: [u64; 3] = [1, 6, 24];
 
 /// Runs `walks` walks, or stops at the first violation. Only the states at the end of a burst are counted.
 pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
-    let (initial, mut visited) = (world.initial_state(), HashSet::new());
-    let (mut results, mut is_witnessed) = (Walks::new(), false);
+    let initial = world.initial_state();
+    let mut visited = HashSet::new();
+    let mut results = Walks::new();
+    let mut is_witnessed = false;
     for seed in (seed..).take(walks) {
         let mut state = initial.clone();
         let path = walk(world, &mut Rng(seed), &mut state, &mut visited);
@@ -37,7 +39,8 @@ pub(super) fn search(world: &CausalWorld, seed: u64, walks: usize) -> Report<Tra
 }
 
 fn walk(world: &CausalWorld, rng: &mut Rng, state: &mut State, visited: &mut HashSet<u64>) -> Vec<Action> {
-    let (ops, mut path) = (world.script.len(), Vec::new());
+    let ops = world.script.len();
+    let mut path = Vec::new();
     let background = ops + world.nodes;
     let actions_of = |state: &State, actor: usize| {
         let mut actions = Vec::new();

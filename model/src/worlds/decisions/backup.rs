@@ -65,7 +65,8 @@ impl Repository {
         let records = self.list();
         let base = records.checkpoint().unwrap_or((records.snapshots().pop()?, Kind::Snapshot));
         let ((sequence, _), _) = *self.records.keys().next_back()?;
-        let (run, reused): (RunId, u8) = ((sequence + 1, 2 << actor), self.records[&base]);
+        let run: RunId = (sequence + 1, 2 << actor);
+        let reused: u8 = self.records[&base];
         let used = if letter == 'N' { run.1 } else { run.1 | reused };
         let mut plan =
             vec![Request::Write((run, Kind::Start), reused), Request::Confirm(base), Request::WriteFile(run)];
@@ -78,7 +79,8 @@ impl Repository {
     }
 
     fn plan_prune(&self) -> Vec<Request> {
-        let (records, mut plan) = (self.list(), vec![Request::ListFiles]);
+        let records = self.list();
+        let mut plan = vec![Request::ListFiles];
         let cancel = |run| Request::Write((run, Kind::Cancellation), 0);
         plan.extend(records.superseded().into_iter().map(cancel));
         plan.push(Request::ListObsolete);
@@ -171,7 +173,8 @@ impl System for Repository {
         findings.witness(CANCELLED, matches!(request, Request::Write((_, Kind::Cancellation), _)));
         let newest = self.list().snapshots().pop();
         let description = self.execute(request, letter, actor)?;
-        let (snapshots, present) = (self.list().snapshots(), self.files.iter().fold(0_u8, |all, run| all | run.1));
+        let snapshots = self.list().snapshots();
+        let present = self.files.iter().fold(0_u8, |all, run| all | run.1);
         let is_restorable = |run: &RunId| self.records[&(*run, Kind::Snapshot)] & !present == 0;
         findings.require(RESTORABLE, snapshots.iter().all(is_restorable));
         findings.require(KEEPS_NEWEST, snapshots.last().copied() >= newest);

@@ -57,7 +57,8 @@ impl Bucket {
         let swapped = self.deletion.on_swapped(SwapOutcome::Under(Stamp::ZERO));
         Some(match self.deletion.step() {
             DeletionStep::Claim => {
-                let (by, since_ms) = (OpId::default(), 0);
+                let by = OpId::default();
+                let since_ms = 0;
                 self.state = BucketState::Deleting { by, since_ms };
                 (self.claimed_contents, self.deletion) = (self.contents, swapped);
                 "claim the bucket"

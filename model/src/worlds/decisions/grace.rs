@@ -61,7 +61,8 @@ enum Stage {
 
 impl Node {
     fn advance_version(&mut self, letter: char, Action { actor, choice }: Action) -> Option<&'static str> {
-        let (version, now_ms) = (&mut self.versions[actor], self.now_ms);
+        let version = &mut self.versions[actor];
+        let now_ms = self.now_ms;
         let id = (Address::bucket(BucketId::default()), VersionId([actor as u8; 16]));
         let op = OpId([version.replacements; 16]);
         Some(match (version.stage, choice) {

@@ -71,7 +71,8 @@ pub(super) fn all_synced(layout: &Layout, is_selected: impl Fn(NodeId) -> bool) 
 /// Retires all layouts but the newest.
 pub(super) fn retire(knowledge: &mut Knowledge) {
     let newest = knowledge.newest().expect("there is a first layout");
-    let (lo, hi) = (newest.version, newest.version);
+    let lo = newest.version;
+    let hi = newest.version;
     for partition in newest.partitions() {
         knowledge.adopt_view(partition, View { lo, hi });
     }
@@ -124,7 +125,8 @@ impl Cluster {
     }
 
     fn observe(&self, node: NodeId) -> Observation {
-        let (newest, condition) = (self.newest(), self.condition(node));
+        let newest = self.newest();
+        let condition = self.condition(node);
         let mut observation = healthy(newest, BLOCK_BYTES[self.growth]);
         observation.timers =
             Timers { elapsed_ms: newest.members.iter().map(|member| (member.id, 1)).collect(), ..Timers::default() };
@@ -184,7 +186,8 @@ impl Cluster {
     }
 
     fn check_node(&self, member: &Member, next: &Layout, findings: &mut Findings) {
-        let (newest, node) = (self.newest(), member.id);
+        let newest = self.newest();
+        let node = member.id;
         let is_busy = matches!(self.condition(node), Condition::Copying | Condition::Reconciling);
         findings.require(SETTLED, !is_busy || self.bytes(|blocks| newest.holds(node, blocks)) == 0);
         if self.bytes(|blocks| next.holds(node, blocks) && !newest.holds(node, blocks)) > 0 {

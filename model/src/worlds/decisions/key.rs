@@ -35,7 +35,8 @@ pub(super) fn run(
     (command, clause): (Command<Object, ObjectChange>, Clause),
     clock_us: u64,
 ) -> Outcome<Object> {
-    let (sets, op) = (replica_sets(replicas.len()), OpId(u128::from(clock_us).to_be_bytes()));
+    let sets = replica_sets(replicas.len());
+    let op = OpId(u128::from(clock_us).to_be_bytes());
     let mut operation = Operation::<_, _, MutantRules>::new(command, sets, op, u64::MAX).with_clause(clause);
     let mut issuer = Issuer::new(Incarnation(2));
     let mut step = operation.on(Input::Start(issuer.issue(clock_us, Stamp::ZERO)));

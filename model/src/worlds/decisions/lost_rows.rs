@@ -145,7 +145,8 @@ impl Replica {
     }
 
     fn restore_body(&mut self, offered: Option<&Accepted<RowValue>>) -> Option<()> {
-        let (head, offered) = (self.cell.accepted.as_mut()?, offered?);
+        let head = self.cell.accepted.as_mut()?;
+        let offered = offered?;
         restores(head, offered).then_some(())?;
         (head.content, self.damage) = (offered.content.clone(), None);
         Some(())
@@ -251,7 +252,8 @@ impl Row {
 
     fn survey(&mut self, node: usize, silent: Option<usize>, findings: &mut Findings) -> Option<&'static str> {
         self.replicas.get(node)?.damage.filter(|_| silent != Some(node))?;
-        let (head, departed) = (self.replicas[node].cell.accepted.clone(), self.departed(silent));
+        let head = self.replicas[node].cell.accepted.clone();
+        let departed = self.departed(silent);
         // The ceilings of other replicas are unknown.
         let known = self.without(silent).filter(|other| *other == node || self.replicas[*other].ceiling().is_none());
         let highest = known.map(|other| self.replicas[other].cell.promised.time).max()?;
@@ -417,7 +419,8 @@ impl System for Row {
     }
 
     fn step(&mut self, letter: char, Action { choice, .. }: Action, findings: &mut Findings) -> Option<&'static str> {
-        let (variant, node) = (choice / OLD_NODES, choice % OLD_NODES);
+        let variant = choice / OLD_NODES;
+        let node = choice % OLD_NODES;
         match letter {
             'W' => self.write(variant, node),
             'X' => {

@@ -66,10 +66,12 @@ impl Sources {
 
     /// An owner that has imported two sources, and the values that it still lacks.
     fn import(&self, third: NodeId) -> (Node, LostValues) {
-        let (mut owner, mut lost) = (Node::default(), LostValues::new());
+        let mut owner = Node::default();
+        let mut lost = LostValues::new();
         let sync = owner.replica.start_sync(replica_sets(SOURCES));
         for (id, source) in self.except(Some(third)) {
-            let (summary, row) = (source.replica.summary(), source.rows.export::<MutantRules>());
+            let summary = source.replica.summary();
+            let row = source.rows.export::<MutantRules>();
             lost.extend(row.lost().iter().map(|dot| (*dot, id)));
             let mut page = summary.page_without_differences();
             page.rows.insert((), row);
@@ -85,7 +87,8 @@ impl Sources {
     }
 
     fn rebuild(&self, choice: usize, findings: &mut Findings) -> Option<&'static str> {
-        let (me, offline) = (NodeId((choice / SOURCES) as u64), NodeId((choice % SOURCES) as u64));
+        let me = NodeId((choice / SOURCES) as u64);
+        let offline = NodeId((choice % SOURCES) as u64);
         (self.0.get(choice / SOURCES)).filter(|node| node.has_entry() && !node.has_content())?;
         let intact = |node: &Node| Vec::from_iter(node.rows.to_values().into_iter().filter(Value::is_complete));
         let others = self.except(Some(me)).filter(|(id, _)| *id != offline);
@@ -98,7 +101,8 @@ impl Sources {
 
     fn sync(&self, choice: usize, findings: &mut Findings) -> &'static str {
         let third = NodeId(choice as u64 / 4);
-        let (offline, removed) = ((choice & 1 != 0).then_some(third), (choice & 2 != 0).then_some(third));
+        let offline = (choice & 1 != 0).then_some(third);
+        let removed = (choice & 2 != 0).then_some(third);
         let (mut owner, lost) = self.import(third);
         let online = || self.except(offline);
         let rescue = Rescue {

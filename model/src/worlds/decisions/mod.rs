@@ -227,7 +227,8 @@ impl DecisionWorld {
 
     fn step(&self, last: &State, action: Action) -> Option<(State, &'static str)> {
         select_rules(self.missing_guard);
-        let (mut system, mut findings) = (last.system.clone(), Findings::default());
+        let mut system = last.system.clone();
+        let mut findings = Findings::default();
         let description = system.step(*self.actors.get(action.actor)?, action, &mut findings)?;
         Some((State { system, findings }, description))
     }

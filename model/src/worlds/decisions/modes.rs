@@ -53,7 +53,8 @@ fn position(writes: usize) -> (RowId, Stamp) {
 
 impl Site {
     fn read(&self, choice: usize, findings: &mut Findings) -> Option<&'static str> {
-        let ((row, ballot), (token_row, token_ballot)) = (position(self.local_writes), position(self.writes_ms.len()));
+        let (row, ballot) = position(self.local_writes);
+        let (token_row, token_ballot) = position(self.writes_ms.len());
         let token = Token::Ballot(token_ballot).for_row::<_, MutantRules>(token_row, row);
         let (guarantee, description) = [
             (Guarantee::Bounded, "bounded read"),

@@ -81,7 +81,8 @@ impl Replicas {
     fn list_objects(&self, pages: &[VersionsPage<Object>], findings: &mut Findings) {
         let mut listing =
             Listing::<RowKey, Version<Object>, MutantRules>::new(replica_sets(REPLICAS), ReplyFilter::All);
-        let (mut step, mut disagreeing) = (ListingStep::Wait, BTreeSet::new());
+        let mut step = ListingStep::Wait;
+        let mut disagreeing = BTreeSet::new();
         for (node, page) in (0..).map(NodeId).zip(pages) {
             let keys = page.keys.iter();
             disagreeing.extend(keys.clone().filter(|(_, snapshot)| !snapshot.agrees).map(|(key, _)| key.clone()));
@@ -147,7 +148,8 @@ impl System for Replicas {
         if letter != 'L' {
             return if std::mem::replace(&mut self.is_done[actor], true) { None } else { self.change(letter, choice) };
         }
-        let (first, keys) = (choice % REPLICAS, KEYS - choice / REPLICAS);
+        let first = choice % REPLICAS;
+        let keys = KEYS - choice / REPLICAS;
         let pages = vec![self.page(first, keys), self.page((first + 1) % REPLICAS, KEYS)];
         self.list_objects(&pages, findings);
         self.list_versions(pages, findings);

@@ -89,7 +89,8 @@ impl Machine {
     }
 
     fn last_report(&self) -> Position {
-        let (incarnation, commits) = (self.incarnation, self.reported);
+        let incarnation = self.incarnation;
+        let commits = self.reported;
         Position { incarnation, commits }
     }
 

@@ -87,11 +87,13 @@ impl System for Cluster {
     }
 
     fn step(&mut self, letter: char, Action { choice, .. }: Action, findings: &mut Findings) -> Option<&'static str> {
-        let (view, newest) = (self.knowledge.view(PARTITION), self.knowledge.newest()?.clone());
+        let view = self.knowledge.view(PARTITION);
+        let newest = self.knowledge.newest()?.clone();
         let node = self.owner(view.hi)?;
         let description = match (letter, choice) {
             ('P', _) if view.hi < LAST_LAYOUT => {
-                let (version, previous) = (view.hi.next(), newest.hash());
+                let version = view.hi.next();
+                let previous = newest.hash();
                 let next = with_owner(Layout { version, previous, ..newest }, choice);
                 check_candidate::<MutantRules>(&self.knowledge, &next, |_| view.lo).ok()?;
                 self.knowledge.learn(next).ok()?;
@@ -101,7 +103,8 @@ impl System for Cluster {
                 if (view.lo.0..view.hi.0).any(|version| self.has_rows(LayoutVersion(version))) {
                     self.copies.extend(self.tenure(view.hi));
                 }
-                let (partition, version) = (PARTITION, view.hi);
+                let partition = PARTITION;
+                let version = view.hi;
                 let announcement = Announcement { node, partition, version };
                 (self.announcements.record(&self.knowledge, &announcement)).then_some("sync the partition")?
             }
@@ -118,8 +121,8 @@ impl System for Cluster {
                 "delete obsolete rows"
             }
             ('F', _) => {
-                let (rival, fencing) =
-                    (with_owner(newest.clone(), choice), self.knowledge.fencing_state(node, PARTITION));
+                let rival = with_owner(newest.clone(), choice);
+                let fencing = self.knowledge.fencing_state(node, PARTITION);
                 let is_served = fencing.admit::<MutantRules>(PARTITION, view).is_ok()
                     && !fencing.is_contradicted(LayoutMark::of(&newest.hash()), view, LayoutMark::of(&rival.hash()));
                 findings.require(REJECTS_RIVAL, is_served == (rival == newest));

@@ -107,7 +107,8 @@ impl Cluster {
             let replicas = self.replicas.iter();
             replicas.filter(|replica| replica.slots[position] != Slot::Empty).count()
         };
-        let (has_source, is_stored) = (count(1) > 0, count(0) > REPLICAS / 2);
+        let has_source = count(1) > 0;
+        let is_stored = count(0) > REPLICAS / 2;
         let replica = &mut self.replicas[index];
         if is_stored {
             replica.slots[1] = Slot::Empty;

@@ -45,7 +45,9 @@ impl Replica {
     }
 
     fn write(&mut self, content: Content<RowValue>) {
-        let (ballot, op, base) = (self.next_ballot(), OpId::default(), None);
+        let ballot = self.next_ballot();
+        let op = OpId::default();
+        let base = None;
         let value = Accepted { ballot, op, base, content };
         self.history.extend(value.content.live().map(|_| value.clone()));
         self.serve(&Request::Write(value));
@@ -93,7 +95,8 @@ impl System for Replica {
                 "delete the object"
             }
             ('P', _) => {
-                let (ballot, purpose) = (self.next_ballot(), Purpose::Propose);
+                let ballot = self.next_ballot();
+                let purpose = Purpose::Propose;
                 self.serve(&Request::Prepare { ballot, purpose });
                 "obtain a promise"
             }

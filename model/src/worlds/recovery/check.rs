@@ -22,7 +22,8 @@ impl State {
         if self.failure.is_some() {
             return None;
         }
-        let (row, has_item) = (self.row(), self.items.current.rows[OBJECT].is_some());
+        let row = self.row();
+        let has_item = self.items.current.rows[OBJECT].is_some();
         let objects = [OBJECT, VERSION].map(|row| live(self.expected[row]));
         let is_collected = (objects.iter().flatten()).any(|value| self.collected & 1 << value.write != 0);
         let is_deleted = row.state == BucketState::Deleted;
@@ -85,7 +86,8 @@ fn first_of<const N: usize>(violations: [(bool, &'static str); N]) -> Option<&'s
 
 impl RecoveryWorld {
     pub(super) fn witnesses(&self) -> Vec<Witness> {
-        let (has_moves, has_shards) = (self.setup.moves > 0, self.setup.splits > 0);
+        let has_moves = self.setup.moves > 0;
+        let has_shards = self.setup.splits > 0;
         let witnesses: [(bool, Witness); 8] = [
             (true, ("all operations, moves and reconciliations finish", has_finished)),
             (has_moves || has_shards, ("a map is rebuilt", is_rebuilt)),

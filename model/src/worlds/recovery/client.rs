@@ -62,8 +62,10 @@ impl Operation {
 
 impl RecoveryWorld {
     pub(super) fn run_client(&self, state: &mut State, index: usize) -> Option<()> {
-        let (mut client, node) = (state.clients[index], index.saturating_sub(1) % state.nodes.len());
-        let (operation, recovery) = (*self.clients[index].get(client.finished_count)?, state.nodes[node].recovery);
+        let mut client = state.clients[index];
+        let node = index.saturating_sub(1) % state.nodes.len();
+        let operation = *self.clients[index].get(client.finished_count)?;
+        let recovery = state.nodes[node].recovery;
         let is_admitted = recovery.trusts_gates::<MutantRules>() || state.row().state == BucketState::Active;
         // A rejected write fails if the bucket is deleted, and otherwise waits.
         let if_rejected = (state.row().state == BucketState::Deleted).then_some(true);
@@ -97,14 +99,16 @@ impl State {
     /// The shards that accept a write. If a gate rejects the write, the node rewrites the bucket's gates, and the
     /// result is empty.
     fn admit(&mut self, node: usize) -> Option<Vec<usize>> {
-        let (recovery, is_rolled_back) = (self.nodes[node].recovery, self.system.is_damaged(node));
+        let recovery = self.nodes[node].recovery;
+        let is_rolled_back = self.system.is_damaged(node);
         if recovery.is_pending() {
             self.read_row(node);
         }
         let shards = self.nodes[node].map.gates();
         let is_unfenced = shards.iter().any(|shard| self.shards[index(*shard)].is_damaged(node));
         recovery.allows_write::<MutantRules>(is_rolled_back && is_unfenced).then_some(())?;
-        let (route, carried_gate) = (self.send_request(node)?, self.row().carried_gate());
+        let route = self.send_request(node)?;
+        let carried_gate = self.row().carried_gate();
         let mut is_rejected = false;
         for shard in &route {
             let shard = &mut self.shards[*shard].current;
@@ -140,7 +144,8 @@ impl State {
     }
 
     fn write(&mut self, node: usize, kind: Kind) -> Option<bool> {
-        let (route, gate) = (self.admit(node)?, self.row().record.gate.gate);
+        let route = self.admit(node)?;
+        let gate = self.row().record.gate.gate;
         if route.is_empty() {
             return Some(false);
         }
@@ -168,7 +173,8 @@ impl State {
         if !self.row().record.has_object_lock {
             return Some(true);
         }
-        let (route, kind) = (self.admit(node)?, Kind::Locked);
+        let route = self.admit(node)?;
+        let kind = Kind::Locked;
         for row in [OBJECT, VERSION] {
             if let Some(value) = live(self.read(&route)[row]) {
                 self.acknowledge(route.clone(), row, Value { kind, ..value });
@@ -205,7 +211,8 @@ impl State {
         if self.items.current.gate.gate.is_closed() {
             return self.reopen_gates(node).map(|()| false);
         }
-        let (write, kind) = (0, Kind::Live);
+        let write = 0;
+        let kind = Kind::Live;
         self.items.current.rows[OBJECT] = Some(Value { write, kind });
         Some(true)
     }

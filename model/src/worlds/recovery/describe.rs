@@ -131,7 +131,8 @@ fn bucket(BucketRow { state, record, map, .. }: &BucketRow) -> Vec<String> {
     let shards = shards.map(|(position, shard)| format!("{} {}", name(shard.id), span(&map.span(position))));
     let mut parts = vec![format!("map {}: {}", map.version(), Vec::from_iter(shards).join(", "))];
     parts.extend(map.current_move().map(|moving| {
-        let (source, destination) = (name(moving.source), name(moving.destination));
+        let source = name(moving.source);
+        let destination = name(moving.destination);
         format!("{:?} {} from {source} to {destination}", moving.stage, span(&moving.keys))
     }));
     parts.push(format!("{state:?}, {:?} at {}", record.gate.gate, record.gate.ballot.time));
@@ -144,7 +145,8 @@ fn contents(shard: &Shard) -> [String; 3] {
     let fence = shard.fence.as_ref().map_or("no fence".to_owned(), |fence| {
         format!("fence {} {} up to {}", fence.version, span(&fence.stable), end(&fence.end))
     });
-    let (gate, ballot) = (shard.gate.gate, shard.gate.ballot.time);
+    let gate = shard.gate.gate;
+    let ballot = shard.gate.ballot.time;
     [fence, format!("gate {} at {ballot}", words(&gate)), format!("rows {}", rows(&shard.rows))]
 }
 

@@ -155,7 +155,8 @@ impl State {
 
     /// Reduces the expected values to those that the shards which served the key still hold.
     fn lower_expectations(&mut self) {
-        let (map, is_rolled_back) = (&self.row().map, self.system.damaged_for != 0);
+        let map = &self.row().map;
+        let is_rolled_back = self.system.damaged_for != 0;
         let fence = |shard: usize| self.shards[shard].current.fence.as_deref();
         // A proposal to abandon a move counts as chosen if it survives, unless the destination has seen a competing
         // map.

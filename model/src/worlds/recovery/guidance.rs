@@ -45,7 +45,8 @@ impl Guided for RecoveryWorld {
 
     /// One situation for the map and the fences, and one for the bucket's row and the gates.
     fn situations(&self, state: &State, situations: &mut Vec<usize>) {
-        let (row, node) = (state.row(), &state.nodes[0]);
+        let row = state.row();
+        let node = &state.nodes[0];
         let phase = match &node.reconciliation {
             _ if state.failure.is_some() => Phase::Failing,
             _ if !node.recovery.is_pending() => Phase::Reconciled,
@@ -73,7 +74,8 @@ impl Guided for RecoveryWorld {
         let has_rows = owner.current.rows != Rows::default();
         situations.push(situation((progress, moving, fence_age(route[0]), has_rows)));
 
-        let (record, gate) = (row.record, owner.current.gate);
+        let record = row.record;
+        let gate = owner.current.gate;
         let gates = (record.gate.gate, gate.gate, gate.ballot > record.gate.ballot);
         let hides_items = node.has_items && !record.has_items;
         situations.push(situation((progress, discriminant(&row.state), gates, hides_items)));

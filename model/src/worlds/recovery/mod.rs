@@ -156,7 +156,8 @@ impl RecoveryWorld {
             state = next;
         }
         for from in 1..=self.setup.splits {
-            let (merges, is_chosen) = (false, true);
+            let merges = false;
+            let is_chosen = true;
             let mut actions = vec![Action::StartMove { from, merges, is_chosen }];
             while let Some(next) = actions.iter().find_map(|action| self.step(&state, *action)) {
                 (state, actions) = (next, vec![Action::Mover, Action::Remove(from - 1)]);

@@ -76,7 +76,8 @@ impl State {
     pub(super) fn drive_move(&mut self) -> Option<()> {
         let map = self.row().map.clone();
         let moving = map.current_move()?;
-        let (source, destination) = (index(moving.source), index(moving.destination));
+        let source = index(moving.source);
+        let destination = index(moving.destination);
         match moving.stage.steps::<MutantRules>().get(self.mover) {
             Some(MoverStep::FenceDestination) => self.send_header(&map, destination)?,
             Some(MoverStep::FenceSource) => self.send_header(&map, source)?,

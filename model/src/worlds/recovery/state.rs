@@ -191,14 +191,16 @@ impl BucketRow {
 
 impl State {
     pub(super) fn new(world: &RecoveryWorld, key: usize, ids_descend: bool) -> Self {
-        let (setup, map) = (world.setup, default_map());
+        let setup = world.setup;
+        let map = default_map();
         let node = Node {
             recovery: Recovery::default(),
             map: map.clone(),
             has_items: false,
             reconciliation: Reconciliation::default(),
         };
-        let (state, record) = (BucketState::Active, BucketRecord::default());
+        let state = BucketState::Active;
+        let record = BucketRecord::default();
         State {
             key,
             ids_descend,
@@ -246,7 +248,8 @@ impl State {
 
     /// Reads the bucket's row, which updates the node's caches.
     pub(super) fn read_row(&mut self, node: usize) {
-        let (row, node) = (&self.system.current, &mut self.nodes[node]);
+        let row = &self.system.current;
+        let node = &mut self.nodes[node];
         if row.map.version() > node.map.version() {
             node.map = row.map.clone();
         }

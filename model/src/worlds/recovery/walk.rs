@@ -18,13 +18,16 @@ const WEIGHTS: [u64; 4] = [2, 8, 32, 128];
 
 /// Runs `walks` walks, or stops at the first violation. Only the final states are counted.
 pub(super) fn search(world: &RecoveryWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
-    let (initial, mut unreached) = (world.init_states(), world.witnesses());
-    let (mut final_states, mut results) = (HashSet::new(), Walks::new());
+    let initial = world.init_states();
+    let mut unreached = world.witnesses();
+    let mut final_states = HashSet::new();
+    let mut results = Walks::new();
     for seed in (seed..).take(walks) {
         let rng = &mut Rng(seed);
         let start = &initial[rng.below(initial.len() as u64) as usize];
         let weights = [(); 5].map(|()| WEIGHTS[rng.below(WEIGHTS.len() as u64) as usize]);
-        let (mut state, mut path) = (start.clone(), Vec::new());
+        let mut state = start.clone();
+        let mut path = Vec::new();
         while path.len() < STEPS_MAX
             && state.violation().is_none()
             && let Some((action, next)) = step(world, &state, &weights, rng)

@@ -80,8 +80,11 @@ fn key(row: RowId, request: Request<Value>) -> Event {
 
 /// The events of a script.
 pub(super) fn of_script(script: &str) -> Vec<Event> {
-    let (older, null, newer) = (stamped(3), version(VersionId::Null, 4), stamped(5));
-    let (older_row, newer_row) = (RowId::Version(older.id), RowId::Version(newer.id));
+    let older = stamped(3);
+    let null = version(VersionId::Null, 4);
+    let newer = stamped(5);
+    let older_row = RowId::Version(older.id);
+    let newer_row = RowId::Version(newer.id);
     let created = |version: &Value| accepted(version.stamp.time, Some(version));
     let put = |version: &Value| key(CURRENT, Request::Write(created(version)));
     let prepare = |time| Request::Prepare { ballot: stamp(time), purpose: Purpose::Settle };

@@ -79,7 +79,8 @@ impl State {
 
     /// The state after an event.
     fn after(&self, event: &Event) -> State {
-        let (mut next, mut fencing) = (self.clone(), single_layout());
+        let mut next = self.clone();
+        let mut fencing = single_layout();
         let (row, operation) = match event {
             Event::Key(gate, request) => (RowId::Current, Operation::Key(*gate, request)),
             Event::Row(row, request) => (*row, Operation::Row(request)),

@@ -185,14 +185,16 @@ impl World {
         let world = World { prelude: &[], ..self.clone() };
         let mut state = world.init_states().into_iter().nth(start).ok_or(ReplayPlanError::NoStart)?;
         let mut plan = world.empty_plan(&state);
-        let (mut names, mut delayed) = (Names::letters(self.replicas), BTreeMap::new());
+        let mut names = Names::letters(self.replicas);
+        let mut delayed = BTreeMap::new();
         for (index, step) in self.prelude.iter().chain(steps).enumerate() {
             if !world.is_possible(&state, *step) {
                 return Err(ReplayPlanError::Impossible(index));
             }
             let action = world.replay_action(&state, *step, &names, &delayed);
             let (line, next, next_names) = world.step(&state, *step, &names);
-            let (finished, synced) = (finished_operations(&state, &next), newly_synced(&state, &next, &names));
+            let finished = finished_operations(&state, &next);
+            let synced = newly_synced(&state, &next, &names);
             record_delayed(&next, &next_names, advanced_operation(*step), &mut delayed);
             plan.beats.push(ReplayStep { cue: action, line, told: finished, synced });
             (state, names) = (next, next_names);

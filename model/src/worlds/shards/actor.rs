@@ -208,7 +208,8 @@ impl StepContext<'_> {
         let route = self.route(key);
         self.send_to_shard(shard_index(route.shard), call.clone());
         if let Some(destination) = route.joint.map(shard_index) {
-            let (first, nodes) = (self.endpoint.pending.len(), self.sets(destination).members());
+            let first = self.endpoint.pending.len();
+            let nodes = self.sets(destination).members();
             self.push(destination, &nodes, self.header(destination), call);
             for message in &mut self.endpoint.pending[first..] {
                 message.member = destination_member(message.member);
@@ -231,7 +232,8 @@ impl StepContext<'_> {
     }
 
     fn push(&mut self, shard: usize, nodes: &[NodeId], header: Option<Header>, call: Call) {
-        let (header, call) = (header.map(Arc::new), Arc::new(call));
+        let header = header.map(Arc::new);
+        let call = Arc::new(call);
         self.endpoint.addressed[shard] = true;
         self.endpoint.pending.extend(nodes.iter().map(|node| Message {
             to: self.world.partitions[shard].replica(*node),

@@ -169,10 +169,12 @@ impl ShardWorld {
 impl Operation {
     /// Creates the actor's operation, and records its invocation.
     pub(super) fn new(context: &mut StepContext<'_>) -> Self {
-        let (world, op) = (context.world, context.actor);
+        let world = context.world;
+        let op = context.actor;
         let script = match &world.clients {
             _ if world.roles[op] == Role::Collector => {
-                let (sets, owner) = (context.quorum(KEYS[0]), Address::object(shard_id(0), 1, KEYS[0]));
+                let sets = context.quorum(KEYS[0]);
+                let owner = Address::object(shard_id(0), 1, KEYS[0]);
                 return Operation::Inquire(Row::object(0), Inquiry::new(sets, owner, BLOCKS_VERSION, DEADLINE));
             }
             Clients::Versions(versions) => return Self::versioned(versions, context),
@@ -181,8 +183,10 @@ impl Operation {
         if let History::Rows(records) = Arc::make_mut(&mut context.state.history) {
             records[op] = Some(Record { after: definite_operations(records), outcome: None });
         }
-        let (row, id) = (Row::object(script.ops()[op].key.0), OpId([op as u8 + 1; 16]));
-        let (sets, object) = (context.quorum(row.key_name()), Content::Value(Version::legacy(Object(op as u8))));
+        let row = Row::object(script.ops()[op].key.0);
+        let id = OpId([op as u8 + 1; 16]);
+        let sets = context.quorum(row.key_name());
+        let object = Content::Value(Version::legacy(Object(op as u8)));
         let write = |sets, content, until| Operation::Write(row, Once::new(sets, world.route(op), id, content, until));
         let swap = |sets, change, until| Operation::Swap(row, Conditional::new(sets, id, change, until));
         match script.ops()[op].kind {
@@ -198,7 +202,8 @@ impl Operation {
     }
 
     fn versioned(versions: &VersionWorld, context: &mut StepContext<'_>) -> Self {
-        let (op, sets) = (context.actor, context.quorum(KEYS[0]));
+        let op = context.actor;
+        let sets = context.quorum(KEYS[0]);
         if let Sender::Versioned(gate) = versions.sender(op)
             && gate.ballot > context.state.gate.ballot
         {
@@ -331,7 +336,8 @@ fn drive_versioned(task: &mut Task, context: &mut StepContext<'_>, event: Event)
         Event::Reply(..) | Event::Advance => return false,
     };
     loop {
-        let (mut step, incarnation) = (task.on(input), context.endpoint.issuer.incarnation());
+        let mut step = task.on(input);
+        let incarnation = context.endpoint.issuer.incarnation();
         if matches!(step, Step::Send { round, .. } if round > versions.last_round(op, context.world.setup.rounds)) {
             step = task.on(Input::Deadline);
         }

@@ -64,7 +64,8 @@ impl ShardWorld {
 
     /// A request of an actor, and the reply or the crash that follows it.
     fn exchange(&self, last: &State, actor: usize, message: &Message, fate: Fate) -> Vec<Event> {
-        let (sender, replica) = (self.party(actor), Party::node(message.to));
+        let sender = self.party(actor);
+        let replica = Party::node(message.to);
         let effect = match self.serve(&mut last.clone(), message, fate) {
             Some(served) => replica.replies(sender, reply(&served), fate != Fate::ResponseLost),
             None if fate == Fate::CrashBeforeFence => replica.note("crashes before it stores the fence"),
@@ -108,7 +109,8 @@ impl Narrated for ShardWorld {
             }
             Action::StartRepair { actor, replica } => note(actor, &format!("starts on {}", self.node(last, replica))),
             Action::StartPurge { actor, replica, row } => {
-                let (row, node) = (nth_row(last, replica, row), self.node(last, replica));
+                let row = nth_row(last, replica, row);
+                let node = self.node(last, replica);
                 note(actor, &format!("starts to purge {row} on {node}"))
             }
             Action::Advance(actor) if last.actors[actor].job.repair().is_some() => note(actor, "stores pulled rows"),

@@ -54,7 +54,8 @@ impl Mover {
             return true;
         }
         let moving = current_move(context);
-        let (source, destination) = (shard_index(moving.source), shard_index(moving.destination));
+        let source = shard_index(moving.source);
+        let destination = shard_index(moving.destination);
         let is_precopy = moving.stage == Stage::Copying;
         match (&mut self.phase, event) {
             (_, Event::Start) => self.start_step(context),

@@ -99,7 +99,8 @@ impl ShardWorld {
     /// Draws an order of all actors' clocks. The order is encoded as a mixed-radix number, with one digit for each swap
     /// of a shuffle.
     pub(super) fn random_clock_order(&self, rng: &mut Rng) -> usize {
-        let (mut order, mut scale) = (0, 1);
+        let mut order = 0;
+        let mut scale = 1;
         for (_, choices) in self.clock_swaps() {
             order += scale * rng.below(choices as u64) as usize;
             scale *= choices;
@@ -119,7 +120,8 @@ impl ShardWorld {
 
     /// The state after the opening, with the actors' clocks in this order.
     pub(super) fn after_opening(&self, initial: &State, ranks: &[u64]) -> State {
-        let (mut state, mut world) = (initial.with_clocks(ranks), self.clone());
+        let mut state = initial.with_clocks(ranks);
+        let mut world = self.clone();
         // Requests that the opening does not deliver during their round are lost.
         world.setup.delays = false;
         for word in self.setup.opening.split_whitespace() {
@@ -160,7 +162,8 @@ impl ShardWorld {
     }
 
     fn deliver_unstored(&self, state: &mut State, actor: usize, to: usize) {
-        let (Actor { job, endpoint }, fate) = (&*state.actors[actor], Fate::Unstored);
+        let Actor { job, endpoint } = &*state.actors[actor];
+        let fate = Fate::Unstored;
         if job.repair().is_some_and(Repair::counts_unstored)
             && let Some(message) = endpoint.pending.iter().position(|message| message.to == to)
         {
@@ -177,11 +180,13 @@ impl ShardWorld {
     /// Starts an actor under the current map if it is idle, and delivers its reservations, if it has any.
     fn reserve(&self, state: &mut State, actor: usize) {
         if state.actors[actor].job == Job::Idle {
-            let (map, knows_layouts) = (state.maps.len() - 1, true);
+            let map = state.maps.len() - 1;
+            let knows_layouts = true;
             self.apply(state, Action::Start { actor, map, knows_layouts });
         }
         while state.actors[actor].endpoint.pending.first().is_some_and(Message::is_reservation) {
-            let (message, fate) = (0, Fate::Received);
+            let message = 0;
+            let fate = Fate::Received;
             self.apply(state, Action::Deliver { actor, message, fate });
         }
     }
@@ -190,7 +195,8 @@ impl ShardWorld {
     fn next_step(&self, state: &mut State, actor: usize, to: Option<usize>) {
         self.reserve(state, actor);
         let mut pending = state.actors[actor].endpoint.pending.iter();
-        let (message, fate) = (pending.position(|message| to.is_none_or(|to| message.to == to)), Fate::Received);
+        let message = pending.position(|message| to.is_none_or(|to| message.to == to));
+        let fate = Fate::Received;
         self.apply(state, message.map_or(Action::Advance(actor), |message| Action::Deliver { actor, message, fate }));
     }
 }

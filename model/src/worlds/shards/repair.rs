@@ -56,7 +56,8 @@ enum Phase {
 impl Repair {
     pub(super) fn new(context: &mut StepContext<'_>, replica: usize) -> Self {
         let shard = context.state.replicas[replica].shard;
-        let (partition, view) = (&context.world.partitions[shard], context.endpoint.views[shard]);
+        let partition = &context.world.partitions[shard];
+        let view = context.endpoint.views[shard];
         let node = partition.node(replica);
         Arc::make_mut(&mut context.state.replicas[replica]).view = view;
         context.endpoint.repaired_shard = Some(shard);
@@ -123,7 +124,8 @@ impl Repair {
                 }
             }
             (Phase::Copying(rows, blocked), Event::Advance) => {
-                let (mut rows, mut blocked) = (std::mem::take(rows), std::mem::take(blocked));
+                let mut rows = std::mem::take(rows);
+                let mut blocked = std::mem::take(blocked);
                 let first_object = rows.iter().position(|(slot, _)| !CONTROL_SLOTS.contains(slot));
                 for (slot, value) in rows.split_off(first_object.unwrap_or(0)) {
                     blocked.extend(self.store(context, slot, &value).err().map(|above| (slot, above)));
@@ -150,7 +152,8 @@ impl Repair {
                 outcome => return outcome.is_some(),
             },
             (Phase::Storing(row, value), Event::Advance) => {
-                let (row, value) = (*row, trace::accepted(&*value, &mut Stored::of_object));
+                let row = *row;
+                let value = trace::accepted(&*value, &mut Stored::of_object);
                 match self.store(context, Slot::Object(row), &value) {
                     Ok(()) => SyncInput::Rerouted,
                     Err(promised) => return self.settle(context, row, promised),
@@ -206,7 +209,8 @@ impl Repair {
                     ControlFlow::Break(has_stopped) => return has_stopped,
                 },
                 SyncStep::Ask(slot, round_request) => {
-                    let (row, request) = (slot.object(), trace::request(&round_request.request, &mut Stored::object));
+                    let row = slot.object();
+                    let request = trace::request(&round_request.request, &mut Stored::object);
                     context.endpoint.round = round_request.round;
                     let call = Call::Key(row.key, Sender::Unversioned, Request::Row(row.id, request));
                     context.send(self.shard, &self.sync.sources().settle_nodes(), None, call);
@@ -240,7 +244,8 @@ impl Repair {
     }
 
     fn settle(&mut self, context: &mut StepContext<'_>, row: Row, above: Stamp) -> bool {
-        let (route, sets) = (context.route(row.key_name()), |shard| context.sets(shard_index(shard)).clone());
+        let route = context.route(row.key_name());
+        let sets = |shard| context.sets(shard_index(shard)).clone();
         let destination = route.joint.filter(|_| context.world.setup.has_full_disks());
         self.joint = destination.map(|destination| JointRepair::new(sets(route.shard), sets(destination)));
         self.has_counted_unstored = false;

@@ -85,8 +85,8 @@ impl Replica {
         let objects = (self.rows()).map(|(row, cell)| (Slot::Object(row), trace::cell(cell, &mut Stored::of_object)));
         let all = fence.into_iter().chain(gate).chain(objects);
         let mut rows: Vec<_> = all.filter(|(slot, _)| Some(*slot) >= from).collect();
-        let (control_rows, watermark) =
-            (rows.iter().filter(|(slot, _)| CONTROL_SLOTS.contains(slot)).count(), self.watermark);
+        let control_rows = rows.iter().filter(|(slot, _)| CONTROL_SLOTS.contains(slot)).count();
+        let watermark = self.watermark;
         if node == SHORT_PAGE_NODE && from < Some(CONTROL_SLOTS.end) {
             rows.truncate(control_rows);
             let bound = Some(CONTROL_SLOTS.end);

@@ -193,7 +193,8 @@ impl ShardWorld {
         match state.views[shard] {
             View::Old => partition.changes(),
             View::Both => {
-                let (knowledge, node) = (partition.knowledge(View::Both), partition.node(partition.first));
+                let knowledge = partition.knowledge(View::Both);
+                let node = partition.node(partition.first);
                 Certificate::of::<MutantRules>(knowledge, node, PARTITION, SECOND_LAYOUT, synced).is_some()
             }
             View::New => false,

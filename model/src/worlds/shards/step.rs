@@ -85,7 +85,8 @@ impl Replica {
         request: StepRequest<'_>,
         crashes_before_fence: bool,
     ) -> Result<Reply<Value, Object>, Interruption> {
-        let (row, shard) = (request.row.unwrap_or(Row::object(0)), self.shard);
+        let row = request.row.unwrap_or(Row::object(0));
+        let shard = self.shard;
         let row_key = |id| Row { id, ..row }.stored_key(shard);
         loop {
             let mut store = KeyStore { crashes_before_fence, ..self.key_store(row, &row_key) };

@@ -30,14 +30,16 @@ const STALL_ODDS: u64 = 10;
 
 /// Runs `walks` walks, or stops at the first violation.
 pub(super) fn search(world: &ShardWorld, seed: u64, walks: usize) -> Report<Trail<Action>> {
-    let (mut visited, mut unreached) = (HashSet::new(), WITNESSES.to_vec());
+    let mut visited = HashSet::new();
+    let mut unreached = WITNESSES.to_vec();
     let mut results = Walks::new();
     let initial = world.initial_state();
     for seed in (seed..).take(walks) {
         let rng = &mut Rng(seed);
         let order = world.random_clock_order(rng);
         let ranks = world.clock_ranks(order).expect("the order is in range");
-        let (mut state, mut path) = (world.after_opening(&initial, &ranks), Vec::new());
+        let mut state = world.after_opening(&initial, &ranks);
+        let mut path = Vec::new();
         let mut resume_times: Vec<u64> = (0..world.agents()).map(|_| pause(rng)).collect();
         let mut walk_states = HashSet::new();
         for bursts in 0..BURSTS_MAX {
@@ -71,7 +73,8 @@ fn burst(
     state: &mut State,
     path: &mut Vec<Action>,
 ) -> bool {
-    let (mut agents, mut actions) = (Vec::from_iter(0..world.agents()), Vec::new());
+    let mut agents = Vec::from_iter(0..world.agents());
+    let mut actions = Vec::new();
     agents.sort_by_key(|agent| resume_times[*agent]);
     let Some(position) = agents.iter().position(|agent| {
         world.agent_actions(state, *agent, &mut actions);
@@ -79,7 +82,8 @@ fn burst(
     }) else {
         return false;
     };
-    let (agent, now) = (agents[position], resume_times[agents[position]]);
+    let agent = agents[position];
+    let now = resume_times[agents[position]];
     agents[..=position].iter().for_each(|agent| resume_times[*agent] = now + pause(rng));
     let distant =
         world.partitions.iter().map(|partition| partition.first + rng.below(partition.nodes() as u64 + 1) as usize);

@@ -86,7 +86,8 @@ fn is_background_work(script: &Script, state: &State, action: Action) -> bool {
     let Action::Node(index, step) = action else {
         return matches!(action, Action::Retire(_));
     };
-    let (node, current) = (&state.nodes[index], Setting::Current);
+    let node = &state.nodes[index];
+    let current = Setting::Current;
     let needed = || script.needed(state, index, node.references.versions(), current);
     match step {
         Step::Refer(_) | Step::Store(_) | Step::ServeCopy | Step::ServeShare | Step::Crash | Step::Corrupt => false,
@@ -102,7 +103,8 @@ fn is_background_work(script: &Script, state: &State, action: Action) -> bool {
 }
 
 fn is_converged(script: &Script, state: &State) -> bool {
-    let (live, knowledge) = (state.live(), &script.layouts.view(state.active).knowledge);
+    let live = state.live();
+    let knowledge = &script.layouts.view(state.active).knowledge;
     let has_right_files = |index: usize| {
         let node = &state.nodes[index];
         match script.needed(state, index, live.versions(), Setting::Current) {

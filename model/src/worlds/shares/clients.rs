@@ -14,7 +14,8 @@ const BLOCK: Block = Block { name: BlockName([0; 32]), length: 1 };
 
 /// Stores a reference with `data`, and delivers the node's vote.
 pub(super) fn store(script: &Script, state: &mut State, index: usize, version: usize, data: Pieces) -> Option<()> {
-    let (node, write) = (&mut state.nodes[index], &mut state.versions[version]);
+    let node = &mut state.nodes[index];
+    let write = &mut state.versions[version];
     let is_current = matches!(*write, Version::Placing { view, .. } if view == node.view);
     require(is_current || *write == Version::Stored || script.has_late_stores)?;
     require(script.layouts.view(node.view).members.has(index))?;
@@ -25,7 +26,8 @@ pub(super) fn store(script: &Script, state: &mut State, index: usize, version: u
     }
     node.write(data);
     if is_current && let Version::Placing { view, copies, shares } = write {
-        let (share, before) = (script.layouts.get(view.hi).shares[index], (*copies, *shares));
+        let share = script.layouts.get(view.hi).shares[index];
+        let before = (*copies, *shares);
         if node.verified().has_copy() {
             copies.set(index, true);
             shares.set(index, false);
@@ -64,7 +66,8 @@ pub(super) fn start_read(script: &Script, state: &mut State, quorum: Set) -> Opt
 
 /// Serves one request of the read. A node with a newer view rejects it, which ends the attempt.
 pub(super) fn serve_read(script: &Script, state: &mut State, index: usize, is_for_share: bool) -> Option<()> {
-    let (mut read, node) = (state.read?, &state.nodes[index]);
+    let mut read = state.read?;
+    let node = &state.nodes[index];
     require(read.quorum.has(index) && !has_failed(&read) && !node.view.view().is_behind(read.view.view()))?;
     let replied = &mut read.replied[usize::from(is_for_share)];
     require(!replied.has(index))?;

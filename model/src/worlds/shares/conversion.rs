@@ -17,7 +17,8 @@ fn local_block(node: &Node, share: Share) -> LocalBlock<'static, usize> {
 pub(super) fn cut(script: &Script, state: &mut State, index: usize, version: usize, setting: Setting) -> Option<()> {
     let node = &mut state.nodes[index];
     let layout = script.layouts.get(node.view.hi);
-    let (local, verified) = (local_block(node, layout.shares[index]?), node.verified());
+    let local = local_block(node, layout.shares[index]?);
+    let verified = node.verified();
     require(layout.is_convertible[usize::from(script.are_coded(&[version], setting))])?;
     require(share::may_cut::<MutantRules, _>(&local, local.view, &[version], verified))?;
     let piece = local.share.into();
@@ -38,7 +39,8 @@ pub(super) fn cut(script: &Script, state: &mut State, index: usize, version: usi
 }
 
 pub(super) fn trim(script: &Script, state: &mut State, index: usize, cut_under: u8) -> Option<()> {
-    let (node, layout) = (&mut state.nodes[index], script.layouts.get(cut_under));
+    let node = &mut state.nodes[index];
+    let layout = script.layouts.get(cut_under);
     let local = local_block(node, layout.shares[index]?);
     let cuts = state.cuts[usize::from(cut_under)];
     let listed: Set = (0..VERSIONS_MAX).filter(|version| layout.may_trim(cuts[*version])).collect();
@@ -55,7 +57,8 @@ pub(super) fn forget_unusable_cuts(script: &Script, state: &mut State) {
         let layout = script.layouts.get(index);
         let remaining: Set = layout.owners.iter().filter(|node| state.nodes[*node].view.hi <= index).collect();
         for cuts in &mut state.cuts[usize::from(index)] {
-            let (confirmed, dissenting) = (cuts.confirmed.union(remaining), Set::NONE);
+            let confirmed = cuts.confirmed.union(remaining);
+            let dissenting = Set::NONE;
             if !layout.may_trim(Cuts { confirmed, dissenting }) {
                 *cuts = Cuts::default();
             }

@@ -18,7 +18,9 @@ fn describe_view(Span { lo, hi }: Span) -> String {
 fn describe_version((index, version): (usize, &Version)) -> String {
     match *version {
         Version::Placing { view, copies, shares } => {
-            let (view, copies, shares) = (describe_view(view), letters(copies), letters(shares));
+            let view = describe_view(view);
+            let copies = letters(copies);
+            let shares = letters(shares);
             format!("version {index} has copies [{copies}] and shares [{shares}] under {view}")
         }
         Version::Stored => format!("version {index} has enough votes"),

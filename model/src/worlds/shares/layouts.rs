@@ -65,7 +65,8 @@ fn set_of<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Set {
 impl Layouts {
     /// Appends the layout that a script writes as `scheme:nodes`.
     pub(super) fn push(&mut self, scheme: &str, nodes: &str) {
-        let (hi, previous) = (self.count(), self.0.last());
+        let hi = self.count();
+        let previous = self.0.last();
         let mut knowledge = previous.map_or_else(Knowledge::default, |table| table.views[0].knowledge.clone());
         let layout = successor(&knowledge, scheme, nodes);
         knowledge.learn(layout.clone()).expect("the layout is the successor");

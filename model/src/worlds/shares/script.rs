@@ -50,7 +50,9 @@ impl Script {
     fn add_live_version(&mut self, letters: &str) {
         for (index, letter) in letters.chars().enumerate().filter(|(_, letter)| *letter != '-') {
             let share = Pieces::from(self.layouts.get(0).shares[index].expect("each letter describes an owner"));
-            let (node, copy, none) = (&mut self.initial.nodes[index], Pieces::COPY, Pieces::NONE);
+            let node = &mut self.initial.nodes[index];
+            let copy = Pieces::COPY;
+            let none = Pieces::NONE;
             (node.stored, node.corrupt, node.miscomputed) = match letter {
                 'c' => (copy, none, none),
                 's' => (share, none, none),

@@ -229,7 +229,8 @@ impl Span {
     }
 
     pub(super) fn view(self) -> View {
-        let (lo, hi) = (layout_version(self.lo), layout_version(self.hi));
+        let lo = layout_version(self.lo);
+        let hi = layout_version(self.hi);
         View { lo, hi }
     }
 }
@@ -267,7 +268,8 @@ impl Node {
 
 impl Version {
     pub(super) fn placing(view: Span) -> Version {
-        let (copies, shares) = (Set::NONE, Set::NONE);
+        let copies = Set::NONE;
+        let shares = Set::NONE;
         Version::Placing { view, copies, shares }
     }
 

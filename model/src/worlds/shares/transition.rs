@@ -12,7 +12,8 @@ use crate::worlds::rules::MutantRules;
 
 pub(super) fn elect(script: &Script, state: &mut State) -> Option<()> {
     require(state.active.hi + 1 < script.layouts.count())?;
-    let (knowledge, lo) = (&script.layouts.view(state.active).knowledge, state.active.view().lo);
+    let knowledge = &script.layouts.view(state.active).knowledge;
+    let lo = state.active.view().lo;
     let next = script.layouts.get(state.active.hi + 1);
     let may_enter = |node| may_enter::<MutantRules>(knowledge, node_id(node), PARTITION, lo);
     require(next.owners.iter().all(may_enter))?;
@@ -38,9 +39,11 @@ pub(super) fn retire(script: &Script, state: &mut State, lo: u8) -> Option<()> {
 }
 
 pub(super) fn pull(script: &Script, state: &mut State, index: usize, from: usize) -> Option<()> {
-    let (node, source) = (&state.nodes[index], &state.nodes[from]);
+    let node = &state.nodes[index];
+    let source = &state.nodes[from];
     require(!node.sync.pulled.has(from) && source.view == node.view && node.synced() < node.view.hi)?;
-    let (view, mut sync) = (script.layouts.view(node.view), node.sync);
+    let view = script.layouts.view(node.view);
+    let mut sync = node.sync;
     require(script.layouts.get(node.view.hi).owners.has(index) && view.sources.has(from))?;
     let is_idle = |node: &Node| node.sync.pulled == Set::NONE;
     require(script.has_parallel_syncs || !is_idle(node) || state.nodes.iter().all(is_idle))?;
@@ -74,7 +77,8 @@ pub(super) fn skip(script: &Script, state: &mut State, index: usize) -> Option<(
     let version = next_pending(node)?;
     let share = script.layouts.get(node.synced()).shares[index]?;
     require(node.references.has(version) && node.stored.covers(share))?;
-    let (knowledge, synced) = (&script.layouts.view(node.view).knowledge, layout_version(node.synced()));
+    let knowledge = &script.layouts.view(node.view).knowledge;
+    let synced = layout_version(node.synced());
     let may_compare = share::may_compare_digests::<MutantRules>(knowledge, node_id(index), PARTITION, synced);
     may_compare.then(|| finish_pending(node, version))
 }
@@ -104,7 +108,8 @@ pub(super) fn adopt(script: &Script, state: &mut State, index: usize, setting: S
 }
 
 pub(super) fn abandon(script: &Script, state: &mut State, index: usize, have_all_replied: bool) -> Option<()> {
-    let (version, view) = (next_pending(&state.nodes[index])?, state.nodes[index].view);
+    let version = next_pending(&state.nodes[index])?;
+    let view = state.nodes[index].view;
     let replied = if have_all_replied { script.layouts.view(view).members } else { Set::from_iter([index]) };
     require(replied.iter().all(|node| state.nodes[node].view == view))?;
     let may_finish = |replied: Set, repliers| {

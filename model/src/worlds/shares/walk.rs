@@ -25,11 +25,14 @@ pub(super) fn search(world: &ShareWorld, seed: u64, walks: usize) -> Report<Trai
         let mut checked = invariants.iter().filter(|property| is_last || property.name != CONVERGES);
         checked.find(|property| !(property.condition)(world, state))
     };
-    let (mut final_states, mut results) = (HashSet::new(), Walks::new());
+    let mut final_states = HashSet::new();
+    let mut results = Walks::new();
     for seed in (seed..).take(walks) {
         let rng = &mut Rng(seed);
-        let (choices, length) = (weighted_actions(world, rng), rng.below(STEPS_MAX) as usize);
-        let (mut state, mut path) = (world.script.initial, Vec::new());
+        let choices = weighted_actions(world, rng);
+        let length = rng.below(STEPS_MAX) as usize;
+        let mut state = world.script.initial;
+        let mut path = Vec::new();
         while path.len() < length
             && violated(&state, false).is_none()
             && let Some((action, next)) = step(world, &state, &choices, rng)
@@ -49,7 +52,8 @@ pub(super) fn search(world: &ShareWorld, seed: u64, walks: usize) -> Report<Trai
 }
 
 fn weighted_actions(world: &ShareWorld, rng: &mut Rng) -> Vec<(Action, u64)> {
-    let (speeds, mut by_kind) = ([(); NODES_MAX].map(|()| 1 << rng.below(4)), HashMap::new());
+    let speeds = [(); NODES_MAX].map(|()| 1 << rng.below(4));
+    let mut by_kind = HashMap::new();
     let weighted = |&action: &Action| {
         let (speed, step) = if let Action::Node(node, step) = action { (speeds[node], Some(step)) } else { (4, None) };
         let is_rare =
@@ -63,7 +67,9 @@ fn weighted_actions(world: &ShareWorld, rng: &mut Rng) -> Vec<(Action, u64)> {
 
 /// Takes a random step; `None` if none is possible.
 fn step(world: &ShareWorld, state: &State, choices: &[(Action, u64)], rng: &mut Rng) -> Option<(Action, State)> {
-    let (script, mut total, mut chosen) = (world.activate(), 0, None);
+    let script = world.activate();
+    let mut total = 0;
+    let mut chosen = None;
     for &(action, weight) in choices {
         // This is reservoir sampling.
         if let Some(next) = successor(script, state, action) {
@@ -79,7 +85,8 @@ fn step(world: &ShareWorld, state: &State, choices: &[(Action, u64)], rng: &mut 
 /// Removes the steps that the violation of `property` does not need.
 fn shortened(world: &ShareWorld, property: &Property<ShareWorld>, mut path: Vec<Action>) -> Vec<Action> {
     let without = |path: &[Action], skipped: usize| {
-        let (mut state, mut shorter) = (world.script.initial, Vec::new());
+        let mut state = world.script.initial;
+        let mut shorter = Vec::new();
         for &action in path[..skipped].iter().chain(&path[skipped + 1..]) {
             if let Some(next) = world.next_state(&state, action) {
                 state = next;

@@ -29,7 +29,9 @@ impl VersionWorld {
 
     /// The request of an operation to a replica, and the response.
     fn exchange(&self, last: &State, op: usize, replica: usize, is_received: bool) -> Vec<Event> {
-        let (client, node, mut state) = (Party::client(self.client_of(op)), Party::node(replica), last.clone());
+        let client = Party::client(self.client_of(op));
+        let node = Party::node(replica);
+        let mut state = last.clone();
         let served = self.serve_call(&mut state, op, replica);
         match (state.calls[op].coordinator(), served) {
             (Some(coordinator), Some(served)) => vec![

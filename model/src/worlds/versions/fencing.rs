@@ -32,7 +32,8 @@ impl VersionWorld {
 fn open_new_owner(state: &mut State) {
     let mut replicas = Vec::from_iter(0..REPLICAS);
     replicas.sort_by_key(|replica| state.replicas[*replica].gate.ballot);
-    let (older, newer) = (replicas[0], replicas[1]);
+    let older = replicas[0];
+    let newer = replicas[1];
     let gate = state.replicas[newer].gate;
     Arc::make_mut(&mut state.replicas[NEW_OWNER]).gate = gate;
     state.transition.adopters |= 1 << older | 1 << newer;

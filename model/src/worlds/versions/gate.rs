@@ -111,7 +111,8 @@ pub(crate) fn task_response(row: RowId, reply: Reply<Legacy, Object>) -> (Respon
         // A task on a single row reads only the register's reply.
         (Reply::Row(reply, gate), RowId::Version(_)) => (Response::Version { reply, clock_ms: 0 }, gate),
         (Reply::Row(reply, gate), RowId::Current) => {
-            let (agrees, null) = (true, None);
+            let agrees = true;
+            let null = None;
             (Response::Current { reply, agrees, null }, gate)
         }
         (Reply::Entered | Reply::Report { .. } | Reply::Copied(_), _) => unreachable!("no task sends such a request"),

@@ -394,7 +394,8 @@ fn invite(context: &AdminContext, request: &NewInvitation) -> Result<Bytes, Admi
 async fn create_key(context: &AdminContext, actor: &Actor, request: NewKeyName) -> Result<Bytes, AdminError> {
     check_key_name(&request.name)?;
     let permissions = KeyRights { creates_buckets: request.creates_buckets, operator: request.operator };
-    let (store, provenance) = (context.store(), actor.provenance(None));
+    let store = context.store();
+    let provenance = actor.provenance(None);
     let key = store.access_keys.create_key(&request.name, permissions, provenance).await?;
     Ok(to_json(&KeySecret { id: key.id.0, name: request.name, secret: key.secret.0 }))
 }

@@ -44,7 +44,8 @@ pub struct Advice {
 
 /// The desired factor, given the names of the recorded choices. It is never below that of the newest layout.
 pub(super) fn desired(knowledge: &Knowledge, recorded: &BTreeSet<String>) -> u8 {
-    let (mut desired, mut before) = (DEFAULT_FACTOR, DEFAULT_FACTOR);
+    let mut desired = DEFAULT_FACTOR;
+    let mut before = DEFAULT_FACTOR;
     for layout in knowledge.since(LayoutVersion(0)) {
         let is_recorded = !recorded.is_empty() && recorded.contains(&record_name(layout));
         desired = desired_after(desired, before, layout, is_recorded);
@@ -69,7 +70,8 @@ pub(super) fn desired_after(desired: u8, before: u8, layout: &Layout, is_explici
 
 /// The code that a forced layout has removed, unless a later layout has had shares or enough replicas for it.
 pub(super) fn suspended_code(knowledge: &Knowledge) -> Option<Code> {
-    let (mut suspended, mut previous) = (None, None);
+    let mut suspended = None;
+    let mut previous = None;
     for layout in knowledge.since(LayoutVersion(0)) {
         let removed = previous.filter(|_| layout.forced.is_some());
         let lacks_nodes = |code: &Code| !layout.has_shares() && layout.replication_factor < code.width();
@@ -144,7 +146,8 @@ pub(super) async fn read(context: &AdminContext, knowledge: &Knowledge) -> Resul
 
 /// Records that the operator chose the factor of this candidate. An earlier attempt may have done so already.
 pub(super) async fn record(context: &AdminContext, candidate: &Layout) -> Result<(), StoreError> {
-    let (name, text) = (record_name(candidate), Blob::from(&b"{}"[..]));
+    let name = record_name(candidate);
+    let text = Blob::from(&b"{}"[..]);
     context.store().change_entry(ENTRY_KIND, &name, None, Some(text)).await?;
     Ok(())
 }
@@ -153,7 +156,8 @@ pub(super) async fn record(context: &AdminContext, candidate: &Layout) -> Result
 pub async fn too_few_replicas(context: &AdminContext) -> Result<Option<Advice>, AdminError> {
     let snapshot = context.layouts();
     let newest = newest(&snapshot)?;
-    let (factor, nodes) = (newest.replication_factor, storage_nodes(&newest.members));
+    let factor = newest.replication_factor;
+    let nodes = storage_nodes(&newest.members);
     if factor >= nodes {
         return Ok(None);
     }

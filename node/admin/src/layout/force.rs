@@ -308,7 +308,9 @@ pub(crate) fn report(knowledge: &Knowledge, layout: &Layout, forced: &Forced) ->
         let member = knowledge.newest_first().find_map(|layout| layout.member(*node));
         member.map_or_else(|| format!("{:016x}", node.0), |member| NodeName::of(member).to_string())
     };
-    let (mut lost_quorum, mut may_lose_blocks, mut lost_all_replicas) = (0, 0, 0);
+    let mut lost_quorum = 0;
+    let mut may_lose_blocks = 0;
+    let mut lost_all_replicas = 0;
     for (rows, blocks) in layout.row_partitions().zip(layout.block_partitions()) {
         if forced.gone.contains(&rows) || forced.gone.contains(&blocks) {
             lost_all_replicas += 1;

@@ -21,7 +21,8 @@ fn version_report(snapshot: &LayoutSnapshot, layout: &Layout) -> VersionReport {
         let view = snapshot.peer.knowledge.view(*partition);
         (view.lo..=view.hi).contains(&layout.version)
     };
-    let (progress, dates) = (progress(snapshot, layout), snapshot.dates(layout.version));
+    let progress = progress(snapshot, layout);
+    let dates = snapshot.dates(layout.version);
     VersionReport {
         version: layout.version.0,
         hash: hex(&layout.hash()),

@@ -201,8 +201,10 @@ pub async fn check(context: &AdminContext, changes: Vec<ChangeRequest>) -> Resul
 /// Stages changes in memory, without those that an operator has staged.
 fn stage_separately(context: &AdminContext, changes: Vec<ChangeRequest>) -> Result<Staged, AdminError> {
     let snapshot = context.layouts();
-    let (newest, knowledge) = (newest(&snapshot)?, &snapshot.peer.knowledge);
-    let (mut staged, node_names) = (Staged::default(), known_nodes(context, knowledge));
+    let newest = newest(&snapshot)?;
+    let knowledge = &snapshot.peer.knowledge;
+    let mut staged = Staged::default();
+    let node_names = known_nodes(context, knowledge);
     for change in changes {
         staged.stage_request(newest, &node_names, knowledge.lost(), change).map_err(bad_request)?;
     }

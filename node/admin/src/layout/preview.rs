@@ -49,12 +49,14 @@ pub(super) fn tolerance_of(context: &AdminContext, layout: &Layout) -> Tolerance
 pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Result<(Planned, Preview), AdminError> {
     let planner = planner(context);
     let knowledge = &planner.known.peer.knowledge;
-    let (node_names, current) = (known_nodes(context, knowledge), newest(&planner.known)?);
+    let node_names = known_nodes(context, knowledge);
+    let current = newest(&planner.known)?;
     let reject = |cause: String| conflict(cause + &rules::reversal_advice(knowledge, staged).unwrap_or_default());
     rules::check_staged(current, staged).map_err(reject)?;
-    let (requirements, before) = (staged.requirements(current), current.replication_factor);
-    let (is_explicit, keeps_offline) =
-        (staged.replication_factor.is_some(), staged.offline == Some(OfflinePolicy::Keep));
+    let requirements = staged.requirements(current);
+    let before = current.replication_factor;
+    let is_explicit = staged.replication_factor.is_some();
+    let keeps_offline = staged.offline == Some(OfflinePolicy::Keep);
     let desired = match factor::read(context, knowledge).await {
         Err(_) if is_explicit || context.stuck().is_some() => before,
         result => result?,
@@ -63,7 +65,8 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
     let suspended = factor::suspended_code(knowledge)
         .filter(|code| code.width() == desired && staged.shares.erasure_code.is_none());
     let requirements = factor::with_code(requirements, suspended);
-    let (mut outcome, mut replication_warning) = (None, None);
+    let mut outcome = None;
+    let mut replication_warning = None;
     if !is_explicit && let Some(raised) = factor::raise(&requirements, desired, &planner.absent_nodes(&requirements)) {
         let raised = factor::with_code(raised, suspended);
         let (mut planned, retained) = planner.plan(&raised, keeps_offline).await;
@@ -214,7 +217,8 @@ pub(super) fn build_preview(context: &AdminContext, Planned { draft, stock: size
 impl Draft {
     /// Describes the effects of this draft, given the sizes of the partitions.
     pub fn preview(&self, sizes: &PartitionSizes) -> Preview {
-        let (next, plan) = (&self.next, &self.plan);
+        let next = &self.next;
+        let plan = &self.plan;
         let mut nodes: Vec<PreviewNode> =
             plan.nodes.iter().filter_map(|(id, node)| self.preview_node(*id, node, sizes)).collect();
         nodes.sort_by(|a, b| (&a.zone, &a.id).cmp(&(&b.zone, &b.id)));

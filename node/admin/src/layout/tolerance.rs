@@ -92,8 +92,11 @@ impl Tolerance {
         let mut zones: BTreeMap<NodeId, &str> = members.map(|member| (member.id, member.zone.as_str())).collect_tree();
         zones.retain(|node, _| !unavailable.contains(node) && !knowledge.lost().contains(node));
 
-        let (mut serving, mut durable) = (Failures::UNLIMITED, Failures::UNLIMITED);
-        let (mut has_quorums, mut critical, mut voters) = (true, BTreeSet::new(), BTreeSet::new());
+        let mut serving = Failures::UNLIMITED;
+        let mut durable = Failures::UNLIMITED;
+        let mut has_quorums = true;
+        let mut critical = BTreeSet::new();
+        let mut voters = BTreeSet::new();
         let mut replica_sets = BTreeSet::new();
         for partition in newest.partitions() {
             let view = knowledge.view(partition);

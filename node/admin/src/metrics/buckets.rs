@@ -51,7 +51,8 @@ fn register_shards(gauges: &mut Gauges<'_>, shards: &[(String, u64)], moves: &[B
     let counts = shards.iter().map(|(bucket, count)| (labels(bucket), *count));
     gauges.gauge_family("bucket_shards", "Number of shards of a bucket", counts);
     let stages = moves.iter().map(|BucketMove { bucket, moving }| {
-        let (bucket, stage) = (bucket.clone(), moving.stage.name());
+        let bucket = bucket.clone();
+        let stage = moving.stage.name();
         (MoveLabels { bucket, stage }, 1)
     });
     gauges.gauge_family("bucket_move_in_progress", "1 for the stage of a move between shards", stages);

@@ -31,7 +31,8 @@ pub(super) fn register(gauges: &mut Gauges<'_>, healing: &HealingReport) {
         unblocked.map(|pending| (labels(pending), pending.seconds_left)),
     );
     let blocked = |pending: &PendingHealing| {
-        let (ChangeLabels { node, change }, guard) = (labels(pending), pending.blocked.as_ref()?.guard.clone());
+        let ChangeLabels { node, change } = labels(pending);
+        let guard = pending.blocked.as_ref()?.guard.clone();
         Some((GuardLabels { node, change, guard }, 1))
     };
     gauges.gauge_family(

@@ -49,7 +49,9 @@ pub async fn serve(env: Env, port: MetricsPort, metrics: Metrics, context: Admin
             env.clock.sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        let (task_env, metrics, context) = (env.clone(), metrics.clone(), context.clone());
+        let task_env = env.clone();
+        let metrics = metrics.clone();
+        let context = context.clone();
         let certificates = certificates.clone();
         let task = async move {
             let serving = async {
@@ -76,7 +78,8 @@ async fn serve_connection(
     context: AdminContext,
 ) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let (metrics, context) = (metrics.clone(), context.clone());
+        let metrics = metrics.clone();
+        let context = context.clone();
         async move { Ok::<_, Infallible>(respond(&metrics, &context, &request).await) }
     });
     // A connection error affects only this client, which sees it too.

@@ -32,7 +32,8 @@ pub(super) fn register(gauges: &mut Gauges<'_>, assessment: &Assessment) {
     let mut counts = BTreeMap::<String, u64>::new();
     let mut by_code = BTreeMap::<CodeLabels, u64>::new();
     for problem in &assessment.problems {
-        let (code, severity) = (problem.code.name(), problem.severity.name());
+        let code = problem.code.name();
+        let severity = problem.severity.name();
         *by_code.entry(CodeLabels { code, severity }).or_default() += 1;
         if let Ok(serde_json::Value::String(kind)) = serde_json::to_value(problem.kind) {
             *counts.entry(kind).or_default() += 1;

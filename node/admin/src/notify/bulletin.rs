@@ -47,7 +47,8 @@ pub(crate) fn failures(context: &AdminContext) -> Vec<(String, String)> {
     let json = board(context).read(&context.coordinator().env);
     let bulletin: Bulletin = serde_json::from_slice(&json).unwrap_or_default();
     let describe = |(id, shared): (String, Shared)| {
-        let (name, last) = (id.split_once('/')?.0, shared.ledger.last);
+        let name = id.split_once('/')?.0;
+        let last = shared.ledger.last;
         let summary = format!("notifications to {name} fail: {}", last.error?);
         (last.failures >= FAILURES_MIN).then(|| (name.to_owned(), summary))
     };

@@ -131,7 +131,8 @@ pub(super) async fn read(context: &AdminContext) -> Result<Vec<Destination>, Sto
 }
 
 pub(crate) async fn list(context: &AdminContext) -> Result<Vec<DestinationReport>, AdminError> {
-    let (destinations, bulletins) = (read(context).await?, bulletin::collect(context, false).await);
+    let destinations = read(context).await?;
+    let bulletins = bulletin::collect(context, false).await;
     let report = |destination: Destination| {
         let schedules = bulletins.values().filter_map(|node| node.schedules.get(&destination.id));
         let last = schedules.map(|shared| &shared.ledger.last).max().cloned().unwrap_or_default();
@@ -155,7 +156,8 @@ pub(crate) async fn add(
         let message = format!("the destination {name} already exists; choose another name, or remove it first");
         admin_error(StatusCode::CONFLICT, message)
     };
-    let (store, existing) = (context.store(), read(context).await?);
+    let store = context.store();
+    let existing = read(context).await?;
     if existing.iter().any(|destination| destination.name == name) {
         return Err(exists_error());
     }

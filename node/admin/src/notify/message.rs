@@ -89,7 +89,8 @@ pub(super) fn request(
     if let Some(authorization) = authorization {
         request = request.header(AUTHORIZATION, authorization);
     }
-    let (title, text) = (title(update), text(sender, update));
+    let title = title(update);
+    let text = text(sender, update);
     let (request, body) = match kind {
         // Older versions of Uptime Kuma accept only GET.
         DestinationKind::Heartbeat => (request.method(Method::GET), String::new()),

@@ -254,7 +254,8 @@ impl Schedule {
     /// Records the result of the delivery that started in `round`.
     pub(super) fn finish(&mut self, round: &Round, update: Update, result: Result<(), String>) {
         self.is_sending = false;
-        let (ledger, is_delivered) = (&mut self.shared.ledger, result.is_ok());
+        let ledger = &mut self.shared.ledger;
+        let is_delivered = result.is_ok();
         // A change of the ledger is written to disk, which regular heartbeats must not wake.
         if is_delivered && ledger.last.error.is_none() && update == Update::default() {
             return;
@@ -271,7 +272,8 @@ impl Schedule {
         };
         let mut record = |sightings: Vec<Sighting>, is_open: bool, sent_ms: Option<u64>| {
             for sighting in sightings {
-                let (id, open) = (sighting.notice.id.clone(), is_open.then_some(sighting));
+                let id = sighting.notice.id.clone();
+                let open = is_open.then_some(sighting);
                 ledger.records.insert(id, Record { version, open, sent_ms });
             }
         };

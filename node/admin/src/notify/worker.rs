@@ -115,7 +115,8 @@ impl Worker {
         let routes = self.test_routes().await;
         let problems = self.context.evaluate().await.problems;
         let survey = self.context.survey_within(Duration::ZERO).await;
-        let (me, nodes) = (self.context.name().to_string(), self.context.nodes());
+        let me = self.context.name().to_string();
+        let nodes = self.context.nodes();
         if nodes.iter().any(|node| node.id == me && node.role == NodeRole::None) {
             return;
         }
@@ -216,7 +217,8 @@ impl Worker {
     }
 
     async fn deliver(self: Arc<Self>, destination: Destination, round: Round, update: Update) {
-        let (name, result) = (&destination.name, destination.send(&self.context, &update).await);
+        let name = &destination.name;
+        let result = destination.send(&self.context, &update).await;
         match &result {
             Ok(()) if destination.kind == DestinationKind::Heartbeat => {}
             Ok(()) => tracing::info!(destination = %name, "notification delivered"),
@@ -275,7 +277,8 @@ impl Worker {
             if current == saved {
                 continue;
             }
-            let (file, json) = (self.context.data_dir().join(FILE), to_json(&current));
+            let file = self.context.data_dir().join(FILE);
+            let json = to_json(&current);
             match spawn_blocking(move || secret_file::write(&file, &json)).await {
                 Ok(Ok(())) => (saved, is_failing) = (current, false),
                 Ok(Err(error)) if !is_failing => {

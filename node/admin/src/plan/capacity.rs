@@ -62,7 +62,8 @@ impl CapacityCheck {
     pub fn of(newest: &Layout, next: &Layout, sizes: &PartitionSizes) -> Self {
         let rows = sizes.average(next.row_partitions());
         let blocks = sizes.average(next.block_partitions());
-        let (size, footprint) = (sizes.estimator(next), Footprint::new(newest, next, sizes));
+        let size = sizes.estimator(next);
+        let footprint = Footprint::new(newest, next, sizes);
         let uncounted = next.partitions().filter(|partition| sizes.bytes(*partition).is_none());
         CapacityCheck {
             too_small: shortfalls(next, |partition| footprint.stored(partition, size(partition))),

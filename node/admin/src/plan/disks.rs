@@ -46,10 +46,12 @@ impl LowDisk {
 impl DiskCheck {
     /// Checks the disks of every node that gains partitions in the draft.
     pub(crate) fn of(draft: &Draft, sizes: &PartitionSizes) -> Self {
-        let (mut check, size) = (DiskCheck::default(), sizes.estimator(&draft.next));
+        let mut check = DiskCheck::default();
+        let size = sizes.estimator(&draft.next);
         let footprint = Footprint::new(&draft.newest, &draft.next, sizes);
         for member in draft.receivers() {
-            let (id, disks) = (NodeName::of(member), sizes.disks(member.id));
+            let id = NodeName::of(member);
+            let disks = sizes.disks(member.id);
             let is_unmeasured = |disk: &DiskReport| disk.state == DiskState::InUse && disk.free_bytes.is_none();
             if disks.is_empty() || disks.iter().any(is_unmeasured) {
                 check.unknown.push(id);

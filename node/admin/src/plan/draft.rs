@@ -82,7 +82,8 @@ impl Draft {
         check_next_layout(newest, &next).map_err(DraftError::NotProven)?;
         let oldest_active = |partition| knowledge.view(partition).lo;
         check_candidate::<NodeRules>(knowledge, &next, oldest_active).map_err(DraftError::Unfit)?;
-        let (mut nodes_before, witness) = (newest.placement_requirements().nodes, newest.witness());
+        let mut nodes_before = newest.placement_requirements().nodes;
+        let witness = newest.witness();
         // The capacity of a witness does not limit the size of partitions.
         if let Some(spec) = nodes_before.iter_mut().find(|spec| Some(spec.node) == witness) {
             spec.role = assign::Role::Storage { capacity_bytes: u64::MAX };

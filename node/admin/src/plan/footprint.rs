@@ -36,7 +36,8 @@ pub(super) fn downloads(newest: &Layout, next: &Layout, node: NodeId, partition:
 
 impl<'a> Footprint<'a> {
     pub(super) fn new(newest: &'a Layout, next: &'a Layout, sizes: &PartitionSizes) -> Self {
-        let (mut replaced, mut growth) = (0.0, 1.0);
+        let mut replaced = 0.0;
+        let mut growth = 1.0;
         let stored_bytes = || (newest.block_partitions().map(sizes.estimator(newest))).fold(0, u64::saturating_add);
         if let Some(old) = newest.code().filter(|old| next.code() != Some(*old)) {
             let stored_bytes = stored_bytes();

@@ -211,7 +211,8 @@ impl LossEstimator<'_> {
             return Some(());
         }
         let reachable: Vec<NodeId> = survivors.into_iter().filter(|node| self.connected.contains(node)).collect();
-        let (mut from, to) = (prefix.to_vec(), successor(prefix)?);
+        let mut from = prefix.to_vec();
+        let to = successor(prefix)?;
         'pages: loop {
             let page = scan_surviving_rows(self.coordinator, partition, &reachable, &from, &to).await?;
             for (key, stored_row) in &page.rows {
@@ -234,7 +235,8 @@ impl LossEstimator<'_> {
 
     /// All buckets by name. The index is `None` if the bucket's row is lost.
     async fn buckets_by_name(&self, system: Partition) -> Option<BTreeMap<String, Option<BucketIndex>>> {
-        let (mut names, mut buckets) = (Vec::new(), BTreeMap::new());
+        let mut names = Vec::new();
+        let mut buckets = BTreeMap::new();
         self.scan_rows(system, b"n", |key, row| {
             if let (Row::Name(name), Some((_, text))) = (row, key.split_first()) {
                 names.push((String::from_utf8_lossy(text).into_owned(), name.bucket));
@@ -307,7 +309,8 @@ impl LossEstimator<'_> {
         // The worst outcome whose extent cannot be estimated. An outdated row of the bucket can omit entire shards.
         let system_outcome = self.outcome(Placement::System.partition(self.newest));
         let mut unmeasured = (system_outcome >= LossOutcome::Unknown).then_some(LossOutcome::Unknown);
-        let (mut worst, mut lost_ppm) = (LossOutcome::Kept, 0);
+        let mut worst = LossOutcome::Kept;
+        let mut lost_ppm = 0;
         for &shard in shards {
             let partition = Placement::Index(shard, 0).partition(self.newest);
             let outcome = self.outcome(partition);
@@ -358,7 +361,8 @@ impl LossEstimator<'_> {
     /// Estimates the fraction of a shard's objects and versions that have lost a block, in parts per million. In a
     /// versioned bucket, the row of a key's current version is a copy of that version's row, and is not counted.
     async fn lost_fraction(&self, partition: Partition, bucket: BucketId, lost: &BTreeSet<Partition>) -> Option<u64> {
-        let (mut sampled, mut lost_ppm) = (0, 0);
+        let mut sampled = 0;
+        let mut lost_ppm = 0;
         for table in [bucket.objects_from(b""), bucket.versions_from(b"")] {
             let limit = sampled + SAMPLE_ROWS;
             self.scan_rows(partition, &table, |_, row| {
@@ -392,7 +396,8 @@ impl LossEstimator<'_> {
                 }
                 // The block list is in other rows, so assume that the blocks are spread evenly over all partitions.
                 let lost_blocks = lost.iter().filter(|partition| self.newest.is_block_partition(**partition));
-                let (total, lost) = (self.block_partitions, lost_blocks.count() as u64);
+                let total = self.block_partitions;
+                let lost = lost_blocks.count() as u64;
                 let survive_block = |survival_ppm: u64, _| survival_ppm * total.saturating_sub(lost) / total.max(1);
                 PPM_SCALE - (0..object.size.div_ceil(BLOCK_BYTES).min(BLOCKS_MAX)).fold(PPM_SCALE, survive_block)
             }

@@ -92,7 +92,9 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         // First try to leave out all long-offline nodes, because the nodes of a site go offline together. Then try each
         // node separately, because the other nodes may have capacity for the data of only some.
         let single_nodes = long_offline.iter().map(|node| vec![*node]).filter(|_| long_offline.len() > 1);
-        let (mut left_out, mut best, mut retained) = (self.left_out(), None, Vec::new());
+        let mut left_out = self.left_out();
+        let mut best = None;
+        let mut retained = Vec::new();
         for nodes in all_nodes.into_iter().chain(single_nodes).filter(|nodes| !nodes.is_empty()) {
             let mut excluded = left_out.clone();
             excluded.extend(nodes.iter().map(NodeName::id));
@@ -152,7 +154,8 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
         requirements: &LayoutRequirements,
         excluded: &BTreeSet<NodeId>,
     ) -> Result<Planned, DraftError> {
-        let (requirements, excluded) = (requirements.clone(), excluded.clone());
+        let requirements = requirements.clone();
+        let excluded = excluded.clone();
         let draft = self.draft(move |knowledge| draft(knowledge, requirements, &excluded)).await?;
         Ok(self.count(draft).await)
     }
@@ -178,7 +181,8 @@ impl<'a, IsReachable: Fn(&Member) -> bool + Sync> Planner<'a, IsReachable> {
 
     /// The nodes that store data now and would continue to, but have been offline long enough to be left out.
     fn long_offline_nodes(&self, requirements: &LayoutRequirements) -> Vec<NodeName> {
-        let (newest, long_offline) = (self.known.peer.knowledge.newest(), long_absent_nodes(self.coordinator));
+        let newest = self.known.peer.knowledge.newest();
+        let long_offline = long_absent_nodes(self.coordinator);
         let old_member = |member: &Member| newest.and_then(|newest| newest.member(member.id));
         let stores_data = |member: &Member| old_member(member).is_some_and(|old_member| old_member.role.stores());
         let members = requirements.members.iter().filter(|member| !member.is_witness());

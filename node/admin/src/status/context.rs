@@ -281,9 +281,12 @@ impl AdminContext {
 
     /// The problems that this node detects without a request to its peers, and that no other task logs.
     async fn logged_problems(&self) -> Vec<Problem> {
-        let (components, coordinator) = (&self.inner.components, self.coordinator());
-        let (membership, repairs) = (&components.membership, coordinator.replica.repairs());
-        let (mounted, data_dir) = (self.inner.mounted, components.data_dir.clone());
+        let components = &self.inner.components;
+        let coordinator = self.coordinator();
+        let membership = &components.membership;
+        let repairs = coordinator.replica.repairs();
+        let mounted = self.inner.mounted;
+        let data_dir = components.data_dir.clone();
         let check = move || (mounted.warning(&data_dir), descriptors::warning());
         let (mount, descriptors) = tokio::task::spawn_blocking(check).await.unwrap_or_default();
         let duplicate = membership.duplicate().map(|other| duplicate_node_warning(&other, &membership.own_contact()));
@@ -337,7 +340,8 @@ impl AdminContext {
 
     /// This node's report on its own replicas.
     pub fn replica_report(&self) -> ReplicaReport {
-        let (coordinator, env) = (self.coordinator(), &self.inner.components.env);
+        let coordinator = self.coordinator();
+        let env = &self.inner.components.env;
         coordinator.replica.repairs().replica_report(env, &self.layouts())
     }
 

@@ -168,7 +168,8 @@ async fn read_current_state(
         policies: CurrentPolicies::read(node, declared, &inputs.policies).await?,
     };
     for key in inputs.credentials.values() {
-        let (id, secret) = (key.id.0.clone(), key.secret.0.clone());
+        let id = key.id.0.clone();
+        let secret = key.secret.0.clone();
         let state = node.post("/v1/keys/import/check", &ImportCheck { id, secret }).await?;
         current.imports.insert(key.id.0.clone(), state);
     }
@@ -267,11 +268,14 @@ impl Executor<'_> {
             Edit::Key(edit) => edit.execute(node).await?,
             Edit::BlockPublicAccess(bucket, settings) => block::write(node, bucket, *settings).await?,
             Edit::ImportKey(id, secret, key) => {
-                let (id, secret, key) = (id.clone(), secret.0.clone(), key.clone());
+                let id = id.clone();
+                let secret = secret.0.clone();
+                let key = key.clone();
                 let _: Value = node.post("/v1/keys/import", &NewImportedKey { id, secret, key }).await?;
             }
             Edit::ImportSecret(id, secret) => {
-                let (path, secret) = (format!("/v1/keys/{}/import-secret", url_encode(id)), secret.0.clone());
+                let path = format!("/v1/keys/{}/import-secret", url_encode(id));
+                let secret = secret.0.clone();
                 let _: Value = node.post(&path, &ImportedSecret { secret }).await?;
             }
             Edit::SetDocuments(bucket, documents) => {

@@ -172,7 +172,8 @@ fn check_bucket_names(declared: &[DeclaredBucket], existing: &[BucketSummary]) -
         for name in names() {
             alias_name(name).map_err(rejected)?;
             if let Some(other) = buckets.insert(name, &bucket.name).filter(|other| **other != bucket.name) {
-                let (name, bucket) = (name.clone(), other.clone());
+                let name = name.clone();
+                let bucket = other.clone();
                 return Err(PlanError::NameTaken { name, bucket });
             }
         }
@@ -273,7 +274,8 @@ fn plan_bucket(
         reference.iter().flatten().map(key).collect::<Result<Vec<String>, PlanError>>()
     };
     let owner = resolve_key(&bucket.owner, name, None, declared, &current.keys)?;
-    let (read, write) = (resolve_all(&bucket.read)?, resolve_all(&bucket.write)?);
+    let read = resolve_all(&bucket.read)?;
+    let write = resolve_all(&bucket.write)?;
     let mut change = |key: &str, change| {
         let key = key.to_owned();
         steps.push(Edit::ChangePermission(name.clone(), NewRight { key, change }));
@@ -393,11 +395,9 @@ fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Ed
         Role::Absent { capacity_bytes } => Role::Storage { capacity_bytes },
         role @ (Role::Storage { .. } | Role::Gateway) => role,
     };
-    let (zone, role, tags) = (
-        declared.zone.clone().filter(|zone| *zone != existing.zone),
-        role.filter(|role| *role != assigned_role),
-        declared.tags.clone().filter(|tags| *tags != existing.tags),
-    );
+    let zone = declared.zone.clone().filter(|zone| *zone != existing.zone);
+    let role = role.filter(|role| *role != assigned_role);
+    let tags = declared.tags.clone().filter(|tags| *tags != existing.tags);
     let changes = zone.is_some() || role.is_some() || tags.is_some();
     Ok(changes.then(|| Edit::Stage(Change::Assign { node: node.id.clone(), zone, role, tags })))
 }

@@ -189,7 +189,9 @@ pub(super) fn plan_definitions(
         check_name("policy", name).map_err(rejected)?;
         let existing = current.policies.iter().find(|policy| policy.name == *name);
         if !existing.is_some_and(|existing| is_same_json(&existing.document, document)) {
-            let (name, document, is_new) = (name.clone(), document.clone(), existing.is_none());
+            let name = name.clone();
+            let document = document.clone();
+            let is_new = existing.is_none();
             edits.push(PolicyEdit::SetPolicy { name, document, is_new });
         }
     }
@@ -223,7 +225,8 @@ pub(super) fn plan_attachments(
         let Some(mut change) = inputs.attachments.get(&key.name).cloned() else {
             continue;
         };
-        let (user, state) = (format!("key {}", key.name), &current.policies);
+        let user = format!("key {}", key.name);
+        let state = &current.policies;
         check_policies(&user, change.policies.as_ref(), declared, state)?;
         check_groups(&user, change.groups.as_ref(), declared, state)?;
         if let Some(parent) = change.inherits_from.as_mut().filter(|parent| !parent.is_empty()) {
@@ -337,7 +340,8 @@ impl PolicyEdit {
     pub(super) async fn execute(&self, node: &mut Client) -> Result<(), ClientError> {
         let _: Value = match self {
             PolicyEdit::SetPolicy { name, document, .. } => {
-                let (path, document) = (format!("/v1/policies/{}", url_encode(name)), document.clone());
+                let path = format!("/v1/policies/{}", url_encode(name));
+                let document = document.clone();
                 node.post(&path, &NewPolicy { document }).await?
             }
             PolicyEdit::SetGroup { name, policies, .. } => {

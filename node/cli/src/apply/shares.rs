@@ -29,7 +29,8 @@ pub(super) fn plan(declared: &DeclaredState, current: &CurrentState, steps: &mut
         )));
     }
     for bucket in &declared.bucket {
-        let (name, was_coded) = (&bucket.name, current.coded_buckets.contains(&bucket.name));
+        let name = &bucket.name;
+        let was_coded = current.coded_buckets.contains(&bucket.name);
         let is_coded = bucket.redundancy.map_or(was_coded, |redundancy| redundancy == BucketRedundancy::Coded);
         if is_coded && has_offline_reads(bucket, current) {
             return Err(rejected(format!(

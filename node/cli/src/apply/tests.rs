@@ -365,7 +365,8 @@ fn versioning_and_object_lock_follow_the_file() {
 
 #[test]
 fn impossible_versioning_settings_are_rejected_before_any_change() {
-    let (unlocked, mut locked) = (empty_cluster(), empty_cluster());
+    let unlocked = empty_cluster();
+    let mut locked = empty_cluster();
     apply(&photos_with("object_lock = true"), &mut locked);
     for (current, settings, problem) in [
         (&locked, "object_lock = false", "cannot be disabled"),

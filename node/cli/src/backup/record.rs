@@ -351,7 +351,8 @@ impl RecordArgs {
                 None => node.get(route).await?,
             });
         };
-        let (profile, url) = (local::load_profile(&source.profile)?, format!("{}{route}", url.trim_end_matches('/')));
+        let profile = local::load_profile(&source.profile)?;
+        let url = format!("{}{route}", url.trim_end_matches('/'));
         let (method, body) = body.map_or(("GET", Vec::new()), |body| ("POST", body.to_string().into_bytes()));
         let (status, response) = send_signed(&Env::real(), &profile, method, &url, body).await?;
         if status != 200 {

@@ -49,7 +49,8 @@ impl RepositoryArgs {
 
     /// Opens the repository for a transfer.
     pub(super) async fn start(&self, options: Options) -> Result<Backup, Failure> {
-        let (profile, key) = (self.profile()?, Key::read(&self.key_file())?);
+        let profile = self.profile()?;
+        let key = Key::read(&self.key_file())?;
         Ok(Backup::open(Env::real(), &self.address, profile.as_ref(), key, options).await?)
     }
 
@@ -81,7 +82,8 @@ impl RepositoryArgs {
     fn run<T>(&self, work: impl AsyncFnOnce(&Repository) -> Result<T, trellis_mirror::Error>) -> Result<T, Failure> {
         block_on(async {
             let repository = self.open().await?;
-            let (mut work, mut display) = (pin!(work(&repository)), Progress::new());
+            let mut work = pin!(work(&repository));
+            let mut display = Progress::new();
             loop {
                 if let Ok(result) = tokio::time::timeout(POLL_INTERVAL, &mut work).await {
                     return Ok(result?);
@@ -180,8 +182,8 @@ impl Check {
     }
 
     fn format(&self, report: &CheckReport) -> String {
-        let (snapshots, files) =
-            (counted(report.snapshots, "snapshot", "snapshots"), counted(report.files, "file", "files"));
+        let snapshots = counted(report.snapshots, "snapshot", "snapshots");
+        let files = counted(report.files, "file", "files");
         let mut lines = vec![format!("Checked {snapshots} with {files}, and read {}.", bytes(report.bytes_read))];
         lines.extend(report.notes.iter().map(|note| format!("Note: {note}")));
         for problem in &report.problems {
@@ -256,7 +258,8 @@ impl Prune {
         let [deleted, kept] = if self.dry_run { ["Would delete", "keep"] } else { ["Deleted", "kept"] };
         let [removed, remaining] =
             [&report.removed, &report.kept].map(|list| counted(list.len() as u64, "snapshot", "snapshots"));
-        let (files, size) = (counted(report.files, "file", "files"), bytes(report.bytes));
+        let files = counted(report.files, "file", "files");
+        let size = bytes(report.bytes);
         let mut lines =
             Vec::from_iter((!report.removed.is_empty()).then(|| format_snapshots(&report.removed, &report.damaged)));
         lines.push(format!("{deleted} {removed} and {files} ({size}), and {kept} {remaining}."));

@@ -57,7 +57,8 @@ pub(super) fn escape_controls(text: &str) -> String {
 
 /// Puts each element of a stored document on its own line. Stored documents escape every `<` and `>` in their text.
 fn indent_xml(document: &str) -> String {
-    let (mut text, mut depth) = (String::new(), 0_usize);
+    let mut text = String::new();
+    let mut depth = 0_usize;
     let lines = document.replace(">\n<", "><").replace("><", ">\n<");
     for line in lines.lines().filter(|line| !line.starts_with("<?")) {
         if line.starts_with("</") {

@@ -42,7 +42,8 @@ impl DeleteAll {
                 id: bucket.id,
                 cursor: None,
             };
-            let (mut items, mut progress) = (0, Progress::new());
+            let mut items = 0;
+            let mut progress = Progress::new();
             let amount = |items: u64| counted(items, "K2V item", "K2V items");
             loop {
                 let page: DeletedItems = node.post(&path, &request).await.map_err(|error| {

@@ -35,7 +35,8 @@ pub(crate) struct Redundancy {
 
 impl Redundancy {
     pub(super) fn run(self) -> CliResult {
-        let (name, admin) = (&self.name, &self.admin);
+        let name = &self.name;
+        let admin = &self.admin;
         admin.with_node(async |mut node| {
             let path = format!("/v1/buckets/{}", path_segment(name)?);
             let Some(redundancy) = self.redundancy else {

@@ -115,7 +115,8 @@ impl Lock {
 
     /// The configuration that the options specify, if they change the current one.
     fn requested_lock(&self, current: Option<ObjectLock>) -> Option<ObjectLock> {
-        let (days, years) = (self.days, self.years);
+        let days = self.days;
+        let years = self.years;
         let enables = self.enable.is_some() || self.mode.is_some();
         let mut requested = current.or(enables.then(ObjectLock::default))?;
         if self.mode.is_some() || self.no_default_retention {

@@ -51,7 +51,8 @@ pub(super) fn run(command: &[OsString]) -> CliResult {
 #[boxed(?Send)]
 async fn start(command: &[OsString]) -> CliResult {
     // This comes first, because the kernel discards a signal for which process 1 has no handler.
-    let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);
+    let mut signals = Signals::listen()?;
+    let reloads = Reloads::listen()?;
     if getpid().is_init() {
         let exits = signal(SignalKind::child())?;
         Env::real().spawner.spawn("orphans", Box::pin(reap_orphans(exits)));
@@ -132,7 +133,8 @@ async fn reap_orphans(mut exits: Signal) {
 
 /// A warning if `PUID` or `PGID` requests another user. Other images start as root, and switch to that user.
 fn ignored_user() -> Option<String> {
-    let (user, group) = (geteuid().as_raw(), getegid().as_raw());
+    let user = geteuid().as_raw();
+    let group = getegid().as_raw();
     let requested = |name: &str, actual: u32| variable(name).unwrap_or_else(|| actual.to_string());
     let requested = format!("{}:{}", requested("PUID", user), requested("PGID", group));
     (requested != format!("{user}:{group}")).then(|| {

@@ -53,7 +53,8 @@ impl Volume {
     /// Creates or joins a cluster if there is no configuration. It can be cancelled, and repeated after a crash, because
     /// the configuration is written last.
     pub(super) async fn prepare(&self, variables: &Variables, messages: &mut Messages) -> CliResult {
-        let (directory, data) = (self.directory.display(), self.data.display());
+        let directory = self.directory.display();
+        let data = self.data.display();
         // Recreating the container could keep the data and discard the secret, because the image's volume is anonymous.
         let is_secret_at_risk =
             !variables.is_set(SECRET_VARIABLE) && mount_point(&self.data) != mount_point(&self.directory);
@@ -123,13 +124,15 @@ impl Volume {
         }
         let files = [SECRET_FILE, CREDENTIALS_FILE].map(|name| self.directory.join(name));
         for file in files.iter().filter(|file| file.exists()) {
-            let (mut unused, mut count) = (file.with_added_extension("unused"), 1);
+            let mut unused = file.with_added_extension("unused");
+            let mut count = 1;
             while unused.exists() {
                 count += 1;
                 unused.set_extension(format!("unused-{count}"));
             }
             fs::rename(file, &unused)?;
-            let (file, unused) = (file.display(), unused.display());
+            let file = file.display();
+            let unused = unused.display();
             messages.warnings.push(format!("renamed {file} to {unused}, because the volume contains no node"));
         }
         Ok(())

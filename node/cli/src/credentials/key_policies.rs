@@ -95,7 +95,8 @@ fn parse_fact(text: &str) -> Result<(String, String), String> {
 
 impl Check {
     pub(super) fn run(self) -> CliResult {
-        let (id, admin) = (self.id, self.admin);
+        let id = self.id;
+        let admin = self.admin;
         let mut context: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (key, value) in self.context {
             context.entry(key).or_default().push(value);
@@ -136,7 +137,9 @@ impl Inherit {
 
 impl Restrict {
     pub(super) fn run(self) -> CliResult {
-        let (id, admin, none) = (self.id, self.admin, self.none);
+        let id = self.id;
+        let admin = self.admin;
+        let none = self.none;
         let limit = match &self.file {
             Some(file) => read_policy(file, self.from_minio)?,
             None => String::new(),

@@ -229,7 +229,8 @@ impl Add {
 impl Test {
     fn run(self) -> CliResult {
         let request = TokenTest { token: self.token_file.as_deref().map(read_text).transpose()?, role: self.role };
-        let (path, admin) = (format!("{}/test", path(&self.name)), self.admin);
+        let path = format!("{}/test", path(&self.name));
+        let admin = self.admin;
         admin.with_node(async |mut node| {
             let report: TokenTestReport = node.post(&path, &request).await?;
             admin.print(&report, explain)?;

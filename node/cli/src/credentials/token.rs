@@ -93,7 +93,8 @@ impl List {
                     let row = |token: &TokenSummary| {
                         let scope = clap::ValueEnum::to_possible_value(&token.scope);
                         let scope = scope.map(|scope| scope.get_name().to_owned()).unwrap_or_default();
-                        let (created, expiry) = (utc_time(token.created_ms), utc_time(token.ends_ms));
+                        let created = utc_time(token.created_ms);
+                        let expiry = utc_time(token.ends_ms);
                         [token.name.clone(), scope, created, expiry]
                     };
                     table(["TOKEN", "SCOPE", "CREATED", "EXPIRES"], tokens.iter().map(row))

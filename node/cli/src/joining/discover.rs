@@ -92,7 +92,8 @@ impl Discover {
             let text = read_config(path)?;
             let root: toml::Table = text.parse().map_err(|_| InheritError::Syntax(path.clone()))?;
             if !root.contains_key("initial_layout") {
-                let (text, settings) = (format!("{text}\n{table}"), SharedSettings::default());
+                let text = format!("{text}\n{table}");
+                let settings = SharedSettings::default();
                 write_config(path, &text, &settings, &self.data, &Variables::default())?;
             }
         }
@@ -120,7 +121,9 @@ impl Discover {
 
     async fn initial_layout(&self) -> Result<InitialLayout, BoxError> {
         let mut signals = Signals::listen()?;
-        let (secret, address, plan) = (self.secret()?, self.normalize(&self.address)?, self.plan()?);
+        let secret = self.secret()?;
+        let address = self.normalize(&self.address)?;
+        let plan = self.plan()?;
         let env = Env::real();
         let data_dir = NodeDirectory::open_or_create(&self.data, &env)?;
         if let Some(layout) = stored_layout::read_text(&self.data).and_then(|text| stored_layout::parse(&text)) {

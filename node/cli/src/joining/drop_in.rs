@@ -43,7 +43,8 @@ pub(crate) fn mount_tables() -> [String; 2] {
 
 /// The mount point of a directory's disk. Fails if the directory belongs on a disk that is not mounted.
 pub(crate) fn mounted_disk(dir: &Path, mounted: &str, fstab: &str) -> Result<PathBuf, String> {
-    let (mount, expected) = (mount_point(mounted, dir), mount_point(fstab, dir));
+    let mount = mount_point(mounted, dir);
+    let expected = mount_point(fstab, dir);
     if !mount.starts_with(&expected) {
         return Err(format!("{} is listed in /etc/fstab, but is not mounted. Mount it first", expected.display()));
     }

@@ -24,7 +24,8 @@ pub(super) fn report(cluster: Option<&SharedSettings>, config: &Path, messages: 
     if !keys.is_empty() {
         messages.results.push(format!("This node inherits the cluster's settings for {}.", keys.join(", ")));
     }
-    let (own, theirs) = (SharedSettings::of(&config).summary(), cluster.summary());
+    let own = SharedSettings::of(&config).summary();
+    let theirs = cluster.summary();
     for difference in differences(&[("the inviting node", &theirs), ("this node", &own)]) {
         messages.warnings.push(difference.describe(|node| (*node).to_owned()));
     }

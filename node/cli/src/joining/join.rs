@@ -94,7 +94,8 @@ impl Join {
     #[boxed(?Send)]
     pub(crate) async fn write_files(&self, messages: &mut Messages) -> Result<Admission, Box<dyn Error + Send + Sync>> {
         let Join { invitation: _, zone, replace, witness, yes, machine } = self;
-        let (env, (installation, mut setup)) = (Env::real(), machine.installation()?);
+        let env = Env::real();
+        let (installation, mut setup) = machine.installation()?;
         let invitation = invitation_from(&setup.variables)?;
         FirstStart::from_variables(&setup.variables)?.require_owner()?;
         let announced_zone = zone.clone().filter(|_| replace.is_none()).unwrap_or_default();
@@ -157,7 +158,8 @@ impl Join {
             }
             return restart_without_argument(&self.invitation);
         }
-        let (runtime, mut messages) = (runtime()?, Messages::default());
+        let runtime = runtime()?;
+        let mut messages = Messages::default();
         let _entered = runtime.enter();
         let Admission { installation, id, machines_left, request } =
             runtime.block_on(self.write_files(&mut messages))?;

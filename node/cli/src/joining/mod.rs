@@ -199,7 +199,8 @@ impl MachineOptions {
         let filter = if has_filter { &config.log.filter } else { QUIET_FILTER };
         self.log.start(filter, config.log.format)?;
         runtime.block_on(async {
-            let (mut signals, reloads) = (Signals::listen()?, Reloads::listen()?);
+            let mut signals = Signals::listen()?;
+            let reloads = Reloads::listen()?;
             let env = Env::real();
             let start = server::start(&env, &config, &installation.config);
             let Some(started) = signals.run_until_signal(start).await else {

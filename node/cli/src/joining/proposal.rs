@@ -34,8 +34,12 @@ impl Proposal<'_> {
     /// Follows the join until it has finished, is declined, or needs the operator.
     #[boxed(?Send)]
     pub(super) async fn follow(&mut self, node: &mut Client) -> CliResult {
-        let (clock, options, sudo) = (Env::real().clock, options(self.data_dir), sudo());
-        let (mut since, mut has_reported, mut shown) = (clock.monotonic(), false, None);
+        let clock = Env::real().clock;
+        let options = options(self.data_dir);
+        let sudo = sudo();
+        let mut since = clock.monotonic();
+        let mut has_reported = false;
+        let mut shown = None;
         let mut replaced = None;
         loop {
             let mut progress: JoinProgress = node.get(PATH).await?;
@@ -59,7 +63,8 @@ impl Proposal<'_> {
                 }
                 progress = node.post(PATH, &()).await?;
             }
-            let (waited, reason) = (clock.monotonic().saturating_sub(since), &progress.reason);
+            let waited = clock.monotonic().saturating_sub(since);
+            let reason = &progress.reason;
             match progress.state {
                 JoinState::Finished => return self.report(node, replaced).await,
                 JoinState::Cancelled => return Err(self.without_role(reason).into()),
@@ -103,7 +108,9 @@ impl Proposal<'_> {
             layout.version, layout.tolerance.summary
         ));
         if let Some(old) = replaced.filter(|old| !has_role(old)) {
-            let (id, options, sudo) = (short_id(&old), options(self.data_dir), sudo());
+            let id = short_id(&old);
+            let options = options(self.data_dir);
+            let sudo = sudo();
             print_line(format!(
                 "This node replaces node {id}. To finish:\n  1. Wait until the data has been copied: {sudo}trellis wait{options}\n  \
                  2. If the old node is still running, stop it once it has handed over all its data: {sudo}trellis status{options}\n  \
@@ -123,7 +130,9 @@ impl Proposal<'_> {
 
     /// The commands that make these changes. If there are none, the commands have placeholders.
     fn commands(&self, JoinProgress { changes, shares, .. }: &JoinProgress) -> String {
-        let (id, options, sudo) = (short_id(&self.id), options(self.data_dir), sudo());
+        let id = short_id(&self.id);
+        let options = options(self.data_dir);
+        let sudo = sudo();
         let command = |change: &Change| match change {
             Change::Assign { node, zone: Some(zone), role: Some(Role::Storage { capacity_bytes }), .. } => {
                 Some(format!(
@@ -154,7 +163,9 @@ impl Proposal<'_> {
         node: &mut Client,
         progress: &JoinProgress,
     ) -> Result<String, Box<dyn Error + Send + Sync>> {
-        let (options, sudo, commands) = (options(self.data_dir), sudo(), self.commands(progress));
+        let options = options(self.data_dir);
+        let sudo = sudo();
+        let commands = self.commands(progress);
         if let (Some(unreachable), JoinGoal::Add(_)) = (&progress.unreachable, &self.request.goal) {
             self.request.awaited_member = Some(unreachable.clone());
             self.request.save(self.data_dir)?;

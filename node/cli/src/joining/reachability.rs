@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn join_error_blames_the_firewall_only_for_a_silent_public_address() {
-        let (silent, other_node) = (HandshakeError::TimedOut, HandshakeError::WrongKey(None));
+        let silent = HandshakeError::TimedOut;
+        let other_node = HandshakeError::WrongKey(None);
         for (scope, error, cause) in [
             (None, &silent, "cannot resolve a.example.org,"),
             (Some(Scope::Machine), &silent, "loopback address"),

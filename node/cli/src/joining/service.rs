@@ -166,7 +166,8 @@ impl User {
 
     /// Runs test(1) as this user, so that groups and ACLs apply. It fails if that is impossible.
     fn passes_test(&self, option: &str, path: &Path) -> bool {
-        let (user, group) = (format!("--reuid={}", self.id), format!("--regid={}", self.group));
+        let user = format!("--reuid={}", self.id);
+        let group = format!("--regid={}", self.group);
         let path = path.to_string_lossy();
         run("setpriv", &[&user, &group, "--init-groups", "test", option, &path]).is_ok()
     }

@@ -62,8 +62,10 @@ impl Up {
         &self,
         messages: &mut Messages,
     ) -> Result<(Installation, String), Box<dyn Error + Send + Sync>> {
-        let (machine, machines) = (&self.machine, self.machines);
-        let (env, (installation, setup)) = (Env::real(), machine.installation()?);
+        let machine = &self.machine;
+        let machines = self.machines;
+        let env = Env::real();
+        let (installation, setup) = machine.installation()?;
         let address = peer_address(&installation, machines)?;
         let first_start = FirstStart::from_variables(&setup.variables)?;
         let node = machine.newcomer(&env, &installation, self.zone.clone())?;
@@ -90,11 +92,13 @@ impl Up {
     }
 
     pub(crate) fn run(self) -> CliResult {
-        let (runtime, mut messages) = (runtime()?, Messages::default());
+        let runtime = runtime()?;
+        let mut messages = Messages::default();
         let _entered = runtime.enter();
         let (installation, key) = self.write_files(&mut messages)?;
         messages.print();
-        let (machine, machines) = (&self.machine, self.machines);
+        let machine = &self.machine;
+        let machines = self.machines;
         machine.run(&runtime, &installation, async |mut client| {
             wait_until(&mut client, not_serving).await?;
             print_line(format!("The node serves S3 at {}; its first access key is {key}.", installation.endpoint()));

@@ -61,7 +61,9 @@ pub(super) fn free_space_warnings(check: &DiskCheck) -> String {
             DiskContents::Blocks => "block directories",
             DiskContents::Data | DiskContents::Other => "data directory",
         };
-        let (id, needed, free) = (disk.id.to_string(), bytes(disk.needed_bytes), bytes(disk.free_bytes));
+        let id = disk.id.to_string();
+        let needed = bytes(disk.needed_bytes);
+        let free = bytes(disk.free_bytes);
         text += &format!("\n{problem}: {} must copy {needed}, and has {free} free in its {directory}.", short_id(&id));
     }
     if check.overflows() {

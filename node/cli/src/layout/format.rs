@@ -80,7 +80,8 @@ pub(super) fn tolerance(tolerance: &Tolerance) -> String {
 
 /// Points out a change of the replication factor, or the reason why it cannot rise.
 pub(super) fn replicas_warning(preview: &Preview) -> String {
-    let (before, after) = (preview.replication_factor_before, preview.replication_factor);
+    let before = preview.replication_factor_before;
+    let after = preview.replication_factor;
     match &preview.replication_warning {
         Some(warning) => format!("\nTOO FEW REPLICAS: {warning}.\n"),
         None if after == before => String::new(),

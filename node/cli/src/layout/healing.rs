@@ -42,7 +42,8 @@ pub(crate) struct Hold {
 
 impl Hold {
     pub(super) fn run(self) -> CliResult {
-        let (admin, duration_s) = (self.admin, self.duration.0.unwrap_or(0));
+        let admin = self.admin;
+        let duration_s = self.duration.0.unwrap_or(0);
         admin.with_node(async |mut node| {
             let healing: HealingReport = node.post("/v1/layout/hold", &NewHold { duration_s }).await?;
             admin.print(&healing, confirmation)

@@ -95,7 +95,8 @@ pub(super) fn migration_table(migrations: &[NodeMigration]) -> String {
     }
     let dash = || "-".to_owned();
     let row = |node: &NodeMigration| {
-        let (missing, work) = (node.missing.at_least, node.work.as_ref());
+        let missing = node.missing.at_least;
+        let work = node.work.as_ref();
         [
             short_id(&node.id).to_owned(),
             counted(node.partitions_left.div_ceil(2), "partition", "partitions"),
@@ -190,7 +191,8 @@ fn in_brackets(tags: &[String]) -> String {
 
 /// Formats a preview and the command that applies it.
 pub(super) fn preview(preview: &Preview, options: &str) -> String {
-    let (version, table) = (preview.version, preview_table(preview));
+    let version = preview.version;
+    let table = preview_table(preview);
     let hash = preview.hash.get(..8).unwrap_or_default();
     match &preview.stuck {
         None => format!("{table}\nNext: trellis layout apply --version {version} --hash {hash}{options}"),

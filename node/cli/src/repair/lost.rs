@@ -198,7 +198,8 @@ fn format_affected(report: &LossReport) -> Option<String> {
 fn affected_parts(affected: &AffectedBucket) -> Vec<String> {
     let items = affected.affects_items.then(|| "K2V items".to_owned());
     let parts = affected.ranges.iter().map(affected_range).chain(items);
-    let (bucket, layout) = (bucket(affected.bucket.as_deref()), affected.layout);
+    let bucket = bucket(affected.bucket.as_deref());
+    let layout = affected.layout;
     parts.map(|part| format!("  {bucket}, layout {layout}: {part}")).collect()
 }
 

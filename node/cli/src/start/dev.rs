@@ -284,7 +284,8 @@ impl DevCluster {
             let connected = env.timeout(CONNECT_TIMEOUT, node.admin_context().until_connected()).await;
             connected.map_err(|_| DevError::NotConnected)?;
         }
-        let (store, mut deferred) = (self.nodes[0].store().clone(), Deferred::default());
+        let store = self.nodes[0].store().clone();
+        let mut deferred = Deferred::default();
         let requested = first_start.import_key(&store, "dev", &mut deferred).await?;
         let key = self.access_key(requested.cloned()).await?;
         let owner = &requested.unwrap_or(&key).id;
@@ -422,7 +423,8 @@ async fn listen_for_k2v(
     nodes: usize,
 ) -> Result<Vec<TcpListener>, StartError> {
     let listen_from = async |first: SocketAddr| -> Result<Vec<TcpListener>, StartError> {
-        let (mut listeners, mut address) = (Vec::new(), first);
+        let mut listeners = Vec::new();
+        let mut address = first;
         for _ in 0..nodes {
             listeners.push(listen(address, "K2V").await?);
             address.set_port(address.port().saturating_add(u16::from(first.port() != 0)));
@@ -443,7 +445,8 @@ async fn listen_all(s3: SocketAddr, nodes: usize) -> Result<(Vec<TcpListener>, V
     let nodes = u16::try_from(nodes).unwrap_or(u16::MAX);
     let first = s3.port();
     let ports_error = || DevError::Ports { nodes, first };
-    let (mut peer_listeners, mut s3_listeners) = (Vec::new(), Vec::new());
+    let mut peer_listeners = Vec::new();
+    let mut s3_listeners = Vec::new();
     for index in 0..nodes {
         // Port 0 gives each node an ephemeral port.
         let port = if first == 0 { 0 } else { first.checked_add(index).ok_or_else(ports_error)? };

@@ -69,7 +69,8 @@ impl FirstStart {
             (Some(id), Some(secret)) => {
                 check_key_id(&id).map_err(|problem| invalid(ACCESS_KEY_ID, problem))?;
                 check_key_secret(&secret).map_err(|problem| invalid(SECRET_ACCESS_KEY, problem))?;
-                let (id, secret) = (AccessKey(id), Secret(secret));
+                let id = AccessKey(id);
+                let secret = Secret(secret);
                 Some(NewKey { id, secret })
             }
         };
@@ -222,7 +223,8 @@ impl FirstStart {
                 deferred.unrecorded_buckets.push(bucket.clone());
             }
         }
-        let (applier, mut observations) = (Applier { store, node, owner }, Vec::new());
+        let applier = Applier { store, node, owner };
+        let mut observations = Vec::new();
         if !self.buckets.is_empty() {
             let is_new_key = deferred.new_key.as_ref() == Some(owner);
             observations.push(self.transfer_buckets(&applier, is_new_key).await?);
@@ -284,7 +286,9 @@ pub(crate) fn report_removed_variables(env: &Env, store: &ClusterStore, config: 
     let Ok(node) = read_name(&config.data_dir) else {
         return;
     };
-    let (clock, store, node) = (env.clock.clone(), store.clone(), node.to_string());
+    let clock = env.clock.clone();
+    let store = store.clone();
+    let node = node.to_string();
     let report = async move {
         while report_still_public(&store, &node).await.is_err() {
             clock.sleep(REPORT_RETRY_DELAY).await;
@@ -296,7 +300,8 @@ pub(crate) fn report_removed_variables(env: &Env, store: &ClusterStore, config: 
 /// The first of the names `first`, `first-2` and so on that no access key has.
 async fn unused_key_name(store: &ClusterStore) -> Result<String, KeyError> {
     let keys = store.access_keys.list_keys().await?;
-    let (mut name, mut number) = (KEY_NAME.to_owned(), 1);
+    let mut name = KEY_NAME.to_owned();
+    let mut number = 1;
     while keys.iter().any(|key| key.name == name) {
         number += 1;
         name = format!("{KEY_NAME}-{number}");

@@ -19,7 +19,8 @@ use trellis_store::ClusterStore;
 
 /// Adds the node's clock, health check and metrics to the configuration of the S3 server.
 pub(crate) fn configure(config: S3ServerConfig, env: &Env, context: &AdminContext, metrics: Metrics) -> S3ServerConfig {
-    let (clock, context) = (env.clock.clone(), context.clone());
+    let clock = env.clock.clone();
+    let context = context.clone();
     S3ServerConfig {
         clock: Arc::new(move || WallTime::from_seconds((clock.wall_us() / 1_000_000).cast_signed())),
         health: Arc::new(move || Box::pin(health(context.clone()))),
@@ -36,7 +37,8 @@ fn with_traffic_history(
     context: &AdminContext,
     is_expected: fn(&RequestMetrics) -> bool,
 ) -> S3ServerConfig {
-    let (context, record_metrics) = (context.clone(), config.served.clone());
+    let context = context.clone();
+    let record_metrics = config.served.clone();
     let on_request = move |request: RequestMetrics| {
         let status = if is_expected(&request) { 200 } else { request.status };
         let traffic = &context.coordinator().replica.traffic;

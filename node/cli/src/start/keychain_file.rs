@@ -38,7 +38,8 @@ struct RunningFile(KeychainFile, Weak<DiskRows>);
 
 /// Loads the copy of the keychain that has the most secrets. Returns `None` if `configured` decrypts neither copy.
 pub(super) fn load(data_dir: &Path, configured: &ClusterSecret) -> Result<Option<KeychainState>, SecretFileError> {
-    let (wrapping, mut failure) = (SecretWrapping::new(configured.bytes()), None);
+    let wrapping = SecretWrapping::new(configured.bytes());
+    let mut failure = None;
     let mut newest: Option<KeychainState> = None;
     for path in [FILE, COPY_FILE].map(|name| data_dir.join(name)) {
         match std::fs::read(&path) {

@@ -268,7 +268,9 @@ impl Node {
             (mesh.clone() as Arc<dyn Network>, mesh)
         };
         let (node, mesh) = builder.connect(wrapping, attach)?;
-        let (peer_trust, coordinator, store) = (node.trust.clone(), node.coordinator.clone(), node.store.clone());
+        let peer_trust = node.trust.clone();
+        let coordinator = node.coordinator.clone();
+        let store = node.store.clone();
         coordinator.uplink.set_deduplicates(bandwidth.deduplicate_uploads);
         coordinator.uplink.set_compresses(compresses);
         let watch = watch_block_directories(&blocks, &coordinator)?;
@@ -361,7 +363,8 @@ impl Node {
         drop(self.stop);
         drop(self.admin);
         self.mesh.close().await;
-        let (rows, trace) = (self.rows, self.trace);
+        let rows = self.rows;
+        let trace = self.trace;
         let clock = self.context.coordinator().replica.peer_trust().map(|trust| trust.clock().clone());
         let close = move || {
             clock.iter().for_each(|clock| clock.record_at_shutdown(rows.as_ref()));
@@ -396,7 +399,8 @@ fn spawn_worker(
     stop: &CancellationToken,
     work: impl Future<Output = ()> + Send + 'static,
 ) {
-    let (stop, work): (_, Boxed<'static, ()>) = (stop.clone(), Box::pin(work));
+    let stop = stop.clone();
+    let work: Boxed<'static, ()> = Box::pin(work);
     let task = async move {
         // Workers can be cancelled at any point without losing data.
         let _ = stop.run_until_cancelled(work).await;

@@ -183,7 +183,8 @@ fn ownership_warning(config: &Config) -> Option<String> {
     let files = secrets.chain(entries_of(data_dir.clone())).chain(entries_of(data_dir.join("rows")));
     let mut foreign = files.filter(|file| stat(file).is_ok_and(|metadata| metadata.st_uid != owner));
     let file = foreign.next()?;
-    let (file, data_dir) = (file.display(), data_dir.display());
+    let file = file.display();
+    let data_dir = data_dir.display();
     Some(format!(
         "{file} and {data_dir} have different owners, so a node that runs as the owner of the directory cannot use the \
          file. Run `chown --reference={data_dir} {file}`"

@@ -66,7 +66,9 @@ impl Provisional {
         if let Some(peer) = self.peer {
             peer_trust.refuse_as_wrong_cluster(&self.explain(peer));
         }
-        let (env, mesh, peer_trust) = (env.clone(), mesh.clone(), peer_trust.clone());
+        let env = env.clone();
+        let mesh = mesh.clone();
+        let peer_trust = peer_trust.clone();
         async move {
             if self.peer.is_some() {
                 return;

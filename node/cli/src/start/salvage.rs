@@ -73,7 +73,9 @@ pub(crate) fn run(env: &Env, data_dir: &Path, options: Options) -> Result<Report
     if has_peers && !options.no_intact_replica {
         return Err(Error::InCluster);
     }
-    let (rows, scratch, salvaged) = (node_dir.rows(), data_dir.join(SCRATCH), data_dir.join(SALVAGED));
+    let rows = node_dir.rows();
+    let scratch = data_dir.join(SCRATCH);
+    let salvaged = data_dir.join(SALVAGED);
     if !rows.exists() && salvaged.exists() {
         // An earlier run stopped after it had moved the damaged store aside, but before it moved the new store into
         // place.

@@ -56,7 +56,8 @@ pub(super) async fn run(env: &Env, config: &Config, path: &Path) -> Option<()> {
     // After a timeout, the check below fails.
     let _ = env.timeout(TIMEOUT, first_history).await;
 
-    let (state, recorded) = (keychain.state(), recorded_fingerprint(&config.data_dir).ok()?);
+    let state = keychain.state();
+    let recorded = recorded_fingerprint(&config.data_dir).ok()?;
     if !state.history().is_rotated() || !has_recorded_secret(state.history(), recorded) {
         return None;
     }

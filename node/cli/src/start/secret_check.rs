@@ -43,8 +43,10 @@ pub(super) fn check_fingerprint(
     if is_confirmed(data_dir, secret)? || keychain_restore::is_requested() {
         return Ok(None);
     }
-    let (path, keychain) = (data_dir.join(FILE), data_dir.join(keychain_file::FILE));
-    let (recorded, fingerprint) = (recorded_fingerprint(data_dir)?, secret.fingerprint());
+    let path = data_dir.join(FILE);
+    let keychain = data_dir.join(keychain_file::FILE);
+    let recorded = recorded_fingerprint(data_dir)?;
+    let fingerprint = secret.fingerprint();
     let variables = Variables::from_environment();
     let unrecorded = UnrecordedSecret {
         data_dir: data_dir.to_owned(),
@@ -74,7 +76,8 @@ pub(super) fn check_fingerprint(
 
 /// Whether the secret is the recorded one, or decrypts a keychain that is as recent as the recorded fingerprint.
 pub(super) fn is_confirmed(data_dir: &Path, secret: &ClusterSecret) -> Result<bool, NodeDirectoryError> {
-    let (state, recorded) = (keychain_file::load(data_dir, secret)?, recorded_fingerprint(data_dir)?);
+    let state = keychain_file::load(data_dir, secret)?;
+    let recorded = recorded_fingerprint(data_dir)?;
     Ok(recorded == Some(secret.fingerprint())
         || state.is_some_and(|state| keychain_file::has_recorded_secret(state.history(), recorded)))
 }
@@ -178,7 +181,8 @@ mod tests {
     #[test]
     fn fingerprint_is_recorded_only_if_the_secret_decrypts_every_key() {
         let directory = tempfile::tempdir().unwrap();
-        let (data_dir, file) = (directory.path(), directory.path().join(FILE));
+        let data_dir = directory.path();
+        let file = directory.path().join(FILE);
         start(data_dir, 2, 0, 0).unwrap();
         start(data_dir, 3, 1, 1).unwrap();
         assert!(matches!(start(data_dir, 4, 0, 2), Err(NodeDirectoryError::OtherSecret { .. })));

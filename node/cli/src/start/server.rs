@@ -179,7 +179,9 @@ async fn try_start(env: &Env, config: &Config, path: &Path) -> Result<Node, Serv
 }
 
 fn run_first_start(env: &Env, node: &Node, name: NodeName, first_start: FirstStart) -> Boxed<'static, ()> {
-    let (env, store, context) = (env.clone(), node.store().clone(), node.admin_context().clone());
+    let env = env.clone();
+    let store = node.store().clone();
+    let context = node.admin_context().clone();
     Box::pin(async move {
         let deferred = first_start.create(&env, &store, &name.to_string()).await;
         context.enter_serving();

@@ -159,7 +159,8 @@ mod tests {
 
     /// Runs starts such as `1a`, in which node 1 has the value `a`. Returns those whose value takes effect as a change.
     fn changes(starts: &str) -> String {
-        let (mut history, mut changes) = (None, Vec::new());
+        let mut history = None;
+        let mut changes = Vec::new();
         for start in starts.split(' ') {
             let (node, value) = start.split_at(1);
             let mut observation = Observation {

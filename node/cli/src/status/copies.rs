@@ -19,13 +19,15 @@ pub(super) fn copies(status: &Status, names: &Names<'_>, options: &str) -> Strin
     let copies = &status.copies;
     let repairs = repairs_line(copies);
     if let (CopiesState::Full, Some(ago)) = (copies.state, copies.full_until_seconds_ago) {
-        let (ago, scrub) = (format_duration(ago), scrub_line(copies.blocks_read_since_seconds_ago));
+        let ago = format_duration(ago);
+        let scrub = scrub_line(copies.blocks_read_since_seconds_ago);
         return format!("in sync: every replica has all writes acknowledged up to {ago} ago{scrub}{repairs}");
     }
     if let Some(isolated) = isolation_message(status) {
         return format!("UNKNOWN: {isolated}{repairs}");
     }
-    let (left, total) = (time_left("; ", copies.seconds_left), copies.layout_partitions());
+    let left = time_left("; ", copies.seconds_left);
+    let total = copies.layout_partitions();
     let below = copies.count_partitions(|_| true);
     if copies.is_nothing_known_to_be_missing() {
         let is_starting = copies.lacks.iter().any(|entry| entry.exact_reason() == Reason::Starting);
@@ -121,7 +123,8 @@ fn missing_amount(missing: &Missing) -> String {
 }
 
 fn format_missing_data(entry: &NodeMissingData, status: &Status, names: &Names<'_>, options: &str) -> String {
-    let (node, reason) = (short_id(&entry.id), entry.exact_reason());
+    let node = short_id(&entry.id);
+    let reason = entry.exact_reason();
     let cause = reason.description();
     let explanation = match reason {
         Reason::Offline => offline_advice(entry, status, options),

@@ -82,7 +82,8 @@ impl Status {
 }
 
 fn to_text(status: &admin::Status, options: &str) -> String {
-    let (layout, storage) = (&status.layout, &status.storage);
+    let layout = &status.layout;
+    let storage = &status.storage;
     let names = Names::of(&status.nodes);
     let writable = storage.free_bytes.saturating_sub(storage.min_free_bytes);
     let this_node = status.nodes.iter().find(|node| node.id == status.id);
@@ -285,7 +286,8 @@ fn problem(node: &NodeStatus, nodes: &[NodeStatus], names: &Names<'_>, options: 
     if let Some(conflict) = describe_address_conflict(node, nodes, options) {
         return Some(format!("\n{conflict}"));
     }
-    let (id, problem) = (short_id(&node.id), node.problem.as_ref()?);
+    let id = short_id(&node.id);
+    let problem = node.problem.as_ref()?;
     let is_unneeded = matches!(node.no_role, Some(NoRole::New | NoRole::Removed | NoRole::Kept | NoRole::Lost));
     let next_step = if is_unneeded && node.differs.is_none() {
         format!("; if it has been removed permanently, run: trellis node forget {id}{options}")

@@ -15,7 +15,8 @@ pub(super) fn lines(links: &[RelayedLinkStatus], names: &Names<'_>) -> String {
         } else {
             format!("standby: {}", list(&link.standby_relays, ", ", names))
         };
-        let (nodes, relays) = (list(&link.nodes, " and ", names), list(&link.relays, " and ", names));
+        let nodes = list(&link.nodes, " and ", names);
+        let relays = list(&link.relays, " and ", names);
         format!("{nodes} through {relays}; {standby}")
     };
     let mut lines: Vec<String> = links.iter().map(line).collect();

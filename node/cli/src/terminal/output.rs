@@ -166,7 +166,9 @@ pub(crate) fn utc_time(unix_ms: u64) -> String {
 
 /// Formats a duration in its two largest units.
 pub(crate) fn format_duration(seconds: u64) -> String {
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = seconds / 86_400;
     match (days, hours, minutes) {
         (0, 0, 0) => format!("{seconds} s"),
         (0, 0, _) => format!("{minutes} min {} s", seconds % 60),

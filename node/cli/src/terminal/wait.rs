@@ -58,7 +58,8 @@ impl Wait {
         let data_dir = self.admin.data_dir()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
-            let (clock, timeout) = (Env::real().clock, Duration::from_secs(self.timeout));
+            let clock = Env::real().clock;
+            let timeout = Duration::from_secs(self.timeout);
             let started = clock.monotonic();
             let mut progress = Progress::new();
             loop {

@@ -24,7 +24,8 @@ pub(super) async fn add(
     references: &References,
     description: &mut Description,
 ) -> Result<(), ClientError> {
-    let (bucket, name) = (&listed.summary, &listed.summary.name);
+    let bucket = &listed.summary;
+    let name = &listed.summary.name;
     let Some(owner) = references.get(&bucket.owner) else {
         description.omit(format!("bucket {name} is omitted, because its owner {} does not exist", bucket.owner));
         return Ok(());
@@ -36,7 +37,8 @@ pub(super) async fn add(
 
     let mut table = Table::new("[[bucket]]");
     table.set("name", name.as_str()).set("owner", owner.as_str());
-    let (mut readers, mut writers) = (Vec::new(), Vec::new());
+    let mut readers = Vec::new();
+    let mut writers = Vec::new();
     for permission in bucket.rights.iter().filter(|permission| permission.key != EVERYONE) {
         match (references.get(&permission.key), permission.writes) {
             (Some(key), true) => writers.push(key.as_str()),
@@ -59,7 +61,8 @@ pub(super) async fn add(
     };
     table.set("block_public_access", block);
     table.set("aliases", (!bucket.aliases.is_empty()).then(|| bucket.aliases.clone()));
-    let (objects, bytes) = (bucket.quota.objects, bucket.quota.bytes.map(|bytes| format!("{bytes}B")));
+    let objects = bucket.quota.objects;
+    let bytes = bucket.quota.bytes.map(|bytes| format!("{bytes}B"));
     let has_quota = objects.is_some() || bytes.is_some();
     table.set("quota", has_quota.then(|| json!({ "objects": objects, "bytes": bytes })));
     set_versioning(&mut table, bucket, versioning);

@@ -99,7 +99,8 @@ fn secret_of<'s>(id: &str, secrets: &'s ExportedCredentials, description: &mut D
 }
 
 fn key_table(report: &KeyReport, secret: Option<&str>, buckets: &[BucketSummary]) -> Table {
-    let (key, home) = (&report.key, home_bucket(&report.key, buckets));
+    let key = &report.key;
+    let home = home_bucket(&report.key, buckets);
     // The name of a key whose bucket was deleted must not become a global name that policies refer to.
     let name = key.qualified_name.as_ref().filter(|_| home.is_none()).unwrap_or(&key.name);
     let mut table = Table::key(name, &key.id, secret);

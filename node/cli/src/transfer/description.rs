@@ -157,7 +157,8 @@ impl Description {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (keys, buckets) = (counted(self.keys, "key", "keys"), counted(self.buckets, "bucket", "buckets"));
+        let keys = counted(self.keys, "key", "keys");
+        let buckets = counted(self.buckets, "bucket", "buckets");
         let policies = counted(self.policies, "policy", "policies");
         write!(f, "Wrote {keys}, {buckets} and {policies} to {}.", quoted(&self.file))?;
         match &self.secrets {
@@ -244,7 +245,8 @@ mod tests {
     #[test]
     fn any_text_survives_as_a_value_a_field_name_and_a_comment() {
         for text in ["", "a\"b", "\"'''", "\"'", "'\"", "\n\"", "\"\r\n", "\\\"\t", "\u{7f}\u{0}ü", "a\n[[key]]"] {
-            let (mut description, mut table) = (Description::default(), Table::new("[layout]"));
+            let mut description = Description::default();
+            let mut table = Table::new("[layout]");
             let value = json!({ text: [text, 1, true, {}] });
             table.set("value", value.clone()).set("absent", Value::Null);
             description.add(table);
@@ -256,7 +258,8 @@ mod tests {
 
     #[test]
     fn secrets_are_private_and_only_generated_files_are_replaced() {
-        let (home, mut description) = (tempfile::tempdir().unwrap(), Description::default());
+        let home = tempfile::tempdir().unwrap();
+        let mut description = Description::default();
         description.add(Table::key("app", "..a", Some("hidden")));
         let path = |name: &str| home.path().join(name);
         let mode = |name: &str| path(name).metadata().unwrap().permissions().mode() & 0o777;

@@ -40,7 +40,8 @@ pub(super) async fn add_providers(
     description: &mut Description,
 ) -> Result<(), ClientError> {
     for provider in node.get::<Vec<Value>>("/v1/providers").await? {
-        let (name, mut table) = (provider["name"].as_str().unwrap_or_default(), Table::new("[[provider]]"));
+        let name = provider["name"].as_str().unwrap_or_default();
+        let mut table = Table::new("[[provider]]");
         table.set("name", name);
         // The file has the settings under the same names.
         for (field, value) in provider["settings"].as_object().into_iter().flatten() {

@@ -84,7 +84,8 @@ fn unzip(path: &Path) -> Result<Files, Box<dyn Error>> {
         return Err("it is larger than 64 MiB".into());
     }
     let archive = ZipArchive::from_slice(&bytes)?;
-    let (mut files, mut remaining_bytes) = (Files::new(), MAX_BYTES);
+    let mut files = Files::new();
+    let mut remaining_bytes = MAX_BYTES;
     for header in archive.entries() {
         let header = header?;
         let entry = archive.get_entry(header.wayfinder())?;

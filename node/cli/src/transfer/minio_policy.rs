@@ -44,7 +44,8 @@ pub(super) struct Conversion {
 }
 
 pub(super) fn convert(policy: &Value) -> Conversion {
-    let (mut conversion, mut statements) = (Conversion::default(), Vec::new());
+    let mut conversion = Conversion::default();
+    let mut statements = Vec::new();
     for (statement, number) in elements(&policy["Statement"]).into_iter().zip(1..) {
         let mut lose = |loss: String| conversion.losses.push(format!("statement {number} {loss}"));
         statements.extend(convert_statement(statement, &mut lose));

@@ -27,8 +27,8 @@ impl Budget {
     pub fn reserve(&mut self, bytes: u64, size: TransferSize, bytes_per_s: u64, now: Duration) -> u64 {
         let covered_bytes = now.saturating_sub(self.updated).as_micros().saturating_mul(bytes_per_s.into()) / 1_000_000;
         let covered_bytes = u64::try_from(covered_bytes).unwrap_or(u64::MAX);
-        let (all_backlog, small_backlog) =
-            (self.all_bytes.saturating_sub(covered_bytes), self.small_bytes.saturating_sub(covered_bytes));
+        let all_backlog = self.all_bytes.saturating_sub(covered_bytes);
+        let small_backlog = self.small_bytes.saturating_sub(covered_bytes);
         (self.all_bytes, self.small_bytes, self.updated) = (all_backlog.saturating_add(bytes), small_backlog, now);
         match size {
             TransferSize::Large => all_backlog,

@@ -121,7 +121,8 @@ impl BandwidthPeriod {
     /// Whether the period includes this minute of the day.
     fn contains(&self, minute: i64) -> Result<bool, InvalidLimit> {
         let parse = |time: &String| minutes(time).ok_or_else(|| InvalidLimit::Time(time.clone()));
-        let (from, to) = (parse(&self.from)? % DAY_MINUTES, parse(&self.to)?);
+        let from = parse(&self.from)? % DAY_MINUTES;
+        let to = parse(&self.to)?;
         if from == to {
             return Err(InvalidLimit::EmptyPeriod(self.from.clone()));
         }
@@ -136,6 +137,7 @@ fn minutes(time: &str) -> Option<i64> {
         digits.parse::<i64>().ok().filter(|_| is_valid)
     };
     let (hours, minutes) = time.split_once(':')?;
-    let (hours, minutes) = (number(hours)?, number(minutes)?);
+    let hours = number(hours)?;
+    let minutes = number(minutes)?;
     Some(hours * 60 + minutes).filter(|total| minutes < 60 && *total <= DAY_MINUTES)
 }

@@ -112,7 +112,8 @@ impl Bandwidth {
     }
 
     pub(crate) fn report(&self) -> UplinkReport {
-        let (configured, mut links) = (self.configured(), self.throughput());
+        let configured = self.configured();
+        let mut links = self.throughput();
         links.sort_by_key(|(_, link)| Reverse(link.sent_bytes_per_s));
         links.truncate(REPORTED_LINKS_MAX);
         UplinkReport { configured, links }

@@ -133,7 +133,8 @@ impl BlockStore {
         block: Option<Block>,
         terms: (SpaceClass, Check),
     ) -> Result<CallReply, BlockStoreError> {
-        let (inner, env) = (self.inner.clone(), self.env.clone());
+        let inner = self.inner.clone();
+        let env = self.env.clone();
         self.run_to_completion("store a block locally", async move {
             let result = inner.lock_and_store(partition, &reference, block, terms).await;
             if let Ok(reply) = &result {

@@ -90,7 +90,8 @@ impl ConversionQueue {
         after: Option<BlockName>,
     ) -> Result<Vec<BlockName>, CellsError> {
         let previous = after.as_ref().map_or(&[][..], |block| &block.0);
-        let (from, to) = (key(partition, &[previous, &[0]].concat()), end_of(&key(partition, &[])));
+        let from = key(partition, &[previous, &[0]].concat());
+        let to = end_of(&key(partition, &[]));
         let counted = self.length(partition);
         let keys = read(&*self.rows, || self.rows.keys(&from, &to, PAGE_BLOCKS)).await?.value;
         if after.is_none() && keys.is_empty() {

@@ -99,7 +99,8 @@ impl References {
         reference: &BlockReference,
         class: SpaceClass,
     ) -> Result<Position, CellsError> {
-        let (key, mark) = (reference_key(partition, reference), mark_key(partition, reference.block));
+        let key = reference_key(partition, reference);
+        let mark = mark_key(partition, reference.block);
         let mut batch: Batch = vec![(key.clone(), Change::Put(encode(reference)))];
         Dependent::of_reference(partition, reference).stage_addition(&mut batch);
         if self.exists(&mark)? {

@@ -97,10 +97,11 @@ impl DiskQueue {
     /// Rejects a request at once if it would probably wait for more than half of the timeout. Waiting requests would
     /// otherwise fill the peer connections, and so delay cached reads.
     fn enqueue(&self) -> Result<QueueEntry<'_>, Overloaded> {
-        let (now, times) = (self.now(), self.times.lock());
+        let now = self.now();
+        let times = self.times.lock();
         // A stalled disk releases no slot, which the average does not show.
-        let (hold, length) =
-            (times.mean_hold.max(now.saturating_sub(times.advanced_at)), self.length.load(Ordering::Relaxed));
+        let hold = times.mean_hold.max(now.saturating_sub(times.advanced_at));
+        let length = self.length.load(Ordering::Relaxed);
         if length >= QUEUE_MIN && hold * length / self.slot_count > self.timeout / 2 {
             return Err(Overloaded);
         }

@@ -91,7 +91,8 @@ impl ItemRange {
         let key = |name: &String| [&parent[..], &terminate_key(name.as_bytes())].concat();
         let mut prefix = key(&range.prefix);
         prefix.truncate(prefix.len() - 2);
-        let (start, end) = (range.start.as_ref().map(key), range.end.as_ref().map(key));
+        let start = range.start.as_ref().map(key);
+        let end = range.end.as_ref().map(key);
         let (low, high) = if range.reverse {
             (end.as_deref().map(prefix_end), start.as_deref().map(prefix_end))
         } else {

@@ -190,7 +190,8 @@ impl Coordinator {
     /// Reserves `bytes` at a sender, and waits until the limit has covered all earlier reservations.
     #[boxed]
     async fn reserve(&self, sender: NodeId, bytes: u64, size: TransferSize) {
-        let (account, layout) = (self.account(sender), self.layouts().now().newest());
+        let account = self.account(sender);
+        let layout = self.layouts().now().newest();
         let _guard = match size {
             TransferSize::Small => account.small_lock.lock().await,
             TransferSize::Large => account.large_lock.lock().await,

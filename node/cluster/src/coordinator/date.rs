@@ -68,7 +68,8 @@ impl Coordinator {
     /// issuer ID (*incarnation*), as after a restart. Otherwise, one row with a ballot from the future, or a clock that
     /// was corrected, would keep this node from writing all other rows.
     pub fn stamp(&self, above: Stamp) -> Stamp {
-        let (now_us, lead_us) = (self.replica.dates().stamp_us, self.lead_max_us());
+        let now_us = self.replica.dates().stamp_us;
+        let lead_us = self.lead_max_us();
         let latest_us = now_us.saturating_add(lead_us);
         let mut issuer = self.issuer();
         let is_needed = above.time >= latest_us && above.time.saturating_add(lead_us) >= issuer.last_us();

@@ -104,7 +104,8 @@ impl Coordinator {
         let issuer = Mutex::new(Issuer::new(new_incarnation(&env)));
         let memory = |bytes: usize| Arc::new(Semaphore::new(bytes >> 10));
         let upload_memory = memory(limits.blocks_in_flight_bytes);
-        let (download_memory, linger_memory) = (memory(limits.download_ahead_bytes), memory(limits.linger_bytes));
+        let download_memory = memory(limits.download_ahead_bytes);
+        let linger_memory = memory(limits.linger_bytes);
         replica.network.get_or_init(|| Arc::downgrade(&network));
         let calls = Calls::new(env.clone(), &limits, replica.clone(), network);
         let throttle = Throttle::new(env.clone(), &limits, replica.clone());

@@ -25,7 +25,8 @@ impl Coordinator {
     }
     /// Describes an attempt at background work that starts now.
     pub fn attempt(&self) -> Attempt {
-        let (snapshot, repairs) = (self.layouts().now(), self.replica.repairs());
+        let snapshot = self.layouts().now();
+        let repairs = self.replica.repairs();
         let mut connected = self.calls.other_nodes();
         connected.retain(|node| self.is_connected(*node));
         let circumstances = Circumstances {
@@ -48,7 +49,8 @@ impl Coordinator {
     /// A start counts as an improvement, because the peers may not have noticed a quick restart.
     #[boxed]
     pub(crate) async fn watch_disks(&self) {
-        let (store, events) = (self.replica.block_store(), &self.replica.repairs().workers.retry_events);
+        let store = self.replica.block_store();
+        let events = &self.replica.repairs().workers.retry_events;
         let mut previous = [false; 3];
         loop {
             self.env.clock.sleep(CHECK_INTERVAL).await;

@@ -79,7 +79,8 @@ impl Coordinator {
     }
 
     pub(crate) async fn storage_of_bucket(&self, bucket: BucketId) -> Storage {
-        let (mut cache, clock) = (self.storage_cache.buckets.lock().await, &self.env.clock);
+        let mut cache = self.storage_cache.buckets.lock().await;
+        let clock = &self.env.clock;
         let now = clock.monotonic();
         cache.retain(|_, (_, expiry)| now < *expiry);
         if let Some((storage, _)) = cache.get(&bucket) {

@@ -85,7 +85,8 @@ impl<'a> Barriers<'a> {
 
     async fn query(&mut self, queue: &Queue, webhook: &str, batch: &[Queued]) {
         let peers = self.peers;
-        let (me, all_nodes) = (peers.nodes.me(), peers.nodes.all());
+        let me = peers.nodes.me();
+        let all_nodes = peers.nodes.all();
         let mut previous_barriers = std::mem::take(&mut self.barriers);
         let mut by_node: BTreeMap<NodeId, (Vec<Bytes>, Vec<EventQuery>)> = BTreeMap::new();
         for Queued { key, stored, .. } in batch {
@@ -104,7 +105,8 @@ impl<'a> Barriers<'a> {
         let in_batch = batch.iter().map(|queued| number_of(&queued.key)).collect_tree();
         let now_ms = queue.env.clock.wall_us() / 1000;
         let querying = by_node.into_iter().map(|(node, (keys, queries))| {
-            let (nodes, in_batch) = (&peers.nodes, &in_batch);
+            let nodes = &peers.nodes;
+            let in_batch = &in_batch;
             let should_skip = peers.silent.lock().get(&node).is_some_and(|silence| silence.should_skip(now_ms));
             async move {
                 let outcome = match (node == me, should_skip) {

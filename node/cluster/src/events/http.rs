@@ -38,7 +38,8 @@ impl Connection {
 
     /// Posts a message. Returns the reason if the webhook did not accept it.
     pub(super) async fn post(&mut self, message: Bytes) -> Result<(), String> {
-        let (env, was_open) = (self.env.clone(), self.client.is_some());
+        let env = self.env.clone();
+        let was_open = self.client.is_some();
         let result = match env.timeout(TIMEOUT, self.send(message.clone())).await {
             // The server may have closed the idle connection just as it was reused.
             Ok(Err(_)) if was_open => env.timeout(TIMEOUT, self.send(message)).await,

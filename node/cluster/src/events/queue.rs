@@ -129,7 +129,9 @@ impl Queue {
             pending: Mutex::default(),
             stranded: 0,
         };
-        let (mut from, mut unconfigured, mut unreadable) = (vec![EVENTS], 0_u64, 0_u64);
+        let mut from = vec![EVENTS];
+        let mut unconfigured = 0_u64;
+        let mut unreadable = 0_u64;
         loop {
             let page = queue.rows.scan(&from, &[EVENTS + 1], BATCH_EVENTS)?.value;
             for (key, value) in &page {
@@ -286,7 +288,8 @@ impl Queue {
 
     /// Reports for each query whether an older change is pending here, ignoring the events with numbers in `in_batch`.
     pub(super) fn serve_queries(&self, queries: &[EventQuery], in_batch: &BTreeSet<u64>) -> Vec<OrderReply> {
-        let (last_number, pending) = (self.last_number.load(Ordering::Relaxed), self.pending());
+        let last_number = self.last_number.load(Ordering::Relaxed);
+        let pending = self.pending();
         queries.iter().map(|query| pending.serve_query(query, last_number, in_batch)).collect()
     }
 
@@ -326,7 +329,9 @@ impl Queue {
     pub(super) fn remove(&self, outbox: &Outbox, bucket: &str, keys: &[Bytes]) -> Result<(u64, Position), RowsError> {
         let removals = keys.iter().map(|key| (key.clone(), RowChange::Remove));
         let position = self.rows.apply_within(removals.collect(), SpaceClass::Upkeep)?;
-        let (mut pending, mut backlog, mut count) = (self.pending(), outbox.backlog(), 0);
+        let mut pending = self.pending();
+        let mut backlog = outbox.backlog();
+        let mut count = 0;
         for key in keys {
             if let Some(entry) = backlog.remove(bucket, key) {
                 pending.remove_queued(&outbox.webhook.name, entry.position, number_of(key));
@@ -371,7 +376,8 @@ impl Outbox {
 
     /// Records the outcome of a delivery attempt, and logs when a bucket starts or stops failing.
     pub(super) fn record_attempt(&self, bucket: &str, problem: Option<String>, now_ms: u64) {
-        let (webhook, mut backlog) = (self.webhook.name.as_str(), self.backlog());
+        let webhook = self.webhook.name.as_str();
+        let mut backlog = self.backlog();
         let Some(queued) = backlog.get_mut(bucket) else { return };
         let failing_since_ms = queued.failure.as_ref().map(|failure| failure.since_ms);
         match (&problem, failing_since_ms) {

@@ -121,7 +121,9 @@ impl Delivery<'_> {
     /// Delivers the events of a bucket until it has none left.
     async fn drain(&self, bucket: String) {
         let mut barriers = Barriers::new(&self.peers);
-        let (mut pool, mut backoff, mut poll_interval) = (&self.healthy, BACKOFF_MIN, POLL_MIN);
+        let mut pool = &self.healthy;
+        let mut backoff = BACKOFF_MIN;
+        let mut poll_interval = POLL_MIN;
         self.progress.started();
         while !self.outbox.backlog().finish(&bucket) {
             match self.attempt(&bucket, pool, &mut barriers).await {

@@ -35,13 +35,20 @@ enum Audience {
 /// Exchanges layouts with other nodes, after each change and periodically. Never returns.
 #[boxed]
 pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
-    let (calls, env, layouts) = (&coordinator.calls, &coordinator.env, coordinator.layouts());
+    let calls = &coordinator.calls;
+    let env = &coordinator.env;
+    let layouts = coordinator.layouts();
     let interval = Duration::from_millis(coordinator.limits.gossip_interval_ms);
-    let (mut changes, mut last_pushed) = (layouts.changes(), layouts.now().newest());
-    let (mut rounds, mut peer_count, mut failed) = (Rounds::default(), 0, Vec::new());
+    let mut changes = layouts.changes();
+    let mut last_pushed = layouts.now().newest();
+    let mut rounds = Rounds::default();
+    let mut peer_count = 0;
+    let mut failed = Vec::new();
     loop {
         changes.mark_unchanged();
-        let (is_large, newest, peers) = (calls.is_large_cluster(), layouts.now().newest(), calls.other_nodes());
+        let is_large = calls.is_large_cluster();
+        let newest = layouts.now().newest();
+        let peers = calls.other_nodes();
         if std::mem::replace(&mut peer_count, peers.len()) != peers.len() {
             rounds.changed();
         }
@@ -66,7 +73,8 @@ pub async fn gossip_layouts(coordinator: Arc<Coordinator>) {
 fn select(coordinator: &Coordinator, peers: Vec<NodeId>, audience: Audience, failed: &[NodeId]) -> Vec<NodeId> {
     let unreachable = coordinator.replica.unreachable(|_| true);
     let is_large = coordinator.calls.is_large_cluster();
-    let (mut selected, mut others) = (Vec::new(), Vec::new());
+    let mut selected = Vec::new();
+    let mut others = Vec::new();
     for node in peers {
         let is_connected = coordinator.round_trip_to(node).is_some();
         if is_large && !is_connected {

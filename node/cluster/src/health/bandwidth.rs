@@ -34,7 +34,9 @@ pub async fn watch_bandwidth(coordinator: Arc<Coordinator>) {
 }
 
 async fn sample_forever(coordinator: &Coordinator) {
-    let (calls, replica, clock) = (&coordinator.calls, &coordinator.replica, &coordinator.env.clock);
+    let calls = &coordinator.calls;
+    let replica = &coordinator.replica;
+    let clock = &coordinator.env.clock;
     loop {
         let nodes = calls.other_nodes().into_iter();
         let traffic = nodes.map(|node| (node, calls.traffic(node))).collect_tree();

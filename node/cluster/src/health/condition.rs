@@ -180,7 +180,8 @@ impl StatusServer<'_> {
             Some(probe) => probe().await,
             None => Vec::new(),
         };
-        let (snapshot, copies) = (self.replica.layouts().now(), &self.replica.repairs().copies);
+        let snapshot = self.replica.layouts().now();
+        let copies = &self.replica.repairs().copies;
         let assigned = assigned_partitions(&snapshot);
         let sizes = assigned.iter().filter_map(|partition| copies.size_of(*partition));
         let conversion = self.replica.conversion_report();

@@ -52,8 +52,10 @@ impl<'a> Timekeeper<'a> {
     /// Samples the node's connections. `period_ms` is `None` while healing is off, which discards the timers, and zero
     /// while the setting is unknown, which stops them.
     pub async fn sample(&mut self, period_ms: Option<u64>) {
-        let (replica, now) = (&self.coordinator.replica, self.coordinator.env.clock.monotonic());
-        let (state, snapshot) = (&replica.repairs().healing, replica.layouts().now());
+        let replica = &self.coordinator.replica;
+        let now = self.coordinator.env.clock.monotonic();
+        let state = &replica.repairs().healing;
+        let snapshot = replica.layouts().now();
         let is_reconciling = !is_reconciled(self.coordinator);
         state.is_reconciling.store(is_reconciling, Ordering::Relaxed);
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.sampled_at, now));
@@ -91,7 +93,8 @@ fn as_ms(duration: Duration) -> u64 {
 
 /// This node, and the members of the newest layout to which it is connected. No request is sent.
 pub fn connected_members(replica: &Replica) -> BTreeSet<NodeId> {
-    let (snapshot, network) = (replica.layouts().now(), replica.network.get().and_then(Weak::upgrade));
+    let snapshot = replica.layouts().now();
+    let network = replica.network.get().and_then(Weak::upgrade);
     let is_connected = |member: &&Member| {
         let round_trip = network.as_ref().and_then(|network| network.round_trip(PeerId(member.key)));
         round_trip.is_some()
@@ -145,7 +148,8 @@ async fn observe(replica: &Replica) -> Observation {
     let space = |contents| total_space(disks.iter().filter(|disk| disk.holds == contents));
     let is_healthy =
         |disk: &DiskReport| disk.state == DiskState::InUse && disk.size_bytes.is_some() && disk.free_bytes.is_some();
-    let (state, sizes) = (&replica.repairs().healing, replica.repairs().copies.all_sizes());
+    let state = &replica.repairs().healing;
+    let sizes = replica.repairs().copies.all_sizes();
     let timers = state.timers().clone();
     Observation {
         timers,

@@ -184,7 +184,8 @@ impl Copies {
 
     /// The number of lost blocks that were found in each partition, by repairs or from the rows of objects.
     pub(crate) fn lost_blocks(&self) -> BTreeMap<Partition, u64> {
-        let (lost, unreadable) = (self.lost(), self.unreadable.lock());
+        let lost = self.lost();
+        let unreadable = self.unreadable.lock();
         let entries = lost.iter().chain(unreadable.iter());
         entries.map(|(partition, lost)| (*partition, lost.blocks())).collect_tree()
     }
@@ -193,7 +194,8 @@ impl Copies {
     /// are the lost blocks.
     pub(crate) fn read_missing<T>(&self, holders: &PossibleHolders, read: impl FnOnce(Vec<&LostBlocks>) -> T) -> T {
         if holders.is_empty() {
-            let (lost, unreadable) = (self.lost(), self.unreadable.lock());
+            let lost = self.lost();
+            let unreadable = self.unreadable.lock();
             return read(lost.values().chain(unreadable.values()).collect());
         }
         let unavailable = self.unavailable();

@@ -63,7 +63,8 @@ impl Unrepaired {
 
     /// At most `limit` lost rows that follow `after`.
     pub(crate) fn lost_after(&self, after: Option<&LostKey>, limit: usize) -> LostRows {
-        let (lost, from) = (self.lost.lock(), after.map_or(Bound::Unbounded, Bound::Excluded));
+        let lost = self.lost.lock();
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let page = lost.range::<LostKey, _>((from, Bound::Unbounded)).take(limit);
         page.map(|(key, is_confirmed)| (key.clone(), *is_confirmed)).collect_tree()
     }

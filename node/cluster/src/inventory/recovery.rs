@@ -84,7 +84,8 @@ impl fmt::Display for RecoveryReport {
             RecoveryStage::Buckets => (PAUSED, "buckets reconciled"),
             RecoveryStage::Audit => ("`trellis repair lost` is incomplete", "partitions checked for lost data"),
         };
-        let (done, total) = (self.done, self.total);
+        let done = self.done;
+        let total = self.total;
         write!(f, "recovering from a forced layout; {state} ({done} of {total} {steps})")?;
         match &self.error {
             Some(error) => write!(f, "; retrying after an error: {error}"),

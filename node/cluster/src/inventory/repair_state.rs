@@ -136,7 +136,8 @@ impl RepairState {
 
     /// Schedules the comparison that follows when replicas are reachable again.
     pub(crate) fn compare_after_return(&self, snapshot: &LayoutSnapshot) {
-        let (returned, mut partitions) = (self.contact.take_returned(), assigned_partitions(snapshot));
+        let returned = self.contact.take_returned();
+        let mut partitions = assigned_partitions(snapshot);
         if let Some(layout) = large_layout(snapshot) {
             partitions.retain(|partition| layout.replicas(*partition).iter().any(|node| returned.contains(node)));
         }
@@ -181,7 +182,9 @@ impl RepairState {
             Some(layout) => self.contact.failed_among(&layout.replicas(partition)),
             None => self.contact.failed_at(),
         };
-        let (mut unsynced, mut unverified, mut outdated) = (Vec::new(), Vec::new(), Vec::new());
+        let mut unsynced = Vec::new();
+        let mut unverified = Vec::new();
+        let mut outdated = Vec::new();
         let mut in_sync_until_us = u64::MAX;
         for partition in &assigned {
             if snapshot.synced(*partition, snapshot.peer.me) < newest && newest > LayoutVersion(1) {
@@ -200,7 +203,8 @@ impl RepairState {
         drop(in_sync);
         let is_complete = |partition| self.copies.was_left_in_sync(partition) && !self.corrupt.affects(partition);
         unverified.extend(leaving_partitions(snapshot).filter(|partition| !is_complete(*partition)));
-        let (lost, storage_nodes) = (self.copies.lost_blocks(), snapshot.storage_nodes());
+        let lost = self.copies.lost_blocks();
+        let storage_nodes = snapshot.storage_nodes();
         let scrubbed_us = self.scrubbed_us.load(Ordering::Relaxed);
         ReplicaReport {
             layout: newest,
@@ -240,7 +244,8 @@ impl RepairState {
 
 /// The partitions that the newest layout assigns to this node.
 pub fn assigned_partitions(snapshot: &LayoutSnapshot) -> Vec<Partition> {
-    let (me, newest) = (snapshot.peer.me, snapshot.newest_layout());
+    let me = snapshot.peer.me;
+    let newest = snapshot.newest_layout();
     let partitions = newest.into_iter().flat_map(|newest| newest.partitions());
     partitions.filter(|partition| newest.is_some_and(|newest| newest.holds(me, *partition))).collect()
 }

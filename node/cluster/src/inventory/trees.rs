@@ -18,7 +18,8 @@ pub struct SentTrees(Mutex<VecDeque<(Partition, Digest, Tree)>>);
 impl SentTrees {
     /// Caches a tree and returns its root.
     pub fn insert(&self, partition: Partition, tree: Tree) -> Digest {
-        let (root, mut trees) = (tree.root(), self.trees());
+        let root = tree.root();
+        let mut trees = self.trees();
         trees.retain(|(cached_partition, cached_root, _)| (*cached_partition, *cached_root) != (partition, root));
         trees.push_back((partition, root, tree));
         if trees.len() > CACHED_TREES {

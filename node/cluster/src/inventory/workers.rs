@@ -240,7 +240,8 @@ impl Progress<'_> {
     }
 
     pub fn report(self) -> WorkerReport {
-        let (table, idle) = (self.workers.table.lock(), Work::default());
+        let table = self.workers.table.lock();
+        let idle = Work::default();
         let work = table.get(&self.job).unwrap_or(&idle);
         work.report(self.job, self.env.clock.monotonic())
     }
@@ -296,13 +297,15 @@ impl Workers {
 
     /// The reports of all jobs that have registered or run.
     pub fn report(&self, env: &Env) -> Vec<WorkerReport> {
-        let (now, table) = (env.clock.monotonic(), self.table.lock());
+        let now = env.clock.monotonic();
+        let table = self.table.lock();
         table.iter().map(|(job, work)| work.report(*job, now)).collect()
     }
 
     /// The progress of the long runs that are in progress.
     pub(crate) fn long_runs(&self, env: &Env) -> Vec<WorkProgress> {
-        let (now, table) = (env.clock.monotonic(), self.table.lock());
+        let now = env.clock.monotonic();
+        let table = self.table.lock();
         let progress = |(job, work): (&Job, &Work)| {
             let (since, bytes_before) = work.rate_samples[0];
             let millis = now.saturating_sub(since).as_millis().max(1);

@@ -30,7 +30,8 @@ impl Layouts {
 /// The change that restores a record from memory, or removes it. `None` if it can be neither restored nor removed.
 fn replacement(snapshot: &LayoutSnapshot, key: &[u8]) -> Option<Change> {
     let number = key.last_chunk().copied().map(u64::from_be_bytes);
-    let (version, partition) = (number.map(LayoutVersion), number_at(key, 2).map(Partition));
+    let version = number.map(LayoutVersion);
+    let partition = number_at(key, 2).map(Partition);
     let knowledge = &snapshot.peer.knowledge;
     Some(match *key.get(1)? {
         layout_record::CONTENTS => Change::Put(encode(knowledge.layout(version?)?)),

@@ -103,8 +103,11 @@ impl LayoutSnapshot {
     /// Logs a newly learned layout if it was forced.
     pub(super) fn log_force(&self, layout: &Layout) {
         let Some(forced) = &layout.forced else { return };
-        let (version, epoch) = (layout.version.0, forced.epoch.0);
-        let (lost, doubtful, gone) = (forced.lost.len(), forced.doubtful.len(), forced.gone.len());
+        let version = layout.version.0;
+        let epoch = forced.epoch.0;
+        let lost = forced.lost.len();
+        let doubtful = forced.doubtful.len();
+        let gone = forced.gone.len();
         tracing::warn!(version, epoch, lost, doubtful, gone, "a layout was forced");
         if let Some(fenced) = self.fenced() {
             tracing::error!("{fenced}");

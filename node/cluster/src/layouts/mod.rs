@@ -219,7 +219,8 @@ impl LayoutSnapshot {
 
     /// The batch that persists a change.
     fn to_batch(&self, delta: &LayoutDelta) -> Batch {
-        let (synced, raised) = (delta.heard.iter(), delta.raised.iter());
+        let synced = delta.heard.iter();
+        let raised = delta.raised.iter();
         let contents = self.learned(delta).map(|layout| (contents_key(layout.version), encode(layout)));
         let synced =
             synced.map(|announced| (synced_key(announced.partition, announced.node), encode(&announced.version)));
@@ -400,7 +401,8 @@ impl Layouts {
     ) -> Result<(), LayoutsError> {
         let _writing = self.lock();
         let previous = self.now();
-        let (update, mut snapshot) = (update(&previous), LayoutSnapshot::clone(&previous));
+        let update = update(&previous);
+        let mut snapshot = LayoutSnapshot::clone(&previous);
         let delta = snapshot.apply_update(&update)?;
         if delta.is_empty() {
             return Ok(());
@@ -408,7 +410,8 @@ impl Layouts {
         enter_format_for(&*self.rows, snapshot.learned(&delta))?;
         let mut batch = snapshot.to_batch(&delta);
         for version in &delta.learned {
-            let (decided_ms, retired_ms) = (decided_ms(*version), None);
+            let decided_ms = decided_ms(*version);
+            let retired_ms = None;
             let dates = Dates { decided_ms, retired_ms };
             snapshot.set_dates(*version, dates, &mut batch);
         }

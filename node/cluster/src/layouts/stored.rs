@@ -16,7 +16,8 @@ use crate::wire::{DecodeError, decode, encode};
 
 /// Loads the layouts from the row store. Returns `None` at the first start.
 pub(super) fn load(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSnapshot>, LayoutsError> {
-    let (me, mut knowledge) = (configured.me, None::<Knowledge>);
+    let me = configured.me;
+    let mut knowledge = None::<Knowledge>;
     for (key, content) in scan_table(rows, CONTENTS)? {
         // A corrupt record of the first layout is replaced from the configuration.
         let mut first = configured.knowledge.newest_first();
@@ -40,7 +41,8 @@ pub(super) fn load(rows: &dyn Rows, configured: &Peer) -> Result<Option<LayoutSn
     enter_format_for(rows, knowledge.newest_first())?;
     for (key, lo) in scan_table(rows, OLDEST)? {
         if let Some(partition) = number_at(&key, OLDEST.len()) {
-            let (lo, hi) = (decode(&lo)?, LayoutVersion::default());
+            let lo = decode(&lo)?;
+            let hi = LayoutVersion::default();
             knowledge.adopt_view(Partition(partition), View { lo, hi });
         }
     }

@@ -12,7 +12,8 @@ use crate::layouts::{LayoutSnapshot, Layouts};
 
 /// Updates the peers that must accept this node whenever the active layouts change, and applies adoptions.
 pub async fn depend_on_active_layouts(trust: Arc<PeerTrust>, layouts: Arc<Layouts>, me: PeerId) {
-    let (mut changes, mut previous_sets) = (layouts.changes(), Vec::new());
+    let mut changes = layouts.changes();
+    let mut previous_sets = Vec::new();
     loop {
         let sets = others_of_active_layouts(&layouts.now(), me);
         if sets != previous_sets {

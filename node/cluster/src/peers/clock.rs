@@ -124,7 +124,8 @@ impl CheckedClock {
         let state =
             || self.with_calendar(|calendar, now| (calendar.dates::<NodeRules>(now).trust, calendar.jumped_us()));
         let (_, jumped_us) = state();
-        let (unknown, undecided) = ([Trust::Unknown], [Trust::Unknown, Trust::Disputed]);
+        let unknown = [Trust::Unknown];
+        let undecided = [Trust::Unknown, Trust::Disputed];
         let _ = self.env.timeout(timeout, self.wait_while(&unknown)).await;
         if state().0 == Trust::Disputed {
             let _ = self.env.timeout(DISPUTE_TIMEOUT, self.wait_while(&undecided)).await;

@@ -90,7 +90,8 @@ fn format(history: &History) -> String {
 }
 
 fn parse(text: &str) -> Option<History> {
-    let (mut starts, mut rejection) = (Vec::new(), None);
+    let mut starts = Vec::new();
+    let mut rejection = None;
     // A truncated number must not be read as a smaller one.
     for line in text.split_inclusive('\n') {
         let words: Vec<&str> = line.strip_suffix('\n')?.split(' ').collect();

@@ -120,7 +120,8 @@ impl PeerLogs {
 
     /// The path and content of the record of a duplicate, if it has changed.
     pub fn take_unsaved_duplicate(&mut self) -> Option<(PathBuf, String)> {
-        let (file, commit) = (self.file.as_ref()?, self.duplicate_commit.filter(|_| self.is_duplicate_unsaved)?);
+        let file = self.file.as_ref()?;
+        let commit = self.duplicate_commit.filter(|_| self.is_duplicate_unsaved)?;
         self.is_duplicate_unsaved = false;
         Some((file.with_file_name(COPY_FILE), format!("{commit}\n")))
     }

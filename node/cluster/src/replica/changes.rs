@@ -54,7 +54,8 @@ impl Replica {
     /// The fingerprints of these partitions of rows under one view, once the state that they cover is durable.
     #[boxed]
     pub(crate) async fn fingerprints(&self, view: View, newest: LayoutMark, partitions: &[Partition]) -> Fingerprints {
-        let (mut fingerprints, mut position) = (Vec::new(), Position::default());
+        let mut fingerprints = Vec::new();
+        let mut position = Position::default();
         for step in partitions.chunks(STEP_PARTITIONS) {
             for partition in step {
                 let context = RequestContext::of_sync(*partition, view, newest);

@@ -125,7 +125,8 @@ impl Digests<'_> {
         context: RequestContext,
         scope: DigestScope,
     ) -> Result<Option<Versioned<RowSum>>, ReplicaError> {
-        let (me, now_us) = (self.replica.layouts().now().peer.me, self.replica.env.clock.wall_us());
+        let me = self.replica.layouts().now().peer.me;
+        let now_us = self.replica.env.clock.wall_us();
         let mut rows = self.replica.cells().lock(context.partition);
         let epoch = PartitionEpoch::of(&self.replica.admit(context)?);
         let sum = rows.sum(epoch, scope, me, now_us);

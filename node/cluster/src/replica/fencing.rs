@@ -221,7 +221,9 @@ impl Replica {
         let mut has_adopted = false;
         loop {
             let snapshot = self.layouts.now();
-            let (fencing, mut opened, mut failure) = (context.fencing(&snapshot), None, None);
+            let fencing = context.fencing(&snapshot);
+            let mut opened = None;
+            let mut failure = None;
             let admitted = admit::<NodeRules>(&fencing, || {
                 let openness = self.openness(&snapshot, epoch_under(&fencing));
                 opened = openness.as_ref().ok().copied();

@@ -340,7 +340,8 @@ impl Replica {
     /// Serves one request. If `holder` is set, the request [holds](trellis_spec::hold) its key, which delays other
     /// writes. Rare requests are boxed, because otherwise every call would allocate and copy the largest future.
     async fn serve_holding(&self, envelope: Envelope, mut payload: Payload, holder: Option<HoldId>) -> ReplyWithBody {
-        let (mut context, mut call) = (RequestContext::of(&envelope), envelope.call);
+        let mut context = RequestContext::of(&envelope);
+        let mut call = envelope.call;
         let mut header = None;
         if let Call::Shard(carried) = call {
             let Some(inner) = payload.take_call() else {

@@ -102,7 +102,8 @@ impl Digests<'_> {
         partition: Partition,
         references: &ReferenceTotals,
     ) -> Result<Option<Tree>, BlockStoreError> {
-        let (repairs, clock) = (self.replica.repairs(), &self.replica.env.clock);
+        let repairs = self.replica.repairs();
+        let clock = &self.replica.env.clock;
         for _ in 0..WAITS_MAX {
             let missing = match repairs.disk_scans.try_scan(partition, clock.monotonic()) {
                 ScanDecision::Busy => {
@@ -181,7 +182,8 @@ impl Digests<'_> {
         references: &ReferenceTotals,
         mut scan: ScanGuard<'_>,
     ) -> Result<Vec<BlockName>, BlockStoreError> {
-        let (count, is_resumed) = (self.empty_count(), scan.progress.references.is_some());
+        let count = self.empty_count();
+        let is_resumed = scan.progress.references.is_some();
         if !is_resumed {
             self.start_scan(partition, references, &mut scan).await?;
         }
@@ -245,7 +247,8 @@ impl Digests<'_> {
         extent: &Extent,
         progress: &mut PartialScan,
     ) -> Result<bool, BlockStoreError> {
-        let (block_store, clock) = (self.replica.block_store(), &self.replica.env.clock);
+        let block_store = self.replica.block_store();
+        let clock = &self.replica.env.clock;
         let _lock = self.replica.scan_locks.step.lock().await;
         let _permit = self.replica.disk_permit().await;
         let started = clock.monotonic();
@@ -275,7 +278,8 @@ impl Digests<'_> {
     /// result is removed, so that it is not used after a crash during the new scan.
     async fn restore(&self, partition: Partition, references: &Tree, may_restore: bool) -> Option<RestoredScan> {
         let row = self.replica.cells().rows.get(&scan_key(partition)).ok()?.value?;
-        let (now_us, layout) = (self.replica.env.clock.wall_us(), self.replica.layouts().now().newest());
+        let now_us = self.replica.env.clock.wall_us();
+        let layout = self.replica.layouts().now().newest();
         let is_valid = |stored: &StoredScan| {
             may_restore && stored.layout == layout && (stored.started_us..stored.valid_until_us).contains(&now_us)
         };
@@ -307,13 +311,15 @@ impl Digests<'_> {
         if progress.restored.is_some() || cost < STORED_COST_MIN || totals.blocks < STORED_BLOCKS_MIN {
             return None;
         }
-        let (clock, layouts) = (&self.replica.env.clock, self.replica.layouts().now());
+        let clock = &self.replica.env.clock;
+        let layouts = self.replica.layouts().now();
         let mut tree = progress.references.clone()?;
         // The suspects include the blocks that the scan has found missing, and unfinished writes since a listing.
         tree.salt_leaves(&tree_of(&self.suspects(partition)), layouts.peer.me);
         // The pass may be incomplete. Blocks are spread evenly, so its duration is estimated from this partition.
         let partitions = u32::try_from(self.replica.partitions_of_blocks().len()).unwrap_or(u32::MAX);
-        let (now_us, elapsed) = (clock.wall_us(), clock.monotonic().saturating_sub(progress.started));
+        let now_us = clock.wall_us();
+        let elapsed = clock.monotonic().saturating_sub(progress.started);
         Some(StoredScan {
             layout: layouts.newest(),
             started_us: now_us.saturating_sub(as_us(elapsed)),
@@ -332,7 +338,8 @@ impl Digests<'_> {
     /// `missing` must have been determined after `references`. A block is suspect from before its reference is stored
     /// until its data is durable, so every other block of that tree survives a crash.
     async fn update_stored_scan(&self, partition: Partition, references: &Tree, missing: &Tree) {
-        let (scans, rows) = (&self.replica.repairs().disk_scans, &self.replica.cells().rows);
+        let scans = &self.replica.repairs().disk_scans;
+        let rows = &self.replica.cells().rows;
         let mut tree = references.clone();
         tree.salt_leaves(missing, self.replica.layouts().now().peer.me);
         let update = StoredUpdate { root: tree.root(), at: self.replica.env.clock.monotonic() };

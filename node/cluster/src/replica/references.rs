@@ -35,7 +35,8 @@ impl Replica {
     ) -> Result<CallReply, ReplicaError> {
         self.admit(context)?;
         self.durable(Position::default()).await?;
-        let (is_lookup, limit) = (limit == LOOKUP_LIMIT, self.pull_limit(limit));
+        let is_lookup = limit == LOOKUP_LIMIT;
+        let limit = self.pull_limit(limit);
         let result = self.pick_references(context.partition, extent, after, limit).await;
         self.admit(context)?;
         let (references, next) = match result {

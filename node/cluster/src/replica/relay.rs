@@ -46,7 +46,8 @@ impl StoreFrom {
         let Call::StoreBlock(reference) = &self.envelope.call else {
             return Ok(CallReply::Failed);
         };
-        let (context, mut fetched) = (RequestContext::of(&self.envelope), None);
+        let context = RequestContext::of(&self.envelope);
+        let mut fetched = None;
         for step in relay_steps::<NodeRules>() {
             match step {
                 RelayStep::Fetch => fetched = self.fetch(replica, reference.block).await,
@@ -66,7 +67,8 @@ impl StoreFrom {
         let network = replica.network.get()?.upgrade()?;
         let calls = Calls::new(replica.env.clone(), &replica.limits, replica.clone(), network.clone());
         let envelope = Envelope { call: Call::FetchBlock(name), ..self.envelope.clone() };
-        let (head, body) = (encode(&envelope), Bytes::new());
+        let head = encode(&envelope);
+        let body = Bytes::new();
         let call = network.call(calls.peer_of(self.source)?, Lane::Bulk, Message { head, body });
         let timeout = Duration::from_millis(replica.limits.block_deadline_ms);
         let reply = calls.transfer(self.source, Lane::Bulk, timeout, call).await?.ok()?;

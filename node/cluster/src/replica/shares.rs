@@ -105,7 +105,8 @@ impl Replica {
 
     #[boxed]
     pub(crate) async fn serve_share_call(&self, call: ShareCall, body: Bytes) -> ReplyWithBody {
-        let (partition, name) = (call.partition, call.block);
+        let partition = call.partition;
+        let name = call.block;
         match self.try_share_call(call, body).await {
             Ok(reply) => reply,
             Err(ReplicaError::BlockStore(BlockStoreError::Blocks(error @ BlocksError::Damaged { .. }))) => {
@@ -116,7 +117,8 @@ impl Replica {
     }
 
     async fn try_share_call(&self, call: ShareCall, body: Bytes) -> Result<ReplyWithBody, ReplicaError> {
-        let (store, name) = (&self.block_store, call.block);
+        let store = &self.block_store;
+        let name = call.block;
         let admit = || self.admit(RequestContext::of_sync(call.partition, call.view, call.newest));
         let admit_read = || match admit() {
             // A former owner is a safe source, because the hashes identify the data.

@@ -64,7 +64,8 @@ impl Replica {
     }
 
     fn read_uses(&self, epoch: PartitionEpoch, from: &[u8], limit: usize) -> Result<UsagePage, CellsError> {
-        let (mut page, max_bytes) = (UsagePage::default(), self.limits.scan_max_bytes);
+        let mut page = UsagePage::default();
+        let max_bytes = self.limits.scan_max_bytes;
         let range = match self.cells.scan(epoch, from, Some(END), limit, max_bytes) {
             Err(error) if error.is_corrupt() => {
                 page.has_unreadable_row = true;

@@ -45,7 +45,8 @@ pub(super) struct Responses {
 
 impl<'a> ShardClient<'a> {
     pub fn new(coordinator: &'a Coordinator, map: &'a ShardMap) -> Self {
-        let (fences, forced) = (&[], coordinator.recovery.now().forced);
+        let fences = &[];
+        let forced = coordinator.recovery.now().forced;
         ShardClient { coordinator, map, fences, forced }
     }
 
@@ -102,7 +103,8 @@ impl<'a> ShardClient<'a> {
     /// keys.
     #[boxed]
     pub async fn cut(&self, index: usize, upper_permille: u16) -> Result<Option<Cut>, ClusterError> {
-        let (coordinator, shard) = (self.coordinator, self.map.shards()[index].id);
+        let coordinator = self.coordinator;
+        let shard = self.map.shards()[index].id;
         // A replica that has just responded is unlikely to use up the long timeout.
         let responsive = self.send(shard, None, Request::Size(shard)).await?.by_node;
         let mut replicas: Vec<_> = responsive.into_iter().collect();
@@ -124,7 +126,8 @@ impl<'a> ShardClient<'a> {
     }
 
     async fn until_absent(self, node: NodeId) {
-        let (coordinator, contact) = (self.coordinator, &self.coordinator.replica.repairs().contact);
+        let coordinator = self.coordinator;
+        let contact = &self.coordinator.replica.repairs().contact;
         let interval = Duration::from_millis(coordinator.limits.request_deadline_ms);
         loop {
             coordinator.env.clock.sleep(interval).await;
@@ -173,7 +176,8 @@ impl<'a> ShardClient<'a> {
     }
 
     async fn send_at(self, place: &Place, request: &Request) -> Result<Replies<Response>, ClusterError> {
-        let (coordinator, members) = (self.coordinator, place.sets.members());
+        let coordinator = self.coordinator;
+        let members = place.sets.members();
         let timeout = Duration::from_millis(coordinator.limits.block_deadline_ms);
         let replied = &Mutex::new(Vec::new());
         let mut calls = FuturesUnordered::new();
@@ -186,7 +190,8 @@ impl<'a> ShardClient<'a> {
                 (node, reply)
             });
         }
-        let (mut responses, mut failure) = (Replies::new(), ClusterError::NoQuorum);
+        let mut responses = Replies::new();
+        let mut failure = ClusterError::NoQuorum;
         while !place.sets.has_quorum(|node| responses.contains_key(&node)) {
             let (node, reply) = calls.next().await.ok_or(failure)?;
             if let CallReply::Move(response) = reply {

@@ -19,7 +19,8 @@ pub struct LocalBucket {
 
 /// The buckets that have been split, and those with at least `min_bytes` of rows.
 pub fn local_buckets(coordinator: &Coordinator, min_bytes: Option<u64>) -> Vec<LocalBucket> {
-    let (replica, snapshot) = (&coordinator.replica, coordinator.layouts().now());
+    let replica = &coordinator.replica;
+    let snapshot = coordinator.layouts().now();
     let absent = replica.repairs().contact.unreachable(|node| node != snapshot.peer.me);
     let mut buckets = Vec::new();
     for epoch in epochs(coordinator) {

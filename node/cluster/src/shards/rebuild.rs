@@ -33,7 +33,9 @@ pub async fn rebuild<'a>(
         fences = map.frozen::<NodeRules>(surviving, client.lowest_key(shard, &keys).await?.is_some());
     }
     let Some(fences) = fences else { return Ok(None) };
-    let (client, mut frozen, mut watermark) = (client.with_fences(&fences), Vec::new(), Stamp::ZERO);
+    let client = client.with_fences(&fences);
+    let mut frozen = Vec::new();
+    let mut watermark = Stamp::ZERO;
     for fence in &fences {
         watermark = watermark.max(client.fence(fence.shard).await?);
         frozen.push(FrozenShard {
@@ -65,7 +67,8 @@ fn new_shard(bucket: BucketId, era: u64, keys: &KeySpan) -> ShardId {
 
 /// A stamp below all writes that followed a forced layout that is not yet reconciled.
 fn before_forces(coordinator: &Coordinator) -> Option<Stamp> {
-    let (snapshot, reconciled) = (coordinator.layouts().now(), coordinator.recovery.now().reconciled);
+    let snapshot = coordinator.layouts().now();
+    let reconciled = coordinator.recovery.now().reconciled;
     let layouts = snapshot.peer.knowledge.newest_first();
     let first = layouts.filter(|layout| layout.forced.is_some() && layout.version > reconciled).last()?;
     let decided_ms = snapshot.dates(first.version).decided_ms?;

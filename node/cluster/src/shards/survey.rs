@@ -77,7 +77,8 @@ impl Survey {
     }
 
     fn add(&mut self, key: RowKey, accepted: &Accepted<Row>) {
-        let (row, ballot) = (accepted.content.live(), accepted.ballot);
+        let row = accepted.content.live();
+        let ballot = accepted.ballot;
         if let Some(fence) = row.and_then(Row::fence) {
             self.fences.entry(fence.bucket).or_default().insert(fence.clone());
         } else if let Some(&gate) = row.and_then(Row::gate) {
@@ -93,7 +94,8 @@ async fn read_partition(
 ) -> Result<Vec<(RowKey, Accepted<Row>)>, NoQuorum> {
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     let limit = u32::try_from(coordinator.limits.scan_max_rows).unwrap_or(u32::MAX);
-    let (mut rows, mut next) = (Vec::new(), Some(FIRST_KEY.to_vec()));
+    let mut rows = Vec::new();
+    let mut next = Some(FIRST_KEY.to_vec());
     while let Some(from) = next.take() {
         let place = coordinator.place_of(partition, Spread::Majorities);
         let members = place.sets.members();

@@ -165,7 +165,8 @@ impl ShardClient<'_> {
         let coordinator = self.coordinator;
         let place = coordinator.place_shard(moving.source, Spread::Majorities);
         let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
-        let (mut intact, mut have_all_replied) = (None, true);
+        let mut intact = None;
+        let mut have_all_replied = true;
         for node in coordinator.remaining_replicas(place.partition) {
             let fetch = self.fetch(moving, node, std::slice::from_ref(&key));
             let reply = coordinator.calls.transfer(node, Lane::Bulk, timeout, fetch).await;
@@ -212,7 +213,8 @@ impl ShardClient<'_> {
         rows: Vec<SourceRow>,
         holders: &[NodeId],
     ) -> Result<Vec<Unsettled>, ClusterError> {
-        let (mut without_body, mut unsettled) = (Vec::new(), Vec::new());
+        let mut without_body = Vec::new();
+        let mut unsettled = Vec::new();
         for batch in batches(rows, |_| 0) {
             for offer_result in self.offer(moving, batch).await? {
                 if offer_result.needs_body {
@@ -312,7 +314,8 @@ impl ShardClient<'_> {
 
     /// Settles a row through the cached map, which is at least as new as this one.
     async fn settle(self, (mut row, above): Unsettled) -> Result<(), ClusterError> {
-        let (coordinator, bucket) = (self.coordinator, self.map.bucket());
+        let coordinator = self.coordinator;
+        let bucket = self.map.bucket();
         relocate(&mut row, bucket);
         let place = coordinator.place_key(bucket, &object_key_of(&row), Spread::Majorities);
         match coordinator.settle(place, &row, above, Contention::Expected).await {
@@ -339,7 +342,8 @@ fn to_settle((key, accepted): SourceRow) -> Unsettled {
 
 /// Divides rows into messages. `body_bytes` is the size that a row will have in addition to its metadata.
 fn batches(rows: Vec<SourceRow>, body_bytes: fn(&Row) -> u64) -> Vec<Vec<SourceRow>> {
-    let (mut batches, mut free): (Vec<Vec<SourceRow>>, u64) = (Vec::new(), 0);
+    let mut batches: Vec<Vec<SourceRow>> = Vec::new();
+    let mut free: u64 = 0;
     for row in rows {
         let bytes = encode(&row).len() as u64 + row.1.content.live().map_or(0, body_bytes);
         match batches.last_mut().filter(|_| bytes <= free) {

@@ -114,7 +114,8 @@ impl PartWriter {
 
     /// Waits for records and writes them. Returns whether more can follow.
     pub fn write_some(&mut self) -> bool {
-        let (timeout, spare) = (Duration::from_millis(WRITE_INTERVAL_MS), std::mem::take(&mut self.spare));
+        let timeout = Duration::from_millis(WRITE_INTERVAL_MS);
+        let spare = std::mem::take(&mut self.spare);
         let Drained { mut frames, lost, is_last } = self.recorder.queue.take_after(timeout, spare);
         let recorded = frames.len();
         if lost > 0 {

@@ -25,7 +25,8 @@ pub struct RestoredNodes {
 pub async fn find_restored_nodes(coordinator: &Coordinator) -> RestoredNodes {
     coordinator.calls.exchange_with_all().await;
     let snapshot = coordinator.layouts().now();
-    let (mut members, mut storage) = (BTreeSet::new(), BTreeSet::new());
+    let mut members = BTreeSet::new();
+    let mut storage = BTreeSet::new();
     for member in active_layouts(&snapshot).flat_map(|layout| &layout.members) {
         if !snapshot.peer.knowledge.lost().contains(&member.id) {
             members.insert(member.id);

@@ -230,7 +230,8 @@ fn send_to_electors<'a>(
     };
     let predecessor = coordinator.layouts().now().mark();
     let call = |node: &NodeId| -> Boxed<'a, ElectorReply> {
-        let (node, round) = (*node, round_request.round);
+        let node = *node;
+        let round = round_request.round;
         candidacy.record_event(|run| run.record_sent(node, &round_request.request));
         let request = LayoutRequest::Elect(next.version, predecessor, round_request.request.clone());
         Box::pin(async move { (round, node, send_to_elector(coordinator, node, &request).await) })

@@ -58,7 +58,8 @@ pub async fn scan_surviving_rows(
     from: &RowKey,
     to: &RowKey,
 ) -> Option<SurvivingRows> {
-    let (mut surviving, mut has_reply) = (SurvivingRows::default(), false);
+    let mut surviving = SurvivingRows::default();
+    let mut has_reply = false;
     if nodes.contains(&coordinator.me()) {
         // The local rows are read directly, because no peer may be left to accept this incarnation.
         let local_rows = coordinator.replica.rows().scan_local(partition, from, to, PAGE_ROWS as usize).ok()?;
@@ -67,8 +68,10 @@ pub async fn scan_surviving_rows(
     }
     let others: Vec<NodeId> = nodes.iter().copied().filter(|node| *node != coordinator.me()).collect();
     let request = |node| {
-        let (from, to) = (from.clone(), to.clone());
-        let (limit, gate) = (PAGE_ROWS, None);
+        let from = from.clone();
+        let to = to.clone();
+        let limit = PAGE_ROWS;
+        let gate = None;
         (node, Call::Scan { from, to, limit, gate })
     };
     let scanned = |reply| {
@@ -78,7 +81,8 @@ pub async fn scan_surviving_rows(
         Some(scanned)
     };
     let place = coordinator.place_of(partition, Spread::Majorities);
-    let (requests, node_count) = (others.iter().copied().map(request), others.len());
+    let requests = others.iter().copied().map(request);
+    let node_count = others.len();
     let replies = coordinator
         .poll(&place, Lane::Bulk, requests, PAGE_TIMEOUT, scanned, |replies| replies.len() == node_count)
         .await;

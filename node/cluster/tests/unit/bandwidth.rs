@@ -65,7 +65,8 @@ fn blocks_wait_for_all_reservations_and_rows_only_for_rows() {
 
 #[test]
 fn throughput_covers_the_last_twenty_seconds() {
-    let (mut samples, mut traffic) = (Samples::default(), Traffic::default());
+    let mut samples = Samples::default();
+    let mut traffic = Traffic::default();
     for second in 0..=60 {
         traffic.sent.total_bytes += if second <= 50 { 1_000 } else { 0 };
         samples.record(Duration::from_secs(second), BTreeMap::from([(NodeId(1), traffic)]));

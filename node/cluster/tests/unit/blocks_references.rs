@@ -44,12 +44,14 @@ fn incremental_digest_matches_a_full_scan_of_the_references() {
     let mut compared = 0;
     for seed in 0..8 {
         compared += Simulation::run(seed, |simulation| async move {
-            let (env, disk) = (simulation.node("node").env(), MemoryDisk::new());
+            let env = simulation.node("node").env();
+            let disk = MemoryDisk::new();
             let open = || {
                 let (rows, _) = MemoryRows::open(&disk, env.clone(), Flush::ByHand).unwrap();
                 References::new(Arc::new(rows))
             };
-            let (mut references, mut compared) = (open(), 0);
+            let mut references = open();
+            let mut compared = 0;
             for _ in 0..1_500 {
                 let reference = reference(simulation.draw(60) as u8, simulation.draw(9) as u8);
                 match simulation.draw(999) {
@@ -74,7 +76,8 @@ fn incremental_digest_matches_a_full_scan_of_the_references() {
 #[test]
 fn rescan_detects_a_lost_reference() {
     Simulation::run(1, |simulation| async move {
-        let (env, disk) = (simulation.node("node").env(), MemoryDisk::new());
+        let env = simulation.node("node").env();
+        let disk = MemoryDisk::new();
         let rows = Arc::new(MemoryRows::open(&disk, env, Flush::ByHand).unwrap().0);
         let references = References::new(rows.clone());
         for block in 0..3 {

@@ -7,7 +7,8 @@ use trellis_spec::version::{RowId, VersionId};
 
 #[test]
 fn rows_of_a_versioned_key_are_named_after_the_object() {
-    let (bucket, key) = (BucketId([7; 16]), b"a\n".to_vec());
+    let bucket = BucketId([7; 16]);
+    let key = b"a\n".to_vec();
     let key = VersionedKey { bucket, shard: 0, key };
     let rows = [
         key.version(VersionId::Null),

@@ -27,7 +27,8 @@ fn only_the_keys_of_old_tombstones_are_due() {
 #[test]
 fn merged_ranges_cover_every_old_tombstone() {
     const KEYS: u16 = 8_000;
-    let (ranges, key) = (after_first_scan(), |number: u16| number.to_le_bytes().repeat(500));
+    let ranges = after_first_scan();
+    let key = |number: u16| number.to_le_bytes().repeat(500);
     for number in 0..KEYS {
         ranges.record(PARTITION, &key(number), Some(number.into()));
     }

@@ -102,7 +102,8 @@ proptest! {
         bit in 0..8_u32,
     ) {
         assert_encoding_round_trip(&layout, cut);
-        let (bytes, hash) = (encode(&layout), layout.hash());
+        let bytes = encode(&layout);
+        let hash = layout.hash();
         for index in 0..bytes.len() {
             let mut changed = bytes.to_vec();
             changed[index] ^= 1 << bit;
@@ -144,7 +145,8 @@ proptest! {
         Simulation::run(1, |simulation| async move {
             let env = simulation.node("node").env();
             let (rows, _) = MemoryRows::open(&MemoryDisk::default(), env.clone(), Flush::ByHand).unwrap();
-            let (rows, all_layouts): (Arc<dyn Rows>, _) = (Arc::new(rows), layouts());
+            let rows: Arc<dyn Rows> = Arc::new(rows);
+            let all_layouts = layouts();
             let open = || {
                 let knowledge = Knowledge::of(all_layouts[0].clone());
                 let peer = Peer { me: member(1).id, knowledge };
@@ -159,7 +161,8 @@ proptest! {
             });
             before.record_announcements(&announcements.collect::<Vec<_>>()).unwrap();
             for (partition, lo) in views {
-                let (lo, hi) = (LayoutVersion(lo), LayoutVersion(3));
+                let lo = LayoutVersion(lo);
+                let hi = LayoutVersion(3);
                 before.adopt_view(Partition(partition), View { lo, hi }).unwrap();
             }
             // Corrupt records are rewritten from memory.
@@ -170,7 +173,8 @@ proptest! {
                     assert!(before.rewrite(&key).unwrap());
                 }
             }
-            let (before, after) = (before.now(), open().now());
+            let before = before.now();
+            let after = open().now();
             assert_eq!((&after.peer, after.announcements()), (&before.peer, before.announcements()));
             for layout in &all_layouts {
                 assert_eq!(after.dates(layout.version), before.dates(layout.version));

@@ -8,7 +8,8 @@ use trellis_storage::{Change, DiskRows, Rows, RowsConfig};
 
 /// A node that has an initial layout, one row with this key, and this content in its peers file.
 fn initialised_node(key: &'static [u8], peers: &str) -> (tempfile::TempDir, NodeDirectory) {
-    let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let temp_dir = tempfile::tempdir().unwrap();
+    let env = Env::real();
     let data_dir = NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
     data_dir.record_first_layout(&[1; 32]).unwrap();
     let (rows, _) = DiskRows::open(&data_dir.directory, RowsConfig::default(), env.random.clone()).unwrap();

@@ -24,7 +24,8 @@ proptest! {
 
 #[tokio::test]
 async fn data_directory_keeps_its_identity() {
-    let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let temp_dir = tempfile::tempdir().unwrap();
+    let env = Env::real();
     let path = temp_dir.path().join("data");
     assert!(matches!(NodeDirectory::open(&path), Err(NodeDirectoryError::NotInitialised(_))));
     assert!(!path.exists(), "a failed open creates no directory");
@@ -37,7 +38,8 @@ async fn data_directory_keeps_its_identity() {
 
 #[tokio::test]
 async fn rows_without_a_node_key_are_rejected() {
-    let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let temp_dir = tempfile::tempdir().unwrap();
+    let env = Env::real();
     drop(NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap());
     fs::create_dir(temp_dir.path().join(ROWS_DIRECTORY)).unwrap();
     fs::remove_file(temp_dir.path().join(IDENTITY_FILE)).unwrap();
@@ -48,8 +50,10 @@ async fn rows_without_a_node_key_are_rejected() {
 
 #[tokio::test]
 async fn node_is_created_only_in_an_unused_directory() {
-    let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let (mounted, wrong) = (temp_dir.path().join("mounted"), temp_dir.path().join("wrong"));
+    let temp_dir = tempfile::tempdir().unwrap();
+    let env = Env::real();
+    let mounted = temp_dir.path().join("mounted");
+    let wrong = temp_dir.path().join("wrong");
     for directory in [&mounted.join(LOST_AND_FOUND), &mounted.join(DEFAULT_BLOCK_DIR), &wrong] {
         fs::create_dir_all(directory).unwrap();
     }
@@ -68,7 +72,8 @@ async fn node_is_created_only_in_an_unused_directory() {
 
 #[tokio::test]
 async fn interrupted_initialisation_is_completed() {
-    let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let temp_dir = tempfile::tempdir().unwrap();
+    let env = Env::real();
     drop(NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap());
     fs::rename(temp_dir.path().join(IDENTITY_FILE), temp_dir.path().join("node.new")).unwrap();
     for leftover in ["format.new", "disk-id.new"] {
@@ -81,7 +86,8 @@ async fn interrupted_initialisation_is_completed() {
 
 #[tokio::test]
 async fn lost_row_store_is_distinguished_from_a_new_one() {
-    let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let temp_dir = tempfile::tempdir().unwrap();
+    let env = Env::real();
     let directory = NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
     check_rows(temp_dir.path()).unwrap();
     directory.mark_rows_created().unwrap();
@@ -95,7 +101,8 @@ async fn lost_row_store_is_distinguished_from_a_new_one() {
 
 #[tokio::test]
 async fn different_first_layout_is_rejected() {
-    let (temp_dir, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let temp_dir = tempfile::tempdir().unwrap();
+    let env = Env::real();
     let directory = NodeDirectory::open_or_create(temp_dir.path(), &env).unwrap();
     directory.record_first_layout(&[1; 32]).unwrap();
     directory.record_first_layout(&[1; 32]).unwrap();

@@ -12,7 +12,8 @@ fn long_keys_are_truncated_between_characters_and_escaped() {
         object.describe(60)
     };
     assert_eq!(describe("a/\u{1b}b"), r#"object "a/\u{1b}b" in bucket "bucket""#);
-    let (longest_allowed, longer) = ("ö".repeat(60), "ö".repeat(61));
+    let longest_allowed = "ö".repeat(60);
+    let longer = "ö".repeat(61);
     assert_eq!(describe(&longest_allowed), format!("object {longest_allowed:?} in bucket \"bucket\""));
     assert_eq!(describe(&longer), format!("object {longest_allowed:?}… in bucket \"bucket\""));
 }

@@ -8,7 +8,8 @@ use trellis_spec::quorum::NodeId;
 
 #[test]
 fn returning_peers_trigger_only_one_check() {
-    let (contact, now) = (Contact::default(), Duration::from_secs(7));
+    let contact = Contact::default();
+    let now = Duration::from_secs(7);
     assert!(!contact.replied(NodeId(1), PeerRole::Replica) && contact.failed_at().is_none());
     contact.failed(NodeId(1), PeerRole::Replica, Duration::from_secs(6));
     contact.failed(NodeId(2), PeerRole::Replica, now);

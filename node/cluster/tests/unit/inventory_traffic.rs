@@ -27,7 +27,8 @@ fn history_keeps_only_the_newest_intervals() {
 
 #[test]
 fn percentiles_of_added_samples_are_within_a_factor_of_two() {
-    let (mut fast, mut slow) = (Sample::default(), Sample::default());
+    let mut fast = Sample::default();
+    let mut slow = Sample::default();
     assert_eq!(fast.latency(50), None);
     (0..95).for_each(|_| fast.record(&request(200, Duration::from_millis(3))));
     (0..5).for_each(|_| slow.record(&request(200, Duration::from_millis(700))));

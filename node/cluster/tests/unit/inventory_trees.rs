@@ -11,7 +11,8 @@ fn most_recent_trees_are_cached_with_their_partition() {
         tree.add(b"key", &[&value.to_le_bytes()]);
         tree
     };
-    let (trees, partition) = (SentTrees::default(), Partition(1));
+    let trees = SentTrees::default();
+    let partition = Partition(1);
     let first = trees.insert(partition, tree(0));
     assert_eq!(trees.get(partition, first), Some(tree(0)));
     assert_eq!(trees.get(Partition(2), first), None);

@@ -10,7 +10,8 @@ use trellis_spec::layout::Partition;
 #[test]
 fn worker_run_reports_its_rate_estimate_and_state() {
     Simulation::run(1, |simulation| async move {
-        let (env, workers) = (simulation.node("node").env(), Workers::default());
+        let env = simulation.node("node").env();
+        let workers = Workers::default();
         assert_eq!(workers.of(&env, Job::Migration), None);
         workers.progress(&env, Job::Migration).begin(4);
         workers.enter(&env, Job::Migration, Partition(7));

@@ -13,7 +13,8 @@ fn one_changed_announcement_selects_only_its_range() {
     };
     let old: AnnouncementSet = (0..2_048).map(|partition| announce(partition, 2)).collect();
     let new: AnnouncementSet = old.announcements().chain([announce(100, 3)]).collect();
-    let (peer_digests, own_digests) = (Digests::of(&old, 2_048), Digests::of(&new, 2_048));
+    let peer_digests = Digests::of(&old, 2_048);
+    let own_digests = Digests::of(&new, 2_048);
     assert_ne!(peer_digests.total, own_digests.total);
     let selected = |peer_digests: &[u64]| -> Vec<u16> {
         let differing = new.announcements().filter(|announcement| own_digests.differs(peer_digests, announcement));

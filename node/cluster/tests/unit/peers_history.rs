@@ -9,7 +9,8 @@ use trellis_spec::incarnation::{History, Start};
 #[test]
 fn history_survives_a_failed_save_and_a_restart() {
     let temp_dir = tempfile::tempdir().unwrap();
-    let (peers, obstacle) = (temp_dir.path().join("peers"), temp_dir.path().join("start-history.new"));
+    let peers = temp_dir.path().join("peers");
+    let obstacle = temp_dir.path().join("start-history.new");
     let logs = Mutex::new(PeerLogs::load(peers.clone()).unwrap());
     let start = Start { nonce: 0xab, number: 2, opened_at: 30 };
     let history = History::new(vec![start], Some(41));

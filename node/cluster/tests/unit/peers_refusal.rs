@@ -36,7 +36,8 @@ fn duplicated_node_stays_rejected_after_a_restart() {
         let env = simulation.node("node").env();
         let peer_logs = Arc::new(Mutex::new(PeerLogs::default()));
         let start_node = |start_counter, opened_at| {
-            let (peers, peer_logs) = (PEERS.to_vec(), peer_logs.clone());
+            let peers = PEERS.to_vec();
+            let peer_logs = peer_logs.clone();
             let state = IncarnationState { opened_at, peers, peer_logs };
             PeerTrust::new(env.clone(), state, start_counter, &Limits::default())
         };

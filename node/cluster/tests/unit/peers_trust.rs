@@ -6,7 +6,8 @@ use trellis_link::PeerId;
 #[test]
 fn incarnation_needs_acceptance_in_every_active_layout() {
     let peer = |number| PeerId([number; 32]);
-    let (older, newer) = (vec![peer(1), peer(2)], vec![peer(2), peer(3), peer(4), peer(5)]);
+    let older = vec![peer(1), peer(2)];
+    let newer = vec![peer(2), peer(3), peer(4), peer(5)];
     let accepted_by = |numbers: &[u8]| {
         let mut state = TrustState::default();
         state.depend_on(vec![older.clone(), newer.clone()]);

@@ -18,7 +18,8 @@ proptest! {
     #[test]
     fn physical_keys_encode_their_epoch_and_sort_by_it(rows in any::<[(u16, u64, Vec<u8>); 2]>()) {
         let rows = rows.map(|(partition, entered, key)| {
-            let (partition, entered) = (Partition(partition), LayoutVersion(entered));
+            let partition = Partition(partition);
+            let entered = LayoutVersion(entered);
             (PartitionEpoch { partition, entered }, key)
         });
         let [first, second] = rows.each_ref().map(|(epoch, key)| physical(HEADS, *epoch, key));

@@ -10,7 +10,8 @@ use trellis_spec::stamp::Stamp;
 /// A page with a promise of this time for each key, or no row if it is zero.
 fn page(time_of: impl Fn(u8) -> u64) -> Vec<(RowKey, Cell<Row>)> {
     let row = |key: u8| {
-        let (promised, accepted) = (Stamp::new(time_of(key), 1), None);
+        let promised = Stamp::new(time_of(key), 1);
+        let accepted = None;
         (vec![key], Cell { promised, accepted })
     };
     (0..160).filter(|key| time_of(*key) > 0).map(row).collect()

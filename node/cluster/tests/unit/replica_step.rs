@@ -33,7 +33,8 @@ fn start(simulation: &Simulation) -> Replica {
     let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), flush).unwrap();
     let blocks = MemoryBlocks::open(&MemoryBlockDisk::new(), env.clone(), Duration::from_millis(2));
     let member = Member::storage([1; 32], [1; 16], "zone".to_owned(), 1 << 40);
-    let (me, knowledge) = (member.id, Knowledge::of(initial(vec![member], 1, 2).unwrap()));
+    let me = member.id;
+    let knowledge = Knowledge::of(initial(vec![member], 1, 2).unwrap());
     let peer = Peer { me, knowledge };
     let replica = Replica::new(env, peer, Arc::new(rows), Arc::new(blocks), Limits::default()).unwrap();
     replica.with_recorder(Some(Recorder::new(me, 1, usize::MAX, 100)))
@@ -52,7 +53,8 @@ async fn send(replica: &Replica, call: Call) -> CallReply {
 
 /// The loads of the steps since the last call.
 fn take_loads(replica: &Replica) -> Vec<Load> {
-    let (frames, mut loads) = (replica.recorder().unwrap().take(), Vec::new());
+    let frames = replica.recorder().unwrap().take();
+    let mut loads = Vec::new();
     let mut rest = &frames[..];
     while let Some((length, remaining)) = rest.split_first_chunk() {
         let frame;
@@ -69,7 +71,8 @@ fn object_key() -> VersionedKey {
 }
 
 fn key_call(request: version::Request<Object>) -> Call {
-    let (key, gate) = (object_key(), ENABLED);
+    let key = object_key();
+    let gate = ENABLED;
     Call::Key { key, gate, request }
 }
 
@@ -111,7 +114,8 @@ fn accepted(ballot: Stamp, version: Option<Version<Object>>) -> Accepted<Version
 
 /// One of ten kinds of request about a version.
 fn request_of_kind(kind: u8, version: Version<Object>, ballot: Stamp) -> (RowId, Request<Version<Object>>) {
-    let (row, purpose) = (RowId::Version(version.id), Purpose::Settle);
+    let row = RowId::Version(version.id);
+    let purpose = Purpose::Settle;
     let created = accepted(version.stamp.max(Stamp::new(0, 1)), Some(version.clone()));
     let pending = Version { state: if version.is_legacy() { State::Live } else { State::Pending }, ..version.clone() };
     match kind {
@@ -147,7 +151,8 @@ proptest! {
         script in proptest::collection::vec((0..10_u8, 0..=VERSIONS + 1, proptest::bool::ANY), 1..40),
     ) {
         Simulation::run(1, |simulation| async move {
-            let (replica, mut all_rows) = (start(&simulation), KeyRows::default());
+            let replica = start(&simulation);
+            let mut all_rows = KeyRows::default();
             for (time, (kind, number, is_single_row)) in (VERSIONS + 1..).zip(script) {
                 let read = version::Request::Row(RowId::Current, Request::Read(Fetch::Metadata));
                 compare(&replica, &mut all_rows, read).await;
@@ -205,7 +210,8 @@ fn unversioned_request_loads_only_its_fence_gate_and_row() {
 #[test]
 fn requests_about_a_consistent_key_need_no_scan() {
     Simulation::run(1, |simulation| async move {
-        let (replica, mut all_rows) = (start(&simulation), KeyRows::default());
+        let replica = start(&simulation);
+        let mut all_rows = KeyRows::default();
         for (number, kind) in (1..=VERSIONS).flat_map(|number| [(number, 1), (number, 0)]) {
             let (row, request) = request_of_kind(kind, version(number), Stamp::ZERO);
             compare(&replica, &mut all_rows, version::Request::Row(row, request)).await;

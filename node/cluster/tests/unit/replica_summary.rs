@@ -17,7 +17,8 @@ proptest! {
     ) {
         let row = |mut object: Object| {
             object.headers.extend(headers.clone());
-            let (document, fields) = (None, Default::default());
+            let document = None;
+            let fields = Default::default();
             Some(if is_extended {
                 Row::Extended(Extended { base: Base::Object(object), document, fields })
             } else {

@@ -23,17 +23,21 @@ fn cached_tombstone_ranges_match_the_rows_and_save_scans() {
         let (rows, _) = MemoryRows::open(&MemoryDisk::new(), env.clone(), Flush::ByHand).unwrap();
         let cells = Cells::new(Arc::new(rows), Periods::of_age(0));
         let epoch = PartitionEpoch::of_blocks(Partition(7));
-        let (random_below, lock) = (|below| env.random_u64() % below, || cells.lock(epoch.partition));
+        let random_below = |below| env.random_u64() % below;
+        let lock = || cells.lock(epoch.partition);
         let key = |number: u64| format!("{number:05}").into_bytes();
         let write = |number, content| {
             let before = cells.load(epoch, &key(number), Fetch::Metadata).unwrap().value;
-            let (ballot, op, base) = (Stamp::new(random_below(1 << 40), 1), OpId::default(), None);
+            let ballot = Stamp::new(random_below(1 << 40), 1);
+            let op = OpId::default();
+            let base = None;
             let accepted = Some(Accepted { ballot, op, base, content });
             let after = Cell { promised: ballot, accepted };
             lock().replace(epoch, &key(number), &before, after, SpaceClass::New).unwrap();
         };
         let steps = |from, to, limit| {
-            let (mut skipped, mut expected) = (CachedRun::default(), Tombstones::default());
+            let mut skipped = CachedRun::default();
+            let mut expected = Tombstones::default();
             skipped.end = key(from);
             let mut step = || lock().skip_tombstones(epoch, &mut skipped, &key(to), limit).unwrap();
             let (steps, until) = (1..ROWS).find_map(|steps| Some((steps, step().break_value()?))).unwrap();
@@ -46,7 +50,8 @@ fn cached_tombstone_ranges_match_the_rows_and_save_scans() {
         (0..ROWS).for_each(|number| write(number, Content::Tombstone));
         assert_eq!([steps(0, ROWS, ROWS), steps(0, ROWS, ROWS)], [7, 1]);
         for _ in 0..200 {
-            let (live, bucket) = (random_below(ROWS), BucketId([1; 16]));
+            let live = random_below(ROWS);
+            let bucket = BucketId([1; 16]);
             write(live, Content::Value(Row::Name(BucketName { bucket })));
             steps(random_below(ROWS / 2), random_below(2 * ROWS), random_below(ROWS));
             write(live, Content::Tombstone);

@@ -144,7 +144,8 @@ impl Fixture {
     /// Recomputes both digests from a full scan.
     fn scanned_sums(&self) -> [RowSum; 2] {
         let range = self.cells.scan(EPOCH, b"", None, 1_000, usize::MAX).unwrap().value;
-        let (mut sums, mut unsettled) = (<[RowSum; 2]>::default(), Tree::default());
+        let mut sums = <[RowSum; 2]>::default();
+        let mut unsettled = Tree::default();
         for (key, cell) in range.cells {
             let is_compared =
                 |accepted: &Accepted<Row>| accepted.content.live().is_some() || accepted.ballot.time >= self.since_us();

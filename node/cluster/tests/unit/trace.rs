@@ -10,7 +10,8 @@ fn framed(record: &Record) -> Vec<u8> {
 
 #[test]
 fn records_that_do_not_fit_are_counted_as_lost() {
-    let (frame_bytes, capacity) = (framed(&Record::Lost(1)).len(), 100);
+    let frame_bytes = framed(&Record::Lost(1)).len();
+    let capacity = 100;
     let recorder = Recorder::new(NodeId(1), 7, capacity * frame_bytes, 100);
     for _ in 0..=capacity + 5 {
         recorder.record(&Record::Lost(1));

@@ -9,7 +9,8 @@ fn election_can_block_when_a_majority_of_an_older_layout_is_lost() {
     let layout_with = |nodes: u8| initial((1..=nodes).map(member).collect(), 3, 1).unwrap();
     let first = layout_with(3);
     let second = Layout { version: first.version.next(), previous: first.hash(), ..layout_with(5) };
-    let (lo, hi) = (second.version, second.version);
+    let lo = second.version;
+    let hi = second.version;
     let mut knowledge = Knowledge::of(first);
     knowledge.learn(second.clone()).unwrap();
     let lost = |numbers: &[u8]| numbers.iter().map(|number| member(*number).id).collect();

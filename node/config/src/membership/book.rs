@@ -127,7 +127,8 @@ impl AddressBook {
         let valid = stored.contacts.into_iter().filter(Contact::is_valid);
         contacts.extend(valid.map(|contact| (contact.name.key, contact)));
         contacts.remove(&name.key);
-        let (own_addresses, mut observed) = (addresses.clone(), Vec::new());
+        let own_addresses = addresses.clone();
+        let mut observed = Vec::new();
         let mut own_contact = Contact { name, number: 1, addresses, host };
         if let Some(previous) = stored.own_contact.filter(Contact::is_valid) {
             own_contact.number = previous.number;

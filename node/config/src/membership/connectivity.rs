@@ -151,9 +151,11 @@ impl Membership {
     /// Keeps [`Membership::missing_connections`] up to date.
     pub async fn watch_connections(self: Arc<Self>, mesh: Arc<Mesh>) {
         let me = self.own_contact().name.key;
-        let (mut sent, mut sent_at) = (Vec::new(), Duration::ZERO);
+        let mut sent = Vec::new();
+        let mut sent_at = Duration::ZERO;
         loop {
-            let (directions, now) = (mesh.directions(), self.env.clock.monotonic());
+            let directions = mesh.directions();
+            let now = self.env.clock.monotonic();
             self.connectivity.lock().observe(&directions, now);
             let unreachable = self.connectivity.lock().unreachable(now);
             let peers: Vec<PeerId> = unreachable.iter().map(|query| query.peer).collect();

@@ -223,11 +223,14 @@ impl Membership {
         // This is set only once, because a process has only one mesh (set of peer connections).
         let _ = self.mesh.set(Arc::downgrade(&mesh));
         mesh.set_former_addresses(self.former_addresses.clone());
-        let (mut applied_revision, mut recipients) = (None, Recipients::default());
-        let (mut rounds, mut connections) = (Rounds::default(), 0);
+        let mut applied_revision = None;
+        let mut recipients = Recipients::default();
+        let mut rounds = Rounds::default();
+        let mut connections = 0;
         loop {
             let peers: Vec<PeerId> = self.book.lock().peers().iter().copied().collect();
-            let (is_large, number) = (fanout::is_large(peers.len()), self.own_contact().number);
+            let is_large = fanout::is_large(peers.len());
+            let number = self.own_contact().number;
             // A new connection may come from a new address.
             let opened_connections: u64 = mesh.status().iter().map(|peer| peer.control.connections).sum();
             let has_reconnected = std::mem::replace(&mut connections, opened_connections) != opened_connections;
@@ -337,7 +340,8 @@ impl Membership {
     /// for that, because most peers exchange no gossip with this node for a long time. In a large cluster, a peer that
     /// only has an incoming connection is also recorded as seen.
     fn record_connected_as_seen(&self, mesh: &Mesh, mut peers: Vec<PeerId>, is_large: bool) -> Vec<PeerId> {
-        let (mut book, now) = (self.book.lock(), self.env.clock.monotonic());
+        let mut book = self.book.lock();
+        let now = self.env.clock.monotonic();
         peers.retain(|peer| {
             let is_connected = mesh.round_trip(*peer).is_some();
             if is_connected || (is_large && mesh.source_address(*peer).is_some()) {
@@ -361,7 +365,8 @@ impl Membership {
         head.put(encode(&request));
         let message = Message { head: head.freeze(), body: Bytes::new() };
         let send = |peer| -> Boxed<'static, (PeerId, Option<ContactsReply>)> {
-            let (call, env) = (mesh.call(peer, Lane::Control, message.clone()), self.env.clone());
+            let call = mesh.call(peer, Lane::Control, message.clone());
+            let env = self.env.clone();
             Box::pin(async move {
                 let reply = env.timeout(REPLY_TIMEOUT, call).await.ok().and_then(Result::ok);
                 (peer, reply.and_then(|reply| decode(&reply.head).ok()))
@@ -372,7 +377,8 @@ impl Membership {
 
     async fn persist(&self) {
         let _guard = self.write_lock.lock().await;
-        let (file, stored) = (self.file.clone(), self.book.lock().to_stored());
+        let file = self.file.clone();
+        let stored = self.book.lock().to_stored();
         let write = move || {
             let text = serde_json::to_string_pretty(&stored).map_err(std::io::Error::from);
             text.map_err(secret_file::io_error(&file)).and_then(|text| secret_file::write_public(&file, &text))

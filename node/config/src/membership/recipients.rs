@@ -36,7 +36,8 @@ mod tests {
     #[test]
     fn each_entry_goes_to_every_peer_once_and_then_to_three() {
         Simulation::run(1, |simulation| async move {
-            let (env, mut recipients) = (simulation.node("node").env(), Recipients::default());
+            let env = simulation.node("node").env();
+            let mut recipients = Recipients::default();
             let peers: Vec<PeerId> = (0..99).map(|number| PeerId([number; 32])).collect();
             assert_eq!(recipients.select(&env, peers.clone(), 1), peers);
             peers[1..].iter().for_each(|peer| recipients.record_acknowledgement(*peer, 1));

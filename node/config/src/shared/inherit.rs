@@ -86,7 +86,8 @@ fn has_webhook(root: &toml::Table, name: &str) -> bool {
 /// below the table's header, into a new table, or to the top if dotted keys define the table. JSON scalars are valid TOML.
 fn with_key(text: &str, key: &str, value: &Value) -> Option<String> {
     let (table, name) = key.rsplit_once('.')?;
-    let (header, assignment) = (format!("[{table}]"), format!("{name} = {value}\n"));
+    let header = format!("[{table}]");
+    let assignment = format!("{name} = {value}\n");
     let below_header = text.split_inclusive('\n').map(|line| {
         if line.replace(' ', "").starts_with(&header) { format!("{line}{assignment}") } else { line.to_owned() }
     });

@@ -18,7 +18,8 @@ pub struct ListenAddresses {
 
 impl ListenAddresses {
     pub fn of(config: &Config) -> Self {
-        let (s3, links) = (config.s3.listen, config.links.listen);
+        let s3 = config.s3.listen;
+        let links = config.links.listen;
         // `trellis join` chooses between the wildcard addresses of IPv4 and IPv6 for its own machine.
         let is_default_links = links.ip().is_unspecified() && links.port() == LinksConfig::default().listen.port();
         let listeners = [

@@ -41,7 +41,8 @@ fn inherit(cluster: &SharedSettings, text: &str, variables: &Variables) -> Share
 }
 
 fn messages(first: &SharedSettings, second: &SharedSettings) -> Vec<String> {
-    let (first, second) = (first.summary(), second.summary());
+    let first = first.summary();
+    let second = second.summary();
     let found = differences(&[("a", &first), ("b", &second), ("c", &first)]);
     let describe = |difference: &super::Difference<&str>| difference.describe(|node| (*node).to_owned());
     found.iter().map(describe).collect()

@@ -190,7 +190,8 @@ fn quotes_are_removed_unless_they_can_be_part_of_the_value() {
         ("S3_REGION", "eu # ours", "comment"),
         ("LOG_FILTER", "wran", "not a log level"),
     ] {
-        let (variables, name) = (variables(&[(name, value)]), format!("TRELLIS_{name}"));
+        let variables = variables(&[(name, value)]);
+        let name = format!("TRELLIS_{name}");
         assert_eq!(variables.text(&name).unwrap(), Some(value));
         let error = variables.ambiguities()[0].to_string();
         assert!(error.starts_with(&name) && error.contains(cause) && !error.contains("hidden"), "{error}");

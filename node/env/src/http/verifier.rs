@@ -106,8 +106,8 @@ MAMBAf8wGAYDVR0RBBEwD4INcHJvdmlkZXIudGVzdDAFBgMrZXADQQCkUnnK9SGH
             (configured, "provider.test", VALID_AT_S / 2, false),
             (Authorities::None, "provider.test", VALID_AT_S, false),
         ] {
-            let (name, now) =
-                (ServerName::try_from(host).unwrap(), UnixTime::since_unix_epoch(Duration::from_secs(now_s)));
+            let name = ServerName::try_from(host).unwrap();
+            let now = UnixTime::since_unix_epoch(Duration::from_secs(now_s));
             let result = authorities.load().unwrap().verify_server_cert(&certificate, &[], &name, &[], now);
             assert_eq!(result.is_ok(), expected, "{host} at {now_s}: {result:?}");
         }

@@ -25,7 +25,8 @@ pub(super) fn log_writer() -> Option<QueueWriter> {
     let start = || {
         let report = |lines: u64| warn!(lines, "log lines were dropped because standard error was blocked");
         let queue = LineQueue::start("log", io::stderr(), report).ok()?;
-        let (panic_queue, print_panic) = (queue.clone(), std::panic::take_hook());
+        let panic_queue = queue.clone();
+        let print_panic = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             if panic_queue.flush() {
                 print_panic(panic)
@@ -35,7 +36,8 @@ pub(super) fn log_writer() -> Option<QueueWriter> {
         }));
         Some(queue)
     };
-    let (queue, priority) = (LOG.get_or_init(start).as_ref()?, Priority::Ordinary);
+    let queue = LOG.get_or_init(start).as_ref()?;
+    let priority = Priority::Ordinary;
     Some(QueueWriter { queue, priority })
 }
 

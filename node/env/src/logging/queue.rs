@@ -55,7 +55,8 @@ impl LineQueue {
         report_dropped: impl Fn(u64) + Send + 'static,
     ) -> io::Result<LineQueue> {
         let shared = Arc::new(Shared::default());
-        let (queue, thread) = (LineQueue(shared.clone()), std::thread::Builder::new());
+        let queue = LineQueue(shared.clone());
+        let thread = std::thread::Builder::new();
         thread.name(thread_name.to_owned()).spawn(move || shared.write_lines(output, report_dropped))?;
         Ok(queue)
     }
@@ -111,7 +112,8 @@ impl Shared {
             let is_written = output.write_all(&text).and_then(|()| output.flush()).is_ok();
             let mut state = self.state.lock();
             state.dropped_lines += if is_written { 0 } else { line_count };
-            let (dropped_lines, has_caught_up) = (state.dropped_lines, is_written && state.lines.is_empty());
+            let dropped_lines = state.dropped_lines;
+            let has_caught_up = is_written && state.lines.is_empty();
             (state.written_bytes, state.is_stalled) = (state.written_bytes + text.len() as u64, false);
             drop(state);
             self.written.notify_all();
@@ -126,7 +128,8 @@ impl Shared {
     fn next_lines(&self) -> (Vec<u8>, u64) {
         let mut state = self.queued.wait_while(self.state.lock(), |state| state.lines.is_empty());
         let lines = &mut state.lines;
-        let (mut text, mut line_count) = (lines.pop_front().unwrap_or_default(), 1);
+        let mut text = lines.pop_front().unwrap_or_default();
+        let mut line_count = 1;
         while (lines.front()).is_some_and(|line| text.len() + line.len() <= WRITE_MAX_BYTES) {
             text.append(&mut lines.pop_front().unwrap_or_default());
             line_count += 1;
@@ -144,7 +147,8 @@ mod tests {
 
     #[test]
     fn blocked_output_loses_only_counted_lines_and_keeps_important_ones() {
-        let ((reader, writer), (sender, reports)) = (io::pipe().unwrap(), channel());
+        let (reader, writer) = io::pipe().unwrap();
+        let (sender, reports) = channel();
         let queue = LineQueue::start("test", writer, move |lines| sender.send(lines).unwrap()).unwrap();
         let push = |number: usize| queue.push(format!("{number:1000}\n").into(), Priority::Ordinary);
         let accepted: Vec<usize> = (0..5000).filter(|number| push(*number)).collect();

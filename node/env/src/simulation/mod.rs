@@ -85,7 +85,8 @@ impl Simulation {
         reason = "the paused clock returns virtual time, and only the simulation reads it"
     )]
     fn new(seed: u64) -> Self {
-        let (rng, trace) = (fastrand::Rng::with_seed(seed), DefaultHasher::new());
+        let rng = fastrand::Rng::with_seed(seed);
+        let trace = DefaultHasher::new();
         let state = Mutex::new(RunState { rng, trace, last_poll: Duration::ZERO, polls_at_instant: 0 });
         Self { world: Arc::new(World { seed, origin: Instant::now(), state, panicked: Notify::new() }) }
     }

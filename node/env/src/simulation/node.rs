@@ -173,7 +173,9 @@ mod tests {
             let node = simulation.node("racer");
             let mut runs = JoinSet::new();
             for number in 0..20 {
-                let (order, env, node) = (Arc::clone(&order), node.env(), node.clone());
+                let order = Arc::clone(&order);
+                let env = node.env();
+                let node = node.clone();
                 runs.spawn(async move {
                     let work = async move {
                         env.clock.sleep(Duration::from_millis(env.random_u64() % 5)).await;
@@ -194,7 +196,8 @@ mod tests {
     fn the_same_seed_gives_the_same_run_and_another_seed_another() {
         assert_eq!(race(1), race(1));
         assert_eq!(race(2), race(2));
-        let (first, second) = (race(1), race(2));
+        let first = race(1);
+        let second = race(2);
         assert_ne!(first.0, second.0);
         assert_ne!(first.1, second.1);
     }
@@ -204,7 +207,8 @@ mod tests {
         Simulation::run(3, |simulation| async move {
             let node = simulation.node("victim");
             let ticks = Arc::new(AtomicU64::new(0));
-            let (env, counter) = (node.env(), Arc::clone(&ticks));
+            let env = node.env();
+            let counter = Arc::clone(&ticks);
             let ticker = async move {
                 loop {
                     env.clock.sleep(Duration::from_secs(1)).await;
@@ -250,9 +254,11 @@ mod tests {
     #[test]
     fn wall_clocks_jump_and_drift_while_monotonic_time_does_not() {
         Simulation::run(5, |simulation| async move {
-            let (steady, skewed) = (simulation.node("steady"), simulation.node("skewed"));
+            let steady = simulation.node("steady");
+            let skewed = simulation.node("skewed");
             let offset_us = || {
-                let (good, bad) = (steady.env().clock.wall_us(), skewed.env().clock.wall_us());
+                let good = steady.env().clock.wall_us();
+                let bad = skewed.env().clock.wall_us();
                 i64::try_from(bad).unwrap() - i64::try_from(good).unwrap()
             };
             assert_eq!(offset_us(), 0);

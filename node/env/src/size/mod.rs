@@ -22,7 +22,9 @@ pub fn parse_bytes(text: &str) -> Result<u64, NotASize> {
 /// Formats a size with a decimal unit, rounded down to three digits. [`parse_bytes`] accepts the result.
 pub fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
-    let (mut unit, mut integer, mut rest) = (0, bytes, 0);
+    let mut unit = 0;
+    let mut integer = bytes;
+    let mut rest = 0;
     while integer >= 1000 {
         (unit, integer, rest) = (unit + 1, integer / 1000, integer % 1000);
     }

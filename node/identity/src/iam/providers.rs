@@ -61,7 +61,8 @@ impl Identity {
 
     async fn iam_provider(&self, parameters: &Parameters) -> Result<Provider, QueryError> {
         let reference = parameters.require("OpenIDConnectProviderArn")?;
-        let (issuer, providers) = (arn::provider_issuer(reference), self.providers_within(Duration::ZERO).await?);
+        let issuer = arn::provider_issuer(reference);
+        let providers = self.providers_within(Duration::ZERO).await?;
         let provider = providers.iter().find(|provider| Some(arn::issuer_name(&provider.settings.issuer)) == issuer);
         let missing = || IdentityError::NotFound(format!("there is no provider {}", quoted(reference)));
         Ok(Provider::clone(provider.ok_or_else(missing)?))

@@ -61,7 +61,8 @@ impl Identity {
 
     /// Runs UpdateAssumeRolePolicy, UpdateRole or UpdateRoleDescription.
     async fn iam_update_role(&self, role: &Role, action: &str, parameters: &Parameters) -> Result<Xml, QueryError> {
-        let (description, mut change) = (description(parameters)?, RoleChange::default());
+        let description = description(parameters)?;
+        let mut change = RoleChange::default();
         match action {
             "UpdateAssumeRolePolicy" => change.trust_policy = Some(parameters.require("PolicyDocument")?.to_owned()),
             "UpdateRole" => change.max_duration_s = max_duration_s(parameters)?,

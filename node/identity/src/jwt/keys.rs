@@ -98,7 +98,8 @@ impl PublicKey {
         };
         match (algorithm, &self.material) {
             (Algorithm::RS256 | Algorithm::RS384 | Algorithm::RS512 | Algorithm::PS256, Material::Rsa { n, e }) => {
-                let (modulus, exponent) = (integer(n, RSA_MODULUS_BYTES)?, integer(e, RSA_EXPONENT_BYTES)?);
+                let modulus = integer(n, RSA_MODULUS_BYTES)?;
+                let exponent = integer(e, RSA_EXPONENT_BYTES)?;
                 Some(DecodingKey::from_rsa_raw_components(&modulus, &exponent))
             }
             (Algorithm::ES256, Material::Ecdsa { crv, x, y }) if crv == "P-256" => point(x, y, 32),

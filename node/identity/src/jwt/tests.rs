@@ -64,7 +64,8 @@ fn unsigned_symmetric_and_critical_tokens_are_rejected() {
 
 #[test]
 fn key_in_the_header_is_ignored() {
-    let (provider, forger) = (Issuer::new(ISSUER), Issuer::new(ISSUER));
+    let provider = Issuer::new(ISSUER);
+    let forger = Issuer::new(ISSUER);
     let header = json!({ "alg": "ES256", "kid": "key-1", "jwk": forger.key_set()["keys"][0] });
     let token = forger.sign_with_header(&header, &json!({}));
     assert!(check(&token, &provider.key_set()).unwrap_err().contains("signature"));

@@ -177,7 +177,9 @@ impl Identity {
         attempts.demanded_at = Some(now);
         // The fetch is a separate task. Otherwise a client could use up each minute's attempt by disconnecting.
         let (sender, receiver) = oneshot::channel();
-        let (this, provider, state) = (self.clone(), provider.clone(), state.clone());
+        let this = self.clone();
+        let provider = provider.clone();
+        let state = state.clone();
         let task = async move {
             this.fetch(&provider, &state, &mut attempts).await;
             let _ = sender.send(attempts.error.clone());
@@ -217,7 +219,8 @@ impl Identity {
         let mut memory = state.memory.lock();
         let was_stored = std::mem::replace(&mut memory.is_stored, true);
         if let Some(fetch) = memory.latest.clone().filter(|_| !was_stored) {
-            let (this, name) = (self.clone(), provider.name.clone());
+            let this = self.clone();
+            let name = provider.name.clone();
             let task = async move { this.store_fetch(&name, &fetch, REFRESH_INTERVAL).await };
             self.env().spawner.spawn("providers", Box::pin(task));
         }
@@ -239,7 +242,8 @@ impl Identity {
                 return Ok(());
             }
             let json = serde_json::to_vec(fetch).expect("all of its keys are strings");
-            let (expected, text) = (entry.map(|entry| entry.written_by), Some(json[..].into()));
+            let expected = entry.map(|entry| entry.written_by);
+            let text = Some(json[..].into());
             // If the condition fails, another node has just stored its own fetch.
             self.store().change_entry(ENTRY_KIND, name, expected, text).await.map(drop)
         };

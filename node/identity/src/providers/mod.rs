@@ -131,8 +131,8 @@ impl Identity {
     /// Adds a provider, and fetches its keys.
     pub async fn add_provider(&self, request: NewProvider) -> Result<ProviderReport, IdentityError> {
         self.validate_provider(&request).await?;
-        let (existing, arn) =
-            (self.providers_within(Duration::ZERO).await?, arn::of_provider(&request.settings.issuer));
+        let existing = self.providers_within(Duration::ZERO).await?;
+        let arn = arn::of_provider(&request.settings.issuer);
         let is_duplicate = |other: &&Arc<Provider>| other.name == request.name || other.arn() == arn;
         if let Some(other) = existing.iter().find(is_duplicate) {
             return Err(IdentityError::Exists(format!(
@@ -280,7 +280,8 @@ impl Identity {
         provider.settings = request.settings;
         provider.revision += 1;
         let json = serde_json::to_vec(&provider).expect("all of its keys are strings");
-        let (expected, text) = (previous.map(|entry| entry.written_by), Some(json[..].into()));
+        let expected = previous.map(|entry| entry.written_by);
+        let text = Some(json[..].into());
         let result = self.store().change_entry(ENTRY_KIND, &provider.name, expected, text).await;
         self.0.providers.invalidate();
         self.store().evict_provider(&provider.name);

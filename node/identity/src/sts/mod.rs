@@ -45,7 +45,8 @@ impl QueryHandler for Identity {
 }
 
 async fn assume_role(identity: &Identity, request: &QueryRequest) -> Result<Xml, QueryError> {
-    let (store, signer) = (identity.store(), key_signer(request)?);
+    let store = identity.store();
+    let signer = key_signer(request)?;
     let options = SessionOptions::parse(&request.parameters)?;
     let name = options.name.clone().unwrap_or_else(|| DEFAULT_NAME.to_owned());
     let role_arn = options.role_arn.as_deref();
@@ -90,7 +91,8 @@ async fn issue_for_own_key(
     options: SessionOptions,
 ) -> Result<Xml, QueryError> {
     let signer = key_signer(request)?;
-    let (action, resource) = (format!("sts:{}", request.action), format!("arn:aws:iam:::role/{OWN_KEY_ROLE}"));
+    let action = format!("sts:{}", request.action);
+    let resource = format!("arn:aws:iam:::role/{OWN_KEY_ROLE}");
     authorize_service(signer.identity.as_deref(), &action, &resource, true, &request.context).map_err(|reason| {
         info!(key = %signer.key, action, reason, "request for a session denied");
         QueryError::access_denied(format!("The access key is not authorized to perform {action}."))
@@ -112,7 +114,8 @@ pub(crate) async fn issue(
     role_name: &str,
 ) -> Result<Xml, QueryError> {
     let user = assumed_role_user(&session.parent, role_name, &session.name);
-    let (name, subject) = (session.name.clone(), session.subject().map(str::to_owned));
+    let name = session.name.clone();
+    let subject = session.subject().map(str::to_owned);
     let credentials = store.issue_session(session, duration_s).await.map_err(issue_error)?;
     info!(role = role_name, session = name, subject, key = %credentials.key, duration_s, "session issued");
     Ok(credentials_xml(&credentials).element("AssumedRoleUser", user))

@@ -96,7 +96,8 @@ fn parse_policy(text: &str) -> Result<String, QueryError> {
 
 /// Removes the white space outside the strings of valid JSON.
 fn without_white_space(json: &str) -> String {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     let is_significant = |character: &char| {
         is_in_string ^= *character == '"' && !is_escaped;
         is_escaped = *character == '\\' && !is_escaped;

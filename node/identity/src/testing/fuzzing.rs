@@ -97,9 +97,11 @@ pub fn trust_policy(data: &[u8]) {
         return;
     };
     let request = [("aws:SourceIp".to_owned(), "10.0.0.1".to_owned())];
-    let (id, trusted_keys) = ("TK1", &BTreeMap::new());
+    let id = "TK1";
+    let trusted_keys = &BTreeMap::new();
     let _ = policy.evaluate(Applicant::Key { id, trusted_keys }, &request);
     let claims = json!({ "sub": "project_path:unrelated-3f9c2a7d/site:ref_type:branch:ref:main", "aud": "trellis" });
-    let (issuer, claims) = ("gitlab.com", claims.as_object().expect("it is an object"));
+    let issuer = "gitlab.com";
+    let claims = claims.as_object().expect("it is an object");
     assert!(policy.evaluate(Applicant::WebIdentity { issuer, claims }, &request).is_err());
 }

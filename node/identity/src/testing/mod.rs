@@ -38,7 +38,8 @@ impl Issuer {
     /// The public key as a JWK set.
     pub fn key_set(&self) -> Value {
         let (x, y) = self.key.public_key().as_ref()[1..].split_at(32);
-        let (x, y) = (URL_SAFE_NO_PAD.encode_to_string(x), URL_SAFE_NO_PAD.encode_to_string(y));
+        let x = URL_SAFE_NO_PAD.encode_to_string(x);
+        let y = URL_SAFE_NO_PAD.encode_to_string(y);
         json!({ "keys": [{ "kty": "EC", "crv": "P-256", "kid": self.key_id(), "x": x, "y": y }] })
     }
 
@@ -65,7 +66,8 @@ impl Issuer {
 }
 
 fn new_key() -> EcdsaKeyPair {
-    let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+    let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+    let random = SystemRandom::new();
     let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("the system has randomness");
     EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref()).expect("a generated key is valid")
 }
@@ -115,7 +117,8 @@ impl SimulatedProvider {
 
 impl Transport for SimulatedProvider {
     fn send(&self, request: Request<Full<Bytes>>) -> Boxed<'_, Result<Fetched, String>> {
-        let (mut state, url) = (self.state(), request.uri().to_string());
+        let mut state = self.state();
+        let url = request.uri().to_string();
         let document = if url.ends_with("/.well-known/openid-configuration") {
             state.discovery.clone()
         } else {
@@ -123,7 +126,8 @@ impl Transport for SimulatedProvider {
         };
         let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         state.requests.push((url, authorization.map(str::to_owned)));
-        let (status, body) = (StatusCode::OK, document.to_string().into());
+        let status = StatusCode::OK;
+        let body = document.to_string().into();
         if state.is_down {
             Box::pin(std::future::pending())
         } else {

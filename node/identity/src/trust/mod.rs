@@ -101,7 +101,8 @@ impl TrustPolicy {
     /// the values of the condition keys other than claims.
     pub(crate) fn evaluate(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Result<&str, String> {
         self.check_denials(applicant, request)?;
-        let (mut allowing, mut failures) = (None, Vec::new());
+        let mut allowing = None;
+        let mut failures = Vec::new();
         for statement in self.statements.iter().filter(|statement| statement.allows && statement.names(applicant)) {
             let label = statement.label.as_str();
             match statement.failed_condition(applicant, request, verified_values)? {

@@ -98,12 +98,14 @@ fn principals(json: &Value) -> Result<Vec<Principal>, String> {
 
 /// Whether the actions include `sts:AssumeRole`, and whether they include `sts:AssumeRoleWithWebIdentity`.
 fn actions(json: &Value) -> Result<(bool, bool), String> {
-    let (mut covers_keys, mut covers_web_identities) = (false, false);
+    let mut covers_keys = false;
+    let mut covers_web_identities = false;
     for action in texts(json)? {
         let pattern = action.to_ascii_lowercase();
         let covers =
             |name: &str| (pattern.strip_suffix('*')).map_or(pattern == name, |prefix| name.starts_with(prefix));
-        let (for_keys, for_web_identities) = (covers("sts:assumerole"), covers("sts:assumerolewithwebidentity"));
+        let for_keys = covers("sts:assumerole");
+        let for_web_identities = covers("sts:assumerolewithwebidentity");
         if !for_keys && !for_web_identities && !IGNORED_ACTIONS.contains(&pattern.as_str()) {
             return Err(format!("{action:?} is not supported; use sts:AssumeRole or sts:AssumeRoleWithWebIdentity"));
         }

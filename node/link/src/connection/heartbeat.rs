@@ -40,7 +40,8 @@ impl Connection {
     /// Pings until the peer is silent. It counts beats, not time, so that a stall of this node is not blamed on the
     /// peer.
     pub(super) async fn run_heartbeat(&self) -> CloseReason {
-        let (mut silent_beats, mut peer_silent_beats) = (0, 0);
+        let mut silent_beats = 0;
+        let mut peer_silent_beats = 0;
         let mut warm_up_beats = WARM_UP_BEATS;
         loop {
             let last_received_us = self.last_received_us.load(Ordering::Relaxed);
@@ -189,7 +190,8 @@ mod tests {
                 let connection = connection(&simulation, side);
                 let silent_peer = async {
                     respond(&connection, Duration::from_secs(5)).await;
-                    let (number, message) = (0, Message::default());
+                    let number = 0;
+                    let message = Message::default();
                     let _credit = has_call.then(|| connection.window.claim(&message).unwrap());
                     if has_call {
                         connection.send(Frame::Request { number, message }, None);

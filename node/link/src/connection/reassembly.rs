@@ -78,7 +78,8 @@ mod tests {
     }
 
     fn reply(number: u64, body: &'static str) -> Frame {
-        let (head, body) = ("head".into(), body.into());
+        let head = "head".into();
+        let body = body.into();
         let message = Message { head, body };
         Frame::Reply { number, message }
     }

@@ -101,7 +101,8 @@ async fn forward(shared: &Shared, from: PeerId, to: PeerId, mut first: Session) 
 
 /// Requests a second leg from `to`, and waits for it.
 async fn second_leg(shared: &Shared, to: PeerId, control: Arc<Calling>) -> Option<Session> {
-    let (circuits, (sender, receiver)) = (&shared.circuits, oneshot::channel());
+    let circuits = &shared.circuits;
+    let (sender, receiver) = oneshot::channel();
     let circuit = circuits.next_number.fetch_add(1, Ordering::Relaxed);
     circuits.waiting.lock().insert((to, circuit), sender);
     let _entry = WaitingEntry(circuits, (to, circuit));

@@ -19,8 +19,10 @@ const DIRECT_HEAD_START: Duration = Duration::from_secs(2);
 
 /// Keeps a lane connected through relays until `replaced` is cancelled, the peer is removed or the node shuts down.
 pub(crate) async fn keep_relayed(shared: &Shared, peer: &Peer, lane: Lane, replaced: &CancellationToken) {
-    let (mut attempt, mut delay) = (0, DIRECT_HEAD_START);
-    let (mut need, mut previous) = (None, None);
+    let mut attempt = 0;
+    let mut delay = DIRECT_HEAD_START;
+    let mut need = None;
+    let mut previous = None;
     loop {
         let opening = async {
             shared.env.clock.sleep(delay).await;
@@ -120,7 +122,8 @@ async fn open_leg(shared: &Shared, relay: PeerId, leg: &Leg) -> Result<Session, 
     let Some(relay) = shared.roster.get(relay) else {
         return Err(failure);
     };
-    let (purpose, is_handshaking) = ((Lane::Control, Direction::Leg), AtomicBool::new(false));
+    let purpose = (Lane::Control, Direction::Leg);
+    let is_handshaking = AtomicBool::new(false);
     let dialed = dialing::dial(shared, &relay, purpose, &is_handshaking, |_, error| failure = error).await;
     let mut session = dialed.ok_or(failure)?.session;
     joining::write(&mut session.stream, &super::encode(leg)).await?;

@@ -54,12 +54,14 @@ impl Reporter {
         if links.is_empty() && self.0.is_empty() {
             return true;
         }
-        let (request, mut reports) = (&Request::Report(links.clone()), Vec::new());
+        let request = &Request::Report(links.clone());
+        let mut reports = Vec::new();
         for peer in shared.roster.all() {
             let Some(calling) = peer.calling(Lane::Control) else {
                 continue;
             };
-            let (id, connection) = (peer.id, Arc::downgrade(&calling));
+            let id = peer.id;
+            let connection = Arc::downgrade(&calling);
             let is_current = match self.0.get(&id).filter(|(earlier, _)| earlier.ptr_eq(&connection)) {
                 Some((_, delivered)) => delivered.as_ref() == Some(&links),
                 None => links.is_empty(),

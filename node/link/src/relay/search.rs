@@ -109,9 +109,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 async fn search(shared: &Shared) {
-    let (clock, mut changes) = (&shared.env.clock, shared.roster.subscribe());
-    let (mut situation, mut reporter) = (Situation::default(), Reporter::default());
-    let (mut interval, mut due, mut rounds) = (INTERVAL_MIN, Duration::ZERO, 0);
+    let clock = &shared.env.clock;
+    let mut changes = shared.roster.subscribe();
+    let mut situation = Situation::default();
+    let mut reporter = Reporter::default();
+    let mut interval = INTERVAL_MIN;
+    let mut due = Duration::ZERO;
+    let mut rounds = 0;
     loop {
         changes.mark_unchanged();
         let current = Situation::of(shared);
@@ -120,7 +124,8 @@ async fn search(shared: &Shared) {
             let offers = &shared.relays.offers;
             offers.send_modify(|offers| offers.retain(|relay, _| situation.candidates.contains(relay)));
         }
-        let (candidates, count) = (&situation.candidates, situation.candidates.len());
+        let candidates = &situation.candidates;
+        let count = situation.candidates.len();
         if count > 0 && clock.monotonic() >= due {
             let selected = (0..count.min(QUERIES_MAX)).map(|index| candidates[(rounds * QUERIES_MAX + index) % count]);
             let request = Request::Query(situation.indirect.keys().copied().collect());

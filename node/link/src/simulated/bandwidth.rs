@@ -62,7 +62,8 @@ impl Bandwidth {
             return (remaining, now);
         };
         let fragment = usize::try_from(slowest / FRAGMENTS_PER_SECOND).unwrap_or(usize::MAX);
-        let (bytes, mut end) = (remaining.min(fragment.max(FRAGMENT_MIN_BYTES)), now);
+        let bytes = remaining.min(fragment.max(FRAGMENT_MIN_BYTES));
+        let mut end = now;
         for hop in route.hops() {
             if let Some(uplink) = self.uplink(hop) {
                 let duration = Duration::from_nanos(bytes as u64 * 1_000_000_000 / uplink.bytes_per_second);
@@ -143,7 +144,8 @@ impl SimulatedNetwork {
 
     fn count(&self, leg: Leg, bytes: usize) {
         let (from, to) = leg.path;
-        let (request, reply) = ((!leg.is_reply).then_some(leg.lane), leg.is_reply.then_some(leg.lane));
+        let request = (!leg.is_reply).then_some(leg.lane);
+        let reply = leg.is_reply.then_some(leg.lane);
         self.meters((from, to)).sent.count(bytes, request);
         self.meters((to, from)).received.count(bytes, reply);
     }

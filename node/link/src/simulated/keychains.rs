@@ -28,7 +28,8 @@ impl SimulatedNetwork {
         let Some((sender, receiver)) = state_of(from).zip(state_of(to)) else {
             return Handshake::Connected(0);
         };
-        let (sender, receiver) = (sender.history(), receiver.history());
+        let sender = sender.history();
+        let receiver = receiver.history();
         let admit = |ours: &History, peer: PeerId, theirs: &History| {
             ours.admit::<NodeRules>(&peer.0, Some(theirs.current()), theirs.is_rotated())
         };

@@ -256,7 +256,9 @@ struct Endpoint {
 
 impl Network for Endpoint {
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>> {
-        let (network, me, attached) = (self.network.clone(), self.me, self.attached.clone());
+        let network = self.network.clone();
+        let me = self.me;
+        let attached = self.attached.clone();
         Box::pin(async move {
             check_size(lane, &message)?;
             if to == me {
@@ -303,7 +305,8 @@ impl SimulatedNetwork {
         };
         let is_duplicated = self.simulation.chance(self.faults().duplicates_per_million);
         if is_duplicated {
-            let (network, message) = (self.clone(), message.clone());
+            let network = self.clone();
+            let message = message.clone();
             let duplicate = async move { drop(network.carry(connection, lane, message, &|| false).await) };
             spawner.spawn("twin", Box::pin(duplicate));
         }

@@ -28,7 +28,8 @@ pub(super) struct Route {
 impl Route {
     /// The paths that the message crosses.
     pub(super) fn hops(&self) -> impl Iterator<Item = Path> + use<> {
-        let ((from, to), relay) = (self.path, self.relay.as_ref().map(|(relay, _)| *relay));
+        let (from, to) = self.path;
+        let relay = self.relay.as_ref().map(|(relay, _)| *relay);
         std::iter::once((from, relay.unwrap_or(to))).chain(relay.map(|relay| (relay, to)))
     }
 

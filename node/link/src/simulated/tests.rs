@@ -44,7 +44,8 @@ struct Pair {
 
 fn pair(simulation: &Simulation, faults: Faults) -> Pair {
     let network = SimulatedNetwork::new(simulation, faults);
-    let (node_a, b) = (simulation.node("a"), simulation.node("b"));
+    let node_a = simulation.node("a");
+    let b = simulation.node("b");
     let log = Arc::new(RequestLog::default());
     let a = network.attach(&node_a, A, Arc::new(Arc::new(RequestLog::default())));
     network.attach(&b, B, Arc::new(Arc::clone(&log)));
@@ -60,7 +61,9 @@ fn faulty_run(seed: u64) -> (u64, u64, u64) {
         let failed = Arc::new(AtomicU64::new(0));
         let start = |node: SimulatedNode, me| {
             let link = network.attach(&node, me, Arc::new(Arc::new(RequestLog::default())));
-            let (env, succeeded, failed) = (node.env(), Arc::clone(&succeeded), Arc::clone(&failed));
+            let env = node.env();
+            let succeeded = Arc::clone(&succeeded);
+            let failed = Arc::clone(&failed);
             let calls = async move {
                 loop {
                     env.clock.sleep(Duration::from_millis(env.random_u64() % 20)).await;
@@ -214,7 +217,8 @@ fn lag_delays_one_direction_without_changing_the_estimate() {
         network.lag(A, B, Duration::from_millis(50));
         assert_eq!(a.round_trip(B), Some(Duration::from_millis(2)));
         let elapsed = |number| {
-            let (simulation, call) = (simulation.clone(), a.call(B, Lane::Control, request(number)));
+            let simulation = simulation.clone();
+            let call = a.call(B, Lane::Control, request(number));
             async move {
                 let before = simulation.now();
                 call.await.unwrap();
@@ -245,7 +249,8 @@ fn relayed_call_has_the_delay_and_uplink_of_both_hops_and_needs_a_running_relay(
         network.set_distance(C, B, Duration::from_millis(20));
         assert_eq!(a.round_trip(B), Some(Duration::from_millis(60)));
         network.set_uplink(&[C], 100_000);
-        let (start, body) = (simulation.now(), Bytes::from(vec![0; 500_000]));
+        let start = simulation.now();
+        let body = Bytes::from(vec![0; 500_000]);
         assert!(a.call(B, Lane::Bulk, Message { body, ..request(2) }).await.is_ok());
         assert_eq!((simulation.now() - start).as_secs(), 10, "the echo crosses it again");
 

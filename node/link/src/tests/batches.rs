@@ -11,11 +11,13 @@ const SHARE_BYTES: usize = 1_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn tasks_that_are_ready_share_a_batch() {
-    let (queue, mut outer) = (Arc::new(Queue::default()), JoinSet::new());
+    let queue = Arc::new(Queue::default());
+    let mut outer = JoinSet::new();
     outer.spawn(async move {
         let mut senders = JoinSet::new();
         for number in 0..8 {
-            let (queue, frame) = (queue.clone(), Frame::Failed { number });
+            let queue = queue.clone();
+            let frame = Frame::Failed { number };
             senders.spawn(async move { queue.push(|waiting| waiting.short.push_back((frame, None))) });
         }
         queue.next(SHARE_BYTES).await.map(|batch| batch.len())

@@ -72,7 +72,8 @@ async fn thousands_of_calls_share_a_connection_and_complete_in_any_order() {
 #[tokio::test]
 async fn block_in_transit_does_not_delay_a_row() {
     with_timeout(async {
-        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         let proxy = Proxy::in_front_of(&node2.address).await;
         let first = node1.start(listener1, vec![(node2.id(), proxy.address.clone())], echo());
         let _second = node2.start(listener2, vec![node1.id_and_address()], echo());
@@ -94,7 +95,8 @@ async fn block_in_transit_does_not_delay_a_row() {
 async fn peer_serves_a_bounded_number_of_requests_concurrently() {
     const CALLS: usize = 200;
     with_timeout(async {
-        let (started, gate) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+        let started = Arc::new(Semaphore::new(0));
+        let gate = Arc::new(Semaphore::new(0));
         let semaphores = (Arc::clone(&started), Arc::clone(&gate));
         let service = move |_, message: Message| {
             let (started, gate) = semaphores.clone();
@@ -146,7 +148,8 @@ async fn only_oversized_requests_and_replies_are_rejected() {
 #[tokio::test]
 async fn abandoned_call_is_served_to_completion() {
     with_timeout(async {
-        let (started, finished) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+        let started = Arc::new(Semaphore::new(0));
+        let finished = Arc::new(Semaphore::new(0));
         let gate = Arc::new(Semaphore::new(0));
         let semaphores = (Arc::clone(&started), Arc::clone(&gate), Arc::clone(&finished));
         let service = move |_, message| {
@@ -177,7 +180,8 @@ async fn abandoned_call_is_served_to_completion() {
 #[tokio::test]
 async fn abandoned_request_is_withdrawn_between_fragments() {
     with_timeout(async {
-        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         let proxy = Proxy::in_front_of(&node2.address).await;
         let first = node1.start(listener1, vec![(node2.id(), proxy.address.clone())], echo());
         let _second = node2.start(listener2, vec![node1.id_and_address()], echo());
@@ -209,7 +213,8 @@ async fn abandoned_request_is_withdrawn_between_fragments() {
 #[tokio::test]
 async fn reply_to_an_abandoned_call_is_not_sent() {
     with_timeout(async {
-        let (started, gate) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(0)));
+        let started = Arc::new(Semaphore::new(0));
+        let gate = Arc::new(Semaphore::new(0));
         let semaphores = (Arc::clone(&started), Arc::clone(&gate));
         let service = move |_, request: Message| {
             let (started, gate) = semaphores.clone();
@@ -275,7 +280,8 @@ async fn close_waits_for_pending_replies() {
                 message
             }
         };
-        let ((node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (mut node2, listener2) = Node::new().await;
         node2.timing.close_grace_ms = TEST_TIMEOUT.as_millis() as u64;
         let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         let second = node2.start(listener2, vec![node1.id_and_address()], Arc::new(FnService(service)));

@@ -8,7 +8,8 @@ use super::*;
 #[tokio::test]
 async fn restarted_peer_is_reconnected() {
     with_timeout(async {
-        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         let arrived = Arc::new(Semaphore::new(0));
         let arrival_counter = Arc::clone(&arrived);
@@ -39,7 +40,8 @@ async fn restarted_peer_is_reconnected() {
 #[tokio::test]
 async fn incoming_connection_interrupts_the_backoff() {
     with_timeout(async {
-        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (mut node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         drop(listener2);
         let endless = u64::from(u32::MAX);
         node1.timing = Timing { reconnect_min_ms: endless, reconnect_max_ms: endless, ..node1.timing };
@@ -58,7 +60,8 @@ async fn incoming_connection_interrupts_the_backoff() {
 #[tokio::test]
 async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
     with_timeout(async {
-        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (mut node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         node1.timing =
             Timing { peer_timeout_ms: 200, heartbeat_interval_ms: 20, handshake_timeout_ms: 200, ..node1.timing };
         let proxy = Proxy::in_front_of(&node2.address).await;
@@ -83,7 +86,8 @@ async fn silent_peer_is_detected_and_reconnected_when_it_recovers() {
 #[tokio::test]
 async fn slow_reply_does_not_trigger_the_peer_timeout() {
     with_timeout(async {
-        let ((mut node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+        let (mut node1, listener1) = Node::new().await;
+        let (mut node2, listener2) = Node::new().await;
         let timing = Timing { peer_timeout_ms: 400, heartbeat_interval_ms: 20, ..node1.timing };
         (node1.timing, node2.timing) = (timing, timing);
         let first = node1.start(listener1, vec![node2.id_and_address()], echo());
@@ -103,7 +107,8 @@ async fn slow_reply_does_not_trigger_the_peer_timeout() {
 #[tokio::test]
 async fn round_trip_time_is_measured() {
     with_timeout(async {
-        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (mut node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         node1.timing.heartbeat_interval_ms = 1;
         let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         let _second = node2.start(listener2, vec![node1.id_and_address()], echo());
@@ -121,7 +126,8 @@ async fn round_trip_time_is_measured() {
 #[tokio::test]
 async fn call_on_an_idle_connection_of_a_large_cluster_detects_a_silent_peer() {
     with_timeout(async {
-        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (mut node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         node1.timing = Timing { peer_timeout_ms: 400, heartbeat_interval_ms: 20, ..node1.timing };
         let proxy = Proxy::in_front_of(&node2.address).await;
         let first = node1.start(listener1, Vec::new(), echo());

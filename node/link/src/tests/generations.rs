@@ -36,7 +36,8 @@ fn rotated(keychain: &Keychain, members: &[&Node], revoked: &[&Node]) -> History
 async fn history_is_sent_to_a_member_with_the_old_secret_and_to_any_node_with_the_new_one() {
     with_timeout(async {
         for is_member in [true, false] {
-            let ((node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+            let (node1, listener1) = Node::new().await;
+            let (mut node2, listener2) = Node::new().await;
             let (first, keychain) = start(&node1, listener1, &node2);
             let history = rotated(&keychain, &[&node1, &node2][..1 + usize::from(is_member)], &[]);
             assert_eq!(keychain.switch(history.clone()).await, Ok(true));
@@ -56,7 +57,8 @@ async fn history_is_sent_to_a_member_with_the_old_secret_and_to_any_node_with_th
 async fn switch_disconnects_nodes_that_are_revoked_or_left_out() {
     with_timeout(async {
         for (is_revoked, reason) in [(true, "was revoked"), (false, "left out of the rotation")] {
-            let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+            let (node1, listener1) = Node::new().await;
+            let (node2, listener2) = Node::new().await;
             let (first, keychain) = start(&node1, listener1, &node2);
             let (second, excluded) = start(&node2, listener2, &node1);
             connected(&first).await;
@@ -75,7 +77,8 @@ async fn switch_disconnects_nodes_that_are_revoked_or_left_out() {
 #[tokio::test]
 async fn key_of_a_member_is_rejected_without_a_secret() {
     with_timeout(async {
-        let ((node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (mut node2, listener2) = Node::new().await;
         let (first, keychain) = start(&node1, listener1, &node2);
         let history = rotated(&keychain, &[&node1, &node2], &[]);
         assert_eq!(keychain.switch(history).await, Ok(true));

@@ -69,7 +69,8 @@ impl Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let timing = Timing { reconnect_max_ms: 50, ..Timing::default() };
-        let (identity, secret) = (Identity::generate(), ClusterSecret::new([1; 32]));
+        let identity = Identity::generate();
+        let secret = ClusterSecret::new([1; 32]);
         (Self { identity, address, secret, cluster: [2; 32], timing }, listener)
     }
 
@@ -108,7 +109,8 @@ impl Node {
 
 /// Starts two connected nodes. The second one runs `service`.
 async fn pair(service: Arc<dyn Service>) -> (Arc<Mesh>, Arc<Mesh>) {
-    let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+    let (node1, listener1) = Node::new().await;
+    let (node2, listener2) = Node::new().await;
     let first = node1.start(listener1, vec![node2.id_and_address()], echo());
     let second = node2.start(listener2, vec![node1.id_and_address()], service);
     connected(&first).await;

@@ -40,7 +40,8 @@ async fn accept(listener: TcpListener, target: Arc<str>, flow: watch::Sender<Flo
         let Ok(server) = TcpStream::connect(&*target).await else {
             continue;
         };
-        let ((client_in, client_out), (server_in, server_out)) = (client.into_split(), server.into_split());
+        let (client_in, client_out) = client.into_split();
+        let (server_in, server_out) = server.into_split();
         pumps.spawn(pump(client_in, server_out, flow.subscribe()));
         pumps.spawn(pump(server_in, client_out, flow.subscribe()));
     }

@@ -15,7 +15,8 @@ use crate::tls::Credentials;
 /// Starts two nodes after applying `change` to the second, and returns the error with which each fails to reach the
 /// other.
 async fn rejections(change: impl FnOnce(&mut Node)) -> (HandshakeError, HandshakeError) {
-    let ((node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+    let (node1, listener1) = Node::new().await;
+    let (mut node2, listener2) = Node::new().await;
     let addresses = (node2.id_and_address(), node1.id_and_address());
     change(&mut node2);
     let first = node1.start(listener1, vec![addresses.0], echo());
@@ -50,7 +51,8 @@ async fn different_cluster_is_rejected_on_both_sides_with_its_hash() {
 #[tokio::test]
 async fn different_key_at_the_address_of_a_peer_is_rejected() {
     with_timeout(async {
-        let ((node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (mut node2, listener2) = Node::new().await;
         let expected = node2.id_and_address();
         node2.identity = Identity::generate();
         let first = node1.start(listener1, vec![expected.clone()], echo());
@@ -68,9 +70,11 @@ async fn different_key_at_the_address_of_a_peer_is_rejected() {
 #[tokio::test]
 async fn dialing_backs_off_when_a_different_node_responds() {
     with_timeout(async {
-        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (mut node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         node1.timing.reconnect_max_ms = 300;
-        let (absent_peer, clock) = (Identity::generate().peer_id(), Env::real().clock);
+        let absent_peer = Identity::generate().peer_id();
+        let clock = Env::real().clock;
         let started_at = clock.monotonic();
         let _first = node1.start(listener1, vec![(absent_peer, node2.address.clone())], echo());
         // At least three of the six dials belong to the same lane.
@@ -89,7 +93,8 @@ async fn dialing_backs_off_when_a_different_node_responds() {
 #[tokio::test]
 async fn unknown_node_that_proves_the_secret_is_served() {
     with_timeout(async {
-        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         let first = node1.start(listener1, vec![node2.id_and_address()], echo());
         let second = node2.start(listener2, vec![], echo());
         connected(&first).await;
@@ -113,7 +118,8 @@ async fn unknown_node_that_proves_the_secret_is_served() {
 #[tokio::test]
 async fn all_addresses_are_tried_and_changing_them_keeps_the_connection() {
     with_timeout(async {
-        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         let (unused, _) = Node::new().await;
         let first = node1.start(listener1, vec![], echo());
         let _second = node2.start(listener2, vec![], echo());
@@ -131,7 +137,8 @@ async fn all_addresses_are_tried_and_changing_them_keeps_the_connection() {
 #[tokio::test]
 async fn peer_is_not_dialed_until_it_has_an_address() {
     with_timeout(async {
-        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         let first = node1.start(listener1, vec![], echo());
         let _second = node2.start(listener2, vec![], echo());
         first.set_peers(vec![(node2.id(), vec![])]);
@@ -147,7 +154,8 @@ async fn peer_is_not_dialed_until_it_has_an_address() {
 
 /// Starts a node that counts requests. Returns that node, a member to impersonate, the mesh and the counter.
 async fn start_counting_node(timing: Timing) -> (Node, Node, Arc<Mesh>, Arc<AtomicUsize>) {
-    let ((mut node1, listener1), (node2, _)) = (Node::new().await, Node::new().await);
+    let (mut node1, listener1) = Node::new().await;
+    let (node2, _) = Node::new().await;
     node1.timing = timing;
     let served = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&served);

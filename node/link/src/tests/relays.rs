@@ -22,7 +22,9 @@ struct Cluster {
 
 impl Cluster {
     async fn start(relays: usize) -> Self {
-        let (mut nodes, mut meshes, mut proxies) = (Vec::new(), Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut meshes = Vec::new();
+        let mut proxies = Vec::new();
         for index in 0..2 + relays {
             let (node, listener) = Node::new().await;
             meshes.push(node.start(listener, vec![], echo()));
@@ -105,7 +107,8 @@ async fn nodes_that_only_dial_out_connect_through_a_relay_and_do_not_learn_its_a
 async fn direct_connections_replace_relayed_ones_and_free_their_circuits() {
     with_timeout(async {
         let cluster = Cluster::start(1).await;
-        let (mut peers, router) = (cluster.peers(), Proxy::in_front_of(&cluster.nodes[1].address).await);
+        let mut peers = cluster.peers();
+        let router = Proxy::in_front_of(&cluster.nodes[1].address).await;
         peers[1].1.push(router.address.clone());
         cluster.meshes[0].set_peers(peers);
         let slots = &cluster.meshes[2].shared.circuits.slots;

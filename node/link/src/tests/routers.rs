@@ -35,7 +35,8 @@ async fn assert_calls_succeed(from: &Mesh, to: PeerId) {
 #[tokio::test]
 async fn silent_address_does_not_block_the_next_one() {
     with_timeout(async {
-        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (mut node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         node1.timing.handshake_timeout_ms = u64::from(u32::MAX);
         let silent = SilentAddress::new().await;
         let first = node1.start(listener1, vec![], echo());
@@ -50,7 +51,8 @@ async fn silent_address_does_not_block_the_next_one() {
 #[tokio::test]
 async fn address_that_stalls_the_handshake_is_skipped() {
     with_timeout(async {
-        let ((mut node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (mut node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         node1.timing.handshake_timeout_ms = 300;
         let proxy = Proxy::in_front_of(&node2.address).await;
         proxy.flow.send_replace(Flow::Nothing);
@@ -66,7 +68,8 @@ async fn address_that_stalls_the_handshake_is_skipped() {
 #[tokio::test]
 async fn renumbered_peer_is_dialed_at_the_source_address_of_its_connection() {
     with_timeout(async {
-        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         let first = node1.start(listener1, vec![], echo());
         let second = node2.start(listener2, vec![node1.id_and_address()], echo());
         connected(&second).await;
@@ -83,10 +86,12 @@ async fn renumbered_peer_is_dialed_at_the_source_address_of_its_connection() {
 #[tokio::test]
 async fn peer_that_only_dials_out_is_called_through_reversed_connections_also_after_its_router_restarts() {
     with_timeout(async {
-        let ((mut node1, listener1), (mut node2, listener2)) = (Node::new().await, Node::new().await);
+        let (mut node1, listener1) = Node::new().await;
+        let (mut node2, listener2) = Node::new().await;
         let timing = Timing { peer_timeout_ms: 1_000, heartbeat_interval_ms: 50, ..node1.timing };
         (node1.timing, node2.timing) = (timing, timing);
-        let (router, silent) = (Proxy::in_front_of(&node1.address).await, SilentAddress::new().await);
+        let router = Proxy::in_front_of(&node1.address).await;
+        let silent = SilentAddress::new().await;
         let first = node1.start(listener1, vec![(node2.id(), silent.address.clone())], echo());
         let second = node2.start(listener2, vec![(node1.id(), router.address.clone())], echo());
         connected(&first).await;
@@ -108,7 +113,8 @@ async fn peer_that_only_dials_out_is_called_through_reversed_connections_also_af
 #[tokio::test]
 async fn new_peer_without_an_address_is_called_through_reversed_connections() {
     with_timeout(async {
-        let ((node1, listener1), (node2, listener2)) = (Node::new().await, Node::new().await);
+        let (node1, listener1) = Node::new().await;
+        let (node2, listener2) = Node::new().await;
         let first = node1.start(listener1, vec![], echo());
         let second = node2.start(listener2, vec![node1.id_and_address()], echo());
         connected(&second).await;
@@ -126,7 +132,8 @@ async fn new_peer_without_an_address_is_called_through_reversed_connections() {
 async fn nodes_that_received_each_others_addresses_reconnect() {
     with_timeout(async {
         for count in [2, 3] {
-            let (mut nodes, mut listeners) = (Vec::new(), Vec::new());
+            let mut nodes = Vec::new();
+            let mut listeners = Vec::new();
             for _ in 0..count {
                 let (node, listener) = Node::new().await;
                 nodes.push(node);

@@ -244,7 +244,8 @@ impl Record for StoredItem {
 /// versions of a key are never divided between ranges.
 pub(super) fn ranges(segments: &[Segment]) -> impl Iterator<Item = &[Segment]> {
     segments.chunk_by(|a, b| {
-        let (a, b) = (&a.label, &b.label);
+        let a = &a.label;
+        let b = &b.label;
         (&a.bucket, &a.kind, &a.first) == (&b.bucket, &b.kind, &b.first)
     })
 }

@@ -140,7 +140,8 @@ impl Client {
     }
 
     fn start_complete(&self, call: &Call) -> Result<Pending> {
-        let (length, hash) = (call.body.len() as u64, sign::sha256(&call.body));
+        let length = call.body.len() as u64;
+        let hash = sign::sha256(&call.body);
         self.start(call, Payload::paced(&self.session, call.body.clone()), length, &hash)
     }
 
@@ -150,7 +151,8 @@ impl Client {
         if call.has_invalid_header {
             return Err(invalid());
         }
-        let (mut host, mut path) = (self.endpoint.authority.clone(), format!("{}/", self.endpoint.path));
+        let mut host = self.endpoint.authority.clone();
+        let mut path = format!("{}/", self.endpoint.path);
         if self.profile.is_virtual_hosted && self.service == "s3" && !call.bucket.is_empty() {
             host = format!("{}.{host}", call.bucket);
         } else {

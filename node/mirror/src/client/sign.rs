@@ -79,7 +79,9 @@ pub(super) fn sign(profile: &Profile, now_ms: u64, target: &Target<'_>, headers:
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), message.as_bytes());
         key = tag.as_ref().to_vec();
     }
-    let (access_key, scope, signature) = (&profile.access_key, scope.join("/"), hex(&key));
+    let access_key = &profile.access_key;
+    let scope = scope.join("/");
+    let signature = hex(&key);
     let authorization =
         format!("AWS4-HMAC-SHA256 Credential={access_key}/{scope}, SignedHeaders={names}, Signature={signature}");
     headers.insert(AUTHORIZATION, header_value(&authorization)?);

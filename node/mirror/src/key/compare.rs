@@ -65,8 +65,10 @@ impl KeyJob<'_> {
     /// Compares the attributes of a version with those of its copy. `is_current` means that both are current, and
     /// `is_interim` that only the copy is.
     async fn compare(&self, original: &Entry, copy: &Entry, is_current: bool, is_interim: bool) -> Result<Verdict> {
-        let (job, options) = (self.job, self.job.options());
-        let (source, destination) = (self.version(original), self.version(copy));
+        let job = self.job;
+        let options = self.job.options();
+        let source = self.version(original);
+        let destination = self.version(copy);
         if job.is_known_match([source, destination]).await? {
             if !job.destination.is_versioned() {
                 job.record_copy(Subject::Object(self.key), Some(&Signature::stored(copy)));
@@ -149,7 +151,8 @@ impl KeyJob<'_> {
             return Ok(());
         }
         let _permit = job.session.stream_permit(original.size).await;
-        let (source, destination) = (self.version(original), self.version(copy));
+        let source = self.version(original);
+        let destination = self.version(copy);
         let (Some(expected), Some(actual)) =
             try_join(job.source.hash(source), job.destination.hash(destination)).await?
         else {

@@ -43,7 +43,8 @@ impl KeyJob<'_> {
 
     /// Deletes what the source does not have, oldest first, so that no stale version becomes current.
     pub(super) async fn delete(&self, plan: &Plan, entries: &[Entry], policy: &mut Policy) -> Result<()> {
-        let (job, destination) = (self.job, &self.job.destination);
+        let job = self.job;
+        let destination = &self.job.destination;
         if plan.deletes_key {
             job.resume_versioning().await?;
             if let Outcome::Copied(marker) = self.add_marker(entries.last()).await? {

@@ -79,8 +79,11 @@ impl Job {
 
 impl KeyJob<'_> {
     async fn run(&self, mut lists: Option<Lists>) -> Result<()> {
-        let (session, mut policy) = (&self.job.session, self.job.policy());
-        let (mut retries, mut changes, mut finished) = (0, 0, 0);
+        let session = &self.job.session;
+        let mut policy = self.job.policy();
+        let mut retries = 0;
+        let mut changes = 0;
+        let mut finished = 0;
         loop {
             let attempt = async {
                 let current = match lists.take() {
@@ -145,7 +148,8 @@ impl KeyJob<'_> {
     }
 
     async fn apply(&self, lists: Lists, policy: &mut Policy) -> Result<()> {
-        let (job, destination) = (self.job, &lists.destination[..]);
+        let job = self.job;
+        let destination = &lists.destination[..];
         let source = match &lists.source[..] {
             all if policy.mirrors_history => all,
             [.., current] if !current.is_marker() => std::slice::from_ref(current),
@@ -157,7 +161,8 @@ impl KeyJob<'_> {
         if let (false, [original], [existing]) = (job.destination.is_versioned(), source, destination)
             && plan.pairs.is_empty()
         {
-            let (original, existing) = (self.version(original), self.version(existing));
+            let original = self.version(original);
+            let existing = self.version(existing);
             let has_equal_content = identities.slots[0][0].content == identities.slots[1][0].content;
             if !policy.overwrites && !lists.is_fresh {
                 return Err(Error::Changed);
@@ -235,7 +240,8 @@ impl KeyJob<'_> {
         source: &[Entry],
         newest: &mut Option<Entry>,
     ) -> Result<bool> {
-        let (job, options) = (self.job, self.job.options());
+        let job = self.job;
+        let options = self.job.options();
         let entries = &source[if needs_rewrite { source.len() - 1 } else { plan.first_copy }..];
         let mut is_complete = true;
         if job.keeps_suspension && !entries.is_empty() {

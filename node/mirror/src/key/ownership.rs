@@ -17,7 +17,8 @@ impl KeyJob<'_> {
     /// Plans the key. Also returns whether the plan spares versions that `--delete` would remove or hide if they were copies.
     pub(super) fn plan_key(&self, slots: &[Vec<Slot>; 2], destination: &[Entry], policy: &Policy) -> (Plan, bool) {
         let [source_slots, destination_slots] = slots;
-        let (job, options) = (self.job, self.job.options());
+        let job = self.job;
+        let options = self.job.options();
         if !job.destination.is_versioned() {
             return (plan(source_slots, destination_slots, policy), false);
         }

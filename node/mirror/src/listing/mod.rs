@@ -82,7 +82,8 @@ impl Bucket {
     }
 
     async fn list_all(&self, with_versions: bool) -> Result<Sorter> {
-        let (mut sorter, mut position) = (Sorter::default(), self.exists.then(Position::new));
+        let mut sorter = Sorter::default();
+        let mut position = self.exists.then(Position::new);
         while let Some(current) = position {
             let page = self.page_of(with_versions, "", &current, PAGE_ENTRIES).await?;
             self.client.session.progress().done += page.entries.len() as u64;
@@ -109,7 +110,8 @@ impl Bucket {
 
     /// The listed versions of one key, oldest first.
     async fn list_key(&self, key: &str) -> Result<Vec<Entry>> {
-        let (mut entries, mut position) = (Vec::new(), self.exists.then(Position::new));
+        let mut entries = Vec::new();
+        let mut position = self.exists.then(Position::new);
         while let Some(current) = position {
             let limit = if current.is_empty() { LOOKUP_ENTRIES } else { PAGE_ENTRIES };
             let page = self.page(key, &current, limit).await?;

@@ -11,7 +11,9 @@ impl Bucket {
     /// Completes a listing of versions with the keys in an earlier listing of current objects.
     pub(super) async fn add_omitted(&self, versions: Sorter, current: Sorter) -> Result<Sorter> {
         let has_history = self.is_versioned() || versions.has_version_ids;
-        let (mut keys, mut all, mut omitted) = (Merge::new(versions, current, Vec::new())?, Sorter::default(), 0_u64);
+        let mut keys = Merge::new(versions, current, Vec::new())?;
+        let mut all = Sorter::default();
+        let mut omitted = 0_u64;
         while let Some(listed) = keys.next_key()? {
             let mut entries = listed.source;
             if entries.is_empty() && !has_history {

@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn unordered_listing_is_sorted_across_runs_and_keeps_the_order_of_versions() {
-        let (mut random, mut sorter) = (fastrand::Rng::with_seed(1), Sorter::default());
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut sorter = Sorter::default();
         let mut expected = BTreeMap::<String, Vec<Entry>>::new();
         for number in 0..2000_u64 {
             let key = format!("{}{}", ["a", "a/", "a-", "é"][random.usize(..4)], random.u8(..40));

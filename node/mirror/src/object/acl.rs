@@ -94,7 +94,8 @@ pub(crate) fn to_document(owner: &str, grants: &Grants) -> Vec<u8> {
     let mut list = String::new();
     for grant in grants.iter().chain([&full_control]) {
         let (element, kind) = grant.kind;
-        let (grantee, permission) = (escape(grant.grantee.as_str()), escape(grant.permission.as_str()));
+        let grantee = escape(grant.grantee.as_str());
+        let permission = escape(grant.permission.as_str());
         let _ = write!(
             list,
             "<Grant><Grantee xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" xsi:type=\"{kind}\">\

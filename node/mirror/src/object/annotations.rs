@@ -32,7 +32,8 @@ fn attribute_name(name: &str) -> String {
 impl Bucket {
     /// Completes a listing of annotations whose first page has been read.
     pub(crate) async fn annotations(&self, version: Version<'_>, first_page: &Reading) -> Result<Annotations> {
-        let (mut annotations, mut page) = (Annotations::new(), first_page.document().cloned());
+        let mut annotations = Annotations::new();
+        let mut page = first_page.document().cloned();
         while let Some(document) = page.take() {
             for entry in document.list("Annotations", "AnnotationEntry") {
                 let text = |name: &str| entry.get(name).unwrap_or_default().to_owned();
@@ -109,7 +110,8 @@ impl Job {
     }
 
     pub(super) async fn update_annotations(&self, comparison: Comparison<'_>) -> Result<Update> {
-        let (options, version) = (self.options(), comparison.destination);
+        let options = self.options();
+        let version = comparison.destination;
         let may_delete = options.delete && comparison.copy.may_have_annotations;
         let wanted = comparison.original.annotations.as_ref();
         let Some(wanted) = wanted.filter(|wanted| !wanted.is_empty() || may_delete) else {
@@ -122,7 +124,8 @@ impl Job {
         let existing = self.destination.annotations(version, &reading).await?;
         let extra = existing.keys().filter(|name| may_delete && !wanted.contains_key(*name));
         let names: Vec<String> = wanted.keys().chain(extra).cloned().collect();
-        let (mut update, mut written) = (Update::Unneeded, Vec::new());
+        let mut update = Update::Unneeded;
+        let mut written = Vec::new();
         for name in names {
             let etags = [wanted, &existing].map(|annotations| annotations.get(&name));
             let outcome = self.update_annotation(comparison, &name, etags).await?;

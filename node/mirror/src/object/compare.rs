@@ -33,7 +33,8 @@ pub(super) enum Update {
 
 /// The differences in attributes that only a new copy could change.
 pub(crate) fn fixed_differences(comparison: Comparison<'_>) -> Vec<(Loss, String)> {
-    let (original, copy) = (&comparison.original.attributes, comparison.copy);
+    let original = &comparison.original.attributes;
+    let copy = comparison.copy;
     let mut differences = Vec::new();
     let mut headers = differing_names(&original.headers, &copy.headers);
     // Stores have different defaults.
@@ -88,7 +89,8 @@ impl Job {
             (Loss::Locks, self.update_retention(comparison).await?),
             (Loss::Locks, self.update_legal_hold(comparison).await?),
         ];
-        let (mut is_updated, mut differs) = (false, false);
+        let mut is_updated = false;
+        let mut differs = false;
         for (loss, update) in updates {
             match update {
                 Update::Unneeded => {}

@@ -65,7 +65,8 @@ impl Classes {
     }
 
     fn join(&mut self, a: u32, b: u32) {
-        let (a, b) = (self.root(a), self.root(b));
+        let a = self.root(a);
+        let b = self.root(b);
         self.0[a.max(b) as usize] = a.min(b);
     }
 
@@ -143,7 +144,8 @@ impl Job {
     /// Identifies the content of a key's versions in the source and in the destination.
     pub(crate) async fn identify(&self, key: &str, entries: Sides<&[Entry]>, policy: &Policy) -> Result<Identities> {
         let (mut slots, count) = classify(entries);
-        let (mut classes, mut is_incomplete) = (Classes((0..count).collect()), false);
+        let mut classes = Classes((0..count).collect());
+        let mut is_incomplete = false;
         let groups = doubts(entries, &slots, count, policy);
         for indices in groups {
             let mut candidates = [Vec::new(), Vec::new()];
@@ -184,7 +186,8 @@ impl Job {
         key: &str,
         entries: &[Entry],
     ) -> Result<()> {
-        let (mut named, mut unmatched) = (BTreeSet::new(), BTreeSet::new());
+        let mut named = BTreeSet::new();
+        let mut unmatched = BTreeSet::new();
         for copy in copies.iter() {
             // Copies with equal ETags can have different originals.
             for entry in entries {
@@ -265,7 +268,8 @@ fn join_by_checksum_and_time(
         return;
     }
     let time = |side: usize, candidate: &Candidate| entries[side][candidate.index].modified_ms;
-    let (evidence, mut counts) = (evidence_of(candidates), HashMap::<(usize, u64), u32>::new());
+    let evidence = evidence_of(candidates);
+    let mut counts = HashMap::<(usize, u64), u32>::new();
     for (side, candidates) in candidates.iter().enumerate() {
         for candidate in candidates {
             *counts.entry((side, time(side, candidate))).or_default() += 1;

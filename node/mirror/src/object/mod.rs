@@ -86,7 +86,8 @@ impl Bucket {
             let call = call.header("x-amz-checksum-mode", "ENABLED").header(INSPECT, "true");
             match self.client.open(&call).await {
                 Ok(download) => {
-                    let (entry, size) = (version.entry, header(&download.headers, "content-length"));
+                    let entry = version.entry;
+                    let size = header(&download.headers, "content-length");
                     let mut attributes = Attributes::parse(&download.headers, entry, customer_key);
                     attributes.has_tags |= !self.counts_tags();
                     // SeaweedFS lists some objects with another ETag than the one that it returns here.

@@ -134,7 +134,8 @@ pub(crate) fn plan(source: &[Slot], destination: &[Slot], policy: &Policy) -> Pl
         plan.deletes_key = policy.deletes && current.content != MARKER;
         return plan;
     };
-    let (is_paired, is_newer) = (end == source.len(), current.modified_ms > wanted.modified_ms);
+    let is_paired = end == source.len();
+    let is_newer = current.modified_ms > wanted.modified_ms;
     if is_paired && current.content == wanted.content {
         plan.restored = plan.extra.pop();
     } else if is_newer && !policy.overwrites {

@@ -177,7 +177,8 @@ fn version_whose_copy_may_exist_among_gaps_is_a_conflict_and_never_a_duplicate()
                 world.destination.remove(index);
                 origins.remove(index);
             }
-            let (plan, before) = (world.plan(), world.clone());
+            let plan = world.plan();
+            let before = world.clone();
             let count = world.run(random.usize(..6));
             // A destination with exactly the first versions of the source is completed to the history of the source.
             let paired: Vec<u32> = plan.pairs.iter().map(|pair| world.destination[pair.1].content).collect();

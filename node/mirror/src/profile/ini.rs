@@ -44,7 +44,8 @@ pub(super) fn parse(text: &str, path: &Path) -> Result<BTreeMap<String, Section>
         let (name, value) = line.split_once(['=', ':']).ok_or_else(|| error("expected NAME = VALUE"))?;
         let section = section_name.as_ref().and_then(|name| sections.get_mut(name));
         let section = section.ok_or_else(|| error("a setting must follow a line such as [profile NAME]"))?;
-        let (name, value) = (name.trim().to_ascii_lowercase(), unquote(value.trim()));
+        let name = name.trim().to_ascii_lowercase();
+        let value = unquote(value.trim());
         let indentation = raw_line.chars().take_while(|c| c.is_whitespace()).count();
         parent = parent.filter(|(_, outer)| indentation > *outer);
         match &parent {

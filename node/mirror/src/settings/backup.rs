@@ -82,7 +82,8 @@ impl Job {
 
     /// Removes the settings that equal the source's, and a public policy. Returns whether that succeeded.
     async fn remove_applied_settings(&self, record: &Record) -> Result<bool> {
-        let (destination, mut is_done) = (&self.destination, true);
+        let destination = &self.destination;
+        let mut is_done = true;
         for setting in [POLICY, WEBSITE, CORS, NOTIFICATION] {
             let Some(existing) = Value::of(&destination.read(setting, None).await?) else {
                 continue;
@@ -93,7 +94,8 @@ impl Job {
                 }
                 original => original.is_some_and(|original| original.is_equivalent(&existing)),
             };
-            let (name, query) = (&destination.name, setting.query);
+            let name = &destination.name;
+            let query = setting.query;
             let is_public = serde_json::from_slice(&existing.to_bytes()).is_ok_and(|policy| allows_everyone(&policy));
             if is_copy || is_public {
                 let call = if query == NOTIFICATION.query {
@@ -120,7 +122,8 @@ impl Job {
 
     /// Removes the source's grants and public ones from the bucket's ACL. Returns whether that succeeded.
     async fn remove_applied_grants(&self, record: &Record) -> Result<bool> {
-        let (destination, copied) = (&self.destination, acl::parse(&record.read(BUCKET_ACL)));
+        let destination = &self.destination;
+        let copied = acl::parse(&record.read(BUCKET_ACL));
         let reading = destination.read(BUCKET_ACL, None).await?;
         let mut own = acl::parse(&reading);
         own.retain(|grant| !grant.is_group() && !copied.contains(grant));

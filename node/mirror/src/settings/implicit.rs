@@ -210,7 +210,8 @@ impl Job {
         }
         if let Some(existing) = reading.document() {
             if !content.leaves().iter().all(|leaf| existing.leaves().contains(leaf)) {
-                let (bucket, name) = (&self.destination.name, setting.query);
+                let bucket = &self.destination.name;
+                let name = setting.query;
                 self.session.note(&format!("{bucket} keeps its own setting {name}, so it can differ from the source."));
             }
             return Ok(true);

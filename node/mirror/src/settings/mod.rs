@@ -299,13 +299,15 @@ impl Job {
 
     /// Returns whether the destination has the source's value afterwards, or needs none.
     pub(crate) async fn mirror_setting(&self, setting: Subresource) -> Result<bool> {
-        let (options, destination) = (self.options(), &self.destination);
+        let options = self.options();
+        let destination = &self.destination;
         let original = self.source_setting(setting).await?;
         if let Reading::Denied(error) = &original {
             self.lose_unless_recorded(setting, error);
             return Ok(false);
         }
-        let (mut value, is_lifecycle) = (self.explicit_value(&original), setting.query == LIFECYCLE.query);
+        let mut value = self.explicit_value(&original);
+        let is_lifecycle = setting.query == LIFECYCLE.query;
         let leaves_minio = self.source_dialect() == Some(Dialect::Minio) && !destination.is_minio();
         if leaves_minio && let Some(Value::Json(policy)) = &value {
             value = self.convert_minio_policy(policy).map(Value::Json);

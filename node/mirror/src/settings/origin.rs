@@ -44,7 +44,8 @@ async fn has_paused_rules(bucket: &Bucket) -> Result<bool> {
 impl Job {
     /// Whether to back up this bucket. Fails if the destination may be its origin, unless that is certain.
     pub(crate) async fn may_back_up(&self, stores: Stores<'_>) -> Result<bool> {
-        let (source, destination) = (&self.source, &self.destination);
+        let source = &self.source;
+        let destination = &self.destination;
         if self.destination_marks.is_backup() {
             return Ok(true);
         }

@@ -69,7 +69,8 @@ impl Job {
             self.destination.content_addressing = self.source.content_addressing.clone();
             return Ok(());
         }
-        let (client, name) = (self.destination.client.clone(), self.destination.name.clone());
+        let client = self.destination.client.clone();
+        let name = self.destination.name.clone();
         let mut call = self.destination.call("CreateBucket", Method::PUT);
         call = call.headers(self.source.content_addressing.as_ref().map(|value| (CONTENT_ADDRESSED, value)));
         if client.profile.region != DEFAULT_REGION {

@@ -68,7 +68,8 @@ impl Record {
             headers.insert(MINIMUM_SIZE, size);
         }
         let document = Element::parse(text.as_bytes()).filter(|_| !setting.roots.is_empty());
-        let (operation, body) = (setting.operations[0], text.clone().into());
+        let operation = setting.operations[0];
+        let body = text.clone().into();
         Reading::Present(Reply { operation, headers, body }, document.unwrap_or_default())
     }
 }
@@ -175,7 +176,8 @@ impl Job {
 
     /// Writes the record and the tag, unless they are up to date.
     pub(super) async fn write_marks(&self, record: &Record) -> Result<()> {
-        let (destination, marks) = (&self.destination, &self.destination_marks);
+        let destination = &self.destination;
+        let marks = &self.destination_marks;
         let body = serde_json::to_vec_pretty(record).expect("maps have strings as keys");
         let key = match destination.content_addressing {
             Some(_) => format!("{RECORD_KEY}-{}", hex(&Checksum::of(Algorithm::Sha256, &body).to_bytes())),
@@ -194,7 +196,8 @@ impl Job {
 
     /// Turns a backup into an ordinary bucket, because this run applies settings that its record would not reflect.
     pub(crate) async fn remove_marks(&self) -> Result<()> {
-        let (destination, marks) = (&self.destination, &self.destination_marks);
+        let destination = &self.destination;
+        let marks = &self.destination_marks;
         if !marks.is_backup() {
             return Ok(());
         }

@@ -22,7 +22,8 @@ async fn assert_same_settings(source: &Store, restored: &Store) {
 #[tokio::test]
 async fn settings_and_acls_have_no_effect_in_a_new_or_converted_backup_and_are_restored() {
     for is_converted in [false, true] {
-        let ((source, backup), restored) = (stores(true).await, Store::start("restored").await);
+        let (source, backup) = stores(true).await;
+        let restored = Store::start("restored").await;
         let public = [("x-amz-acl", "public-read")];
         source.put("a", &[public[0], ("x-amz-tagging", "a=b")], "a").await;
         source.send("PUT", "", &[("acl", "")], &public, "").await;
@@ -89,7 +90,8 @@ async fn backup_does_not_overwrite_its_origin() {
 
 #[tokio::test]
 async fn settings_survive_a_store_without_them_and_an_unconfirmed_record_is_not_applied() {
-    let ((source, backup), restored) = (stores(true).await, Store::start("restored").await);
+    let (source, backup) = stores(true).await;
+    let restored = Store::start("restored").await;
     for (subresource, document) in SETTINGS {
         source.set("", subresource, document).await;
     }
@@ -109,7 +111,8 @@ async fn settings_survive_a_store_without_them_and_an_unconfirmed_record_is_not_
 
 #[tokio::test]
 async fn copies_at_a_provider_are_not_archived_and_not_downloaded_by_an_unchanged_run() {
-    let ((source, backup), restored) = (stores(true).await, Store::start("restored").await);
+    let (source, backup) = stores(true).await;
+    let restored = Store::start("restored").await;
     let mut backup_options = as_backup();
     backup_options.accepted.insert(Loss::Checksums);
     let write_only = |method: &Method, uri: &str| {

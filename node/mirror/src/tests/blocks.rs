@@ -58,7 +58,8 @@ async fn mirror_replaces_the_default_of_an_empty_bucket() {
 #[tokio::test]
 async fn restore_replaces_the_default_of_an_empty_bucket() {
     for settings in [&[][..], IGNORING, DEFAULT, ALL] {
-        let (disk, source) = (Disk::new().await, source_with(settings).await);
+        let disk = Disk::new().await;
+        let source = source_with(settings).await;
         disk.create(&source, 1).await;
         for target in unused_stores("source").await {
             let report = disk.restore(1, with_settings(), &target, options()).await;
@@ -71,7 +72,8 @@ async fn restore_replaces_the_default_of_an_empty_bucket() {
 
 #[tokio::test]
 async fn block_stays_if_a_client_has_set_it_or_the_bucket_has_objects() {
-    let (disk, source) = (Disk::new().await, source_with(&[]).await);
+    let disk = Disk::new().await;
+    let source = source_with(&[]).await;
     disk.create(&source, 1).await;
     for (settings, has_object) in [(DEFAULT, true), (ALL, false)] {
         for is_restore in [false, true] {
@@ -114,7 +116,8 @@ async fn default_stays_for_a_source_that_may_ignore_acls() {
 
 #[tokio::test]
 async fn default_of_the_source_never_replaces_another_block_that_ignores_acls() {
-    let (disk, source) = (Disk::new().await, Store::with_new_bucket("source").await);
+    let disk = Disk::new().await;
+    let source = Store::with_new_bucket("source").await;
     source.put("a", &[], "a").await;
     disk.create(&source, 1).await;
     let destination = Store::with_new_bucket("destination").await;

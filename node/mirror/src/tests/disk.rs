@@ -88,9 +88,11 @@ impl Disk {
 
     /// Starts a backup, and kills or interrupts it at this request for an object.
     pub(super) async fn abandon(&self, source: &Store, day: u64, request: u32, is_kill: bool) -> Option<Summary> {
-        let (backup, kill) =
-            (Arc::new(self.open(with(|options| options.concurrency = 2)).await), Arc::new(Notify::new()));
-        let (count, victim, trigger) = (AtomicU32::new(0), Arc::clone(&backup), Arc::clone(&kill));
+        let backup = Arc::new(self.open(with(|options| options.concurrency = 2)).await);
+        let kill = Arc::new(Notify::new());
+        let count = AtomicU32::new(0);
+        let victim = Arc::clone(&backup);
+        let trigger = Arc::clone(&kill);
         let proxy = source.behind_proxy(move |_, uri| {
             if uri.starts_with("/photos/") && count.fetch_add(1, Ordering::Relaxed) == request {
                 if is_kill { trigger.notify_one() } else { victim.interrupt() }

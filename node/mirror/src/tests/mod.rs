@@ -202,7 +202,8 @@ async fn locked_version_that_cannot_be_deleted_is_superseded() {
 
 #[tokio::test]
 async fn empty_unreadable_or_identical_source_is_refused() {
-    let (source, destination) = (Store::start("source").await, Store::with_bucket("destination", false).await);
+    let source = Store::start("source").await;
+    let destination = Store::with_bucket("destination", false).await;
     destination.put("a", &[], "a").await;
     let contents = destination.contents().await;
     let assert_refused = async |source: &Profile, cause: &str| {
@@ -248,8 +249,8 @@ async fn object_is_not_copied_without_its_encryption_until_that_loss_is_accepted
 
 #[tokio::test]
 async fn destination_without_versions_gets_the_current_objects_and_every_run_reports_the_loss() {
-    let (source, destination) =
-        (Store::with_bucket("source", true).await, Store::with_bucket("destination", false).await);
+    let source = Store::with_bucket("source", true).await;
+    let destination = Store::with_bucket("destination", false).await;
     source.put("a", &[], "one").await;
     source.put("a", &LEGAL_HOLD, "two").await;
     source.put("b", &[], "one").await;
@@ -264,10 +265,12 @@ async fn destination_without_versions_gets_the_current_objects_and_every_run_rep
 
 #[tokio::test]
 async fn lifecycle_rules_are_disabled_in_a_backup_and_enabled_by_a_restore() {
-    let ((source, backup), restored) = (stores(true).await, Store::start("restored").await);
+    let (source, backup) = stores(true).await;
+    let restored = Store::start("restored").await;
     source.put("a", &[], "a").await;
     source.set("", "lifecycle", LIFECYCLE).await;
-    let (query, backup_options) = ([("lifecycle", "")], with(|options| options.backup = true));
+    let query = [("lifecycle", "")];
+    let backup_options = with(|options| options.backup = true);
     complete(&source, &backup, backup_options.clone()).await;
     assert!(!backup.text("", &query).await.contains("Enabled"));
     assert_settled(&source, &backup, backup_options).await;

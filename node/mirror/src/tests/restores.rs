@@ -150,11 +150,13 @@ async fn check_recovery(seed: u64) {
             assert_eq!(prune().await.problems, Vec::<String>::new(), "seed {seed}");
         }
 
-        let (saved_objects, mut allowed) = (live_objects(&source).await, exposure(&source).await);
+        let saved_objects = live_objects(&source).await;
+        let mut allowed = exposure(&source).await;
         for _ in 0..6 {
             Box::pin(change_access(&source, &mut random)).await;
         }
-        let (live, overwrite) = (live_objects(&source).await, random.bool());
+        let live = live_objects(&source).await;
+        let overwrite = random.bool();
         allowed.extend(exposure(&source).await);
         for writes in 1.. {
             let report = outage.restore(&disk, day, writes, scope.clone(), overwrite).await;

@@ -20,7 +20,8 @@ pub(super) async fn fill(is_versioned: bool, count: u32) -> (Disk, Store) {
 /// Makes one random change. `versions` are the keys and IDs of the versions that exist.
 pub(super) async fn change(source: &Store, random: &mut fastrand::Rng, versions: &mut Vec<(String, String)>) {
     let spread = random.u8(1..60);
-    let (key, value) = (format!("k\u{1}{}", random.u8(..spread)), random.u8(..4).to_string());
+    let key = format!("k\u{1}{}", random.u8(..spread));
+    let value = random.u8(..4).to_string();
     match random.u8(..12) {
         0 => {
             source.send("DELETE", &key, &[], &[], "").await;
@@ -50,9 +51,12 @@ pub(super) async fn change(source: &Store, random: &mut fastrand::Rng, versions:
 }
 
 async fn check_random_history(seed: u64) {
-    let (mut random, (disk, source)) = (fastrand::Rng::with_seed(seed), fill(seed.is_multiple_of(2), 1).await);
+    let mut random = fastrand::Rng::with_seed(seed);
+    let (disk, source) = fill(seed.is_multiple_of(2), 1).await;
     let repository = disk.repository().await;
-    let (mut states, mut versions, mut day) = (BTreeMap::new(), Vec::new(), 0);
+    let mut states = BTreeMap::new();
+    let mut versions = Vec::new();
+    let mut day = 0;
     for _ in 0..10 {
         for _ in 0..random.u8(..30) {
             Box::pin(change(&source, &mut random, &mut versions)).await;
@@ -238,7 +242,8 @@ async fn prefix_is_restored_over_newer_objects_only_on_request() {
 
 #[tokio::test]
 async fn every_key_gets_its_own_file_inside_the_directory() {
-    let ((disk, source), long) = (fill(false, 0).await, "\u{e9}".repeat(200));
+    let (disk, source) = fill(false, 0).await;
+    let long = "\u{e9}".repeat(200);
     let keys = [".", "..", "../../a", "/a", "a", "a-b", "a/", "a//b", "a/b", "plain/file", long.as_str()];
     for key in keys.into_iter().chain(["link/file"]) {
         source.put(key, &[], key).await;

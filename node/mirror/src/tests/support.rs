@@ -97,7 +97,8 @@ impl Store {
         let env = Env::real();
         let memory = Arc::new(MemoryStore::new().with_key(name, "secret").with_key("guest", "secret"));
         let server = S3Server::new(memory.clone(), S3ServerConfig::default());
-        let ((s3_listener, endpoint), (k2v_listener, k2v_endpoint)) = (listen().await, listen().await);
+        let (s3_listener, endpoint) = listen().await;
+        let (k2v_listener, k2v_endpoint) = listen().await;
         let serve = async move {
             let k2v = server.serve_k2v(vec![Port::new(k2v_listener, None)], pending());
             tokio::join!(server.serve(vec![s3_listener], pending()), k2v);
@@ -215,11 +216,14 @@ impl Store {
     pub(super) async fn put_parts(&self, key: &str, headers: Headers<'_>, sizes: &[usize]) {
         let created = self.send("POST", key, &[("uploads", "")], headers, "").await;
         let document = created.xml(&["InitiateMultipartUploadResult"]).unwrap();
-        let (id, mut parts) = (document.get("UploadId").unwrap(), String::new());
+        let id = document.get("UploadId").unwrap();
+        let mut parts = String::new();
         for (index, size) in sizes.iter().enumerate() {
-            let (number, body) = ((index + 1).to_string(), vec![index as u8; *size]);
+            let number = (index + 1).to_string();
+            let body = vec![index as u8; *size];
             let checksum = Checksum::of(Algorithm::Crc32, &body).to_base64();
-            let (mut part_headers, mut element) = (Vec::new(), String::new());
+            let mut part_headers = Vec::new();
+            let mut element = String::new();
             if created.header("x-amz-checksum-algorithm").is_some() {
                 part_headers.push(("x-amz-checksum-crc32", checksum.as_str()));
                 element = format!("<ChecksumCRC32>{checksum}</ChecksumCRC32>");
@@ -299,7 +303,8 @@ impl Store {
 
     /// The profile of a proxy to the S3 port. `fault` gets the method and the URI of each request.
     pub(super) async fn behind_proxy(&self, fault: impl Fn(&Method, &str) -> Fault + Send + Sync + 'static) -> Profile {
-        let (env, (listener, endpoint)) = (Env::real(), listen().await);
+        let env = Env::real();
+        let (listener, endpoint) = listen().await;
         let proxy = Arc::new(Proxy {
             client: HttpClient::new(&env, Authorities::None).unwrap(),
             authority: self.profile.s3_endpoint().authority,

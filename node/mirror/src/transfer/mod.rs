@@ -83,7 +83,9 @@ impl Job {
         modified_ms: Option<u64>,
         replaces: Option<&Entry>,
     ) -> Result<Outcome> {
-        let (key, entry, is_dry_run) = (version.key, version.entry, self.options().dry_run);
+        let key = version.key;
+        let entry = version.entry;
+        let is_dry_run = self.options().dry_run;
         let is_multipart =
             (entry.parts().is_some() || entry.size > PUT_MAX_BYTES) && self.destination.content_addressing.is_none();
         let (method, streamed_bytes) =
@@ -128,7 +130,8 @@ impl Job {
         self.record_initial_attributes(version, &original, Stage::Attempt);
         self.record_pending_annotations(version, &original);
         let is_conditional = request.condition.is_some();
-        let (mut download, mut mismatches) = (Some(download), 0);
+        let mut download = Some(download);
+        let mut mismatches = 0;
         let written = loop {
             let result = if is_multipart {
                 transfer.put_parts(&request).await
@@ -214,7 +217,8 @@ impl Job {
 impl Transfer<'_> {
     /// Copies the version with one PUT. `download` is its content, if that has been requested already.
     async fn put(&self, request: &WriteRequest, download: Option<Download>) -> Result<Written> {
-        let (job, size) = (self.job, self.version.entry.size);
+        let job = self.job;
+        let size = self.version.entry.size;
         let download = match download {
             Some(download) => download,
             None => {
@@ -250,7 +254,8 @@ impl Transfer<'_> {
 
     /// Completes a new copy, and reports how it differs from its source.
     async fn check_copy(&self, request: &WriteRequest, written: Written, modified_ms: Option<u64>) -> Result<Outcome> {
-        let (job, key) = (self.job, self.version.key);
+        let job = self.job;
+        let key = self.version.key;
         let entry = Entry {
             version: written.version,
             etag: Some(written.etag),
@@ -265,8 +270,8 @@ impl Transfer<'_> {
         let mut has_time =
             modified_ms.is_none() || (request.modified_ms.is_some() && written.modified_ms == modified_ms);
         if !is_multipart && !request.attributes.encryption.is_preserved_by(&written.encryption) {
-            let (value, cause) =
-                (request.attributes.encryption.describe(), "the destination ignores the request for encryption");
+            let value = request.attributes.encryption.describe();
+            let cause = "the destination ignores the request for encryption";
             job.rejections.lock().insert((Loss::Encryption, value), cause.to_owned());
         }
 

@@ -118,7 +118,8 @@ impl Job {
             Err(error) => return Err(error),
         };
         if let Some(id) = document.get("UploadId") {
-            let (key, id) = (key.to_owned(), id.to_owned());
+            let key = key.to_owned();
+            let id = id.to_owned();
             self.abort_upload(&Upload { key, id }).await;
         }
         // XML cannot represent all control characters, so stores drop or replace them.
@@ -170,7 +171,8 @@ impl Transfer<'_> {
     }
 
     pub(super) async fn put_parts(&self, request: &WriteRequest) -> Result<Written> {
-        let (job, (sizes, is_original)) = (self.job, self.layout(request.keeps_parts).await?);
+        let job = self.job;
+        let (sizes, is_original) = self.layout(request.keeps_parts).await?;
         let checksum = request.attributes.checksum.filter(|checksum| {
             checksum.value.algorithm().supports(checksum.kind)
                 && (is_original || checksum.kind == ChecksumKind::FullObject)
@@ -239,7 +241,8 @@ impl Transfer<'_> {
         let trailer = trailer.or(needs_checksum.then_some(Algorithm::Crc32));
         // The checksum covers both connections and is much cheaper than the MD5, but other stores may ignore it.
         let digests = Digests { md5: checksum.is_none() || !self.job.destination.is_trellis(), trailer };
-        let (mut ranges, mut offset) = (Vec::new(), 0);
+        let mut ranges = Vec::new();
+        let mut offset = 0;
         for size in sizes {
             ranges.push(offset..offset + size);
             offset += size;
@@ -252,7 +255,8 @@ impl Transfer<'_> {
             if let Some(part) = stored.get(&(index as u64 + 1)).cloned().filter(is_usable) {
                 return Ok((index, part));
             }
-            let (session, mut retry) = (&self.job.session, 0);
+            let session = &self.job.session;
+            let mut retry = 0;
             let _permit = session.stream_permit(range.end - range.start).await;
             loop {
                 match self.put_part(request, upload, index + 1, range.clone(), digests).await {
@@ -280,7 +284,9 @@ impl Transfer<'_> {
         range: Range<u64>,
         digests: Digests,
     ) -> Result<Part> {
-        let (source, destination, size) = (&self.job.source, &self.job.destination, range.end - range.start);
+        let source = &self.job.source;
+        let destination = &self.job.destination;
+        let size = range.end - range.start;
         let mut download = None;
         if size > 0 {
             let call =

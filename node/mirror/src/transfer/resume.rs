@@ -34,7 +34,9 @@ impl Transfer<'_> {
             && request.attributes.encryption.shows_md5()
             && (2..=LABELLED_PARTS_MAX).contains(&(sizes.len() as u64));
         is_resumable.then(|| {
-            let (bucket, entry, replaces) = (&self.job.source.name, self.version.entry, self.replaces);
+            let bucket = &self.job.source.name;
+            let entry = self.version.entry;
+            let replaces = self.replaces;
             let identity = format!("{bucket} {entry:?} {replaces:?} {sizes:?} {:?}", create.headers);
             let digest = Checksum::of(Algorithm::Sha256, identity.as_bytes());
             format!("{LABEL_PREFIX}{}", hex(&digest.to_bytes()))

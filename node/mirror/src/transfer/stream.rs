@@ -38,7 +38,8 @@ pub(super) async fn stream(
     size: u64,
     digests: Digests,
 ) -> Result<Sent> {
-    let (mut length, mut hash) = (size, "UNSIGNED-PAYLOAD");
+    let mut length = size;
+    let mut hash = "UNSIGNED-PAYLOAD";
     if let Some(algorithm) = digests.trailer {
         call = call.header("x-amz-trailer", algorithm.header());
         call = call.header("x-amz-decoded-content-length", size.to_string());
@@ -100,7 +101,8 @@ async fn pump(
     let mut hashers =
         [digests.md5.then_some(Algorithm::Md5), digests.trailer].map(|algorithm| algorithm.map(Algorithm::hasher));
     let is_framed = digests.trailer.is_some();
-    let (mut offset, mut chunk_end) = (0, if is_framed { 0 } else { size });
+    let mut offset = 0;
+    let mut chunk_end = if is_framed { 0 } else { size };
     while offset < size {
         if offset == chunk_end {
             chunk_end = size.min(offset + CHUNK_BYTES);

@@ -379,7 +379,8 @@ impl BlockDir {
     }
 
     pub(crate) fn list(&self, after: Option<BlockName>, limit: usize) -> BlockNames {
-        let (mut listed, mut list_error) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut list_error = None;
         let first = after.map_or(0, |name| name.0[0]);
         for (byte, leaf) in (first..=u8::MAX).flat_map(|byte| LEAVES.iter().map(move |leaf| (byte, leaf))) {
             if listed.len() >= limit {
@@ -417,7 +418,8 @@ impl BlockDir {
 
     /// The second-level directory with this number, in the order of hashes.
     fn leaf_at(&self, number: usize) -> PathBuf {
-        let (byte, leaf) = (number / LEAVES.len(), number % LEAVES.len());
+        let byte = number / LEAVES.len();
+        let leaf = number % LEAVES.len();
         self.dir.join(format!("{byte:02x}")).join(LEAVES[leaf])
     }
 

@@ -28,7 +28,8 @@ const HASH_BYTES: usize = size_of::<BlockName>();
 /// The name of a fragment's file: the block's hash, with the code and the slot XORed into its last two bytes. It is in
 /// the block's partition and directory. The other 240 bits keep it distinct from the name of any other block.
 pub fn name_of(block: BlockName, fragment: Fragment) -> BlockName {
-    let (mut name, code) = (block, fragment.code());
+    let mut name = block;
+    let code = fragment.code();
     name.0[HASH_BYTES - 2] ^= code.data() << 4 | code.parity();
     name.0[HASH_BYTES - 1] ^= fragment.slot();
     name
@@ -140,7 +141,8 @@ pub fn decode(code: Code, block_bytes: u32, fragments: &[(Fragment, Bytes)]) -> 
         (data.len() == bytes).then_some(&data[..])
     };
     let slots: Vec<Option<&[u8]>> = code.fragments().map(find).collect();
-    let (mut block, mut missing) = (Vec::with_capacity(bytes * usize::from(code.data())), Vec::new());
+    let mut block = Vec::with_capacity(bytes * usize::from(code.data()));
+    let mut missing = Vec::new();
     for (slot, data) in slots.iter().enumerate().take(code.data().into()) {
         block.extend_from_slice(data.unwrap_or_default());
         block.resize((slot + 1) * bytes, 0);
@@ -205,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_changed_truncated_or_misnamed_file_is_corrupt() {
-        let (block, [own, other]) = (sample(100), [2, 1].map(|slot| Code::TwoOne.fragment(slot).unwrap()));
+        let block = sample(100);
+        let [own, other] = [2, 1].map(|slot| Code::TwoOne.fragment(slot).unwrap());
         let file = cut(&block, own);
         assert!(is_intact(file.name(), file.data()));
         for index in 0..file.data().len() {

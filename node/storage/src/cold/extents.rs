@@ -148,7 +148,8 @@ impl Extents {
 
     /// Adds an extent. Those that it covers are removed, because a lookup sees only the nearest one.
     fn insert(&mut self, start: Start, extent: Extent) {
-        let (file, end) = (start.0, start.1 + extent.bytes as u64);
+        let file = start.0;
+        let end = start.1 + extent.bytes as u64;
         if extent.data.is_ok() {
             let is_covered = |(_, offset): &Start, other: &mut Extent| offset + other.bytes as u64 <= end;
             self.loaded.extract_if(start..(file, end), is_covered).for_each(drop);

@@ -125,7 +125,8 @@ impl Attempts {
     /// Loads the next `count` misses of the last attempt, on a thread of the row store.
     pub async fn load(&mut self, rows: &dyn Rows, count: usize) {
         let Some(extents) = &mut self.0 else { return };
-        let (misses, (sender, receiver)) = (extents.take_misses(count), oneshot::channel());
+        let misses = extents.take_misses(count);
+        let (sender, receiver) = oneshot::channel();
         let job = move || drop(sender.send(misses.into_iter().map(Miss::load).collect::<Vec<_>>()));
         rows.run_blocking(Box::new(job)).await;
         extents.extend(receiver.await.unwrap_or_default());

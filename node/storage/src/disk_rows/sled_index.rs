@@ -25,7 +25,8 @@ const CLOSED_AT: &str = "closed at";
 
 /// Converts the sled index of the row store in `rows`, if it has one, and removes sled's files.
 pub(super) fn convert(rows: &Path, config: &RowsConfig) -> Result<(), OpenError> {
-    let (dir, old_dir) = (rows.join(INDEX_DIR), rows.join(OLD_INDEX_DIR));
+    let dir = rows.join(INDEX_DIR);
+    let old_dir = rows.join(OLD_INDEX_DIR);
     remove(&old_dir).map_err(OpenError::io(&old_dir))?;
     if !SLED_NAMES.iter().any(|name| dir.join(name).exists()) {
         return Ok(());

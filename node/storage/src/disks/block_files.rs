@@ -86,7 +86,8 @@ impl BlockFiles {
 
     /// Starts monitoring the disks and their usage. `on_change` is called when one goes offline or returns.
     pub fn watch(&self, on_change: impl Fn() + Send + 'static) -> io::Result<DiskWatch> {
-        let (disks, stop) = (self.disks.clone(), Arc::new(StopSignal::default()));
+        let disks = self.disks.clone();
+        let stop = Arc::new(StopSignal::default());
         let signal = stop.clone();
         let watch = move || {
             while !signal.wait(POLL_INTERVAL) {
@@ -99,7 +100,8 @@ impl BlockFiles {
         let mut watch = DiskWatch { stop, threads: vec![thread] };
         // Each disk has its own thread, because one that stalls must not delay the others or the polls.
         for number in 0..self.disks.count() {
-            let (disks, stop) = (self.disks.clone(), watch.stop.clone());
+            let disks = self.disks.clone();
+            let stop = watch.stop.clone();
             let maintain = move || maintain_usage(&disks.disks[number], &stop);
             watch.threads.push(Builder::new().name("block-usage".to_owned()).spawn(maintain)?);
         }
@@ -249,7 +251,9 @@ impl Blocks for BlockFiles {
 fn maintain_usage(disk: &Disk, stop: &StopSignal) {
     let is_stopped = || *stop.requested.lock();
     loop {
-        let (is_last, started, mut pause) = (is_stopped(), Instant::now(), POLL_INTERVAL);
+        let is_last = is_stopped();
+        let started = Instant::now();
+        let mut pause = POLL_INTERVAL;
         if let Some(dir) = disk.dir() {
             dir.recount_usage(&|| started.elapsed() >= RECOUNT_TIME, &is_stopped);
             pause = pause.max(started.elapsed() * RECOUNT_PAUSE_FACTOR);

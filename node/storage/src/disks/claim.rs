@@ -160,7 +160,8 @@ pub fn declare_block_directory_lost(
     allowed_loss: AllowedLoss,
 ) -> Result<DirectoryId, BlockDirectoryError> {
     let file = data.join(RECORD_FILE);
-    let (mut record, path) = (read::<Record>(&RealFiles, &file)?.unwrap_or_default(), absolute(path)?);
+    let mut record = read::<Record>(&RealFiles, &file)?.unwrap_or_default();
+    let path = absolute(path)?;
     let Some(id) = record.id_at(&path) else {
         let recorded_paths: Vec<String> = record.directories.values().map(|path| path.display().to_string()).collect();
         let recorded_paths = recorded_paths.join(", ");
@@ -290,12 +291,14 @@ fn inspect_all(
     record: Option<&Record>,
 ) -> Result<Vec<InspectedDir>, BlockDirectoryError> {
     let empty_record = Record::default();
-    let (default_dir, current_record) = (absolute(&data.join(DEFAULT_BLOCK_DIR))?, record.unwrap_or(&empty_record));
+    let default_dir = absolute(&data.join(DEFAULT_BLOCK_DIR))?;
+    let current_record = record.unwrap_or(&empty_record);
     let mut inspected = Vec::new();
     if configured.is_empty() {
         let mut default = inspect(default_dir.clone(), None)?;
         if default.marker.is_none() {
-            let (node, emptied_id) = (DirectoryId(node), current_record.id_if_emptied(&default_dir, data));
+            let node = DirectoryId(node);
+            let emptied_id = current_record.id_if_emptied(&default_dir, data);
             default.marker = emptied_id.map(|id| Marker { node, directory: id });
             default.was_emptied = emptied_id.is_some();
         }
@@ -310,7 +313,8 @@ fn inspect_all(
     for (position, dir) in inspected.iter().enumerate() {
         let InspectedDir { path, marker, .. } = dir;
         let is_same = |other: &&InspectedDir| other.path == *path || marker.is_some() && other.marker == *marker;
-        let (path, other) = (path.clone(), inspected[..position].iter().find(is_same));
+        let path = path.clone();
+        let other = inspected[..position].iter().find(is_same);
         if let Some(other) = other.map(|other| other.path.clone()) {
             return Err(BlockDirectoryError::Twice { path, other });
         }

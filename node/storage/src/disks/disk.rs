@@ -130,7 +130,8 @@ impl Disk {
             return Err(OpenError::io(&claimed.path)(io::Error::other(mount_error.to_string())));
         }
         let is_host_mount = claimed.location == Location::Disk && files.matches_host_mount() == Some(true);
-        let (min_free_bytes, packing) = (setup.min_free_bytes, Packing::from(&setup.config));
+        let min_free_bytes = setup.min_free_bytes;
+        let packing = Packing::from(&setup.config);
         let dir = BlockDir::open(files, &claimed.path, min_free_bytes, packing)?;
         Ok(Disk {
             claimed,

@@ -221,7 +221,8 @@ impl Disks {
     }
 
     pub(crate) fn list(&self, after: Option<BlockName>, limit: usize) -> BlockNames {
-        let (mut listed, mut list_error) = (BTreeSet::new(), None);
+        let mut listed = BTreeSet::new();
+        let mut list_error = None;
         for disk in &self.disks {
             let Some(dir) = disk.dir() else {
                 let dir = disk.path().to_owned();

@@ -79,10 +79,12 @@ mod tests {
 
     #[test]
     fn adding_a_disk_moves_blocks_only_to_it() {
-        let (before, after) = (weighted_disks(&[3, 3, 3]), weighted_disks(&[3, 3, 3, 3]));
+        let before = weighted_disks(&[3, 3, 3]);
+        let after = weighted_disks(&[3, 3, 3, 3]);
         let mut moved = 0;
         for number in 0..BLOCKS {
-            let (old, new) = (order(name(number), &before), order(name(number), &after));
+            let old = order(name(number), &before);
+            let new = order(name(number), &after);
             assert_eq!(old.len(), 3);
             let others: Vec<usize> = new.iter().copied().filter(|position| *position != 3).collect();
             assert_eq!(others, old, "the other disks keep their order");

@@ -175,10 +175,12 @@ mod tests {
 
     #[test]
     fn dropping_waits_for_all_jobs() {
-        let (pool, done) = (Pool::new("drop", 4).unwrap(), Arc::new(AtomicUsize::new(0)));
+        let pool = Pool::new("drop", 4).unwrap();
+        let done = Arc::new(AtomicUsize::new(0));
         let barrier = Arc::new(Barrier::new(4));
         for _ in 0..20 {
-            let (barrier, done) = (barrier.clone(), done.clone());
+            let barrier = barrier.clone();
+            let done = done.clone();
             let job = move || {
                 barrier.wait();
                 done.fetch_add(1, Ordering::SeqCst);

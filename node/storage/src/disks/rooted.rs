@@ -102,7 +102,8 @@ impl Files for RootedFiles {
     }
 
     fn open_cached(&self, path: &Path) -> Option<Arc<dyn FileHandle>> {
-        let (flags, cached) = (OFlags::RDONLY | OFlags::CLOEXEC, ResolveFlags::CACHED);
+        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        let cached = ResolveFlags::CACHED;
         let path = self.relative(path).ok()?;
         let open = |flags| openat2(&self.handle, path, flags, Mode::empty(), cached);
         // A read that updates the access time can wait for the file system's journal. Only the owner may prevent that.
@@ -176,7 +177,8 @@ mod tests {
     #[test]
     fn operations_follow_opened_directory_after_its_path_is_replaced() {
         let home = tempfile::tempdir().unwrap();
-        let (path, moved) = (home.path().join("disk"), home.path().join("moved"));
+        let path = home.path().join("disk");
+        let moved = home.path().join("moved");
         assert!(RootedFiles::open(&path).is_err());
         fs::create_dir(&path).unwrap();
         let files = RootedFiles::open(&path).unwrap();

@@ -173,7 +173,8 @@ impl Engine {
             return self.rewrite_and_continue(copying, candidates, next).map(Some);
         }
         let mut candidates = Vec::new();
-        let (mut bytes, start) = (0, copying.offset);
+        let mut bytes = 0;
+        let start = copying.offset;
         while bytes < COPY_BYTES && copying.offset < start + READ_BYTES {
             let group = match copying.segment.group(copying.offset) {
                 Err(error) if is_bad_sector(&error) => None,
@@ -267,7 +268,8 @@ impl Engine {
     }
 
     fn filter_unchanged(&self, table: &Table, candidates: &[Candidate]) -> Result<Batch, IndexError> {
-        let (mut batch, mut failure) = (Batch::new(), None);
+        let mut batch = Batch::new();
+        let mut failure = None;
         for (key, change, location) in candidates.iter().filter(|(key, ..)| table.dirty.get(key).is_none()) {
             match self.index.get(key) {
                 Ok(Some(entry)) if entry.location == *location => batch.push((key.clone(), change.clone())),

@@ -61,7 +61,9 @@ impl Engine {
         if conversion.segment != segment.header.segment {
             (conversion.segment, conversion.offset) = (segment.header.segment, SEGMENT_HEADER_BYTES as u64);
         }
-        let (mut candidates, mut bytes, mut offset) = (Vec::new(), 0, conversion.offset);
+        let mut candidates = Vec::new();
+        let mut bytes = 0;
+        let mut offset = conversion.offset;
         while bytes < COPY_BYTES
             && offset < segment.used().min(conversion.offset + READ_BYTES)
             && let Ok(Some((header, payload))) = segment.group(offset)

@@ -69,7 +69,8 @@ impl Engine {
         }
         // Look up the successor before reading the length, because a segment with a successor no longer grows.
         let successor = self.log.segment(number + 1).map(|successor| successor.header.first);
-        let (start, end) = (pass.offset, segment.used());
+        let start = pass.offset;
+        let end = segment.used();
         while pass.offset < end && successor != Some(pass.next) {
             if pass.offset - start >= COPY_BYTES as u64 {
                 return pass.offset - start;
@@ -94,7 +95,8 @@ impl Engine {
     /// Checks the next rows of the damaged segments one by one.
     fn verify_rows(&self, pass: &mut Verification) -> Result<u64, RowsError> {
         let (entries, next) = self.sweep(&pass.key, |segment| pass.damaged.contains(&segment))?;
-        let (mut rewrites, mut bytes) = (Vec::new(), 0);
+        let mut rewrites = Vec::new();
+        let mut bytes = 0;
         for (key, entry) in entries {
             bytes += u64::from(entry.location.bytes);
             let value = match (self.log.read(entry.location, &key), entry.value) {
@@ -139,7 +141,8 @@ impl Engine {
     /// The next index entries from `from` on that point into the selected segments.
     fn sweep(&self, from: &[u8], is_selected: impl Fn(u64) -> bool) -> Result<SweepPage, RowsError> {
         let entries = self.read(|| self.with_index(|index| index.range(from, &KEYS_END, SWEEP_ROWS + 1)))?;
-        let (mut selected, mut bytes) = (Vec::new(), 0);
+        let mut selected = Vec::new();
+        let mut bytes = 0;
         for (number, (key, entry)) in entries.into_iter().enumerate() {
             if number == SWEEP_ROWS || bytes >= COPY_BYTES {
                 return Ok((selected, Some(key)));

@@ -96,7 +96,8 @@ impl Engine {
     ) -> Result<(Self, OpenReport), OpenError> {
         let io = |error| OpenError::Io { directory: dir.to_owned(), error };
         config.check().map_err(io)?;
-        let (log_dir, index_dir) = (dir.join(LOG_DIR), dir.join(INDEX_DIR));
+        let log_dir = dir.join(LOG_DIR);
+        let index_dir = dir.join(INDEX_DIR);
         files.create_dir(&log_dir).map_err(io)?;
         files.create_dir(&index_dir).map_err(io)?;
         // Make the directory changes of an earlier process durable before relying on them.
@@ -186,7 +187,8 @@ impl Engine {
         let checkpoint = self.checkpoint_at(last);
         let record = ShutdownRecord { last: last.0, live: checkpoint.live.clone().into_iter().collect() };
         self.with_index(|index| index.checkpoint(checkpoint))?;
-        let (path, data) = (self.dir.join(CLOSED_FILE), encode_small_file(CLOSED_FORMAT, &record));
+        let path = self.dir.join(CLOSED_FILE);
+        let data = encode_small_file(CLOSED_FORMAT, &record);
         replace_file(self.log.files.as_ref(), &path, &data).map_err(|error| self.fail(error))
     }
 }
@@ -200,7 +202,8 @@ fn check_oldest_segments(files: &dyn Files, dir: &Path, extent: Option<&Extent>)
         return Ok(());
     };
     // The last segment may be empty or torn, so scan from the previous segment to find the latest start count.
-    let (segment, indexed) = (numbers[numbers.len().saturating_sub(2)], u64::MAX);
+    let segment = numbers[numbers.len().saturating_sub(2)];
+    let indexed = u64::MAX;
     let recovered = recover(files, &log_dir, Scan::From { segment, indexed }, &mut |_| Ok(()))?;
     fail_if_missing(dir, extent.missing_oldest(&recovered))
 }
@@ -242,7 +245,8 @@ pub enum CheckCoverage {
 /// Checks whether a start would reject the row store in `dir` as damaged, without changing it. A start after a crash
 /// may read all rows, but this check stops after `rows_max_bytes`.
 pub fn check_row_store(dir: &Path, rows_max_bytes: u64) -> Result<CheckCoverage, OpenError> {
-    let (files, log_dir) = (ReadOnlyFiles, dir.join(LOG_DIR));
+    let files = ReadOnlyFiles;
+    let log_dir = dir.join(LOG_DIR);
     if files.size(&log_dir).map_err(OpenError::io(dir))?.is_none() {
         return Ok(CheckCoverage::Complete);
     }

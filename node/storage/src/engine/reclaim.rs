@@ -38,7 +38,8 @@ impl Engine {
         if !segments.first().is_some_and(can_start) {
             return Vec::new();
         }
-        let (last, mut read_bytes) = (self.plan_pass(&segments), 0);
+        let last = self.plan_pass(&segments);
+        let mut read_bytes = 0;
         let estimate = |segment: &Arc<Segment>| {
             read_bytes += segment.used();
             let seconds = read_bytes.div_ceil(ASSUMED_BYTES_PER_S);
@@ -65,7 +66,8 @@ impl Engine {
         let threshold = worthwhile_bytes.clamp(segment_bytes.div_ceil(GARBAGE_MIN_FRACTION), segment_bytes);
         // Rows that are appended but not yet indexed look like garbage.
         let unindexed = if table.is_stalled { 0 } else { table.dirty.unindexed_bytes() as u64 };
-        let (mut garbage, mut last) = (0, 0);
+        let mut garbage = 0;
+        let mut last = 0;
         for segment in segments.iter().rev() {
             garbage += segment.garbage();
             if garbage > unindexed + threshold / 2 {

@@ -63,7 +63,8 @@ impl Replay<'_> {
     }
 
     fn read(mut self, scan: Scan) -> Result<ReplayResult, OpenError> {
-        let (dir, mut index_error) = (self.dir, None);
+        let dir = self.dir;
+        let mut index_error = None;
         let recovered = recover(self.files, dir, scan, &mut |commit| {
             self.apply(commit).map_err(|error| {
                 index_error = Some(error);
@@ -74,7 +75,8 @@ impl Replay<'_> {
             return Ok(Err(error));
         }
         let recovered = recovered?;
-        let (last, durable) = (recovered.last, self.checkpoint.position);
+        let last = recovered.last;
+        let durable = self.checkpoint.position;
         if last < durable {
             return Err(self.damaged(format!("it ends at commit {last}, but commit {durable} was on disk")));
         }

@@ -100,7 +100,8 @@ impl Engine {
         if std::mem::replace(&mut table.admission, admission) == admission || table.fault.is_some() {
             return;
         }
-        let (dir, min_free_bytes) = (self.dir.display(), self.config.min_free_bytes);
+        let dir = self.dir.display();
+        let min_free_bytes = self.config.min_free_bytes;
         match admission {
             WriteAdmission::Everything => tracing::info!(directory = %dir, free, "the disk has free space again"),
             WriteAdmission::Upkeep => tracing::warn!(

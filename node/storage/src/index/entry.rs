@@ -49,7 +49,8 @@ impl Slot<'_> {
             return vec![shadows];
         };
         let flags = shadows | LIVE | if value.is_some() { HAS_VALUE } else { 0 };
-        let (header, mut buffer) = ((flags, location.segment, location.offset, location.bytes), [0; 21]);
+        let header = (flags, location.segment, location.offset, location.bytes);
+        let mut buffer = [0; 21];
         let header = postcard::to_slice(&header, &mut buffer).expect("the buffer fits the largest numbers");
         [header, value.as_deref().unwrap_or_default()].concat()
     }

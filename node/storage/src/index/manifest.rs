@@ -102,7 +102,8 @@ impl Index {
         *self.manifest() = None;
         self.set_unconverted(0..0);
         *self.layers_mut() = Layers::new(self.sizes);
-        let (files, dir) = (&self.dir.files, &self.dir.path);
+        let files = &self.dir.files;
+        let dir = &self.dir.path;
         for name in files.list(dir)? {
             remove_leftover(files.as_ref(), &dir.join(name))?;
         }
@@ -146,7 +147,8 @@ impl Index {
     /// Rewrites the manifest as an earlier release would.
     #[cfg(test)]
     pub(crate) fn write_earlier_manifest(&self) -> io::Result<()> {
-        let (files, path) = (self.dir.files.as_ref(), self.dir.path.join(MANIFEST_FILE));
+        let files = self.dir.files.as_ref();
+        let path = self.dir.path.join(MANIFEST_FILE);
         let data = read_file(files, &path)?.ok_or(io::ErrorKind::NotFound)?;
         let fields: (Option<Checkpoint>, Vec<Run<Summary>>) =
             decode_small_file(INDEX_FORMAT, &data).ok_or(io::ErrorKind::InvalidData)?;

@@ -71,7 +71,9 @@ impl Index {
             is_new: false,
         });
         let mut oldest = None;
-        let (mut newer_bytes, mut slots, budget) = (0, 0, self.merge_budget());
+        let mut newer_bytes = 0;
+        let mut slots = 0;
+        let budget = self.merge_budget();
         for at in (in_progress.map_or(0, |in_progress| in_progress.output + in_progress.inputs + 1)..runs.len()).rev() {
             // Count each run as at least half a table, because a lookup in a tiny run costs as much as in a larger one.
             let bytes = runs[at].bytes().max(self.sizes.table_bytes / 2);
@@ -92,7 +94,8 @@ impl Index {
     /// Whether garbage is a large fraction of the index or of the remaining space. Cleaning the log adds more garbage.
     fn is_wasteful(&self, runs: &[Run], spare_bytes: u64) -> bool {
         let sum = |measure: fn(&Arc<Table>) -> u64| runs.iter().flat_map(|run| &run.tables).map(measure).sum::<u64>();
-        let (garbage, slots) = (sum(|table| table.summary.garbage), sum(|table| table.summary.slots));
+        let garbage = sum(|table| table.summary.garbage);
+        let slots = sum(|table| table.summary.slots);
         let garbage_bytes = sum(|table| table.bytes()) / slots.max(1) * garbage;
         garbage * GARBAGE_RATIO > slots || garbage_bytes > spare_bytes / 4
     }

@@ -33,7 +33,8 @@ impl Page {
     pub(super) fn seek(&self, key: &[u8]) -> usize {
         let prefix = self.field(0);
         let (start, rest) = key.split_at(prefix.len().min(key.len()));
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         match start.cmp(prefix) {
             Ordering::Less => return low,
             Ordering::Greater => return high,
@@ -96,7 +97,8 @@ impl PageWriter {
             false if key.starts_with(shared) => shared.len(),
             false => shared.iter().zip(key).take_while(|(left, right)| left == right).count(),
         };
-        let (start, keys) = (self.data.len(), self.rows.len());
+        let start = self.data.len();
+        let keys = self.rows.len();
         let end = start + key.len() + value.len();
         if keys >= 2 && header_bytes(keys + 1, 2) + end - keys * prefix > max_bytes {
             return false;
@@ -114,7 +116,8 @@ impl PageWriter {
 
     /// Returns the page, which must not be empty, and starts a new one.
     pub(super) fn finish(&mut self) -> Vec<u8> {
-        let (keys, prefix) = (self.rows.len(), self.prefix);
+        let keys = self.rows.len();
+        let prefix = self.prefix;
         let width = bound_bytes(header_bytes(keys, 2) + self.data.len() - (keys - 1) * prefix);
         let mut out = Vec::with_capacity(header_bytes(keys, width) + self.data.len());
         out.extend_from_slice(&keys.to_le_bytes()[..COUNT_BYTES]);

@@ -96,7 +96,8 @@ impl<'a> RunWriter<'a> {
         let Some(table) = self.unfinished.take() else {
             return Ok(());
         };
-        let (dir, number) = (&self.index.dir, self.index.next_table.fetch_add(1, Ordering::Relaxed));
+        let dir = &self.index.dir;
+        let number = self.index.next_table.fetch_add(1, Ordering::Relaxed);
         let (summary, data) = table.finish(number);
         let file = dir.files.open(&dir.table(number), OpenFor::Create)?;
         self.created.push(number);

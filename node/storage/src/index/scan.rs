@@ -69,7 +69,9 @@ impl Index {
         let layers = self.layers();
         let mut cursor = layers.seek(from)?;
         // All rows share one buffer, because an allocation per row would cost more than the scan.
-        let (mut bytes, mut bounds, mut removals) = (Vec::new(), Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut bounds = Vec::new();
+        let mut removals = 0;
         let mut stale = 0;
         while let Some((key, slot)) = cursor.current().filter(|(key, _)| *key < to && bounds.len() < limit) {
             if slot.is_live() {
@@ -87,7 +89,8 @@ impl Index {
             stale += cursor.advance()?;
         }
         self.stale_reads.fetch_add(stale as u64, Ordering::Relaxed);
-        let (bytes, mut rows) = (Bytes::from(bytes), Vec::with_capacity(bounds.len()));
+        let bytes = Bytes::from(bytes);
+        let mut rows = Vec::with_capacity(bounds.len());
         for [key, slot, end] in bounds {
             let entry = Slot::decode(&bytes.slice(slot..end))?;
             rows.extend(entry.map(|entry| (bytes.slice(key..slot), entry)));
@@ -103,7 +106,8 @@ impl Layers {
 
     /// Moves the cursor from the removal of `first` to the next entry, or to `to`.
     fn skip_gap<'a>(&'a self, first: Vec<u8>, cursor: &mut MergingCursor<'a>, to: &[u8]) -> Result<(), IndexError> {
-        let (mut end, mut result) = (Vec::new(), Ok(()));
+        let mut end = Vec::new();
+        let mut result = Ok(());
         while result.is_ok()
             && let Some((key, _)) = cursor.current().filter(|(key, slot)| *key < to && !slot.is_live())
         {

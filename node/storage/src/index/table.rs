@@ -220,7 +220,8 @@ impl TableWriter {
     }
 
     fn finish_page(&mut self, level: usize) -> (Vec<u8>, Link) {
-        let (page, offset) = (&mut self.pages[level], self.data.len());
+        let page = &mut self.pages[level];
+        let offset = self.data.len();
         let last = page.keys().next_back().unwrap_or_default().to_vec();
         let compressed = self.compressor.compress(&page.finish());
         self.data.extend(compressed.expect("any bytes can be compressed"));

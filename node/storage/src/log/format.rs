@@ -247,7 +247,9 @@ pub struct RowRecord {
 /// Decodes the row at `offset`. Returns `None` if it is corrupt.
 pub(crate) fn decode_row(data: &Bytes, offset: usize) -> Option<RowRecord> {
     let mut reader = Reader(data.get(offset..)?);
-    let (checksum, key_bytes, value_bytes) = (reader.u32()?, reader.u32()? as usize, reader.u32()?);
+    let checksum = reader.u32()?;
+    let key_bytes = reader.u32()? as usize;
+    let value_bytes = reader.u32()?;
     let key_start = offset + ROW_HEADER_BYTES;
     let value_start = key_start.checked_add(key_bytes)?;
     let end = value_start.checked_add(if value_bytes == REMOVED { 0 } else { value_bytes as usize })?;

@@ -108,7 +108,9 @@ pub(crate) fn rebuild(payload: &Bytes, batches: u32, parity_bytes: u32) -> Optio
     let (records, xor): (Vec<RecordInfo>, _) =
         postcard::take_from_bytes(parity.key.strip_prefix(PARITY_PREFIX)?).ok()?;
     let mut offsets = Vec::with_capacity(records.len());
-    let (mut end, mut remaining_xor, mut corrupt_range) = (0_usize, xor.to_vec(), None::<Range<usize>>);
+    let mut end = 0_usize;
+    let mut remaining_xor = xor.to_vec();
+    let mut corrupt_range = None::<Range<usize>>;
     for record in &records {
         let offset = end.checked_add(record.gap as usize)?;
         let protected = offset..offset.checked_add(record.protected_bytes as usize)?;
@@ -125,7 +127,8 @@ pub(crate) fn rebuild(payload: &Bytes, batches: u32, parity_bytes: u32) -> Optio
     if let Some(corrupt_range) = corrupt_range {
         repaired[corrupt_range.clone()].copy_from_slice(remaining_xor.get(..corrupt_range.len())?);
     }
-    let (repaired, mut rebuilt) = (Bytes::from(repaired), Rebuilt::default());
+    let repaired = Bytes::from(repaired);
+    let mut rebuilt = Rebuilt::default();
     for (record, offset) in records.iter().zip(offsets) {
         let protected = offset..offset + record.protected_bytes as usize;
         match format::decode_row(&repaired, offset) {

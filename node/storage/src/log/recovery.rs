@@ -210,7 +210,8 @@ impl<'a> Reader<'a> {
         let segments = recovered.segments.clone();
         for (&number, segment) in &segments {
             let successor = segments.get(&(number + 1)).map(|successor| &successor.header);
-            let (bytes, expected) = (segment.used(), successor.map_or(0, |successor| successor.previous_bytes));
+            let bytes = segment.used();
+            let expected = successor.map_or(0, |successor| successor.previous_bytes);
             if bytes < expected {
                 self.report_loss(number, &format!("the file was truncated from {expected} to {bytes} bytes"))?;
             }
@@ -222,7 +223,8 @@ impl<'a> Reader<'a> {
             let end = self.scan(segment, successor, indexed, &mut recovered, visit)?;
             segment.end.store(end, Ordering::Relaxed);
             if let Some(successor) = successor.filter(|successor| successor.first != recovered.last + 1) {
-                let (from, to) = (recovered.last + 1, successor.first - 1);
+                let from = recovered.last + 1;
+                let to = successor.first - 1;
                 self.report_loss(number, &format!("commits {from} to {to} are missing at its end"))?;
             }
         }
@@ -300,7 +302,8 @@ impl<'a> Reader<'a> {
         let mut offset = SEGMENT_HEADER_BYTES as u64;
         recovered.ending = Ending::default();
         loop {
-            let (first, start) = (recovered.last + 1, offset + GROUP_HEADER_BYTES as u64);
+            let first = recovered.last + 1;
+            let start = offset + GROUP_HEADER_BYTES as u64;
             let group = self.io(segment.group(offset))?;
             let Span { end, next, content } = match &group {
                 Some((header, _)) if header.first != first => {

@@ -87,10 +87,12 @@ impl Tail {
     ) -> Result<Vec<AppendedRow>, AppendError> {
         self.rotate_if_full(log)?;
         let start = self.segment.used();
-        let (mut appended_rows, mut record_bytes) = (Vec::new(), 0);
+        let mut appended_rows = Vec::new();
+        let mut record_bytes = 0;
         self.group.clear();
         self.group.resize(GROUP_HEADER_BYTES, 0);
-        let (mut parity, mut last_batch) = (Parity::new(self.segment_bytes), 0);
+        let mut parity = Parity::new(self.segment_bytes);
+        let mut last_batch = 0;
         for batch in &last_changes(batches) {
             last_batch = self.group.len();
             let offsets = format::encode_batch(batch, &mut self.group);

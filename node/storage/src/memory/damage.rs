@@ -70,7 +70,8 @@ impl SimDisk {
         let Some(last) = data.iter().rposition(|byte| *byte != 0) else {
             return Ok(None);
         };
-        let (at, file) = (random.usize(..=last), self.open(&path, OpenFor::Write)?);
+        let at = random.usize(..=last);
+        let file = self.open(&path, OpenFor::Write)?;
         match damage {
             FileDamage::FlipBit => file.write_at(at as u64, &[data[at] ^ 1 << random.u8(..8)])?,
             FileDamage::OverwriteSector => {

@@ -141,7 +141,8 @@ impl MemoryDisk {
         }
         let mut contents = self.contents();
         contents.files.cache = contents.cache.clone();
-        let (files, config) = (Arc::new(contents.files.clone()), contents.config.clone());
+        let files = Arc::new(contents.files.clone());
+        let config = contents.config.clone();
         let open = || Engine::open(files.clone(), Path::new("/"), config.clone(), random.clone());
         let (mut engine, mut report) = open()?;
         let rows = match engine.scan(&[], &KEYS_END, usize::MAX) {
@@ -229,7 +230,8 @@ impl MemoryDisk {
     /// Flips a bit of an older commit, chosen by `seed`, until [`Self::restore_flipped_bits`] is called. Returns
     /// whether there is such a commit.
     pub fn flip_bit_in_older_commit(&self, seed: u64) -> bool {
-        let (mut random, contents) = (Rng::with_seed(seed), self.contents());
+        let mut random = Rng::with_seed(seed);
+        let contents = self.contents();
         let segments = contents.files.files(Path::new("/log"));
         let older = segments.len().saturating_sub(PROTECTED_SEGMENTS);
         let Some(path) = random.choice(&segments[..older]) else {

@@ -144,7 +144,8 @@ impl SimDisk {
     }
 
     fn from_inner(inner: Inner) -> Self {
-        let (inner, cache) = (Arc::new(Mutex::new(inner)), Arc::default());
+        let inner = Arc::new(Mutex::new(inner));
+        let cache = Arc::default();
         Self { inner, cache }
     }
 

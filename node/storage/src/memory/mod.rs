@@ -89,7 +89,8 @@ impl MemoryRows {
             to_clean: Notify::new(),
         });
         if let Flush::After { least, most } = flush {
-            let (latency, spawner) = (Latency { min: least, max: most }, &store.env.spawner);
+            let latency = Latency { min: least, max: most };
+            let spawner = &store.env.spawner;
             spawner.spawn("rows-write", Box::pin(store.clone().write(latency)));
             spawner.spawn("rows-index", Box::pin(store.clone().index(latency)));
             spawner.spawn("rows-clean", Box::pin(store.clone().clean(latency)));

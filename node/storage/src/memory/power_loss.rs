@@ -156,7 +156,8 @@ pub(super) struct SyncOutcomes {
 /// File systems differ in how they treat a file after a failed sync, so no later write to that file is assumed to be
 /// durable. A directory is written in full, but only if it has changed.
 pub(super) fn sync_outcomes(steps: &[Step]) -> SyncOutcomes {
-    let (mut sync_outcomes, mut failed_files) = (SyncOutcomes::default(), BTreeSet::new());
+    let mut sync_outcomes = SyncOutcomes::default();
+    let mut failed_files = BTreeSet::new();
     let mut unsynced: Vec<usize> = Vec::new();
     let is_written = |at: usize, file: usize| steps[at].written_file() == Some(file);
     let is_in = |at: usize, dir: &Path| matches!(&steps[at], Step::Entry(change) if change.is_in(dir));

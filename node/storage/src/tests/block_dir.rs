@@ -93,7 +93,8 @@ fn usage_is_recounted_if_its_file_is_missing_outdated_or_corrupt() {
     dir.put(&block(3)).unwrap();
     dir.remove(block(1).name()).unwrap();
 
-    let (dir, mut scrub) = (open_dir(&disk, 0), InodeOrder::after(None, 100));
+    let dir = open_dir(&disk, 0);
+    let mut scrub = InodeOrder::after(None, 100);
     assert_eq!(pages(&dir), 1);
     while !scrub.is_finished {
         scrub.step(&dir, 100);
@@ -200,7 +201,8 @@ fn full_disk_rejects_only_puts() {
 #[test]
 fn both_forms_are_readable_under_any_compression_setting() {
     let disk = SimDisk::new();
-    let (raw, zstd) = (Packing::Uncompressed, Packing::Zstd { level: 1 });
+    let raw = Packing::Uncompressed;
+    let zstd = Packing::Zstd { level: 1 };
     let count = |suffix: &str| {
         let files = disk.files(Path::new("/"));
         files.iter().filter(|path| path.to_string_lossy().ends_with(suffix)).count()
@@ -251,7 +253,8 @@ fn externally_removed_directories_are_recreated() {
     let home = tempfile::tempdir().unwrap();
     let files = Arc::new(RootedFiles::open(home.path()).unwrap());
     let dir = BlockDir::open(files, home.path(), 0, Packing::Uncompressed).unwrap();
-    let (first, second) = (block(1), block(2));
+    let first = block(1);
+    let second = block(2);
     dir.put(&first).unwrap();
     dir.put(&second).unwrap();
     for entry in std::fs::read_dir(home.path()).unwrap() {
@@ -280,7 +283,8 @@ fn directories_are_not_synced_again_after_a_restart() {
         steps
     };
     let dir = open_dir(&disk, 0);
-    let (first, second) = (steps_of_put(&dir), steps_of_put(&dir));
+    let first = steps_of_put(&dir);
+    let second = steps_of_put(&dir);
     assert!(first > second);
     assert_eq!(steps_of_put(&open_dir(&disk, 0)), second);
 }

@@ -142,7 +142,8 @@ fn block_hash_is_blake2b_256() {
 #[test]
 fn puts_and_removals_survive_crash() {
     for_each_store(|store| {
-        let (first, second) = (block(1), block(2));
+        let first = block(1);
+        let second = block(2);
         block_on(async {
             assert_eq!(store.blocks().get(first.name()).await, Ok(None));
             assert_eq!(store.blocks().remove(first.name()).await, Ok(()));

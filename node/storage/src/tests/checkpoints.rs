@@ -64,7 +64,8 @@ fn flipped_bit_in_index_causes_at_most_a_restart() {
 #[test]
 fn log_behind_its_checkpoint_is_rejected_until_index_is_removed() {
     for rows_before in [30, 300] {
-        let (older, newer) = (disk_with_rows(10, 20), disk_with_rows(rows_before, 20));
+        let older = disk_with_rows(10, 20);
+        let newer = disk_with_rows(rows_before, 20);
         for path in newer.files(Path::new("/index")) {
             replace_file(&older, &path, &content(&newer, &path)).unwrap();
         }
@@ -97,7 +98,8 @@ fn deleting_newest_small_rows_frees_space_on_full_disk() {
         finish_work(&engine);
         disk.compact_steps();
     };
-    let (mut batches, random) = (0, SeededRandom::new(1));
+    let mut batches = 0;
+    let random = SeededRandom::new(1);
     while engine.apply(keys(batches).map(|key| put(key, [0; 200].map(|_: u8| random.next() as u8))).collect()).is_ok() {
         batches += 1;
         work();

@@ -135,7 +135,8 @@ fn default_block_directory_needs_no_configuration() {
 #[test]
 fn emptied_default_block_directory_is_recreated() {
     let fixture = Fixture::new(0);
-    let (default_dir, marker) = (fixture.path("data/blocks"), fixture.path("data/blocks/block-folder.json"));
+    let default_dir = fixture.path("data/blocks");
+    let marker = fixture.path("data/blocks/block-folder.json");
     let disks = fixture.open();
     put_all(&disks, 0..10);
     let marker_content = fs::read(&marker).unwrap();

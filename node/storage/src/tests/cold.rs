@@ -18,7 +18,8 @@ fn key(number: usize) -> Bytes {
 
 /// A store with values in the index and in the log, and its expected content.
 fn cold_store(miss_percent: u8) -> (MemoryDisk, MemoryRows, BTreeMap<Bytes, Bytes>) {
-    let (disk, random) = (MemoryDisk::with_config(small_config()), SeededRandom::new(1));
+    let disk = MemoryDisk::with_config(small_config());
+    let random = SeededRandom::new(1);
     let (rows, _) = MemoryRows::open(&disk, env(), Flush::ByHand).unwrap();
     let mut expected = BTreeMap::new();
     for number in 0..2 * KEYS {
@@ -36,7 +37,8 @@ fn cold_store(miss_percent: u8) -> (MemoryDisk, MemoryRows, BTreeMap<Bytes, Byte
 
 /// Repeats `work` until it finishes, and checks that no attempt reads the disk. Also returns the number of attempts.
 async fn read<T>(disk: &MemoryDisk, rows: &MemoryRows, mut work: impl FnMut() -> T) -> (T, usize) {
-    let (mut attempts, mut count) = (Attempts::default(), 0);
+    let mut attempts = Attempts::default();
+    let mut count = 0;
     loop {
         let disk_reads = disk.disk_reads();
         let result = attempts.run(&mut work);

@@ -37,7 +37,8 @@ fn body_key(number: u8) -> Bytes {
 
 /// A running store with `objects` objects, each with a body and a metadata row that is too large for the index.
 fn filled_store(objects: u8, body_bytes: usize) -> (SimDisk, Engine, State) {
-    let (disk, mut state) = (SimDisk::new(), State::new());
+    let disk = SimDisk::new();
+    let mut state = State::new();
     let (engine, _) = open_engine(&disk, config()).unwrap();
     for number in 1..=objects {
         let batch = vec![put(body_key(number), vec![number; body_bytes]), put([b'h', number], vec![!number; 600])];
@@ -130,7 +131,8 @@ fn any_truncation_that_loses_a_commit_prevents_a_start_even_after_a_power_cut() 
 #[test]
 fn a_zeroed_tail_prevents_a_start_after_a_kill() {
     let (disk, ..) = filled_store(2, 100);
-    let (damaged_disk, path) = (copy(&disk), &segments(&disk)[0]);
+    let damaged_disk = copy(&disk);
+    let path = &segments(&disk)[0];
     let file = damaged_disk.open(path, OpenFor::Write).unwrap();
     file.write_at(used_bytes(&disk, path) as u64 - 500, &[0; 500]).unwrap();
     assert_rejected(&damaged_disk, "was durable");

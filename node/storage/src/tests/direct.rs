@@ -12,9 +12,12 @@ fn numbers() -> Vec<u8> {
 
 #[test]
 fn direct_write_of_any_length_round_trips() {
-    let (home, direct, numbers) = (tempfile::tempdir().unwrap(), DirectWriter::default(), numbers());
+    let home = tempfile::tempdir().unwrap();
+    let direct = DirectWriter::default();
+    let numbers = numbers();
     for length in [0, 1, 4095, 4096, 4097, 300_000, 2 << 20, (2 << 20) + 5000, 4 << 20, 8192] {
-        let (path, data) = (home.path().join(length.to_string()), &numbers[length % 7..][..length]);
+        let path = home.path().join(length.to_string());
+        let data = &numbers[length % 7..][..length];
         let file = RealFiles.open(&path, OpenFor::Create).unwrap();
         file.write_uncached(data, &direct).unwrap();
         file.sync_data().unwrap();
@@ -24,9 +27,12 @@ fn direct_write_of_any_length_round_trips() {
 
 #[test]
 fn more_writers_than_buffers_each_write_their_own_data() {
-    let (home, direct, numbers) = (tempfile::tempdir().unwrap(), DirectWriter::default(), numbers());
+    let home = tempfile::tempdir().unwrap();
+    let direct = DirectWriter::default();
+    let numbers = numbers();
     let write = |writer: usize| {
-        let (path, data) = (home.path().join(writer.to_string()), &numbers[writer..][..1 << 20]);
+        let path = home.path().join(writer.to_string());
+        let data = &numbers[writer..][..1 << 20];
         let file = RealFiles.open(&path, OpenFor::Create).unwrap();
         file.write_uncached(data, &direct).unwrap();
         assert!(fs::read(path).unwrap() == data, "writer {writer}");

@@ -51,7 +51,8 @@ impl Fixture {
 
     pub(super) fn open_as(&self, node: [u8; 16]) -> Result<Disks, OpenError> {
         let setup = BlockSetup { node, directories: self.dirs.clone(), min_free_bytes: 1, ..BlockSetup::default() };
-        let (first, faults) = (self.path("a"), self.faults.clone());
+        let first = self.path("a");
+        let faults = self.faults.clone();
         let is_only = self.dirs.is_empty();
         let open = move |path: &Path| -> io::Result<Arc<dyn Files>> {
             let inner = RootedFiles::open(path)?;
@@ -154,9 +155,12 @@ fn walk_resumes_on_any_disk_and_reports_an_offline_one() {
     put_all(&disks, 0..60);
     // Each page starts from the saved position, as after a restart.
     let walk_all = || {
-        let (mut position, mut names, mut is_complete) = (WalkPosition::default(), Vec::new(), true);
+        let mut position = WalkPosition::default();
+        let mut names = Vec::new();
+        let mut is_complete = true;
         loop {
-            let (mut walk, count) = (BlockWalk::after(position), names.len());
+            let mut walk = BlockWalk::after(position);
+            let count = names.len();
             while names.len() == count && !walk.is_finished() {
                 let page = disks.walk(&mut walk, 7);
                 is_complete &= page.unread.is_none();
@@ -247,7 +251,8 @@ fn unmounted_disk_goes_offline_and_returns_when_mounted() {
     assert_eq!(fixture.blocks_in("b"), 60);
     assert_eq!(walk(&fixture.path("a")), [""; 0], "nothing is written below the mount point");
     // The removal fails, because the block may still be on the offline disk.
-    let (removed, retained) = (unavailable[0], unavailable[1]);
+    let removed = unavailable[0];
+    let retained = unavailable[1];
     assert!(matches!(disks.remove(block(removed).name()), Err(BlocksError::Offline { .. })));
 
     fixture.mount("a");

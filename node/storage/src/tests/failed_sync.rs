@@ -61,7 +61,8 @@ fn repeated_restarts_lose_no_recovered_or_acknowledged_rows() {
             let steps = run.disk.steps() - random.below(4);
             let disk = run.disk.after_kill(steps);
             let (engine, report) = start(&disk, &random);
-            let (recovered_position, rows) = (report.commit_counter - 1, rows(&engine));
+            let recovered_position = report.commit_counter - 1;
+            let rows = rows(&engine);
             // Rows that the cache lost were never acknowledged. Each failed attempt to open the store can also use up a
             // log position.
             let mut possible = run.acknowledged(steps)..=recovered_position;

@@ -89,7 +89,8 @@ impl Files for FaultyFiles {
     }
 
     fn inodes(&self) -> Option<Inodes> {
-        let (total, free) = (1000, Inodes::RESERVE - 1);
+        let total = 1000;
+        let free = Inodes::RESERVE - 1;
         self.faults.no_inodes.load(Ordering::Relaxed).then_some(Inodes { total, free })
     }
 

@@ -67,9 +67,11 @@ proptest! {
 #[test]
 fn index_matches_map_across_checkpoints_merges_and_power_failures() {
     for seed in 0..12 {
-        let (random, mut disk) = (SeededRandom::new(seed), SimDisk::new());
+        let random = SeededRandom::new(seed);
+        let mut disk = SimDisk::new();
         let mut index = open(&disk);
-        let (mut map, mut durable) = (BTreeMap::new(), BTreeMap::new());
+        let mut map = BTreeMap::new();
+        let mut durable = BTreeMap::new();
         let keys = [100, 1000, 10_000][random.below(3)];
         for _ in 0..1500 {
             let first = random.below(keys);
@@ -85,7 +87,9 @@ fn index_matches_map_across_checkpoints_merges_and_power_failures() {
                     }
                 }
                 16..28 => {
-                    let (from, to, limit) = (key(first), key(first + random.below(keys)), random.below(200));
+                    let from = key(first);
+                    let to = key(first + random.below(keys));
+                    let limit = random.below(200);
                     let found = index.range(&from, &to, limit).unwrap();
                     let found = found.iter().map(|(key, entry)| (key, entry));
                     assert!(found.eq(map.range(from..to).take(limit)), "seed {seed}");
@@ -190,7 +194,8 @@ fn scan_reads_range_of_removals_only_once() {
 
 #[test]
 fn small_bodies_are_not_stored_in_index() {
-    let (location, value) = (entry(1).location, Bytes::from_static(b"small"));
+    let location = entry(1).location;
+    let value = Bytes::from_static(b"small");
     assert_eq!(Entry::new(&[INLINE_BODIES, 1], location, &value, 512).value, None);
     assert_eq!(Entry::new(b"head", location, &value, 512).value, Some(value));
 }

@@ -35,7 +35,8 @@ fn create_files(root: &Path, count: u32) -> Vec<Entry> {
 }
 
 fn list(dir: &BlockDir, last: Option<Entry>, run_entries: usize) -> Vec<BlockName> {
-    let (mut order, mut names) = (InodeOrder::after(last, run_entries), Vec::new());
+    let mut order = InodeOrder::after(last, run_entries);
+    let mut names = Vec::new();
     while !order.is_finished {
         let page = order.step(dir, 50);
         assert!(page.unread.is_none() && page.found.len() <= 50);
@@ -63,7 +64,8 @@ fn blocks_are_listed_by_inode_in_memory_with_a_temporary_file_and_on_a_full_disk
 #[test]
 fn listing_starts_over_only_if_its_last_block_has_another_inode() {
     let home = tempfile::tempdir().unwrap();
-    let (entries, dir) = (create_files(home.path(), 10), open_dir(home.path(), 0));
+    let entries = create_files(home.path(), 10);
+    let dir = open_dir(home.path(), 0);
     let before_copy = Entry { inode: u64::MAX, ..entries[4] };
     assert_eq!(list(&dir, Some(before_copy), RUN_ENTRIES), names(&entries));
     fs::remove_file(path(home.path(), entries[4].name)).unwrap();

@@ -90,7 +90,8 @@ fn cleaned_segments_of_a_second_pass_are_ignored_and_removed() {
     // The leftover segment either adjoins the log or is followed by a gap.
     for (oldest, is_closed, has_index) in [(2, true, true), (2, false, false), (4, true, false), (4, false, true)] {
         let pass = FirstPass::new();
-        let (source, copy) = (pass.source.path(), pass.copy.path());
+        let source = pass.source.path();
+        let copy = pass.copy.path();
         pass.clean_before(oldest);
         let expected = rows(&pass.engine);
         if is_closed {

@@ -8,7 +8,8 @@ use crate::BlockName;
 use crate::disks::Disks;
 
 fn list_present(disks: &Disks) -> Vec<BlockName> {
-    let (mut names, mut after) = (Vec::new(), None);
+    let mut names = Vec::new();
+    let mut after = None;
     loop {
         let page = disks.list_present(after);
         let is_covered = |name: &BlockName| Some(*name) > after && page.last.is_none_or(|last| *name <= last);

@@ -73,7 +73,8 @@ fn reported_space_is_reclaimed_wherever_the_garbage_is() {
         store.set_free(store.config.min_free_bytes - SEGMENT_BYTES);
         assert_eq!(store.reclaimable(), 0);
         store.delete(deleted);
-        let (reported, before) = (store.reclaimable(), store.disk.in_use());
+        let reported = store.reclaimable();
+        let before = store.disk.in_use();
         assert!(reported >= 28 * 5000, "{reported}");
         store.settle();
         // The newest segment is preallocated.

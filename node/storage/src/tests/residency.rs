@@ -89,7 +89,8 @@ fn a_download_does_not_read_an_evicted_block_after_a_miss() {
     let [warm, cold] = [1, 2].map(|byte| Block::from_data(vec![byte; FILE_BYTES].into()));
     dir.put(&warm).unwrap();
     dir.put(&cold).unwrap();
-    let (name, within) = (cold.name(), CHUNK_BYTES..CHUNK_BYTES + 10);
+    let name = cold.name();
+    let within = CHUNK_BYTES..CHUNK_BYTES + 10;
     let text = name.to_string();
     let path = home.path().join(&text[..2]).join(&text[2..3]).join(&text);
     dir.read_cached(warm.name(), within.clone()).expect(CACHED_READS);

@@ -34,7 +34,8 @@ struct RejectingFile(RejectingDisk, Arc<dyn FileHandle>);
 
 impl RejectingDisk {
     fn new(fault: StorageFault) -> Self {
-        let (disk, allowed) = (SimDisk::new(), Arc::new(AtomicUsize::new(usize::MAX)));
+        let disk = SimDisk::new();
+        let allowed = Arc::new(AtomicUsize::new(usize::MAX));
         RejectingDisk { disk, fault, allowed }
     }
 
@@ -171,7 +172,8 @@ fn block_directory_recovers_from_a_temporary_fault_at_every_step() {
 #[test]
 fn reads_without_descriptors_count_against_neither_the_block_nor_the_disk() {
     let files = RejectingDisk::new(StorageFault::NoDescriptors);
-    let (dir, block) = (open_dir(files.clone()), block(1));
+    let dir = open_dir(files.clone());
+    let block = block(1);
     dir.put(&block).unwrap();
     files.allow(0);
     let error = dir.get(block.name()).unwrap_err();

@@ -21,7 +21,8 @@ fn start(segment_bytes: u64) -> Run {
 
 /// Commits one row, and returns the disk's steps for it.
 fn commit(run: &mut Run, bytes: usize) -> Range<usize> {
-    let (before, batch) = (run.disk.steps(), vec![put(format!("key{}", run.applied.len()), vec![7; bytes])]);
+    let before = run.disk.steps();
+    let batch = vec![put(format!("key{}", run.applied.len()), vec![7; bytes])];
     run.applied.push((run.engine.apply(batch.clone()).unwrap(), batch));
     run.engine.write_step();
     run.record_acks();
@@ -38,7 +39,8 @@ fn zeroed(disk: &SimDisk, steps: Range<usize>) -> Vec<Range<usize>> {
 #[test]
 fn nearly_all_small_commits_overwrite_zeros() {
     let mut run = start(8 << 20);
-    let (mut zeros_end, mut first_writes) = (0, 0);
+    let mut zeros_end = 0;
+    let mut first_writes = 0;
     for _ in 0..300 {
         let steps = commit(&mut run, 8 << 10);
         let (offset, group) = run.disk.writes(steps.clone()).remove(0);

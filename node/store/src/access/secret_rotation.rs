@@ -99,7 +99,8 @@ impl ClusterStore {
     }
 
     async fn switch_to_new_secret(&self, membership: Membership) -> Result<(), RotationError> {
-        let (coordinator, keychain) = (&*self.coordinator, self.keychain());
+        let coordinator = &*self.coordinator;
+        let keychain = self.keychain();
         let mut secret = Secret([0; 32]);
         coordinator.env.random.fill(&mut secret.0);
         let mut rotation = Rotation::new(keychain.state().history().clone(), membership, secret);
@@ -158,7 +159,8 @@ impl ClusterStore {
 
     /// The encryption keys whose newest version was created under an earlier cluster secret.
     pub async fn outdated_encryption_keys(&self) -> Result<Vec<String>, StoreError> {
-        let (wrapping, current) = (&self.access_keys.wrapping, self.keychain().generation());
+        let wrapping = &self.access_keys.wrapping;
+        let current = self.keychain().generation();
         let stored = entries::list(&self.coordinator, document::KIND).await?;
         let mut outdated = Vec::new();
         if current > 0 && stored.iter().all(|(name, _)| name != DEFAULT_KEY) {
@@ -174,7 +176,8 @@ impl ClusterStore {
 
     /// The access keys whose secret was created under an earlier cluster secret.
     pub async fn outdated_access_keys(&self) -> Result<Vec<OutdatedKey>, StoreError> {
-        let (wrapping, current) = (&self.access_keys.wrapping, self.keychain().generation());
+        let wrapping = &self.access_keys.wrapping;
+        let current = self.keychain().generation();
         let rows = system_table(&self.coordinator, &Address::access_key("").key).await?;
         let outdated = |row: KeyRow| {
             let (_, generation) = wrapping.unwrap_with_generation(&row.key.id, &row.key.wrapped_secret)?;

@@ -38,7 +38,8 @@ impl Buckets {
         let (op, _) = resolution
             .filter(|(_, id)| *id == bucket_id(bucket) && *alias != bucket.name)
             .ok_or(StoreError::NoSuchBucket)?;
-        let (guard, content) = (Guard::WrittenBy(op), Content::Tombstone);
+        let guard = Guard::WrittenBy(op);
+        let content = Content::Tombstone;
         self.swap_name(alias, Swap { guard, content }).await
     }
 

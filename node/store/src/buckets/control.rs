@@ -54,7 +54,8 @@ pub(crate) async fn read_control(
 /// Whether an anonymous read in this bucket would get its control rows without a quorum.
 pub(super) async fn is_readable_offline(coordinator: &Coordinator, name: BucketName) -> bool {
     let target = Target::of(Address::name(name.as_str()));
-    let (names, is_signed) = (vec![name], false);
+    let names = vec![name];
+    let is_signed = false;
     match offline_limit_ms(coordinator, &Candidate { names, is_signed }).await {
         Some(limit_ms) => read_offline(coordinator, &target, Fetch::Metadata, limit_ms).await.is_some(),
         None => false,

@@ -65,7 +65,8 @@ impl Buckets {
     #[boxed]
     pub(crate) async fn remove_bucket(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
         require_reconciled(&self.coordinator).await?;
-        let (id, recovery) = (bucket_id(bucket), self.coordinator.recovery.now());
+        let id = bucket_id(bucket);
+        let recovery = self.coordinator.recovery.now();
         let mut deletion = pin!(self.run_deletion(id, recovery));
         // A forced layout may lose the closed gates. It is checked on both sides of every poll, so that the deletion
         // neither continues under that layout nor reports success.
@@ -76,7 +77,8 @@ impl Buckets {
         })
         .await?;
         self.cache.remove(&bucket.name);
-        let (buckets, bucket) = (self.clone(), bucket.clone());
+        let buckets = self.clone();
+        let bucket = bucket.clone();
         let release = async move { buckets.release_name(&bucket, id).await };
         self.coordinator.env.spawner.spawn("release a name", Box::pin(release));
         Ok(())
@@ -95,7 +97,8 @@ impl Buckets {
             item_places.map(|(_, place)| place.view).chain(index_views).collect::<Vec<_>>()
         };
         let mut views_at_close = current_views();
-        let (mut step, mut contents) = (deletion.step(), Contents::default());
+        let mut step = deletion.step();
+        let mut contents = Contents::default();
         loop {
             let input = match step {
                 DeletionStep::Claim => {

@@ -73,7 +73,8 @@ impl Buckets {
 
     #[boxed]
     async fn mark(&self, bucket: &BucketInfo) -> Result<(), StoreError> {
-        let (id, coordinator) = (bucket_id(bucket), &self.coordinator);
+        let id = bucket_id(bucket);
+        let coordinator = &self.coordinator;
         let deadline = Duration::from_millis(coordinator.limits.request_deadline_ms);
         let guard = coordinator.env.timeout(deadline, self.marked.mark_lock.lock()).await;
         let _guard = guard.map_err(|_| StoreError::SlowDown)?;
@@ -123,7 +124,8 @@ impl Buckets {
         let gate = if is_closed { Gate::Closed } else { Gate::Open };
         let shards: Vec<u16> = self.coordinator.item_places(id).into_iter().map(|(shard, _)| shard).collect();
         let writes = shards.into_iter().map(|shard| async move {
-            let (target, content) = (Target::of(Address::item_gate(id, shard)), Content::Value(Row::Gate(gate)));
+            let target = Target::of(Address::item_gate(id, shard));
+            let content = Content::Value(Row::Gate(gate));
             self.coordinator.write_row_under(&target, GATE_OP, content, ballot).await
         });
         join_all(writes).await.into_iter().try_for_each(|result| result.map(drop))

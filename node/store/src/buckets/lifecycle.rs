@@ -106,7 +106,8 @@ impl Buckets {
         if new_settings.get(Setting::Lifecycle).is_none() {
             return LifecycleConfirmation::default();
         }
-        let (sets_rules, recovery) = (change.contains_key(&Setting::Lifecycle), &self.coordinator.recovery);
+        let sets_rules = change.contains_key(&Setting::Lifecycle);
+        let recovery = &self.coordinator.recovery;
         (row.lifecycle_confirmation()).after_change::<NodeRules>(sets_rules, recovery.metadata_lost())
     }
 

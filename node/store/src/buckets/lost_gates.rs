@@ -76,7 +76,8 @@ impl Buckets {
 
     /// The bucket's gates in the partitions that may have been rolled back, each with its closed state.
     fn damaged_gates(&self, row: &BucketRow) -> Vec<(Target, Gate)> {
-        let (id, closed) = (row.bucket.id, open_gate(&row.settings).combined(Gate::Closed));
+        let id = row.bucket.id;
+        let closed = open_gate(&row.settings).combined(Gate::Closed);
         let shards = self.coordinator.shard_maps.of(id).gates().into_iter();
         let mut gates = Vec::from_iter(shards.map(|shard| (BucketIndex::from_id(shard).gate(), closed)));
         if row.has_items() {
@@ -91,7 +92,8 @@ impl Buckets {
         let mut row = stored.row.clone();
         row.bucket.state = BucketState::Active;
         let ballot = self.swap_bucket(stored.op, self.coordinator.fresh_op(), row).await?;
-        let (id, gate) = (stored.row.bucket.id, open_gate(&stored.row.settings));
+        let id = stored.row.bucket.id;
+        let gate = open_gate(&stored.row.settings);
         self.open_gates(id, gate, ballot.ok_or(StoreError::SlowDown)?).await;
         Ok(())
     }

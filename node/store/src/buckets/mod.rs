@@ -107,7 +107,8 @@ impl Buckets {
         match self.cache.get(name).await {
             Lookup::Fresh(cached) => Ok(cached),
             Lookup::NeedsRefresh(cached) => {
-                let (this, name) = (self.clone(), name.clone());
+                let this = self.clone();
+                let name = name.clone();
                 self.coordinator
                     .spawn_refresh("bucket-renewal", async move { this.look_up_bucket(&name).await.map(drop) });
                 Ok(cached)
@@ -330,7 +331,8 @@ impl Buckets {
         };
         self.observe(row);
         let unreadable = || StoreError::Internal(format!("cannot decode the metadata of bucket {id:?}"));
-        let (op, ballot) = (accepted.op, accepted.ballot);
+        let op = accepted.op;
+        let ballot = accepted.ballot;
         let row = BucketRow::read(row).ok_or_else(unreadable)?;
         Ok(Some(StoredBucket { row, op, ballot }))
     }

@@ -51,7 +51,8 @@ impl Buckets {
     /// Whether a reachable replica is recent enough to authorise reads in some bucket without a quorum.
     #[boxed]
     pub async fn serves_offline(&self) -> bool {
-        let (mut last_check, clock) = (self.offline.last_check.lock().await, &self.coordinator.env.clock);
+        let mut last_check = self.offline.last_check.lock().await;
+        let clock = &self.coordinator.env.clock;
         if let Some((time, result)) = *last_check
             && clock.monotonic().saturating_sub(time) < RESULT_TTL
         {

@@ -73,7 +73,8 @@ impl Quotas {
     /// the bucket's quota check may be in flight on this node, or the count could miss it.
     pub(super) async fn count_parts(&self, pending: &PendingParts, bucket: &BucketInfo, uploads: u64) -> u64 {
         let env = &self.coordinator.env;
-        let (started, previous) = (env.clock.monotonic_with_suspend(), pending.counts().get(&bucket.id).copied());
+        let started = env.clock.monotonic_with_suspend();
+        let previous = pending.counts().get(&bucket.id).copied();
         let is_reusable = |count: &Count| count.was_slow && count.uploads == uploads && started < count.expires;
         if let Some(count) = previous.filter(is_reusable) {
             return count.bytes;

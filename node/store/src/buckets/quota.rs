@@ -166,8 +166,8 @@ impl Quotas {
         size: u64,
         replaced_bytes: u64,
     ) -> Result<(), StoreError> {
-        let (target, write) =
-            (BucketIndex::of(bucket).object(&part.key), Write::Part(size.saturating_sub(replaced_bytes)));
+        let target = BucketIndex::of(bucket).object(&part.key);
+        let write = Write::Part(size.saturating_sub(replaced_bytes));
         self.admit_write(bucket, &target, write).await.map(drop)
     }
 
@@ -247,7 +247,8 @@ impl Quotas {
         size: u64,
         replaced_bytes: u64,
     ) -> Result<QuotaPermit, StoreError> {
-        let (target, growth) = (BucketIndex::of(bucket).object(&part.key), size.saturating_sub(replaced_bytes));
+        let target = BucketIndex::of(bucket).object(&part.key);
+        let growth = size.saturating_sub(replaced_bytes);
         let permit = self.admit_write(bucket, &target, Write::Part(growth)).await?;
         self.parts.add(bucket.id, growth);
         Ok(permit)
@@ -269,7 +270,8 @@ impl Quotas {
         target: &Target,
         write: Write,
     ) -> Result<QuotaPermit, StoreError> {
-        let (writes, parts) = (self.writes_to(bucket.id), &self.parts);
+        let writes = self.writes_to(bucket.id);
+        let parts = &self.parts;
         let shared_guard = writes.admission_lock.clone().read_owned().await;
         let effect = self.effect(quota, bucket, target, write).await?;
         quota.admits(effect.current, effect.growth)?;

@@ -47,7 +47,8 @@ impl Buckets {
         if stored.row.bucket.state == BucketState::Deleted {
             return self.repair_closed_gates(&stored).await;
         }
-        let (map, fences) = (map_of(&stored)?, survey.fences(id));
+        let map = map_of(&stored)?;
+        let fences = survey.fences(id);
         let newest_fences = map.newest_fences(&fences);
         let mut survivors = Survivors { gates: survey.item_gates(id), ..Survivors::default() };
         survivors.has_items = !survivors.gates.is_empty();
@@ -96,7 +97,8 @@ impl Buckets {
             state: BucketState::Active,
         });
         let swap = Swap { guard: Guard::Absent, content: Content::Value(row.write()) };
-        let (target, op) = (Target::of(Address::bucket(id)), self.coordinator.fresh_op());
+        let target = Target::of(Address::bucket(id));
+        let op = self.coordinator.fresh_op();
         let swap_result = self.coordinator.swap_row(&target, op, swap, u64::MAX).await;
         swap_result.map_err(write_failed)?;
         self.stored_bucket(id).await?.ok_or(StoreError::SlowDown)
@@ -124,7 +126,8 @@ impl Buckets {
     ) -> Result<(), StoreError> {
         let record = record_of(&stored);
         let StoredBucket { mut row, op, ballot } = stored;
-        let (id, gate) = (row.bucket.id, record.gate.gate);
+        let id = row.bucket.id;
+        let gate = record.gate.gate;
         let next = record.reconciled::<NodeRules>(survivors);
         if next.is_none() && map.is_none() {
             let has_lost_gate = self.coordinator.shard_maps.of(id).gates().into_iter().any(|id| self.is_damaged(id));
@@ -165,7 +168,8 @@ impl Buckets {
 
     /// Ensures that the next change of the bucket's row gets a ballot above `ballot`. The caller verifies the result.
     async fn raise_ballot_above(&self, id: BucketId, ballot: Stamp) {
-        let (coordinator, address) = (&self.coordinator, Address::bucket(id));
+        let coordinator = &self.coordinator;
+        let address = Address::bucket(id);
         if ballot.time < coordinator.latest_us() {
             coordinator.stamp(ballot);
         } else {
@@ -190,7 +194,8 @@ impl Buckets {
     /// *joint* stage, in which both shards serve the range.
     async fn restore_fences(&self, mut map: ShardMap, newest_fences: &[Fence]) -> Result<(), StoreError> {
         loop {
-            let (client, mut watermark) = (ShardClient::new(&self.coordinator, &map), Stamp::ZERO);
+            let client = ShardClient::new(&self.coordinator, &map);
+            let mut watermark = Stamp::ZERO;
             for shard in fences_to_restore::<NodeRules>(&map, newest_fences) {
                 watermark = watermark.max(client.fence(shard).await.map_err(read_failed)?);
             }

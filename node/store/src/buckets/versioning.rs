@@ -30,7 +30,8 @@ pub struct VersionedBucket {
 
 impl VersionedBucket {
     pub(super) fn of(stored: &StoredBucket) -> Option<Self> {
-        let (settings, is_active) = (&stored.row.settings, stored.row.bucket.state == BucketState::Active);
+        let settings = &stored.row.settings;
+        let is_active = stored.row.bucket.state == BucketState::Active;
         let gate = GateState {
             gate: Some(open_gate(settings)).filter(|gate| gate.is_versioned())?,
             // During a deletion, this open gate contradicts the bucket's row. With the lowest ballot, no replica adopts

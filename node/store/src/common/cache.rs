@@ -134,7 +134,8 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
         let Some(entry) = entries.get_mut(key) else {
             return (Lookup::Miss, None);
         };
-        let (now, previous) = (self.now(), entry.usage);
+        let now = self.now();
+        let previous = entry.usage;
         entry.usage =
             if previous.is_recent(now, self.ttl) { Usage { last: now, ..previous } } else { Usage::starting_at(now) };
         if !previous.is_active(now, self.ttl) && entry.usage.is_active(now, self.ttl) {
@@ -169,7 +170,8 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
         }
         let sources = entry.sources.clone().expect("an entry without sources is looked up again");
         let (sender, receiver) = oneshot::channel();
-        let (cache, key) = (Arc::clone(self), key.clone());
+        let cache = Arc::clone(self);
+        let key = key.clone();
         // A separate task serves all requests that wait for the entry, even if the first one is cancelled.
         let revalidation = async move {
             let coordinator = &cache.coordinator;
@@ -215,7 +217,8 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Cache<K, V> {
 
     /// The keys that the caller must refresh now, or `None` if no entry is active.
     fn start_refreshes(&self) -> Option<Vec<K>> {
-        let (now, mut entries) = (self.now(), self.entries.lock());
+        let now = self.now();
+        let mut entries = self.entries.lock();
         let active = entries.iter_mut().filter(|(_, entry)| entry.usage.is_active(now, self.ttl));
         let mut active: Vec<_> = active.collect();
         if active.is_empty() {

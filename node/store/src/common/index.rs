@@ -66,7 +66,9 @@ impl BucketIndex {
 
     /// Like [`Self::versioned`], for a key that was validated before it was stored as a string.
     pub(crate) fn versioned_named(self, key: &str) -> VersionedKey {
-        let (bucket, shard, key) = (self.bucket, SHARD, key.as_bytes().to_vec());
+        let bucket = self.bucket;
+        let shard = SHARD;
+        let key = key.as_bytes().to_vec();
         VersionedKey { bucket, shard, key }
     }
 

@@ -162,7 +162,8 @@ impl EncryptionKeys {
     }
 
     async fn fence(&self, intent: &Intent) -> Result<(), StoreError> {
-        let (coordinator, limits) = (&self.coordinator, &self.coordinator.limits);
+        let coordinator = &self.coordinator;
+        let limits = &self.coordinator.limits;
         // Fencing uses a stamp above the deadline, and replicas reject stamps far ahead of their clocks. Waiting for
         // the deadline lets the fencing succeed, but is not needed for safety.
         let mut lead = Duration::from_micros(intent.until_us.saturating_sub(coordinator.env.clock.wall_us()));

@@ -126,7 +126,8 @@ impl EncryptionKeys {
         let cached = match self.cache.get(&name.to_owned()).await {
             Lookup::Fresh(cached) => cached.get(version),
             Lookup::NeedsRefresh(cached) => {
-                let (this, name) = (self.clone(), name.to_owned());
+                let this = self.clone();
+                let name = name.to_owned();
                 self.coordinator
                     .spawn_refresh("encryption-key-renewal", async move { this.look_up_key(&name).await.map(drop) });
                 cached.get(version)
@@ -276,7 +277,10 @@ impl EncryptionKeys {
         }
         // Until buckets are reconciled after a forced layout, a rolled-back bucket row can hide locked versions.
         crate::common::support::require_reconciled(&self.coordinator).await?;
-        let (mut deletion, mut mark_op, mut intents, mut locked) = (Deletion::default(), None, Vec::new(), None);
+        let mut deletion = Deletion::default();
+        let mut mark_op = None;
+        let mut intents = Vec::new();
+        let mut locked = None;
         loop {
             let step = deletion.step::<NodeRules>();
             match step {

@@ -226,7 +226,8 @@ impl UploadExpiry {
         let Some(from) = skip_finished(&self.coordinator, epoch, prefix, from).await else {
             return Ok((Vec::new(), None));
         };
-        let (end, max_bytes) = (successor(prefix), self.coordinator.limits.scan_max_bytes);
+        let end = successor(prefix);
+        let max_bytes = self.coordinator.limits.scan_max_bytes;
         let range = replica.cells().scan(epoch, &from, end.as_deref(), STEP_ROWS, max_bytes);
         let range = range.map_err(|error| StoreError::Internal(error.to_string()))?.value;
         let rows = range.cells.into_iter();
@@ -264,7 +265,8 @@ impl UploadExpiry {
     /// Reusing a check affects only the reported size: it neither causes nor delays an abort.
     fn is_reusable(&self, check: &Check, has_idle_limit: bool) -> bool {
         let idle_us = check.at_us.saturating_sub(check.row_us.max(check.part_us));
-        let (now_us, reuse_us) = (self.coordinator.due_us(), idle_us.saturating_mul(REUSE_FACTOR));
+        let now_us = self.coordinator.due_us();
+        let reuse_us = idle_us.saturating_mul(REUSE_FACTOR);
         let is_due = has_idle_limit && self.has_expired(check, now_us);
         now_us.abs_diff(check.at_us) < reuse_us.min(REUSE_MAX_US) && !is_due
     }
@@ -307,7 +309,8 @@ impl UploadExpiry {
     async fn abort_idle(&self, permit: &Permit, bucket: &BucketInfo, key: &ObjectKey, upload: &StoredUpload) -> bool {
         match self.uploads.abort_due(permit, upload).await {
             Ok(()) => {
-                let (bucket, key) = (bucket.name.as_str(), key.as_str());
+                let bucket = bucket.name.as_str();
+                let key = key.as_str();
                 tracing::info!(bucket, key, "aborted a multipart upload that was idle for limits.upload_idle_s");
                 self.coordinator.progress(Job::UploadExpiry).add_rows(1);
                 true

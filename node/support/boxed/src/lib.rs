@@ -44,7 +44,9 @@ pub fn boxed(options: TokenStream, function: TokenStream) -> TokenStream {
     signature.asyncness = None;
     signature.output = parse_quote!(-> ::std::pin::Pin<Box<dyn Future<Output = #output> #bounds>>);
     // `parse_quote!` would parse the body a second time.
-    let (attributes, visibility, block) = (&function.attrs, &function.vis, &function.block);
+    let attributes = &function.attrs;
+    let visibility = &function.vis;
+    let block = &function.block;
     quote!(#(#attributes)* #visibility #signature { Box::pin(async move #block) }).into()
 }
 

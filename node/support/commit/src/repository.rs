@@ -34,7 +34,8 @@ pub(crate) fn head(root: &Path, archived: &str) -> Head {
     let commit = match head.strip_prefix("ref: ") {
         None => Some(head),
         Some(name) => {
-            let (loose, packed) = (common_dir.join(name), common_dir.join("packed-refs"));
+            let loose = common_dir.join(name);
+            let packed = common_dir.join("packed-refs");
             let commit = read(&loose).or_else(|| find_packed(&read(&packed)?, name));
             files.extend([loose, packed]);
             commit.or_else(|| query_git(&git_dir))

@@ -51,7 +51,8 @@ mod tests {
 
     #[test]
     fn reserved_ports_are_not_allocated_again() {
-        let (first, second) = (reserve(4).unwrap(), reserve(4).unwrap());
+        let first = reserve(4).unwrap();
+        let second = reserve(4).unwrap();
         assert!(first.abs_diff(second) >= 4, "{first} and {second}");
         assert_eq!(reserve_one(first + 3).unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }

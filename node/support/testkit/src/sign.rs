@@ -33,7 +33,9 @@ pub struct Message<'a> {
 impl Signer<'_> {
     /// The value of the `authorization` header.
     pub fn authorization(&self, message: &Message<'_>) -> String {
-        let (credential, names, signature) = (self.credential(), message.header_names(), self.signature(message));
+        let credential = self.credential();
+        let names = message.header_names();
+        let signature = self.signature(message);
         format!("{ALGORITHM} Credential={credential}, SignedHeaders={names}, Signature={signature}")
     }
 
@@ -72,7 +74,9 @@ impl Signer<'_> {
     }
 
     fn sign_lines(&self, algorithm_suffix: &str, lines: &[&str]) -> String {
-        let (time, scope, lines) = (self.time, self.scope().join("/"), lines.join("\n"));
+        let time = self.time;
+        let scope = self.scope().join("/");
+        let lines = lines.join("\n");
         self.sign_text(&format!("{ALGORITHM}{algorithm_suffix}\n{time}\n{scope}\n{lines}"))
     }
 }
@@ -92,7 +96,8 @@ impl Message<'_> {
         let mut headers = Vec::from_iter(self.headers);
         headers.sort_unstable();
         let line = |(name, value): &(String, String)| format!("{name}:{}\n", value.trim());
-        let (lines, names) = (String::from_iter(headers.into_iter().map(line)), self.header_names());
+        let lines = String::from_iter(headers.into_iter().map(line));
+        let names = self.header_names();
         [self.method, self.path, &query, &lines, &names, self.payload_hash].join("\n")
     }
 }

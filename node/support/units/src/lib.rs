@@ -86,7 +86,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, InvalidQuantity> {
     if text == "0" {
         return Ok(Duration::ZERO);
     }
-    let (mut rest, mut units, mut total_ms) = (text.strip_prefix('+').unwrap_or(text), TIME_UNITS.iter(), 0_u64);
+    let mut rest = text.strip_prefix('+').unwrap_or(text);
+    let mut units = TIME_UNITS.iter();
+    let mut total_ms = 0_u64;
     loop {
         let (number, tail) = Number::split(rest, InvalidQuantity::Duration)?;
         let (unit, tail) = tail.split_at(tail.find(|next: char| !next.is_ascii_alphabetic()).unwrap_or(tail.len()));
@@ -117,7 +119,8 @@ pub fn parse_seconds(text: &str) -> Result<u64, InvalidQuantity> {
 
 /// Parses a [duration](parse_duration) into a whole number of `unit`, whose plural is `name`.
 pub fn parse_duration_in(text: &str, unit: Duration, name: &'static str) -> Result<u64, InvalidQuantity> {
-    let (ms, unit_ms) = (parse_duration(text)?.as_millis(), unit.as_millis().max(1));
+    let ms = parse_duration(text)?.as_millis();
+    let unit_ms = unit.as_millis().max(1);
     match ms % unit_ms {
         0 => u64::try_from(ms / unit_ms).map_err(|_| InvalidQuantity::TooLarge),
         _ => Err(InvalidQuantity::Fraction(name)),
@@ -162,7 +165,8 @@ impl Number {
         if (integer.is_empty() && fraction.is_empty()) || fraction.len() > PLACES_MAX || fraction.contains('.') {
             return Err(syntax_error);
         }
-        let (integer, fraction) = (integer.to_owned(), fraction.to_owned());
+        let integer = integer.to_owned();
+        let fraction = fraction.to_owned();
         Ok((Number { integer, fraction }, rest.trim_start()))
     }
 

@@ -34,7 +34,8 @@ fn assert_logged_once(log: &str, parts: &[&str]) {
 #[test]
 fn every_route_and_bucket_operation_that_changes_something_is_logged_with_its_actor() {
     let node = Node::start();
-    let (operator, token) = (node.key("operator --operator"), node.token("read"));
+    let operator = node.key("operator --operator");
+    let token = node.token("read");
     let operator_actor = format!("actor=\"key {}\"", operator.id());
     let body = json!({ "secret": SECRET, "unknown": [SECRET] }).to_string();
     // The actor of a sign-in is its user, whatever credentials the request has. The tests of that route check its entries.
@@ -42,7 +43,8 @@ fn every_route_and_bucket_operation_that_changes_something_is_logged_with_its_ac
         let request = with_arguments(&route).replace("/photos", "/absent");
         let status = node.admin.send(&operator, &request, &body).status;
         node.admin.send(&token, &request, &body);
-        let (log, action) = (node.process.log(), format!("action=\"{request}\""));
+        let log = node.process.log();
+        let action = format!("action=\"{request}\"");
         if request.starts_with("GET ") || QUERIES.iter().any(|query| request.ends_with(query)) {
             assert_eq!(entries(&log, &[&action]), [""; 0]);
             continue;
@@ -70,7 +72,8 @@ fn every_route_and_bucket_operation_that_changes_something_is_logged_with_its_ac
 fn entries_have_the_parameters_and_results_of_changes_but_no_secrets() {
     let node = Node::start();
     let import = json!({ "id": "imported", "secret": SECRET, "key": { "name": "app" } }).to_string();
-    let (operator, token) = (node.key("operator --operator"), node.json("token create ci --scope all"));
+    let operator = node.key("operator --operator");
+    let token = node.json("token create ci --scope all");
     let token = token["token"].as_str().unwrap();
     let bearer = Caller::Token(token.to_owned());
     assert_eq!(node.admin.send(&bearer, "POST /v1/keys/import", &import).status, 200);
@@ -112,9 +115,12 @@ fn entries_have_the_parameters_and_results_of_changes_but_no_secrets() {
 
 #[test]
 fn changes_are_logged_from_the_first_start_and_while_the_node_is_stopped() {
-    let (home, port) = (tempfile::tempdir().unwrap(), free_ports(2));
-    let (data, log_file) = (home.path().join("data"), home.path().join("up.log"));
-    let (s3, links) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1));
+    let home = tempfile::tempdir().unwrap();
+    let port = free_ports(2);
+    let data = home.path().join("data");
+    let log_file = home.path().join("up.log");
+    let s3 = format!("127.0.0.1:{port}");
+    let links = format!("127.0.0.1:{}", port + 1);
     let mut up = trellis(&["up", "--foreground", "--machines", "1", "--zone", "home", "--admin", "off"]);
     up.args(["--data", text(&data), "--s3", &s3, "--links", &links, "--partitions", "4"]);
     up.env("TRELLIS_ACCESS_KEY_ID", "app").env("TRELLIS_SECRET_ACCESS_KEY", SECRET);

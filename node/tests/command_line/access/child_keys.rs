@@ -14,7 +14,8 @@ fn list_entry(node: &Node, key: &Caller) -> Value {
 #[test]
 fn owner_can_delete_only_keys_created_for_its_bucket() {
     let node = Node::start();
-    let (foreign, child) = (node.key("anna --no-buckets"), node.bucket_key(&node.owner, "app"));
+    let foreign = node.key("anna --no-buckets");
+    let child = node.bucket_key(&node.owner, "app");
     node.run("bucket allow photos --key anna --read");
     let delete = |caller: &Caller, key: &Caller| {
         let request = format!("DELETE /v1/buckets/photos/keys/{}", key.id());
@@ -64,7 +65,8 @@ fn policy(bucket: &str, principal: &str) -> String {
 #[test]
 fn child_is_confined_to_its_bucket_until_it_is_detached() {
     let node = Node::start();
-    let (other, child) = (node.key("other"), node.bucket_key(&node.owner, "app"));
+    let other = node.key("other");
+    let child = node.bucket_key(&node.owner, "app");
     node.run("bucket create others --owner other");
     for command in [
         "key allow photos/app --operator",
@@ -102,7 +104,8 @@ fn child_uses_the_rate_limit_of_its_parent() {
 #[test]
 fn policy_conditions_match_global_names_and_names_of_the_same_bucket() {
     let node = Node::start();
-    let (other, global) = (node.key("other"), node.key("anna"));
+    let other = node.key("other");
+    let global = node.key("anna");
     let namespaced = node.bucket_key(&node.token("buckets"), "anna");
     node.run("bucket create others --owner other");
     let for_anna = |effect: &str, bucket: &str| {

@@ -86,7 +86,8 @@ fn content_addressed_bucket_verifies_writes_and_is_removed_only_by_a_purge() {
 
     // The second body is stored in blocks, and hashed by other threads.
     for content in ["hello".to_owned(), "large ".repeat(200_000)] {
-        let (put, get) = (put_blob(&content), put_blob(&content).replace("PUT", "GET"));
+        let put = put_blob(&content);
+        let get = put_blob(&content).replace("PUT", "GET");
         let forged = node.s3.send(&node.owner, &put, &content.to_uppercase());
         assert!(forged.status == 400 && forged.body.contains("BadDigest"), "{}", forged.body);
         assert_eq!(node.s3.send(&node.owner, &get, "").status, 404);
@@ -107,7 +108,8 @@ fn content_addressed_bucket_verifies_writes_and_is_removed_only_by_a_purge() {
     }
     let operator = node.token("all");
     let purge = |bucket: &str, id: &Value| {
-        let (request, body) = (format!("POST /v1/buckets/{bucket}/purge"), json!({ "id": id }));
+        let request = format!("POST /v1/buckets/{bucket}/purge");
+        let body = json!({ "id": id });
         node.admin.send(&operator, &request, &body.to_string()).status
     };
     let photos = node.json("bucket show photos");

@@ -95,7 +95,8 @@ impl Node {
 
 #[test]
 fn export_reproduces_a_cluster_and_changes_nothing_in_its_own() {
-    let (old, new) = (Node::start(), Node::empty());
+    let old = Node::start();
+    let new = Node::empty();
     old.delete_first_key();
     new.delete_first_key();
     fs::write(old.home.path().join("token"), "bearer-token").unwrap();
@@ -138,7 +139,8 @@ fn export_reproduces_a_cluster_and_changes_nothing_in_its_own() {
 
 #[test]
 fn export_names_what_it_omits_and_revives_no_access() {
-    let (old, new) = (Node::start(), Node::empty());
+    let old = Node::start();
+    let new = Node::empty();
     let child = old.bucket_key(&old.owner, "child");
     old.key("former");
     old.key("successor");

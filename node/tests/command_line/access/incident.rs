@@ -48,7 +48,8 @@ fn disabled_owner_is_rejected_on_every_port_and_keeps_its_bucket() {
 #[test]
 fn owner_disables_only_keys_of_its_bucket_and_no_key_disables_itself() {
     let node = Node::start();
-    let (child, foreign) = (node.bucket_key(&node.owner, "app"), node.key("anna --no-buckets"));
+    let child = node.bucket_key(&node.owner, "app");
+    let foreign = node.key("anna --no-buckets");
     let operator = node.key("operator --operator");
     node.run("bucket allow photos --key anna --read");
     let post = |caller: &Caller, path: &str| node.admin.send(caller, &format!("POST /v1/{path}"), "").status;

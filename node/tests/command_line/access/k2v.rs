@@ -27,7 +27,8 @@ fn create_owner(data: &str) -> Caller {
 fn every_development_node_serves_the_same_items() {
     let home = tempfile::tempdir().unwrap();
     let mut running = start_dev(home.path(), &["--nodes", "2"]);
-    let (urls, owner) = (endpoints(home.path()), create_owner(text(home.path())));
+    let urls = endpoints(home.path());
+    let owner = create_owner(text(home.path()));
     assert_eq!(urls.len(), 2);
     let log = home.path().join("dev.log");
     running
@@ -38,7 +39,8 @@ fn every_development_node_serves_the_same_items() {
 
 #[test]
 fn generated_node_serves_k2v_and_counts_its_requests() {
-    let (home, first) = (tempfile::tempdir().unwrap(), free_ports(4));
+    let home = tempfile::tempdir().unwrap();
+    let first = free_ports(4);
     let [s3, k2v, metrics] = [0, 2, 3].map(|offset| format!("127.0.0.1:{}", first + offset));
     let dir = text(home.path());
     ok(&["config", "generate", "--nodes", "1", "--folder", dir, "--s3", &s3, "--k2v", &k2v]);
@@ -60,7 +62,8 @@ fn generated_node_serves_k2v_and_counts_its_requests() {
 fn child_key_has_k2v_access_only_while_its_parent_owns_the_bucket() {
     let node = Node::start();
     let k2v = Endpoint::k2v(&endpoints(node.home.path())[0]);
-    let (child, stranger) = (node.bucket_key(&node.owner, "app"), node.key("stranger"));
+    let child = node.bucket_key(&node.owner, "app");
+    let stranger = node.key("stranger");
     let statuses = [&child, &stranger, &Caller::Anonymous].map(|caller| k2v.send(caller, WRITE, "a").status);
     assert_eq!(statuses, [204, 403, 403]);
     node.run("bucket allow photos --key stranger --owner");

@@ -322,7 +322,8 @@ pub(super) fn routes(node: &Node) -> Vec<String> {
 
 fn assert_lists_exactly<'a>(table: &[Rule], existing: impl Iterator<Item = &'a str>) {
     let names: Vec<&str> = table.iter().flat_map(|(_, names)| names.iter().copied()).collect();
-    let (in_table, existing) = (BTreeSet::from_iter(names.iter().copied()), BTreeSet::from_iter(existing));
+    let in_table = BTreeSet::from_iter(names.iter().copied());
+    let existing = BTreeSet::from_iter(existing);
     assert_eq!(names.len(), in_table.len(), "the table has a duplicate");
     let differences: Vec<_> = existing.symmetric_difference(&in_table).collect();
     assert!(differences.is_empty(), "add these to the table, or remove them: {differences:?}");
@@ -362,7 +363,8 @@ pub(super) fn send_operation(node: &Node, operation: &Operation, caller: &Caller
             "/photos/object"
         }
     };
-    let (mut query, mut headers) = (Vec::new(), Vec::new());
+    let mut query = Vec::new();
+    let mut headers = Vec::new();
     for selector in operation.selectors {
         match *selector {
             "@x-amz-copy-source" => headers.push(("x-amz-copy-source", "photos/source")),

@@ -22,7 +22,8 @@ fn peak_bytes(node: &Node) -> usize {
 fn stalled_clients_neither_exhaust_memory_nor_starve_others() {
     let node = Node::start();
     let k2v = Endpoint::k2v(&endpoints(node.home.path())[0]);
-    let (object, value) = ("o".repeat(8 * MIB), base64(&vec![7; MIB]));
+    let object = "o".repeat(8 * MIB);
+    let value = base64(&vec![7; MIB]);
     node.as_owner("PUT /photos/large", &[], &object);
     let items: Vec<_> = (0..8).map(|key| json!({"pk": "p", "sk": key.to_string(), "v": value})).collect();
     assert_eq!(k2v.send(&node.owner, "POST /photos", &json!(items).to_string()).status, 204);

@@ -19,7 +19,8 @@ fn mirror(node: &Node, arguments: &str) -> Output {
     };
     let home = node.home.path();
     let url = |file: &str| std::fs::read_to_string(home.join(file)).unwrap().trim().to_owned();
-    let (s3, k2v) = (url("endpoints.txt"), url("k2v-endpoints.txt"));
+    let s3 = url("endpoints.txt");
+    let k2v = url("k2v-endpoints.txt");
     let config = format!(
         "[profile owner]\nendpoint_url = {s3}\nk2v_endpoint_url = {k2v}\n\
          aws_access_key_id = {id}\naws_secret_access_key = {secret}\n"
@@ -32,7 +33,8 @@ fn mirror(node: &Node, arguments: &str) -> Output {
 
 /// The text of each element with this name.
 fn elements<'a>(document: &'a str, name: &str) -> Vec<&'a str> {
-    let (start, end) = (format!("<{name}>"), format!("</{name}>"));
+    let start = format!("<{name}>");
+    let end = format!("</{name}>");
     let texts = document.split(&start).skip(1);
     texts.map(|text| text.split(&end).next().unwrap()).collect()
 }
@@ -73,7 +75,8 @@ fn change_token_is_listed_on_request_and_follows_every_attribute() {
         assert!(tokens(&[]).is_empty());
         for (method, query, body) in changes {
             let inspect = [("x-trellis-inspect", "true")];
-            let (before, acl) = (tokens(&inspect), (*query == "acl").then_some(("x-amz-acl", "public-read")));
+            let before = tokens(&inspect);
+            let acl = (*query == "acl").then_some(("x-amz-acl", "public-read"));
             node.as_owner(&format!("{method} /{bucket}/token-a?{query}"), acl.as_slice(), body);
             let after = tokens(&inspect);
             assert!(before[0] != after[0] && before[1] == after[1], "{bucket}: {method} {query}");

@@ -21,7 +21,8 @@ const ONLY_READS: &str = r#"{"Statement": {"Effect": "Allow", "Action": "s3:GetO
 impl Node {
     /// Saves a policy as Windows PowerShell does, and returns the path.
     fn save_as_utf16(&self, name: &str, document: &str) -> String {
-        let (path, content) = (self.home.path().join(name), document.replace('\n', "\r\n"));
+        let path = self.home.path().join(name);
+        let content = document.replace('\n', "\r\n");
         let units = "\u{feff}".encode_utf16().chain(content.encode_utf16());
         std::fs::write(&path, units.flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
         text(&path).to_owned()
@@ -47,7 +48,8 @@ impl Node {
 #[test]
 fn group_gives_each_key_its_folder_and_a_dependent_key_no_more() {
     let node = Node::start();
-    let (anna, laptop) = (node.key("anna --no-buckets"), node.key("laptop --no-buckets"));
+    let anna = node.key("anna --no-buckets");
+    let laptop = node.key("laptop --no-buckets");
     node.create_identity_policy("home", HOME);
     assert!(node.error("group create staff --policy hme").contains("there is no policy hme"));
     node.run("group create staff --policy home");
@@ -90,7 +92,8 @@ fn group_gives_each_key_its_folder_and_a_dependent_key_no_more() {
 #[test]
 fn key_under_a_deny_cannot_obtain_a_wider_credential() {
     let node = Node::start();
-    let (operator, child) = (node.key("operator --operator"), node.bucket_key(&node.owner, "app"));
+    let operator = node.key("operator --operator");
+    let child = node.bucket_key(&node.owner, "app");
     node.create_identity_policy("no-secrets", NO_SECRETS);
     for key in ["owner", "operator"] {
         node.run(&format!("policy attach no-secrets --key {key}"));

@@ -24,8 +24,10 @@ fn each_cause_of_public_access_is_named() {
     let node = Node::start();
     node.allow_public_acls("photos");
     node.as_owner("PUT /photos/cat.jpg", &[], "cat");
-    let (apply, policy) = (node.apply_command(PRIVATE), public_policy());
-    let (public, private) = ([("x-amz-acl", "public-read")], [("x-amz-acl", "private")]);
+    let apply = node.apply_command(PRIVATE);
+    let policy = public_policy();
+    let public = [("x-amz-acl", "public-read")];
+    let private = [("x-amz-acl", "private")];
     for (target, document, cause) in [
         ("/photos?policy", policy.as_str(), "its policy"),
         ("/photos?acl", "", "its ACL"),

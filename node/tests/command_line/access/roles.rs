@@ -51,7 +51,8 @@ impl Node {
 
 #[test]
 fn web_identity_gets_the_policies_of_its_role_and_its_mapped_groups() {
-    let (mut node, issuer) = (Node::start(), Issuer::new(ISSUER));
+    let mut node = Node::start();
+    let issuer = Issuer::new(ISSUER);
     for (name, resource) in [("home", "photos/${jwt:team}/${jwt:sub}/*"), ("shared", "photos/shared/*")] {
         let file = node.input_file("policy.json", &policy("Allow", "s3:PutObject", resource));
         node.run(&format!("policy set {name} {file}"));
@@ -71,14 +72,16 @@ fn web_identity_gets_the_policies_of_its_role_and_its_mapped_groups() {
     let response = node.assume_with_token("people", &tokens[0]);
     let fields = ["SubjectFromWebIdentityToken", "Audience", "Provider", "Arn"].map(|name| element(&response, name));
     assert_eq!(fields, ["anna", "trellis", ISSUER, "arn:aws:sts:::assumed-role/people/job"]);
-    let (anna, alex) = (session_of(&response), session_of(&node.assume_with_token("people", &tokens[1])));
+    let anna = session_of(&response);
+    let alex = session_of(&node.assume_with_token("people", &tokens[1]));
     let statuses = |caller| {
         let paths = ["photos/blue/anna/a", "photos/blue/alex/a", "photos/shared/a", "new-bucket"];
         paths.map(|path| node.s3.send(caller, &format!("PUT /{path}"), "").status)
     };
     assert_eq!([statuses(&anna), statuses(&alex)], [[200, 403, 200, 403], [403, 200, 403, 403]]);
 
-    let (stranger, forged) = (token(&issuer, "ben", &[]), token(&Issuer::new(ISSUER), "anna", &[]));
+    let stranger = token(&issuer, "ben", &[]);
+    let forged = token(&Issuer::new(ISSUER), "anna", &[]);
     for (role, token, expected, reason) in [
         ("people", stranger.as_str(), DENIED, "StringLike fails for id.invalid:sub"),
         ("nobody", &tokens[0], DENIED, "there is no role"),
@@ -110,7 +113,8 @@ fn web_identity_gets_the_policies_of_its_role_and_its_mapped_groups() {
 #[test]
 fn role_trusts_keys_by_id_and_bucket_policies_can_name_it() {
     let node = Node::start();
-    let (app, child) = (node.key("app"), node.bucket_key(&node.owner, "app"));
+    let app = node.key("app");
+    let child = node.bucket_key(&node.owner, "app");
     node.run("role create reader --trust-key app --max-duration 20m");
     let everyone = json!({ "Statement": { "Effect": "Allow", "Principal": "*", "Action": "sts:AssumeRole" } });
     node.run(&format!("role create open --trust-policy {}", node.input_file("trust.json", &everyone.to_string())));
@@ -169,7 +173,9 @@ fn role_trusts_keys_by_id_and_bucket_policies_can_name_it() {
 fn node_limits_what_it_reads_from_a_provider() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    let (node, issuer, reply) = (Node::start(), Issuer::new(&url), Arc::new(Mutex::new((200, String::new()))));
+    let node = Node::start();
+    let issuer = Issuer::new(&url);
+    let reply = Arc::new(Mutex::new((200, String::new())));
     let server_reply = reply.clone();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map(Result::unwrap) {
@@ -217,10 +223,12 @@ fn node_limits_what_it_reads_from_a_provider() {
 #[test]
 fn only_unrestricted_operators_can_use_the_iam_api() {
     let node = Node::start();
-    let (operator, app) = (node.key("operator --operator"), node.key("app"));
+    let operator = node.key("operator --operator");
+    let app = node.key("app");
     let trust =
         json!({ "Statement": { "Effect": "Allow", "Principal": { "AWS": app.id() }, "Action": "sts:AssumeRole" } });
-    let (trust, document) = (trust.to_string(), policy("Allow", "s3:ListBucket", "photos"));
+    let trust = trust.to_string();
+    let document = policy("Allow", "s3:ListBucket", "photos");
     let create = [("RoleName", "ci"), ("AssumeRolePolicyDocument", trust.as_str())];
     let operator_session = session_of(&node.call("sts", &operator, "GetSessionToken", &[]));
     for caller in [&node.owner, &operator_session] {
@@ -290,7 +298,8 @@ fn only_unrestricted_operators_can_use_the_iam_api() {
 
 #[test]
 fn apply_creates_and_changes_roles_and_providers_once() {
-    let (node, issuer) = (Node::start(), Issuer::new(ISSUER));
+    let node = Node::start();
+    let issuer = Issuer::new(ISSUER);
     node.input_file("keys.json", &issuer.key_set().to_string());
     node.input_file("secret", "hunter2");
     let file = |subject: &str, duration_s: u32| {

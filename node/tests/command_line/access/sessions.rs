@@ -144,7 +144,8 @@ fn caller_identity_names_the_key_or_the_role() {
 fn bad_token_gets_the_error_of_aws_and_only_the_failed_check_is_logged() {
     let mut node = Node::start();
     let [session, other] = [0; 2].map(|_| node.assume_role(&node.owner, &[]));
-    let (key, token) = (without_token(&session), token_of(&session));
+    let key = without_token(&session);
+    let token = token_of(&session);
     let oversized = "A".repeat(7000);
     for (caller, token, reason) in [
         (&node.owner.clone(), token, "an access key that is not temporary"),
@@ -183,7 +184,8 @@ fn waiting_poll_ends_when_its_session_expires_or_is_revoked() {
     node.run("key expire reader --in 4s");
     let expiring = node.assume_role(&reader, &[]);
     node.run("key expire reader --never");
-    let (k2v, poll) = (node.k2v(), "GET /photos/p?sort_key=s&causality_token=AAAAAAAAAAA");
+    let k2v = node.k2v();
+    let poll = "GET /photos/p?sort_key=s&causality_token=AAAAAAAAAAA";
     let polls = [&revoked, &expiring].map(|session| k2v.start(session, poll, &[], ""));
     assert_eq!(k2v.send(&revoked, &format!("{poll}&timeout=1"), "").status, 304);
     node.run("key rotate owner");

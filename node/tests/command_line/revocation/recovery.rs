@@ -85,7 +85,8 @@ fn single_node_rejects_an_outdated_keychain_and_rebuilds_it_from_all_secrets() {
         objects.extend(cluster.write_objects(1, &owner, prefix));
         cluster.run(1, "cluster-secret export")
     };
-    let (first, second) = (cluster.first_secret.as_str(), rotate("kept-1"));
+    let first = cluster.first_secret.as_str();
+    let second = rotate("kept-1");
     let [old_keychain, old_fingerprint] =
         [KEYCHAIN_FILES[0], "secret-fingerprint"].map(|name| fs::read(path(name)).unwrap());
     let third = rotate("kept-2");
@@ -116,7 +117,8 @@ fn single_node_rejects_an_outdated_keychain_and_rebuilds_it_from_all_secrets() {
         command.env("TRELLIS_EARLIER_CLUSTER_SECRETS", secrets.join(","));
         command
     };
-    let (second, wrong) = (second.as_str(), "ab".repeat(32));
+    let second = second.as_str();
+    let wrong = "ab".repeat(32);
     for (secrets, expected) in [
         (&[first][..], "generation 1 is missing"),
         (&[second][..], "generation 0 is missing"),

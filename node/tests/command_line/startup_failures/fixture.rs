@@ -18,7 +18,8 @@ type FileState = (u32, (i64, i64), Vec<u8>);
 
 impl Fixture {
     pub(super) fn new() -> Self {
-        let (home, s3) = (tempfile::tempdir().unwrap(), free_ports(2));
+        let home = tempfile::tempdir().unwrap();
+        let s3 = free_ports(2);
         generate(&home.path().join("one"), 1, s3);
         let fixture = Fixture { home, s3, resources: Vec::new() };
         // A single node would listen on the default admin port, which concurrent tests may be using.

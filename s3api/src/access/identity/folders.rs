@@ -30,7 +30,9 @@ pub struct Folder {
 impl Identity {
     /// The prefixes that the caller's grant or policies open in a bucket, in order.
     pub fn folders(&self, bucket: &BucketInfo, context: &Context) -> Vec<Folder> {
-        let (caller, rules, facts) = (self.caller(), Rules::default(), ContextFacts::new(context));
+        let caller = self.caller();
+        let rules = Rules::default();
+        let facts = ContextFacts::new(context);
         let is_allowed = |action, grant, prefix: &str| {
             let key = format!("{prefix}a");
             let request = Request::InBucket(AccessRequest {

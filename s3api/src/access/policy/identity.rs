@@ -170,7 +170,8 @@ impl IdentityPolicy {
     }
 
     fn add(&mut self, elements: &Elements<'_>) -> Result<(), String> {
-        let (mut s3_actions, mut other_actions) = (Vec::new(), Vec::new());
+        let mut s3_actions = Vec::new();
+        let mut other_actions = Vec::new();
         for action in &elements.actions.items {
             match action.split_once(':') {
                 None if *action == "*" => s3_actions.push(*action),
@@ -191,7 +192,8 @@ impl IdentityPolicy {
 
     /// `is_open_ended` means that the statement also covers services that it does not name.
     fn add_s3(&mut self, elements: &Elements<'_>, names: &[&str], is_open_ended: bool) -> Result<(), String> {
-        let (effect, negated) = (elements.effect, elements.actions.negated);
+        let effect = elements.effect;
+        let negated = elements.actions.negated;
         let conditions = elements.conditions.clone()?;
         let resources = elements.resources.as_ref().ok_or("Resource is missing")?;
         let paths = self.s3_paths(elements, resources)?;
@@ -201,7 +203,8 @@ impl IdentityPolicy {
         }
         let has_buckets = resources.negated || paths.iter().any(|path| !path.contains('/'));
         let has_objects = resources.negated || paths.iter().any(|path| path.contains(['/', '*', '?']));
-        let (mut listed, mut bucket_denials) = (BTreeSet::new(), BTreeSet::new());
+        let mut listed = BTreeSet::new();
+        let mut bucket_denials = BTreeSet::new();
         for name in names {
             let expanded = match actions::expand_for_identity(name) {
                 Ok(expanded) => expanded,
@@ -215,7 +218,8 @@ impl IdentityPolicy {
                 continue;
             }
             let has_kind = |kind| expanded.iter().any(|(_, other)| *other == kind);
-            let (on_buckets, on_objects) = (has_kind(ResourceKind::Bucket), has_kind(ResourceKind::Object));
+            let on_buckets = has_kind(ResourceKind::Bucket);
+            let on_objects = has_kind(ResourceKind::Object);
             if !on_buckets && !has_objects {
                 let problem = format!("Action: \"{name}\" applies to objects, such as \"arn:aws:s3:::BUCKET/*\"");
                 self.ignore(elements, false, problem)?;
@@ -284,7 +288,8 @@ impl IdentityPolicy {
     }
 
     fn add_services(&mut self, elements: &Elements<'_>, names: &[&str]) -> Result<(), String> {
-        let (is_denial, negated) = (elements.effect == Effect::Deny, elements.actions.negated);
+        let is_denial = elements.effect == Effect::Deny;
+        let negated = elements.actions.negated;
         let named = || names.iter().copied().filter(move |_| !negated);
         for name in named().filter(|name| is_denial && !name.eq_ignore_ascii_case("kms:*")) {
             let pattern = Pattern::parse(name, Wildcards::Yes)?;
@@ -356,7 +361,10 @@ impl<'j> Elements<'j> {
         let Json::Map(members) = json else {
             return Err("must be a JSON object".to_owned());
         };
-        let (mut effect, mut actions, mut resources, mut conditions) = (None, None, None, Ok(Vec::new()));
+        let mut effect = None;
+        let mut actions = None;
+        let mut resources = None;
+        let mut conditions = Ok(Vec::new());
         for (name, value) in members {
             let in_element = |reason: &str| format!("{name}: {reason}");
             let selection = || {

@@ -38,7 +38,8 @@ pub(super) fn statements(json: &Json) -> Result<Vec<(String, &Json)>, String> {
     let Json::Map(members) = json else {
         return Err("The policy must be a JSON object".to_owned());
     };
-    let (mut version, mut statements) = (None, None);
+    let mut version = None;
+    let mut statements = None;
     for (name, value) in members {
         match name.as_str() {
             // MinIO exports a missing version as an empty one, and writes "ID".
@@ -99,8 +100,11 @@ fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Stat
     let Json::Map(members) = json else {
         return Err("must be a JSON object".to_owned());
     };
-    let (mut effect, mut principal_element, mut action_element, mut resource_element, mut conditions) =
-        (None, None, None, None, Vec::new());
+    let mut effect = None;
+    let mut principal_element = None;
+    let mut action_element = None;
+    let mut resource_element = None;
+    let mut conditions = Vec::new();
     for (name, value) in members {
         let in_element = |reason: String| format!("{name}: {reason}");
         let negated = name.starts_with("Not");
@@ -145,8 +149,8 @@ fn parse_statement(json: &Json, label: &str, bucket: &BucketName) -> Result<Stat
     let resources = resource_element.ok_or_else(|| missing("Resource"))?;
     let can_match_kind =
         |kind| resources.negated || resources.items.iter().any(|pattern| can_match(pattern, kind, bucket));
-    let (matches_bucket, matches_objects) =
-        (can_match_kind(ResourceKind::Bucket), can_match_kind(ResourceKind::Object));
+    let matches_bucket = can_match_kind(ResourceKind::Bucket);
+    let matches_objects = can_match_kind(ResourceKind::Object);
     let mut listed_actions = BTreeSet::new();
     for text in action_patterns.iter().filter(|text| actions::minio_action(text).is_none()) {
         let expanded =
@@ -226,7 +230,8 @@ fn parse_principal(name: &str) -> Option<Principal> {
                 // Ceph names sessions with the service `iam`.
                 [_, "iam" | "sts", "", _, resource] if resource.starts_with("assumed-role/") => {
                     let (role, name) = resource.strip_prefix("assumed-role/")?.split_once('/')?;
-                    let (role, name) = (role.to_owned(), name.to_owned());
+                    let role = role.to_owned();
+                    let name = name.to_owned();
                     return (is_plain(&role) && is_plain(&name)).then_some(Principal::Session { role, name });
                 }
                 [_, "iam", "", _, resource] => resource.strip_prefix("user/").or(resource.strip_prefix("role/"))?,

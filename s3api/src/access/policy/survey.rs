@@ -79,7 +79,8 @@ impl Statement {
             && self.match_caller(caller) >= required
             && self.match_resources(survey, resource, meter) >= required
             && (self.conditions.iter()).all(|condition| survey.match_condition(condition, meter) >= required);
-        let (patterns, is_personal) = (&self.resources.items, |pattern: &Pattern| pattern.keys().any(Key::is_personal));
+        let patterns = &self.resources.items;
+        let is_personal = |pattern: &Pattern| pattern.keys().any(Key::is_personal);
         if applies && survey.is_role && !self.resources.negated && patterns.iter().any(is_personal) {
             let texts: Vec<String> = patterns.iter().map(Pattern::describe).collect();
             survey.personal.lock().insert(address, texts.join(" and "));
@@ -148,7 +149,8 @@ impl Survey {
             && let (Some(patterns), Some(id)) = (condition.patterns(), facts.values(condition.key()).first())
         {
             let names_session = patterns.iter().any(|pattern| pattern.may_match_longer(&format!("{id}:")));
-            let (holds, has_variables) = (condition.holds(facts), condition.keys().count() > 1);
+            let holds = condition.holds(facts);
+            let has_variables = condition.keys().count() > 1;
             return Match::new(holds || names_session || has_variables, holds && !has_variables);
         }
         if condition.keys().all(|key| self.is_constant(key)) {

@@ -28,7 +28,8 @@ impl Facts for Request {
 /// Evaluates a `Deny` that never matches for 1,000 keys of one request. Returns how many evaluations stay within the
 /// limits.
 fn count_completed_decisions(resources: Value, condition: Value, user_agent: String, key: &str) -> usize {
-    let (bucket, caller) = (bucket(&[]), caller("anna"));
+    let bucket = bucket(&[]);
+    let caller = caller("anna");
     let statement =
         json!({"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": resources, "Condition": condition});
     let policy = Policy::parse(&policy_of(statement).to_string(), &bucket.name).unwrap();

@@ -103,7 +103,8 @@ pub(super) async fn delete(server: &Backend, mut request: S3Request) -> Result<O
     let body = request.take_body();
     let authorizer = BatchAuthorizer::new(server, &request, Action::Write).await?;
     let body = read_body(body, &request, BODY_MAX_BYTES).await?;
-    let (account, state_bytes) = (request.account(), entries_in(&body, WRITES_MAX) * ENTRY_BYTES + body.len());
+    let account = request.account();
+    let state_bytes = entries_in(&body, WRITES_MAX) * ENTRY_BYTES + body.len();
     let _memory = budget::reserve_for_stream(account, 2 * state_bytes).await?;
     let deletions: Vec<Deletion> = parse_batch(&body, WRITES_MAX)?;
     drop(body);
@@ -170,7 +171,9 @@ async fn delete_range(
     bucket: &BucketInfo,
     account: Account,
 ) -> Result<usize, StoreError> {
-    let (mut scan, mut page_bytes, mut deleted) = (Scan::new(search), 0, 0);
+    let mut scan = Scan::new(search);
+    let mut page_bytes = 0;
+    let mut deleted = 0;
     loop {
         let attempt = || async {
             let page = scan.read_page(store, bucket).await?;

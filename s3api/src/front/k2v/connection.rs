@@ -116,7 +116,9 @@ impl Session {
         connection: Rewind<Stream>,
         shutdown: impl Future<Output = ()>,
     ) -> Option<(Rewind<Stream>, Parked)> {
-        let (handler, activity, parked) = (self.handler.clone(), self.activity.clone(), Arc::clone(&self.parked));
+        let handler = self.handler.clone();
+        let activity = self.activity.clone();
+        let parked = Arc::clone(&self.parked);
         let socket = TokioIo::new(Socket::new(connection, activity.clone()));
         let mut http = http1::Builder::new()
             .header_read_timeout(None)
@@ -155,8 +157,11 @@ impl Service<Request<Incoming>> for Session {
         let client = self.handler.config().proxies.client(self.peer, request.headers());
         request.extensions_mut().insert(client);
         let requires_tls = local::requires_tls(&self.peer, &request);
-        let (handler, activity, parked) = (self.handler.clone(), self.activity.clone(), Arc::clone(&self.parked));
-        let (version, placeholder) = (request.version(), placeholder(&request));
+        let handler = self.handler.clone();
+        let activity = self.activity.clone();
+        let parked = Arc::clone(&self.parked);
+        let version = request.version();
+        let placeholder = placeholder(&request);
         Box::pin(async move {
             let open = activity.open_request(version, RequestSize::of(&request));
             if requires_tls {

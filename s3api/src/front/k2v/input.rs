@@ -111,7 +111,8 @@ impl<'de, T: DeserializeOwned> Visitor<'de> for BoundedArray<T> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Vec<T>, A::Error> {
-        let (limit, mut entries) = (self.0, Vec::new());
+        let limit = self.0;
+        let mut entries = Vec::new();
         while let Some(entry) = array.next_element()? {
             if entries.len() == limit {
                 return Err(A::Error::custom(format!("the batch exceeds the limit of {limit} entries")));

@@ -38,7 +38,8 @@ enum Format {
 
 pub(super) async fn read(server: &Backend, request: S3Request) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::Read).await?;
-    let (key, format) = (item_key(&request)?, Format::accepted(&request.headers)?);
+    let key = item_key(&request)?;
+    let format = Format::accepted(&request.headers)?;
     check_read_mode(&request.headers)?;
     let item = meter::respond(request.account(), || server.store.read_item(&bucket, &key)).await?;
     Ok(Outcome::Response(format.response(&item.ok_or(Code::NoSuchKey)?)))
@@ -46,7 +47,8 @@ pub(super) async fn read(server: &Backend, request: S3Request) -> Result<Outcome
 
 pub(super) async fn poll(server: &Arc<Backend>, request: S3Request, shutdown: Shutdown) -> Result<Outcome, S3Error> {
     let bucket = authorize(server, &request, Permission::Read).await?;
-    let (key, format) = (item_key(&request)?, Format::accepted(&request.headers)?);
+    let key = item_key(&request)?;
+    let format = Format::accepted(&request.headers)?;
     check_read_mode(&request.headers)?;
     let timeout = input::poll_timeout(input::parameter(&request.query, "timeout", "a whole number of seconds")?);
     let token = request.query.get("causality_token").unwrap_or_default().to_owned();

@@ -111,7 +111,8 @@ pub(super) async fn stream(
 }
 
 async fn next_chunk(document: &mut impl Document, account: Account) -> Result<(Bytes, bool), StoreError> {
-    let (mut out, mut is_complete) = (Vec::new(), false);
+    let mut out = Vec::new();
+    let mut is_complete = false;
     while !is_complete && out.len() < CHUNK_BYTES {
         is_complete = document.write_next(account, &mut out).await?;
     }

@@ -153,7 +153,8 @@ impl K2v {
     /// Handles a request up to the point at which a poll would wait.
     async fn start(&self, request: Request<Incoming>, activity: &Activity) -> Progress {
         let (parts, incoming) = request.into_parts();
-        let (server, version) = (&self.0.server, parts.version);
+        let server = &self.0.server;
+        let version = parts.version;
         let mut exchange = self.begin_exchange(&parts, incoming, activity);
         let path = parts.uri.path();
         let target = route::target(path.strip_prefix(self.0.prefix).unwrap_or(path));
@@ -184,7 +185,8 @@ impl K2v {
     }
 
     fn begin_exchange(&self, parts: &Parts, incoming: Incoming, activity: &Activity) -> Exchange {
-        let (config, path) = (self.config(), parts.uri.path());
+        let config = self.config();
+        let path = parts.uri.path();
         let mut raw_body = RawBody::new(incoming, parts, activity);
         raw_body.details.peer = parts.extensions.get().copied().unwrap_or_default();
         let is_health_check = [HEALTH_PATH, SERVING_PATH].contains(&path) && Probe::from_request(parts).is_some();
@@ -214,7 +216,9 @@ impl K2v {
         target: &Result<Target, S3Error>,
         exchange: &mut Exchange,
     ) -> Result<Outcome, S3Error> {
-        let (server, config, raw_body) = (&self.0.server, self.config(), &exchange.raw_body);
+        let server = &self.0.server;
+        let config = self.config();
+        let raw_body = &exchange.raw_body;
         if exchange.is_health_check {
             let probe = Probe::from_request(&parts).unwrap_or(Probe::Readiness);
             return Ok(Outcome::Response(server.probe_response(probe).await));

@@ -140,8 +140,11 @@ impl Document for ReadIndexResponse {
         if let Some(query) = self.query.take() {
             json::open_array_field(out, &query, "partitionKeys");
         }
-        let (store, cursor) = (&*self.server.store, &mut self.cursor);
-        let (bucket, range, limit) = (&self.bucket, &cursor.range, cursor.page_limit);
+        let store = &*self.server.store;
+        let cursor = &mut self.cursor;
+        let bucket = &self.bucket;
+        let range = &cursor.range;
+        let limit = cursor.page_limit;
         let (page, _memory) =
             meter::read(account, &mut cursor.page_bytes, || store.read_index(bucket, range, limit)).await?;
         Ok(cursor.write_page(out, page, |out, pk, counts| {
@@ -213,14 +216,19 @@ pub(super) async fn poll(
     let body = read_body(request.take_body(), &request, POLL_BODY_MAX_BYTES).await?;
     let query: PollQuery = input::parse_object(&body)?;
     let range = key_range(query.prefix.as_deref(), query.start.as_deref(), query.end.as_deref(), false)?;
-    let (marker, timeout) = (query.seen_marker, input::poll_timeout(query.timeout));
+    let marker = query.seen_marker;
+    let timeout = input::poll_timeout(query.timeout);
     check_length("seen marker", marker.as_deref().map_or(0, str::len), MARKER_MAX_BYTES)?;
     let mut wait = Wait::new(server, &request, &bucket, marker.as_deref().unwrap_or_default(), shutdown).await?;
     drop(body);
-    let (server, partition, can_wait) = (Arc::clone(server), request.object_key()?, marker.is_some());
+    let server = Arc::clone(server);
+    let partition = request.object_key()?;
+    let can_wait = marker.is_some();
     let requester = request.body.raw_body.requester();
     let poll = Box::pin(async move {
-        let (store, partition, marker) = (&*server.store, partition.as_str(), marker.as_deref());
+        let store = &*server.store;
+        let partition = partition.as_str();
+        let marker = marker.as_deref();
         let poll = |timeout| store.poll_range(&bucket, partition, &range, marker, timeout);
         let Some(first) = wait.run(&server, timeout, poll).await? else {
             return Ok(S3Response::empty(StatusCode::NOT_MODIFIED));

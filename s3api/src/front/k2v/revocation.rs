@@ -88,7 +88,8 @@ impl Revocation {
         });
         let mut channels = server.grants.lock();
         if let Some((grant, sender)) = channels.get_key_value(&grant) {
-            let (grant, error) = (Arc::clone(grant), sender.subscribe());
+            let grant = Arc::clone(grant);
+            let error = sender.subscribe();
             return Ok(Revocation { grant, error });
         }
         let (sender, error) = watch::channel(None);

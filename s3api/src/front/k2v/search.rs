@@ -146,7 +146,8 @@ impl ReadBatchResponse {
         &mut self,
         account: Account,
     ) -> Result<(Vec<Scan>, Vec<RangePage<Item>>, Reservation), StoreError> {
-        let (store, bucket) = (&*self.server.store, &self.bucket);
+        let store = &*self.server.store;
+        let bucket = &self.bucket;
         loop {
             let scans: Vec<Scan> = (self.queued.iter().take(self.group_size).cloned().map(Scan::new)).collect();
             let attempt =
@@ -192,7 +193,9 @@ impl ReadBatchResponse {
 impl Document for ReadBatchResponse {
     async fn write_next(&mut self, account: Account, out: &mut Vec<u8>) -> Result<bool, StoreError> {
         if let Some(mut scan) = self.current.take() {
-            let (store, bucket, mut page_bytes) = (&*self.server.store, &self.bucket, scan.cursor.page_bytes);
+            let store = &*self.server.store;
+            let bucket = &self.bucket;
+            let mut page_bytes = scan.cursor.page_bytes;
             let (page, _memory) = meter::read(account, &mut page_bytes, || scan.read_page(store, bucket)).await?;
             scan.cursor.page_bytes = page_bytes;
             self.write_page(out, scan, page);

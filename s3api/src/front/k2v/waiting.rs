@@ -58,7 +58,8 @@ impl Wait {
         timeout: Duration,
         poll: impl Fn(Duration) -> F,
     ) -> Result<Option<(T, Reservation)>, S3Error> {
-        let (poll, account) = (&poll, self.account);
+        let poll = &poll;
+        let account = self.account;
         let metered_poll = move |timeout: Duration| async move {
             let deadline = now() + timeout;
             let attempt = move || poll(deadline.saturating_duration_since(now()).max(poll_timeout(Some(0))));
@@ -104,7 +105,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_shutdown_repeats_a_poll_that_has_no_result_yet() {
-        let (timeout, (_sender, stopping)) = (Duration::from_secs(300), watch::channel(true));
+        let timeout = Duration::from_secs(300);
+        let (_sender, stopping) = watch::channel(true);
         let poll = |limit| async move { if limit == timeout { pending().await } else { limit } };
         assert_eq!(Shutdown(stopping).poll(timeout, poll).await, Duration::from_secs(1));
     }

@@ -55,7 +55,8 @@ impl WebsiteServer {
 
     async fn handle(&self, request: Request<Incoming>, activity: &Activity) -> Response<ResponseBody> {
         let (parts, incoming) = request.into_parts();
-        let (started, server) = (now(), &self.server);
+        let started = now();
+        let server = &self.server;
         let raw_body = RawBody::new(incoming, &parts, activity);
         raw_body.details.record_operation(OPERATION);
         let response_context = ResponseContext {

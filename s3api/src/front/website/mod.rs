@@ -189,7 +189,8 @@ impl WebsiteServer {
             let Some(next) = current.follow(&location) else {
                 return false;
             };
-            let (secure, response) = (next.origin.secure, self.serve_page(&probe, pages, &next).await);
+            let secure = next.origin.secure;
+            let response = self.serve_page(&probe, pages, &next).await;
             let Some(next_location) = response.ok().as_ref().and_then(redirect_location) else {
                 return false;
             };
@@ -316,7 +317,8 @@ impl WebsiteServer {
         key: &ObjectKey,
         headers: HeaderMap,
     ) -> Result<(&'static Operation, S3Request), S3Error> {
-        let (target, query) = (Target::Object(fetch.bucket.name.clone(), key.clone()), Query::default());
+        let target = Target::Object(fetch.bucket.name.clone(), key.clone());
+        let query = Query::default();
         let method = if fetch.is_probe { &Method::HEAD } else { &fetch.parts.method };
         let operation = Operation::from_request(method, &target, &query, &headers)?;
         let now = (self.server.config.clock)();

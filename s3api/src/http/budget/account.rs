@@ -109,7 +109,8 @@ mod tests {
             let caller = Caller::Key(AccessKey(key.to_owned()));
             Account::new(&caller, Some([192, 0, 2, host].into()), operation).with_size(bytes)
         };
-        let (mut ledger, holder) = (Ledger::new(), account("a", 1, "PutObject", 1024));
+        let mut ledger = Ledger::new();
+        let holder = account("a", 1, "PutObject", 1024);
         ledger.add(holder, 10);
         let accounts = [
             account("b", 1, "PutObject", 1024),

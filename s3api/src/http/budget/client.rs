@@ -65,7 +65,8 @@ impl Client {
 
     /// Records that a chunk of this size was transferred.
     pub(super) fn finish_transfer(&self, bytes: usize) {
-        let (now, mut progress) = (now(), self.progress.lock());
+        let now = now();
+        let mut progress = self.progress.lock();
         let credit = Duration::from_micros(bytes as u64 * 1_000_000 / MIN_BYTES_PER_S);
         let lag = progress.lag + progress.waiting_time(now).unwrap_or_default();
         progress.lag = lag.saturating_sub(credit).min(LAG_MAX);

@@ -60,7 +60,8 @@ impl Buffer {
     /// Enlarges the buffer to `capacity` bytes. It waits for its first reservation, but fails if that cannot grow,
     /// because documents that hold memory would otherwise wait for each other.
     pub(crate) async fn grow(&mut self, capacity: usize) -> Result<(), S3Error> {
-        let (pool, bytes) = (self.pool, self.coverage.charge_bytes(capacity));
+        let pool = self.pool;
+        let bytes = self.coverage.charge_bytes(capacity);
         let account = self.requester.account.with_size(bytes);
         if self.client.is_some() {
             if !pool.try_resize(&mut self.document.reservation, account, bytes, 0) {
@@ -80,7 +81,8 @@ impl Buffer {
 
     /// Appends the next chunk of a document of at most `size_max` bytes.
     pub(crate) async fn append(&mut self, chunk: &[u8], size_max: usize) -> Result<(), S3Error> {
-        let (size, capacity) = (self.document.bytes.len() + chunk.len(), self.document.bytes.capacity());
+        let size = self.document.bytes.len() + chunk.len();
+        let capacity = self.document.bytes.capacity();
         if size > capacity {
             self.grow((2 * capacity).min(size_max).max(size)).await?;
         }
@@ -139,7 +141,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_documents_all_complete_within_the_budget() {
-        let (pool, receiving) = (pool(), Cell::new(0));
+        let pool = pool();
+        let receiving = Cell::new(0);
         let receive = async |_| {
             let mut buffer = declared(pool, MIB).await;
             receiving.set(receiving.get() + 1);
@@ -170,7 +173,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn document_of_unknown_length_grows_until_the_memory_is_exhausted() {
-        let (mut buffer, chunk) = (buffer(pool()), vec![0; MIB / 2]);
+        let mut buffer = buffer(pool());
+        let chunk = vec![0; MIB / 2];
         for _ in 0..4 {
             buffer.append(&chunk, 16 * MIB).await.unwrap();
         }

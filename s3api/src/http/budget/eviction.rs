@@ -61,7 +61,8 @@ impl Holders {
     pub(super) fn evict(&mut self, ledger: &Ledger, mut bytes: usize, demand: Demand, now: Instant) -> bool {
         let mut candidates = Vec::new();
         for holder in self.by_id.values() {
-            let (rank, load) = (holder.client.rank(now), ledger.load(holder.account));
+            let rank = holder.client.rank(now);
+            let load = ledger.load(holder.account);
             if holder.client.is_evicted() {
                 bytes = bytes.saturating_sub(holder.bytes);
             } else if demand.outweighs(rank, load) {

@@ -43,7 +43,8 @@ pub(crate) fn hold(response: Response<ResponseBody>, slot: Option<Reservation>) 
 fn admit_to(pool: &'static Pool, address: Option<IpAddr>, connections_max: usize) -> Option<Reservation> {
     // A low limit on connections must not prevent multiplexing, which a proxy uses instead of connections.
     const REQUESTS_MIN: usize = 1024;
-    let (mut reservation, units) = (Reservation::default(), TOTAL_UNITS / connections_max.max(REQUESTS_MIN));
+    let mut reservation = Reservation::default();
+    let units = TOTAL_UNITS / connections_max.max(REQUESTS_MIN);
     let is_admitted = pool.try_resize(&mut reservation, Account::anonymous(address), units, 0);
     is_admitted.then_some(reservation)
 }
@@ -58,7 +59,8 @@ mod tests {
         let fill = |host: u8| -> Vec<_> {
             std::iter::from_fn(|| admit_to(pool, Some([192, 0, 2, host].into()), 4096)).collect()
         };
-        let (first, second) = (fill(1), fill(2));
+        let first = fill(1);
+        let second = fill(2);
         assert!(first.len() > 3900 && second.len() > 50 && first.len() + second.len() <= 4096);
         drop(first);
         assert!(!fill(1).is_empty());

@@ -163,7 +163,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn concurrent_reads_all_finish_and_hold_no_more_than_the_budget() {
-        let (held_mib, peak_mib) = (Cell::new(0), Cell::new(0));
+        let held_mib = Cell::new(0);
+        let peak_mib = Cell::new(0);
         let client = async |_| {
             let attempt = || async {
                 record_received(|| 1 << 20);

@@ -146,7 +146,8 @@ impl Pool {
         bytes: usize,
         limit: Duration,
     ) -> Result<Reservation, StoreError> {
-        let (bytes, mut reservation) = (bytes.min(self.total_bytes() / 4 * 3), Reservation::default());
+        let bytes = bytes.min(self.total_bytes() / 4 * 3);
+        let mut reservation = Reservation::default();
         if self.try_resize(&mut reservation, account, bytes, 0) {
             Ok(reservation)
         } else {
@@ -155,10 +156,12 @@ impl Pool {
     }
 
     async fn wait(&'static self, account: Account, bytes: usize, limit: Duration) -> Result<Reservation, StoreError> {
-        let ((sender, mut receiver), since) = (oneshot::channel(), now());
+        let (sender, mut receiver) = oneshot::channel();
+        let since = now();
         // The ticket is dropped before the receiver, so that no reservation is dropped under the pool's lock.
         let _ticket = self.enqueue(account, Waiter { bytes, since, sender });
-        let (deadline, mut interval) = (since + limit, EVICTION_DELAY);
+        let deadline = since + limit;
+        let mut interval = EVICTION_DELAY;
         loop {
             match timeout(interval, &mut receiver).await {
                 Ok(result) => return result.map_err(|_| StoreError::SlowDown),
@@ -293,7 +296,8 @@ impl State {
         let Some(next) = self.next().filter(|next| now >= next.since + EVICTION_DELAY) else {
             return;
         };
-        let (load, bytes) = (next.cost - next.bytes, next.bytes);
+        let load = next.cost - next.bytes;
+        let bytes = next.bytes;
         let demand = Demand::Request {
             load,
             bytes,

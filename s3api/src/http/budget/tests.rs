@@ -117,7 +117,8 @@ async fn endless_fast_transfers_do_not_starve_another_client() {
 #[tokio::test(start_paused = true)]
 async fn memory_goes_to_the_lowest_load_and_size_and_then_to_the_oldest_request() {
     let pool = new_pool(100);
-    let (_held, mut current) = (pool.overdraw(key("a"), 10), pool.overdraw(key("d"), 90));
+    let _held = pool.overdraw(key("a"), 10);
+    let mut current = pool.overdraw(key("d"), 90);
     let requests = [("a", 51), ("a", 50), ("b", 70), ("c", 60), ("e", 60)];
     let mut waiters = requests.map(|(name, bytes)| pool.reserve(key(name), bytes, WAIT_MAX).boxed());
     assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
@@ -144,7 +145,8 @@ async fn request_that_fails_or_is_dropped_leaves_nothing_reserved() {
     let held = pool.overdraw(key("a"), 50);
     let reserve = |bytes| pool.reserve(key("b"), bytes, WAIT_MAX).boxed();
     assert_eq!(reserve(60).await.err(), Some(StoreError::SlowDown));
-    let (mut large, mut small) = (reserve(500), reserve(10));
+    let mut large = reserve(500);
+    let mut small = reserve(10);
     assert!((&mut large).now_or_never().is_none() && (&mut small).now_or_never().is_none());
     drop(large);
     assert_eq!(pool.reserved_bytes(), 60);
@@ -210,7 +212,8 @@ async fn slow_clients_are_evicted_only_if_and_as_far_as_a_request_gets_their_mem
 #[tokio::test(start_paused = true)]
 async fn busy_client_evicts_a_modest_one_only_if_that_has_stalled() {
     let pool = new_pool(100);
-    let (_busy, (modest, _memory)) = (pool.overdraw(key("a"), 80), holder(pool, key("b"), 20));
+    let _busy = pool.overdraw(key("a"), 80);
+    let (modest, _memory) = holder(pool, key("b"), 20);
     assert!(pool.reserve(key("a"), 10, WAIT_MAX).await.is_err());
     assert!(!modest.is_evicted());
     sleep(WAIT_MAX).await;

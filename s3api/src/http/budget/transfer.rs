@@ -89,7 +89,8 @@ pub(crate) async fn download(
     length: u64,
     requester: &Requester,
 ) -> Result<ByteStream, StoreError> {
-    let (account, length) = (requester.account, usize::try_from(length).unwrap_or(usize::MAX));
+    let account = requester.account;
+    let length = usize::try_from(length).unwrap_or(usize::MAX);
     let reservation = if length <= UNCHARGED_BODY_MAX_BYTES {
         return Ok(body);
     } else if length <= INLINE_MAX_BYTES {
@@ -224,7 +225,8 @@ mod tests {
 
     #[tokio::test]
     async fn server_waits_for_the_client_while_any_chunk_is_unsent() {
-        let (client, data) = (Client::new(&Activity::new(1, 1)), Bytes::from(vec![7; CHUNK_BYTES + 1]));
+        let client = Client::new(&Activity::new(1, 1));
+        let data = Bytes::from(vec![7; CHUNK_BYTES + 1]);
         let mut chunks: Vec<Bytes> = buffered(data.clone(), Account::default(), &client).try_collect().await.unwrap();
         let later = now() + Duration::from_secs(60);
         assert!(chunks.len() == 2 && chunks.concat() == data);
@@ -238,7 +240,8 @@ mod tests {
     #[tokio::test]
     async fn downloads_read_less_at_once_as_memory_becomes_scarce() {
         let requester = Requester::for_test(Account::default());
-        let (mut downloads, mut sizes) = (Vec::new(), Vec::new());
+        let mut downloads = Vec::new();
+        let mut sizes = Vec::new();
         for _ in 0..200 {
             let body = stream::repeat_with(|| Ok(Bytes::from(vec![0; read_size(BLOCK_BYTES) >> 10])));
             let mut body = download(Box::pin(body), 1 << 30, &requester).await.unwrap();

@@ -212,7 +212,8 @@ impl Activity {
             self.0.state.lock().arrival = None;
         }
         loop {
-            let (now, deadline) = (now(), self.0.state.lock().deadline(self.0.limits));
+            let now = now();
+            let deadline = self.0.state.lock().deadline(self.0.limits);
             if deadline <= now {
                 return;
             }

@@ -76,7 +76,8 @@ mod tests {
 
     #[tokio::test]
     async fn next_batch_is_accepted_only_after_other_tasks_have_run() {
-        let (mut arrivals, listener) = (Arrivals::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let mut arrivals = Arrivals::default();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let connect = |_| std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let _clients: Vec<_> = (0..=BATCH_CONNECTIONS).map(connect).collect();
         for _ in 0..BATCH_CONNECTIONS {
@@ -93,7 +94,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn connections_stay_in_the_backlog_until_earlier_ones_are_read_silent_or_closed() {
-        let (mut arrivals, listener) = (Arrivals::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let mut arrivals = Arrivals::default();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let add = |arrivals: &Arrivals| {
             let connection = Activity::new(60_000, 60_000);
             arrivals.add(&connection);

@@ -19,7 +19,8 @@ pub(crate) async fn run(mut connection: Connection, activity: Activity, download
     };
     while let Some(sending) = run_until(connection, || activity.is_downloading()).await {
         // Dropping a `JoinSet` aborts its task.
-        let (mut tasks, activity) = (JoinSet::new(), activity.clone());
+        let mut tasks = JoinSet::new();
+        let activity = activity.clone();
         tasks.spawn_on(run_until(sending, move || !activity.is_downloading()), &downloads);
         let Some(Ok(Some(returned))) = tasks.join_next().await else {
             return;
@@ -52,15 +53,18 @@ mod tests {
     #[test]
     fn connection_changes_runtime_only_for_downloads_and_ends_with_its_caller() {
         let downloads = Builder::new_multi_thread().build().unwrap();
-        let (activity, home_thread) = (Activity::new(1, 1), thread::current().id());
-        let ((sender, receiver), (alive, ended)) = (oneshot::channel(), oneshot::channel::<()>());
+        let activity = Activity::new(1, 1);
+        let home_thread = thread::current().id();
+        let (sender, receiver) = oneshot::channel();
+        let (alive, ended) = oneshot::channel::<()>();
         let connection_activity = activity.clone();
         let connection = Box::pin(async move {
             let response = |version, length: u64| {
                 let response = Response::builder().header("content-length", length).body(());
                 connection_activity.open_request(version, Default::default()).attach_to(response.unwrap())
             };
-            let (_alive, mut has_moved) = (alive, Vec::new());
+            let _alive = alive;
+            let mut has_moved = Vec::new();
             for (version, length) in [(Version::HTTP_11, 1 << 30), (Version::HTTP_11, 1), (Version::HTTP_2, 1 << 30)] {
                 let _open = response(version, length);
                 yield_now().await;

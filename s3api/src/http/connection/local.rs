@@ -24,7 +24,8 @@ const REJECTION: &str = "This port requires TLS: use https:// instead of http://
 /// The local port of a connection, if its client is on this machine and does not start a TLS handshake. Waits for the
 /// first byte of such a client.
 pub(crate) async fn plain_connection_port(stream: &TcpStream) -> Option<u16> {
-    let (local, client) = (stream.local_addr().ok()?, stream.peer_addr().ok()?.ip());
+    let local = stream.local_addr().ok()?;
+    let client = stream.peer_addr().ok()?.ip();
     if !client.to_canonical().is_loopback() && client != local.ip() {
         return None;
     }

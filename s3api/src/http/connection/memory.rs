@@ -125,7 +125,8 @@ impl ConnectionMemory {
 
     /// Closes connections until a sixteenth of the memory is free, so that they are not sorted for every request.
     pub(super) fn close_excess(&self) {
-        let (now, mut registry) = (now(), self.registry.lock());
+        let now = now();
+        let mut registry = self.registry.lock();
         if registry.warned_at.is_none_or(|last| now >= last + WARNING_INTERVAL) {
             registry.warned_at = Some(now);
             warn!("memory for connections exhausted; closing idle and slow connections first");
@@ -183,11 +184,15 @@ mod tests {
     async fn idle_connections_are_closed_first_then_slow_then_large_and_then_new_ones() {
         let memory = new_memory(2 * MIB);
         let small = || open(memory, Version::HTTP_11, (0, 0));
-        let (old, (idle, _), slow) = (small(), small(), small());
+        let old = small();
+        let (idle, _) = small();
+        let slow = small();
         slow.0.record_blocked();
-        let (headers, upload) = (open(memory, Version::HTTP_11, (60_000, 0)), open(memory, Version::HTTP_2, (0, MIB)));
+        let headers = open(memory, Version::HTTP_11, (60_000, 0));
+        let upload = open(memory, Version::HTTP_2, (0, MIB));
         let watched = [&idle, &slow.0, &upload.0, &headers.0, &old.0];
-        let (mut crowd, mut closed) = (Vec::new(), Vec::new());
+        let mut crowd = Vec::new();
+        let mut closed = Vec::new();
         for _ in 0..100 {
             sleep(Duration::from_secs(1)).await;
             crowd.push(small());
@@ -206,10 +211,12 @@ mod tests {
             (request.0).record_account(Account::new(&Caller::Anonymous, None, operation));
             request
         };
-        let (unread, slow) = (Activity::with_memory(1, 1, memory), request("UploadPart", MIB));
+        let unread = Activity::with_memory(1, 1, memory);
+        let slow = request("UploadPart", MIB);
         let slow_client = Client::new(&slow.0);
         slow_client.start_transfer();
-        let (mut crowd, mut others) = (Vec::new(), vec![request("ListObjects", 0)]);
+        let mut crowd = Vec::new();
+        let mut others = vec![request("ListObjects", 0)];
         sleep(Duration::from_secs(5)).await;
         for round in 0..200 {
             sleep(Duration::from_millis(1)).await;

@@ -107,11 +107,14 @@ mod tests {
         const ENLARGED_BYTES: usize = 400 << 10;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let size = RequestSize::of(&Request::new(Full::new(Bytes::from(vec![0; 1 << 20]))));
-        let (mut buffers, mut results) = (Vec::new(), Vec::new());
+        let mut buffers = Vec::new();
+        let mut results = Vec::new();
         for _ in 0..20 {
             let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            let (activity, mut buffer) = (Activity::new(1, 1), ReceiveBuffer::with_total(&TOTAL));
-            let (socket, _request) = (SockRef::from(&stream), activity.open_request(Version::HTTP_11, size));
+            let activity = Activity::new(1, 1);
+            let mut buffer = ReceiveBuffer::with_total(&TOTAL);
+            let socket = SockRef::from(&stream);
+            let _request = activity.open_request(Version::HTTP_11, size);
             socket.set_recv_buffer_size(ENLARGED_BYTES / 2).unwrap();
             buffer.record_read(CHECK_INTERVAL_BYTES, &stream, &activity);
             let is_closing = activity.must_announce_close(Version::HTTP_11);

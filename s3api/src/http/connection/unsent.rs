@@ -75,9 +75,11 @@ impl<C> Drop for AdaptiveLimit<C> {
 
 impl<C: AsyncRead + Unpin> AsyncRead for AdaptiveLimit<C> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (limit, before) = (&mut *self, buffer.filled().len());
+        let limit = &mut *self;
+        let before = buffer.filled().len();
         ready!(Pin::new(&mut limit.connection).poll_read(cx, buffer))?;
-        let (bytes, stream) = (buffer.filled().len() - before, (limit.socket)(&limit.connection));
+        let bytes = buffer.filled().len() - before;
+        let stream = (limit.socket)(&limit.connection);
         limit.receive_buffer.record_read(bytes, stream, &limit.activity);
         Poll::Ready(Ok(()))
     }
@@ -125,7 +127,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         for (is_blocked, expected) in [(false, Ok(0)), (true, Err(io::ErrorKind::ConnectionReset))] {
             let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            let (activity, (stream, _)) = (Activity::new(1, 1), listener.accept().await.unwrap());
+            let activity = Activity::new(1, 1);
+            let (stream, _) = listener.accept().await.unwrap();
             if is_blocked {
                 activity.record_blocked();
             }

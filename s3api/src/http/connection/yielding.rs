@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn downloads_yield_for_a_while_after_each_small_request() {
-        let (last, start) = (LastRequest(Mutex::new(None)), now());
+        let last = LastRequest(Mutex::new(None));
+        let start = now();
         for time in [start, start + YIELD_FOR] {
             assert!(!last.is_recent(time));
             last.record(time);

@@ -99,7 +99,8 @@ impl Authorizer<'_> {
             Verdict::Denied(reason) => reason.to_string(),
             Verdict::Allowed | Verdict::NeedsObject => "the decision depends on an object that was not read".to_owned(),
         };
-        let (bucket, object) = (self.bucket.name.as_str(), key.map(ObjectKey::as_str));
+        let bucket = self.bucket.name.as_str();
+        let object = key.map(ObjectKey::as_str);
         match &self.request.caller {
             Caller::Key(caller) => info!(key = caller.as_str(), action, bucket, object, rule, "access denied"),
             // Anyone can send anonymous requests, so they could flood the log.

@@ -10,7 +10,8 @@ use crate::s3::facts::Entry;
 impl Authorizer<'_> {
     /// Whether the caller has some way to write objects into the bucket, or is allowed to create it.
     pub(crate) fn is_shared_for_writing(&self) -> bool {
-        let (caller, rules) = (&self.request.caller, self.rules());
+        let caller = &self.request.caller;
+        let rules = self.rules();
         let is_allowed = |action, key: Option<&ObjectKey>| {
             self.evaluate(self.permission(action, Action::Write, key), Subject::None, None) == Verdict::Allowed
         };
@@ -46,7 +47,8 @@ impl Authorizer<'_> {
 
     /// Rejects a batch before its body is read, if the caller can perform none of `actions` on any key.
     pub(crate) fn require_batch_grant(&self, actions: &[&str], grant: Action) -> Result<(), S3Error> {
-        let (operation, has_grant) = (self.request.body.raw_body.details.operation_name(), self.has_grant(grant));
+        let operation = self.request.body.raw_body.details.operation_name();
+        let has_grant = self.has_grant(grant);
         let verdict = match self.identity() {
             Some(identity) if actions.iter().any(|action| identity.may_allow(action, has_grant)) => Verdict::Allowed,
             // No statement can name a batch operation as its action, so only an unreadable bucket policy denies it.

@@ -373,7 +373,8 @@ impl<'c> Authorizer<'c> {
         if let Some(action) = version_action {
             return evaluate(action);
         }
-        let (operation, policy) = (self.request.context.operation.name, self.rules().parsed_policy());
+        let operation = self.request.context.operation.name;
+        let policy = self.rules().parsed_policy();
         let is_named = policy.is_some_and(|policy| actions::is_minio_action(operation) && policy.covers(operation))
             || (self.identity())
                 .is_some_and(|identity| actions::is_minio_action(operation) && identity.covers(operation));

@@ -209,7 +209,8 @@ pub(crate) async fn handle(
     let bucket = request.authorize(server, required_grant(operation)).await?;
     let settings = server.store.settings(&bucket).await?;
     let rules = settings.rules(&bucket);
-    let (key, version) = (request.target.key().cloned(), request.version()?);
+    let key = request.target.key().cloned();
+    let version = request.version()?;
     let address = key.as_ref().map(|key| ObjectAddress { bucket: &bucket, key, version: version.as_ref() });
     let object = match address {
         Some(address) => Some(

@@ -43,7 +43,8 @@ pub(crate) async fn handle(
     request: S3Request,
 ) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, required_grant(operation)).await?;
-    let (key, mut version) = (request.object_key()?, request.version()?);
+    let key = request.object_key()?;
+    let mut version = request.version()?;
     if version.is_none() && Authorizer::for_authorized(&request, &bucket).rules().is_versioned {
         // The response names the version, so the operation must apply to exactly that one.
         let current = server.store.head_object(HeadObject::current(&bucket, &key)).await.result;
@@ -170,7 +171,8 @@ fn format_entry(Annotation { name, info }: &Annotation) -> String {
 
 async fn delete(server: &ServerState, request: &S3Request, object: ObjectAddress<'_>) -> Result<S3Response, S3Error> {
     let origin = request.origin()?;
-    let (name, condition) = (parse_name(request)?, parse_condition(request)?);
+    let name = parse_name(request)?;
+    let condition = parse_condition(request)?;
     let bypass = lock::bypass(server, request, &Authorizer::for_authorized(request, object.bucket), object).await?;
     let deleted = server.store.delete_annotation(&origin, object, &name, condition, bypass);
     deleted.await.map_err(|error| object_error(error, request, object.bucket))?;
@@ -206,12 +208,12 @@ pub(super) async fn copy_directive(
         Some("EXCLUDE") => return Ok(AnnotationDirective::Exclude),
         Some(other) => return Err(S3Error::argument(DIRECTIVE, other, "Unknown annotation directive.")),
     }
-    let (mut source_authorizer, authorizer) = (
-        Authorizer::for_bucket(request, server, &source.bucket.name, "x-amz-source-expected-bucket-owner").await?,
-        Authorizer::for_authorized(request, destination),
-    );
+    let mut source_authorizer =
+        Authorizer::for_bucket(request, server, &source.bucket.name, "x-amz-source-expected-bucket-owner").await?;
+    let authorizer = Authorizer::for_authorized(request, destination);
     source_authorizer.version = source.version.cloned();
-    let (read, write) = ("GetObjectAnnotation", "PutObjectAnnotation");
+    let read = "GetObjectAnnotation";
+    let write = "PutObjectAnnotation";
     if source_authorizer.allows(server, read, Action::Read, Some(source.key)).await?
         && authorizer.allows(server, write, Action::Write, request.target.key()).await?
     {

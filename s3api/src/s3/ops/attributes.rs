@@ -37,7 +37,8 @@ pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3R
         after: integer_header(&request.headers, MARKER)?.unwrap_or(0),
         limit: integer_header(&request.headers, MAX_PARTS)?.map_or(PARTS_MAX, |limit| PARTS_MAX.min(limit as usize)),
     };
-    let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
+    let authorizer = request.authorizer(server).await?;
+    let key = request.object_key()?;
     authorizer.authorize(server, Action::Read).await?;
     let head =
         HeadObject { needs_parts: requested.contains(&Attribute::Parts), ..HeadObject::new(authorizer.address(&key)) };

@@ -163,7 +163,8 @@ pub(super) async fn initialize(
     dialect: Option<Dialect>,
     mut settings: SettingsChange,
 ) -> Result<(), S3Error> {
-    let (origin, tags) = (request.origin()?, tags_in(&settings));
+    let origin = request.origin()?;
+    let tags = tags_in(&settings);
     let is_requested = tags.get(TAG).is_some();
     if let Some(dialect) = dialect {
         add_initial_settings(dialect, &mut settings);

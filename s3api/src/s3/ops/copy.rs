@@ -52,10 +52,12 @@ const MODIFYING_HEADERS: [&str; 7] = [
 pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let opened = open_source(server, &request).await?;
     let source_address = ObjectAddress { bucket: &opened.bucket, key: &opened.key, version: opened.version.as_ref() };
-    let (source, encryption) = (opened.reader, opened.encryption);
+    let source = opened.reader;
+    let encryption = opened.encryption;
     let source_version = VersionId::from_metadata(&source.info().metadata);
     let bucket = request.authorize(server, Action::Write).await?;
-    let (key, origin) = (request.object_key()?, request.origin()?);
+    let key = request.object_key()?;
+    let origin = request.origin()?;
     // Look the settings up again. If the source bucket has the same name, the request context has the settings from
     // that earlier lookup, and the bucket may have been deleted and recreated since.
     let settings = server.store.settings(&bucket).await?;
@@ -82,7 +84,8 @@ pub(crate) async fn copy_object(server: &ServerState, request: S3Request) -> Res
         checksum: headers::algorithm(&request.headers, "x-amz-checksum-algorithm")?,
         annotations: annotations::copy_directive(server, &request, source_address, &bucket).await?,
     };
-    let (predictor, metadata) = (Predictor::new(server, &request, &bucket, &key), copy.metadata.clone());
+    let predictor = Predictor::new(server, &request, &bucket, &key);
+    let metadata = copy.metadata.clone();
     let size = source.info().size;
     let _memory = transfer::reserve_for_copy(request.account(), size).await?;
     let prediction = async { Some(with_source(predictor.object(&metadata, size).await?, source_version.as_ref())) };
@@ -104,7 +107,8 @@ pub(crate) async fn copy_part(server: &ServerState, request: S3Request) -> Resul
     let source = open_source(server, &request).await?.reader;
     let source_version = VersionId::from_metadata(&source.info().metadata);
     let bucket = request.authorize(server, Action::Write).await?;
-    let (origin, target) = (request.origin()?, target(&request)?);
+    let origin = request.origin()?;
+    let target = target(&request)?;
     let size = source.info().size;
     let range = match headers::text(&request.headers, "x-amz-copy-source-range")? {
         Some(text) => range::resolve_copy_source(text, size)?,
@@ -188,7 +192,8 @@ async fn open_source(server: &ServerState, request: &S3Request) -> Result<Source
         request.context.set_new_tags(Tags::from_metadata(&copy));
     }
     let verified_hash = authorizer.settings.content_addressing().and_then(|_| hash_in(&key));
-    let (bucket, version) = (authorizer.bucket, authorizer.version);
+    let bucket = authorizer.bucket;
+    let version = authorizer.version;
     let condition = headers::read_condition(&request.headers, "x-amz-copy-source-")?;
     match condition.evaluate(now(server), reader.info()) {
         ReadVerdict::Send => Ok(Source { bucket, key, version, verified_hash, reader, encryption }),

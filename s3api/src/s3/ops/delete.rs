@@ -48,7 +48,8 @@ const OBJECT: Schema = group(
 );
 
 pub(crate) async fn delete_object(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
-    let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
+    let authorizer = request.authorizer(server).await?;
+    let key = request.object_key()?;
     authorizer.authorize(server, Action::Write).await?;
     let preconditions = Preconditions::from_headers(&request.headers)?;
     let deletion = preconditions.delete(server, &request, &authorizer, authorizer.address(&key)).await?;

@@ -117,7 +117,9 @@ impl<'a> Predictor<'a> {
         // fails if the upload has already been completed.
         let needs_size = self.settings.lifecycle().is_some();
         let limit = if needs_size { PAGE_PARTS } else { 1 };
-        let (store, mut size, mut after) = (&self.server.store, 0_u64, 0);
+        let store = &self.server.store;
+        let mut size = 0_u64;
+        let mut after = 0;
         loop {
             let page = store.list_parts(self.bucket, self.key, upload, after, limit, None);
             let page = page.await.ok()?;

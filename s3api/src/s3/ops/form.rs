@@ -62,7 +62,8 @@ pub(crate) async fn handle(
         return Err(S3Error::with(Code::InvalidArgument, text));
     }
     let bucket = request.target.bucket().cloned().ok_or(Code::InvalidURI)?;
-    let (raw_body, idle_timeout) = (request.body.raw_body.clone(), request.body.idle_timeout);
+    let raw_body = request.body.raw_body.clone();
+    let idle_timeout = request.body.idle_timeout;
     let form = request.body.form(&request.headers).await?;
     let mut fields = form.fields;
     // Like S3, leave the variable as it is if the content comes from a plain field and not from a file input.
@@ -79,10 +80,12 @@ pub(crate) async fn handle(
         InvalidKey::Empty => missing("key"),
         InvalidKey::TooLong => Code::KeyTooLongError.into(),
     })?;
-    let (region, now) = (&server.config.region, (server.config.clock)());
+    let region = &server.config.region;
+    let now = (server.config.clock)();
     let signed = authenticate(&fields, region, now, |key, token| server.verifier(key, token)).await?;
     let parent = server.rate_limit_parent(&signed.caller, signed.credential.as_ref()).await?;
-    let (rates, rate_limited_caller) = (&server.config.rates, parent.as_ref().unwrap_or(&signed.caller));
+    let rates = &server.config.rates;
+    let rate_limited_caller = parent.as_ref().unwrap_or(&signed.caller);
     rates.admit(rate_limited_caller, signed.credential.as_ref(), &request.headers, &raw_body).await?;
 
     let length =
@@ -223,7 +226,8 @@ impl Stream for FileStream {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let chunk = ready!(self.content.as_mut().poll_next(cx));
-        let (min, max) = (*self.sizes.start(), *self.sizes.end());
+        let min = *self.sizes.start();
+        let max = *self.sizes.end();
         self.received += chunk.as_ref().map_or(0, |chunk| chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
         Poll::Ready(match chunk {
             Some(Ok(_)) if self.received > max => Some(Err(self.reject(Code::EntityTooLarge, ("MaxSizeAllowed", max)))),

@@ -46,7 +46,8 @@ pub(super) async fn get_legal_hold(server: &ServerState, request: S3Request) -> 
 }
 
 async fn read_lock(server: &ServerState, request: &S3Request) -> Result<Lock, S3Error> {
-    let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
+    let authorizer = request.authorizer(server).await?;
+    let key = request.object_key()?;
     authorizer.authorize(server, Action::Read).await?;
     require_object_lock(&authorizer)?;
     let result = server.store.head_object(HeadObject::new(authorizer.address(&key))).await.result;
@@ -56,7 +57,8 @@ async fn read_lock(server: &ServerState, request: &S3Request) -> Result<Lock, S3
 /// PutObjectRetention and PutObjectLegalHold.
 pub(super) async fn put(server: &ServerState, mut request: S3Request) -> Result<S3Response, S3Error> {
     let body = request.take_body();
-    let (authorizer, key) = (request.authorizer(server).await?, request.object_key()?);
+    let authorizer = request.authorizer(server).await?;
+    let key = request.object_key()?;
     let operation = request.context.operation.name;
     let needs_document = authorizer.policy_needs(Some(operation), |needs| needs.request_lock);
     if !needs_document {

@@ -18,7 +18,8 @@ use crate::store::{PutObject, Written};
 
 pub(crate) async fn put(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
-    let (key, origin) = (request.object_key()?, request.origin()?);
+    let key = request.object_key()?;
+    let origin = request.origin()?;
     let hash = content_addressing::required_hash(&request.context.settings(), &key, &request.headers)?;
     let mut put = PutObject {
         metadata: metadata::parse(&request.headers)?,

@@ -51,7 +51,8 @@ const USUAL_HEADERS: usize = 12;
 pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let authorizer = request.authorizer(server).await?;
     encryption::check_read(request)?;
-    let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(false)?);
+    let key = request.object_key()?;
+    let read_with_mode = authorizer.read_with_mode(false)?;
     let result = async {
         let lookup = pin!(async {
             let mode = read_with_mode.as_ref();
@@ -84,7 +85,8 @@ pub(crate) async fn get(server: &ServerState, request: &S3Request) -> Result<S3R
 pub(crate) async fn head(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let authorizer = request.authorizer(server).await?;
     encryption::check_read(request)?;
-    let (key, read_with_mode) = (request.object_key()?, authorizer.read_with_mode(true)?);
+    let key = request.object_key()?;
+    let read_with_mode = authorizer.read_with_mode(true)?;
     let result = async {
         let head = HeadObject { needs_parts: selects_part(request), ..HeadObject::new(authorizer.address(&key)) };
         let lookup = pin!(encryption::head(server, request, head, read_with_mode.as_ref()));

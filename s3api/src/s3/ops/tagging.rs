@@ -101,7 +101,8 @@ async fn handle_object(
             server.store.head_object(HeadObject::new(authorizer.address(&key))).await.result.map_err(object_error)?;
         return Ok(with_version(S3Response::xml(document(&Tags::from_metadata(&info.metadata))), &info));
     }
-    let (origin, status) = (request.origin()?, success_status(operation));
+    let origin = request.origin()?;
+    let status = success_status(operation);
     let tags = requested_tags(server, operation, &request.headers, body).await?;
     if needs_tags {
         request.context.set_new_tags(tags.clone());
@@ -124,7 +125,8 @@ async fn handle_bucket(
         let text = settings.get(Setting::Tagging).ok_or(Code::NoSuchTagSet)?;
         return Ok(S3Response::xml(document(&Tags::decode(text).unwrap_or_default())));
     }
-    let (origin, status) = (request.origin()?, success_status(operation));
+    let origin = request.origin()?;
+    let status = success_status(operation);
     let body = request.take_body();
     let tags = requested_tags(server, operation, &request.headers, body).await?;
     let authorizer = Authorizer::for_authorized(&request, &bucket);

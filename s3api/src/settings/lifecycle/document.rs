@@ -168,7 +168,8 @@ fn parse_filter(rule: &Element, path: &str) -> Result<Filter, S3Error> {
         let bytes = conditions.integer(name).map(u64::try_from).transpose();
         bytes.map_err(|_| invalid_argument(format!("'{name}' cannot be negative")))
     };
-    let (larger_than, smaller_than) = (size("ObjectSizeGreaterThan")?, size("ObjectSizeLessThan")?);
+    let larger_than = size("ObjectSizeGreaterThan")?;
+    let smaller_than = size("ObjectSizeLessThan")?;
     if larger_than.zip(smaller_than).is_some_and(|(min, max)| max <= min) {
         let text = "'ObjectSizeLessThan' has to be a value greater than 'ObjectSizeGreaterThan'";
         return Err(invalid_request(text));

@@ -101,8 +101,8 @@ fn expiration_by_date_applies_from_that_midnight_on() {
 #[test]
 fn filters_select_objects_by_prefix_tags_and_size() {
     let tag = |key, value| format!("<Tag><Key>{key}</Key><Value>{value}</Value></Tag>");
-    let (larger, smaller) =
-        ("<ObjectSizeGreaterThan>10</ObjectSizeGreaterThan>", "<ObjectSizeLessThan>20</ObjectSizeLessThan>");
+    let larger = "<ObjectSizeGreaterThan>10</ObjectSizeGreaterThan>";
+    let smaller = "<ObjectSizeLessThan>20</ObjectSizeLessThan>";
     // Each object is a key, a size and tags. Each case is a filter and whether it matches each object.
     let objects = [("a/1", 10, "x=1"), ("a/2", 15, "x=1&y=2"), ("b", 20, "x=2")];
     let cases = [
@@ -309,7 +309,8 @@ fn transitions_choose_the_coldest_class_and_respect_the_minimum_size() {
     let actions = [transition(30, "STANDARD_IA"), transition(90, "GLACIER")].concat();
     let all = rule(&format!("<Filter/>{actions}<Expiration><Days>365</Days></Expiration>"));
     let rules = lifecycle(&all);
-    let (infrequent, glacier) = (Some(Action::Transition("STANDARD_IA")), Some(Action::Transition("GLACIER")));
+    let infrequent = Some(Action::Transition("STANDARD_IA"));
+    let glacier = Some(Action::Transition("GLACIER"));
     for (days, expected) in [(30, None), (31, infrequent), (91, glacier), (366, Some(Action::Expire))] {
         assert_eq!(action(&rules, LARGE, CURRENT, days), expected, "{days}");
     }

@@ -101,7 +101,8 @@ fn noncurrent_expiration(action: &Element, path: &str) -> Result<NoncurrentAge, 
 
 fn noncurrent_age(action: &Element, path: &str) -> Result<NoncurrentAge, S3Error> {
     let days = days(action, "NoncurrentDays")?.ok_or_else(|| xml::malformed(path, "NoncurrentDays is missing"))?;
-    let (days, retained) = (Some(days), retained_versions(action)?);
+    let days = Some(days);
+    let retained = retained_versions(action)?;
     Ok(NoncurrentAge { days, retained })
 }
 

@@ -78,7 +78,8 @@ fn concatenated_pages_equal_the_complete_listing() {
     for limit in 1..6 {
         for delimiter in ["", "/"] {
             let (complete, _, _) = list(&KEYS, query("", delimiter, None, 1000), 1000);
-            let (mut joined, mut marker) = (Vec::new(), None);
+            let mut joined = Vec::new();
+            let mut marker = None;
             loop {
                 let (page, truncated, _) = list(&KEYS, query("", delimiter, marker.as_deref(), limit), 3);
                 marker = page.last().cloned();

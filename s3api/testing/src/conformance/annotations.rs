@@ -46,14 +46,16 @@ impl Fixture<'_> {
     ) -> Result<ObjectInfo, StoreError> {
         let put = PutAnnotation { name: name(annotation_name), object };
         let body = Body::from_bytes(bytes.into());
-        let (store, origin) = (self.store, &self.origin);
+        let store = self.store;
+        let origin = &self.origin;
         store
             .put_annotation(origin, ObjectAddress::current(&self.bucket, &key(object_key)), put, body, Bypass::None)
             .await
     }
 
     async fn annotation(&self, object_key: &str, annotation_name: &str) -> Result<Vec<u8>, StoreError> {
-        let (store, name) = (self.store, name(annotation_name));
+        let store = self.store;
+        let name = name(annotation_name);
         let mut text = store.get_annotation(ObjectAddress::current(&self.bucket, &key(object_key)), &name).await?;
         unlock(store, &mut text).await?;
         let size = text.info().size;
@@ -66,7 +68,8 @@ impl Fixture<'_> {
         annotation_name: &str,
         object: WriteCondition,
     ) -> Result<(), StoreError> {
-        let (store, origin) = (self.store, &self.origin);
+        let store = self.store;
+        let origin = &self.origin;
         store
             .delete_annotation(
                 origin,
@@ -80,7 +83,8 @@ impl Fixture<'_> {
 
     /// The names of all annotations that start with `prefix`, listed in pages of `limit`.
     async fn annotations(&self, object_key: &str, prefix: &str, limit: usize) -> Result<Vec<String>, StoreError> {
-        let (mut names, mut after) = (Vec::new(), None);
+        let mut names = Vec::new();
+        let mut after = None;
         loop {
             let prefix = prefix.to_owned();
             let scan = AnnotationScan { prefix, after, limit };
@@ -97,7 +101,9 @@ impl Fixture<'_> {
     async fn copy_annotated(&self, metadata: Metadata, annotations: AnnotationDirective) -> CaseResult {
         let source = check_ok("open", self.reader("a").await)?;
         let copy = CopyObject { metadata, annotations, ..CopyObject::default() };
-        let (store, origin, destination) = (self.store, &self.origin, key("copy"));
+        let store = self.store;
+        let origin = &self.origin;
+        let destination = key("copy");
         let copied = store.copy_object(origin, source, &self.bucket, &destination, copy);
         check_ok("copy", copied.await).map(drop)
     }

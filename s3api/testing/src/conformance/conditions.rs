@@ -102,7 +102,8 @@ async fn concurrent_increments(fixture: Fixture<'_>) -> CaseResult {
 /// Attempts one compare-and-swap increment. Returns `false` if it lost a race or its outcome is unknown.
 async fn increment(fixture: &Fixture<'_>) -> Result<bool, String> {
     let reader = check_ok("open", fixture.reader("a").await)?;
-    let (etag, size) = (reader.info().etag.clone(), reader.info().size);
+    let etag = reader.info().etag.clone();
+    let size = reader.info().size;
     let bytes = check_ok("read", super::read(reader, 0..size).await)?;
     let number: usize = check_ok("parse", String::from_utf8_lossy(&bytes).parse())?;
     match fixture.put_if("a", (number + 1).to_string(), WriteCondition::replace(etag)).await {

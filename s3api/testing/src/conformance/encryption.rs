@@ -59,7 +59,8 @@ impl Fixture<'_> {
         body_key: Option<BodyKey>,
     ) -> Result<ObjectInfo, StoreError> {
         let copy = CopyObject { metadata, key: body_key, ..CopyObject::default() };
-        let (store, origin) = (self.store, &self.origin);
+        let store = self.store;
+        let origin = &self.origin;
         store.copy_object(origin, source, &self.bucket, &key("copy"), copy).await.map(|written| written.info)
     }
 
@@ -99,7 +100,8 @@ async fn objects(fixture: Fixture<'_>, scheme: Scheme) -> CaseResult {
         let mut put = PutObject::default();
         let body_key = fixture.seal(scheme, &mut put.metadata).await?;
         let body = Body::from_bytes(bytes.clone()).encrypted(Some(&body_key));
-        let (store, origin) = (fixture.store, &fixture.origin);
+        let store = fixture.store;
+        let origin = &fixture.origin;
         let written = check_ok(
             "write",
             store.put_object(origin, &fixture.bucket, &key("a"), put, body).await.map(|written| written.info),
@@ -121,7 +123,8 @@ async fn parts(fixture: Fixture<'_>, scheme: Scheme) -> CaseResult {
     let bytes = pattern(first_size + 1000, 7);
     let first = fixture.part("a", &upload, 1, bytes[..first_size].to_vec()).await;
     let last = fixture.part("a", &upload, 2, bytes[first_size..].to_vec()).await;
-    let (first, last) = (check_ok("store a part", first)?, check_ok("store the last part", last)?);
+    let first = check_ok("store a part", first)?;
+    let last = check_ok("store the last part", last)?;
     let completion = completion_of(&[&first, &last]);
     let written = fixture.complete("a", &upload, completion, WriteCondition::none()).await;
     check_ok("complete", written)?;

@@ -55,7 +55,8 @@ impl Fixture<'_> {
 
     async fn put_locked(&self, lock: Lock) -> Result<VersionId, String> {
         let put = PutObject { metadata: metadata_with(lock), ..PutObject::default() };
-        let (key, body) = (key("key"), Body::from_bytes("text"));
+        let key = key("key");
+        let body = Body::from_bytes("text");
         id_of(&check_ok(
             "put",
             self.store.put_object(&self.origin, &self.bucket, &key, put, body).await.map(|written| written.info),
@@ -94,9 +95,12 @@ async fn settings(fixture: Fixture<'_>) -> CaseResult {
 async fn annotations(fixture: Fixture<'_>) -> CaseResult {
     fixture.enable_lock(None).await?;
     let version = &fixture.put_locked(retained(Mode::Governance, FUTURE_MS)).await?;
-    let (store, origin, bucket, key) = (fixture.store, &fixture.origin, &fixture.bucket, &key("key"));
-    let (object, name) =
-        (ObjectAddress::by_id(bucket, key, version), &check_ok("name", AnnotationName::parse("note"))?);
+    let store = fixture.store;
+    let origin = &fixture.origin;
+    let bucket = &fixture.bucket;
+    let key = &key("key");
+    let object = ObjectAddress::by_id(bucket, key, version);
+    let name = &check_ok("name", AnnotationName::parse("note"))?;
     let request = || PutAnnotation { name: name.clone(), object: WriteCondition::none() };
     let put =
         |text: &'static str, bypass| store.put_annotation(origin, object, request(), Body::from_bytes(text), bypass);
@@ -144,7 +148,8 @@ async fn governance(fixture: Fixture<'_>) -> CaseResult {
     let marker = fixture.create_marker("key").await?;
     check_err("delete", fixture.remove("key", Some(&id), Bypass::None).await, LOCKED)?;
     let change = |retention, bypass| fixture.change_lock(Some(&id), LockChange::Retention(retention, bypass));
-    let (shorter, longer) = (retained(Mode::Governance, FUTURE_MS), retained(Mode::Governance, FUTURE_MS + 1));
+    let shorter = retained(Mode::Governance, FUTURE_MS);
+    let longer = retained(Mode::Governance, FUTURE_MS + 1);
     check_eq("extend", change(longer.retention, Bypass::None).await, Ok(longer))?;
     for requested in [shorter.retention, None, retention(Mode::Compliance, FUTURE_MS + 2)] {
         check_err("change without bypass", change(requested, Bypass::None).await, LOCKED)?;

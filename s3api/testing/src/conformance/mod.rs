@@ -159,7 +159,8 @@ impl Fixture<'_> {
 
     /// All keys that start with `prefix`, listed by scans of `limit` entries.
     async fn keys(&self, prefix: &str, limit: usize) -> Result<Vec<String>, StoreError> {
-        let (mut keys, mut from) = (Vec::new(), Bound::Unbounded);
+        let mut keys = Vec::new();
+        let mut from = Bound::Unbounded;
         loop {
             let page =
                 self.store.scan(&self.bucket, Scan { prefix: prefix.to_owned(), from, limit, until: None }).await?;

@@ -186,7 +186,8 @@ async fn copies(fixture: Fixture<'_>) -> CaseResult {
     let metadata = Metadata { content_type: Some("text/x-copy".to_owned()), ..Metadata::default() };
     let copy = |condition| CopyObject { metadata: metadata.clone(), condition, ..CopyObject::default() };
     let copy_to = |name: &'static str, condition| {
-        let (fixture, copy) = (&fixture, copy(condition));
+        let fixture = &fixture;
+        let copy = copy(condition);
         async move {
             let reader = fixture.reader("a").await?;
             fixture
@@ -222,7 +223,8 @@ async fn checksums(fixture: Fixture<'_>) -> CaseResult {
         // A copy can use a different checksum algorithm from its source.
         let source = check_ok(name, fixture.reader("CRC32").await)?;
         let copy = CopyObject { checksum: Some(algorithm), ..CopyObject::default() };
-        let (store, origin) = (fixture.store, &fixture.origin);
+        let store = fixture.store;
+        let origin = &fixture.origin;
         let written =
             store.copy_object(origin, source, &fixture.bucket, &key("copy"), copy).await.map(|written| written.info);
         check_eq(name, check_ok(name, written)?.checksum, Some(ObjectChecksum { value, kind }))?;

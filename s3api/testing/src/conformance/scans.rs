@@ -70,7 +70,9 @@ async fn storage_classes(fixture: Fixture<'_>) -> CaseResult {
     let metadata = Metadata { storage_class: Some("ONEZONE_IA".to_owned()), ..Metadata::default() };
     let new_upload = NewUpload { metadata: metadata.clone(), checksum: None };
     let put = PutObject { metadata, ..PutObject::default() };
-    let (store, origin, bucket) = (fixture.store, &fixture.origin, &fixture.bucket);
+    let store = fixture.store;
+    let origin = &fixture.origin;
+    let bucket = &fixture.bucket;
     check_ok(
         "write",
         store.put_object(origin, bucket, &key("a"), put, Body::from_bytes("x")).await.map(|written| written.info),

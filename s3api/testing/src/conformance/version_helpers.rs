@@ -75,7 +75,10 @@ impl Fixture<'_> {
 
     /// Writes an object as a multipart upload, and checks that a repeated completion does not add a version.
     pub(super) async fn put_in_one_part(&self, name: &str, metadata: Metadata) -> Result<ObjectInfo, String> {
-        let (store, origin, bucket, key) = (self.store, &self.origin, &self.bucket, key(name));
+        let store = self.store;
+        let origin = &self.origin;
+        let bucket = &self.bucket;
+        let key = key(name);
         let new_upload = NewUpload { metadata, checksum: None };
         let upload = check_ok("create an upload", store.create_upload(origin, bucket, &key, new_upload).await)?;
         let target = PartTarget { key, upload, number: 1 };
@@ -101,7 +104,8 @@ impl Fixture<'_> {
 
     /// All versions under a prefix, by scans of `limit` entries.
     pub(super) async fn versions(&self, prefix: &str, limit: usize) -> Result<Vec<ListedVersion>, StoreError> {
-        let (mut versions, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+        let mut versions = Vec::new();
+        let mut next = Some(VersionBound::Key(Bound::Unbounded));
         while let Some(from) = next {
             let scan = VersionScan::new(prefix.to_owned(), from, limit);
             let page = self.store.scan_versions(&self.bucket, scan).await?;

@@ -66,7 +66,8 @@ async fn every_write_is_a_version(fixture: Fixture<'_>) -> CaseResult {
 async fn delete_markers(fixture: Fixture<'_>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
     let object = fixture.put_version("key", "one").await?;
-    let (lower, upper) = (fixture.create_marker("key").await?, fixture.create_marker("key").await?);
+    let lower = fixture.create_marker("key").await?;
+    let upper = fixture.create_marker("key").await?;
     fixture.expect_history(&[&upper, &lower, &object]).await?;
     for (read, marker) in [(fixture.get("key").await, &upper), (fixture.get_by_id("key", &lower).await, &lower)] {
         if !matches!(&read, Err(StoreError::DeleteMarker { version, .. }) if version == marker) {
@@ -247,8 +248,12 @@ async fn page(
 
 async fn tags_annotations_and_restore(fixture: Fixture<'_>) -> CaseResult {
     fixture.set_versioning(Versioning::Enabled).await?;
-    let (store, origin, bucket, key) = (fixture.store, &fixture.origin, &fixture.bucket, &key("key"));
-    let (first, second) = (fixture.put_version("key", "one").await?, fixture.put_version("key", "two").await?);
+    let store = fixture.store;
+    let origin = &fixture.origin;
+    let bucket = &fixture.bucket;
+    let key = &key("key");
+    let first = fixture.put_version("key", "one").await?;
+    let second = fixture.put_version("key", "two").await?;
     let old = ObjectAddress::by_id(bucket, key, &first);
     let change = InternalMetadataChange::from([(TAGS.to_owned(), Some("a=b".to_owned()))]);
     let tagged = check_ok(

@@ -89,7 +89,8 @@ impl State {
         if bucket.version((key, None)).is_ok_and(|current| current.sequence > sequence) {
             return Err(StoreError::OutcomeUnknown);
         }
-        let (id, modified) = (bucket.new_id(sequence), object.info.modified);
+        let id = bucket.new_id(sequence);
+        let modified = object.info.modified;
         let metadata = &mut object.info.metadata;
         if bucket.is_versioned() {
             id.write_to(metadata);
@@ -162,7 +163,8 @@ impl Bucket {
     /// The addressed object, for modification. It is copied on write, so open readers keep the object as it was.
     pub(super) fn object_mut(&mut self, target: VersionRef<'_>) -> Result<&mut Object, StoreError> {
         let version = self.version(target)?;
-        let (sequence, error) = (version.sequence, version.marker_error());
+        let sequence = version.sequence;
+        let error = version.marker_error();
         let mut versions = self.objects.get_mut(target.0).into_iter().flat_map(|history| &mut history.versions);
         let version = versions.find(|version| version.sequence == sequence);
         version.and_then(|version| version.object.as_mut()).map(Arc::make_mut).ok_or(error)

@@ -48,7 +48,8 @@ fn written(info: ObjectInfo) -> Written {
 impl ObjectStore for MemoryStore {
     async fn signer(&self, key: &AccessKey) -> Result<Option<Signer>, StoreError> {
         let state = self.state();
-        let (credential, identity) = (state.keys.get(key).cloned(), state.identities.get(key).cloned());
+        let credential = state.keys.get(key).cloned();
+        let identity = state.identities.get(key).cloned();
         Ok(credential.map(|credential| Signer { credential, identity }))
     }
 
@@ -246,7 +247,8 @@ impl ObjectStore for MemoryStore {
         if let (Some(metadata), Some(customer_key)) = (metadata, &complete.customer_key) {
             open_upload(self, &metadata, Some(customer_key)).await?;
         }
-        let (upload, condition) = (&complete.upload, &complete.condition);
+        let upload = &complete.upload;
+        let condition = &complete.condition;
         let result = self.state().complete_upload(bucket, key, upload, complete.completion, condition, now());
         result.map(written)
     }

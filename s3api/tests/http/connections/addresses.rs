@@ -119,7 +119,8 @@ async fn bucket_named_health_does_not_disable_the_probes() {
 
 #[tokio::test]
 async fn object_requests_to_an_unknown_domain_neither_create_nor_delete_buckets() {
-    let (server, host) = (Server::start().await, "bucket.example.org");
+    let server = Server::start().await;
+    let host = "bucket.example.org";
     let put = |path: &str| Request::new("PUT", path);
     for request in [
         put("/folder/?x-id=PutObject"),

@@ -247,7 +247,8 @@ async fn open_connections_are_served_once_after_shutdown_starts() {
     let server = Server::start().await;
     let address = server.address;
     let get = Request::new("GET", "/bucket").bytes(&address.to_string());
-    let (mut used, mut fresh) = (server.connect().await, server.connect().await);
+    let mut used = server.connect().await;
+    let mut fresh = server.connect().await;
     used.write_all(&get).await.unwrap();
     assert_eq!(read_response(&mut used).await.header("connection"), None);
     let exchange = async {

@@ -30,8 +30,10 @@ async fn proxy_may_replace_or_remove_a_signed_accept_encoding() {
 #[tokio::test]
 async fn other_changes_are_rejected_with_their_cause() {
     let server = Server::start().await;
-    let (host, port) = (server.address.to_string(), server.address.port().to_string());
-    let (host, proven) = (host.as_str(), "a proxy changed the Host header");
+    let host = server.address.to_string();
+    let port = server.address.port().to_string();
+    let host = host.as_str();
+    let proven = "a proxy changed the Host header";
     let range = || get().header("range", "bytes=0-0");
     for (request, from, to, cause) in [
         (Request::new("HEAD", "/bucket/a"), "HEAD", "GET", "arrived as GET"),
@@ -56,7 +58,9 @@ async fn compression_is_forbidden_only_if_the_client_would_not_undo_it() {
     let raw = |request: Request| request.header("accept-encoding", "gzip");
     let proxied = |method| Request::new(method, "/bucket/a").unsigned("x-forwarded-for", "192.0.2.7");
     let decoding = || proxied("GET").unsigned("accept-encoding", "gzip");
-    let (text, marked, unmarked) = (("content-type", "text/plain"), ["identity", "no-transform"], ["", ""]);
+    let text = ("content-type", "text/plain");
+    let marked = ["identity", "no-transform"];
+    let unmarked = ["", ""];
     for ((name, value), request, expected) in [
         (text, raw(proxied("GET")), marked),
         (text, decoding().unsigned("user-agent", "rclone/v1.73"), marked),

@@ -154,7 +154,8 @@ async fn policies_compare_the_tls_version() {
             "Condition": {"NumericGreaterThan": {"s3:TlsVersion": version}}});
         set_policy(&tls.server, statement).await;
         let request = Request::new("GET", "/bucket").with(|request| request.anonymous = effect == "Allow");
-        let (mut stream, mut response) = (tls.connect().await, Vec::new());
+        let mut stream = tls.connect().await;
+        let mut response = Vec::new();
         let request = request.unsigned("connection", "close").bytes("s3.example");
         stream.write_all(&request).await.unwrap();
         stream.read_to_end(&mut response).await.unwrap();

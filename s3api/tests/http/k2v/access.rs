@@ -70,7 +70,8 @@ async fn grant_gives_access_but_a_bucket_policy_does_not() {
 #[tokio::test]
 async fn identity_policies_allow_deny_and_narrow_by_partition_key() {
     let (s3, k2v) = servers().await;
-    let (everything, allow) = ([READS, INSERTS, DELETES].join(" "), statement("Allow", "*", "*"));
+    let everything = [READS, INSERTS, DELETES].join(" ");
+    let allow = statement("Allow", "*", "*");
     set_identity(&s3, with_policies(GUEST, &[statement("Allow", "Get* List*", "*")]));
     assert_eq!(allowed_operations(&k2v, "p").await, READS);
     let statements = [allow.clone(), statement("Deny", "*", "bucket/secret*")];
@@ -159,7 +160,8 @@ async fn cors_rules_apply_to_preflights_writes_and_errors() {
 
 #[tokio::test]
 async fn requests_are_logged_counted_and_rate_limited_but_health_checks_are_not() {
-    let ((log, mut records), (metrics_sender, mut metrics)) = (unbounded_channel(), unbounded_channel());
+    let (log, mut records) = unbounded_channel();
+    let (metrics_sender, mut metrics) = unbounded_channel();
     let config = S3ServerConfig {
         log_request: Some(Arc::new(move |record| _ = log.send(record))),
         served: Arc::new(move |request| _ = metrics_sender.send((request.operation, request.status))),

@@ -29,7 +29,8 @@ async fn wait_for_polls(server: &Server, polls: usize) {
 
 /// Sends the requests on a new connection, and returns when one of them waits.
 async fn start_polls(server: &Server, requests: &[Request]) -> TcpStream {
-    let (mut stream, waiting) = (server.connect().await, server.store.waiting_polls());
+    let mut stream = server.connect().await;
+    let waiting = server.store.waiting_polls();
     let bytes: Vec<_> = requests.iter().map(|request| request.bytes("host")).collect();
     stream.write_all(&bytes.concat()).await.unwrap();
     wait_for_polls(server, waiting + 1).await;

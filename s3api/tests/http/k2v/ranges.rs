@@ -80,7 +80,8 @@ async fn index_counts_the_partitions_with_live_values() {
 #[tokio::test]
 async fn range_of_several_pages_is_streamed_and_deleted_completely() {
     let (_s3, k2v) = servers().await;
-    let (value, keys) = ("A".repeat(200), (0..2100).map(|number| format!("{number:04}")));
+    let value = "A".repeat(200);
+    let keys = (0..2100).map(|number| format!("{number:04}"));
     let items: Vec<_> = keys.clone().map(|key| json!({"pk": "p", "sk": key, "v": value})).collect();
     assert_eq!(post(&k2v, "/bucket", json!(items)).await.status, 204);
     let all = json!([{"partitionKey": "p"}]);

@@ -87,7 +87,8 @@ async fn annotation_limits_match_s3() {
     list("annotation-prefix=a%20b").await.expect(400, "InvalidPrefix");
     list("max-annotation-results=1001").await.expect(400, "InvalidArgument");
     list("continuation-token=%25").await.expect(400, "InvalidArgument");
-    let (mut count, mut token) = (0, String::new());
+    let mut count = 0;
+    let mut token = String::new();
     loop {
         let page: Response =
             list(&format!("annotation-prefix=n&continuation-token={token}&max-annotation-results=400")).await;

@@ -64,7 +64,8 @@ fn uploads(server: &Server, path: &str, content: &str) -> Vec<Request> {
 async fn every_kind_of_upload_must_hash_to_its_key() {
     let server = start("allow-delete").await;
     for content in [String::new(), "hello".to_owned(), "large ".repeat(30_000)] {
-        let (path, other) = (path_of(&content), format!("{content}!"));
+        let path = path_of(&content);
+        let other = format!("{content}!");
         for (matching, mismatched) in uploads(&server, &path, &content).into_iter().zip(uploads(&server, &path, &other))
         {
             let rejected = mismatched.clone().send(&server).await;
@@ -125,7 +126,8 @@ async fn copy_needs_a_verified_source_with_the_same_hash() {
     let server = start("true").await;
     create(&server, "/second", "allow-delete").await.expect(200, "");
     server.put("/plain", "").await.expect(200, "");
-    let (hello, other) = (hash("hello"), hash("other"));
+    let hello = hash("hello");
+    let other = hash("other");
     server.put(&format!("/bucket/{hello}"), "hello").await.expect(200, "");
     server.put(&format!("/plain/{hello}"), "forged").await.expect(200, "");
     for (from, to, status, code) in [
@@ -195,7 +197,8 @@ async fn deletion_and_expiration_need_allow_delete() {
     let abort = rule(
         "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>",
     );
-    let (path, batch) = (path_of("hello"), DELETE.replace("KEY", &format!("blobs/{}", hash("hello"))));
+    let path = path_of("hello");
+    let batch = DELETE.replace("KEY", &format!("blobs/{}", hash("hello")));
 
     let server = start("true").await;
     server.put(&path, "hello").await.expect(200, "");
@@ -223,7 +226,8 @@ async fn deletion_and_expiration_need_allow_delete() {
 
 #[tokio::test]
 async fn shared_caches_may_store_only_what_every_anonymous_caller_gets() {
-    let (server, path) = (start("true").await, path_of("hello"));
+    let server = start("true").await;
+    let path = path_of("hello");
     server.put(&path, "hello").await.expect(200, "");
     let caching = async |request: Request| {
         let response = request.send(&server).await;
@@ -249,7 +253,8 @@ async fn shared_caches_may_store_only_what_every_anonymous_caller_gets() {
 
 #[tokio::test]
 async fn a_website_marks_a_page_as_immutable_only_under_its_hash() {
-    let (server, key) = (start("true").await, hash("page"));
+    let server = start("true").await;
+    let key = hash("page");
     server.put(&format!("/bucket/{key}"), "page").await.expect(200, "");
     let documents =
         format!("<IndexDocument><Suffix>{key}</Suffix></IndexDocument><ErrorDocument><Key>{key}</Key></ErrorDocument>");

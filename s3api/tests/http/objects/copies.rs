@@ -78,7 +78,8 @@ async fn send_around(server: &Server, request: &[u8], marker: &str, interference
 fn parse_chunked(response: &str) -> Response {
     let mut parsed = Response::parse(response.as_bytes());
     assert_eq!(parsed.header("transfer-encoding"), Some("chunked"));
-    let (text, mut body) = (parsed.text(), String::new());
+    let text = parsed.text();
+    let mut body = String::new();
     let mut rest = text.as_str();
     while let Some((size, after)) = rest.split_once("\r\n") {
         let size = usize::from_str_radix(size, 16).unwrap();
@@ -172,7 +173,8 @@ async fn early_response_has_the_headers_of_a_fast_one() {
         </LifecycleConfiguration>";
     server.put("/bucket?lifecycle", rule).await.expect(200, "");
     let source = server.put("/bucket/source", "hello").await;
-    let (encryption, source_version) = ("x-amz-server-side-encryption", "x-amz-copy-source-version-id");
+    let encryption = "x-amz-server-side-encryption";
+    let source_version = "x-amz-copy-source-version-id";
     let assert_describes = async |response: &Response, path: &str| {
         assert_eq!(response.element("Code"), None, "{}", response.text());
         let stored = server.get(path).await;

@@ -140,7 +140,8 @@ async fn only_the_owner_and_grantees_can_access_a_bucket() {
     }
     as_guest("PUT", "/other").send(&server).await.expect(403, "AccessDenied");
     assert!(as_guest("GET", "/").send(&server).await.elements("Name").is_empty());
-    let (name, guest) = (BucketName::parse("bucket").unwrap(), AccessKey(GUEST.to_owned()));
+    let name = BucketName::parse("bucket").unwrap();
+    let guest = AccessKey(GUEST.to_owned());
     server.store.grant(&name, &guest, Access::Read).unwrap();
     assert_eq!(as_guest("GET", "/bucket/key").send(&server).await.text(), "hello");
     assert_eq!(as_guest("GET", "/").send(&server).await.elements("Name"), ["bucket"]);

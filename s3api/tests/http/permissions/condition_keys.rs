@@ -83,9 +83,12 @@ async fn every_condition_key_applies_in_an_allow_and_in_a_deny() {
     };
     let kms = |id: &str| put(SSE, "aws:kms").header(KEY_ID, id);
     let old = get().with(|request| request.date = "20130523T235900Z".to_owned());
-    let (now, later) = (NOW.to_string(), (NOW + 1).to_string());
-    let (arn, default_key) = ("arn:aws:iam::1:user/otto", "arn:aws:kms:us-east-1:1:key/default");
-    let (equals, kms_key) = ("StringEquals", format!("s3:{KEY_ID}"));
+    let now = NOW.to_string();
+    let later = (NOW + 1).to_string();
+    let arn = "arn:aws:iam::1:user/otto";
+    let default_key = "arn:aws:kms:us-east-1:1:key/default";
+    let equals = "StringEquals";
+    let kms_key = format!("s3:{KEY_ID}");
     #[rustfmt::skip] // One line for each case.
     let cases = [
         ("DateLessThan", "aws:CurrentTime", ["2013-05-25", "2013-05-23"], get()),

@@ -117,7 +117,8 @@ async fn ignored_input_never_changes_a_decision() {
         let inputs = subsequence(ignored_by(operation), 1..=3);
         (inputs, select(vec!["Allow", "Deny"]), operator).prop_map(move |case| (operation, case))
     });
-    let (mut runner, mut compared) = (TestRunner::deterministic(), 0);
+    let mut runner = TestRunner::deterministic();
+    let mut compared = 0;
     for _ in 0..300 {
         let (operation, (inputs, effect, operator)) = cases.new_tree(&mut runner).unwrap().current();
         let mut decisions = Vec::new();

@@ -61,7 +61,8 @@ async fn transfers_beyond_the_limit_are_slowed_and_succeed() {
     let server = Server::start().await;
     let rate = Rate { requests: Some(8), bytes: Some(2 << 20) };
     server.store.limit_key(KEY, rate);
-    let (start, body) = (Instant::now(), "x".repeat(256 << 10));
+    let start = Instant::now();
+    let body = "x".repeat(256 << 10);
     let transfer = async |number: u32| {
         let path = format!("/bucket/{number}");
         server.put(&path, body.clone()).await.expect(200, "");

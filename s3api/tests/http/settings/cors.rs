@@ -84,7 +84,8 @@ async fn preflight_needs_no_signature() {
 #[tokio::test]
 async fn responses_have_the_cors_headers_of_the_matching_rule() {
     let server = Server::start().await;
-    let (bucket, everyone) = (BucketName::parse("bucket").unwrap(), AccessKey(EVERYONE.to_owned()));
+    let bucket = BucketName::parse("bucket").unwrap();
+    let everyone = AccessKey(EVERYONE.to_owned());
     server.store.grant(&bucket, &everyone, Access::Read).unwrap();
     server.put("/bucket/key", "hello").await.expect(200, "");
     set_rules(&server, &[rule("https://a", &["GET", "PUT"], ""), rule("*", &["GET"], "")]).await;

@@ -15,7 +15,8 @@ fn configuration(webhook: &str) -> String {
 #[tokio::test]
 async fn notification_configuration_accepts_only_configured_webhooks() {
     let config = S3ServerConfig { webhooks: vec!["audit".to_owned()], ..S3ServerConfig::default() };
-    let (server, path) = (Server::start_with(config).await, "/bucket?notification");
+    let server = Server::start_with(config).await;
+    let path = "/bucket?notification";
     server.put("/bucket", "").await.expect(200, "");
     let empty = server.get(path).await.text();
     server.put(path, configuration("nobody")).await.expect(400, "InvalidArgument");

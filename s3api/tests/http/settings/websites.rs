@@ -290,7 +290,8 @@ async fn website_serves_only_what_a_policy_grants_to_anonymous_users() {
     let from = |network: &str| json!({"IpAddress": {"aws:SourceIp": network}});
     let guest_only = json!({"StringEquals": {"aws:userid": GUEST}});
     // The statuses of `/`, `/docs`, `/docs/` and `/docs/none`.
-    let (all_served, all_denied) = ([200, 302, 200, 404], [403; 4]);
+    let all_served = [200, 302, 200, 404];
+    let all_denied = [403; 4];
     for (principal, action, resource, condition, expected) in [
         (json!("*"), "s3:GetObject", "bucket/docs/*", json!({}), [403, 302, 200, 404]),
         (json!("*"), "s3:*", "bucket/*", from("192.0.2.0/24"), all_denied),

@@ -193,7 +193,8 @@ async fn lock_headers_need_their_own_permissions() {
 #[tokio::test]
 async fn lock_conditions_apply_to_headers_and_documents() {
     // The server's clock shows 2013-05-24, so this is 10 days ahead.
-    let (soon, later) = ("2013-06-03T00:00:00Z", "2013-06-03t00:00:01z");
+    let soon = "2013-06-03T00:00:00Z";
+    let later = "2013-06-03t00:00:01z";
     for (condition, mode, until) in [
         (json!({"StringEquals": {"s3:object-lock-mode": "COMPLIANCE"}}), "COMPLIANCE", soon),
         (json!({"NumericGreaterThan": {"s3:object-lock-remaining-retention-days": "10"}}), "GOVERNANCE", later),
@@ -220,7 +221,8 @@ async fn changing_an_annotation_of_a_retained_version_needs_the_bypass() {
     grant(&server, GUEST, Access::ReadWrite);
     put_retained("GOVERNANCE", FUTURE).send(&server).await.expect(200, "");
     let path = "/bucket/key?annotation&annotationName=note";
-    let (put, delete) = (Request::new("PUT", path).body("text"), Request::new("DELETE", path));
+    let put = Request::new("PUT", path).body("text");
+    let delete = Request::new("DELETE", path);
     assert!(is_allowed(&server, put.clone()).await);
     for (request, status) in [(put, 200), (delete, 204)] {
         request.clone().send(&server).await.expect(403, "AccessDenied");

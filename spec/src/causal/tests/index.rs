@@ -83,7 +83,8 @@ fn index_needs_a_quorum_in_one_view() {
 
 #[test]
 fn partition_is_empty_only_if_a_quorum_has_no_live_value() {
-    let (empty, live) = (|node| occupancy(node, CLOSED, false), |node| occupancy(node, CLOSED, true));
+    let empty = |node| occupancy(node, CLOSED, false);
+    let live = |node| occupancy(node, CLOSED, true);
     let finished_with = |emptiness| Step::Done(Some(emptiness));
     assert_eq!(check([empty(0), empty(1)]), finished_with(Emptiness::Empty));
     assert_eq!(check([empty(0), live(1), empty(2)]), finished_with(Emptiness::Empty));

@@ -36,7 +36,8 @@ impl Client {
 #[test]
 fn writes_replace_exactly_the_values_in_their_token() {
     let [a, b, c, d, e] = ["A", "B", "C", "D", "E"].map(Some);
-    let (mut client, no_token) = (Client::new(), Token::default());
+    let mut client = Client::new();
+    let no_token = Token::default();
     let first = client.write_expecting(a, &no_token, &[a]);
     client.write_expecting(b, &first, &[b]);
     client.write_expecting(c, &first, &[b, c]);
@@ -60,7 +61,8 @@ fn concurrent_writers_with_one_token_are_all_kept() {
 
 #[test]
 fn counts_cover_distinct_live_values() {
-    let (mut client, no_token) = (Client::new(), Token::default());
+    let mut client = Client::new();
+    let no_token = Token::default();
     let mut counts = |text| {
         let counts = client.write(text, &no_token).counts();
         (counts.entries, counts.conflicts, counts.values, counts.bytes)
@@ -109,15 +111,18 @@ fn closed_gate_rejects_only_live_values() {
 
 #[test]
 fn value_without_content_is_rejected() {
-    let (bytes, complete) = (None, value(1, &[]));
+    let bytes = None;
+    let complete = value(1, &[]);
     assert_rejected(&mut Node::default(), Value { bytes, ..complete }, Rejection::Incomplete);
 }
 
 #[test]
 fn full_item_accepts_offers_and_writes_that_do_not_grow_it() {
-    let (mut node, limit) = (Node::default(), ITEM_VALUES_MAX as u64);
+    let mut node = Node::default();
+    let limit = ITEM_VALUES_MAX as u64;
     let offer = |numbers: core::ops::Range<u64>| {
-        let (values, gone) = (numbers.map(|number| value(number, &[])).collect(), Vec::new());
+        let values = numbers.map(|number| value(number, &[])).collect();
+        let gone = Vec::new();
         Request::Offer(Offer { values, gone })
     };
     node.serve(KEY, &offer(1..limit));
@@ -142,7 +147,8 @@ fn writes_cannot_grow_an_item_beyond_its_byte_limit() {
     assert_rejected(&mut node, sized(3, &[2], 2), Rejection::ItemFull);
     node.write(KEY, &Value::new(dot(1, 4), &Token::default(), None, 4));
 
-    let (values, gone) = (vec![sized(5, &[], 10)], Vec::new());
+    let values = vec![sized(5, &[], 10)];
+    let gone = Vec::new();
     node.serve(KEY, &Request::Offer(Offer { values, gone }));
     assert_eq!(node.numbers(KEY), [1, 2, 4, 5]);
     node.write(KEY, &sized(6, &[5], 9));

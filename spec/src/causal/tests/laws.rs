@@ -54,7 +54,8 @@ proptest! {
 
     #[test]
     fn vector_is_an_exact_set(a in vec_of(any_dot(), 0..30), b in btree_set(any_dot(), 0..20), probe in any_dot()) {
-        let (left, right) = (vector(a.clone()), vector(b.clone()));
+        let left = vector(a.clone());
+        let right = vector(b.clone());
         let mut a = BTreeSet::from_iter(a);
         assert_eq!(left, vector(a.clone()));
         assert_eq!(left.contains(probe), a.contains(&probe));
@@ -80,7 +81,8 @@ proptest! {
         extra in any_dot(),
     ) {
         let subset = dots.iter().enumerate().filter(|(index, _)| subset_mask >> index & 1 == 1);
-        let (all, mut other) = (vector(dots.clone()), vector(subset.map(|(_, dot)| *dot)));
+        let all = vector(dots.clone());
+        let mut other = vector(subset.map(|(_, dot)| *dot));
         let marker = Marker(all.clone());
         assert!(all.contains_all(&other) && marker.covers(&other));
         assert_eq!(other.contains_all(&all), other == all);

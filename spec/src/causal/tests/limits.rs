@@ -11,7 +11,8 @@ fn sized(number: u64, content: Bytes, length: usize) -> Value<Bytes> {
 
 /// Serves a write as a node does, and returns whether it was accepted.
 fn try_write(node: &mut Node, value: &Value<Bytes>) -> bool {
-    let (rows, request) = (node.rows(KEY), Request::Write(value.clone()));
+    let rows = node.rows(KEY);
+    let request = Request::Write(value.clone());
     let mut digests = ContentDigests::new();
     if needs_digests(&rows.item, value) {
         let values = rows.to_values().into_iter().chain([value.clone()]);
@@ -24,8 +25,10 @@ fn try_write(node: &mut Node, value: &Value<Bytes>) -> bool {
 
 #[test]
 fn duplicates_leave_room_for_other_values_and_are_replaced_by_an_equal_one() {
-    let (mut node, count) = (Node::default(), ITEM_VALUES_MAX as u64);
-    let (values, gone) = ((1..=count).map(|number| sized(number, b"a", 1)).collect(), Vec::new());
+    let mut node = Node::default();
+    let count = ITEM_VALUES_MAX as u64;
+    let values = (1..=count).map(|number| sized(number, b"a", 1)).collect();
+    let gone = Vec::new();
     node.serve(KEY, &Request::Offer(Offer { values, gone }));
     assert!(try_write(&mut node, &sized(count + 1, b"a", 1)));
     assert!(!try_write(&mut node, &sized(count + 2, b"a", 1)));
@@ -37,7 +40,8 @@ fn duplicates_leave_room_for_other_values_and_are_replaced_by_an_equal_one() {
 
 #[test]
 fn duplicates_have_their_own_limit_in_bytes() {
-    let (mut node, length) = (Node::default(), DUPLICATE_BYTES_MAX);
+    let mut node = Node::default();
+    let length = DUPLICATE_BYTES_MAX;
     let accepted = [
         sized(1, b"a", length),
         sized(2, b"a", length),

@@ -30,7 +30,9 @@ fn scan(cluster: &Cluster, start: Key, reachable: &[usize]) -> Option<Page<Key, 
 
 /// Returns the keys that are new for the marker, and the next marker.
 fn changes(cluster: &mut Cluster, marker: &Marker, reachable: &[usize]) -> (Vec<Key>, Marker) {
-    let (mut changes, mut keys, mut next) = (Changes::since(marker.clone()), Vec::new(), Some(0));
+    let mut changes = Changes::since(marker.clone());
+    let mut keys = Vec::new();
+    let mut next = Some(0);
     while let Some(start) = next {
         let mut page = scan(cluster, start, reachable).unwrap();
         changes.add_page::<_, _, Sound>(&page);
@@ -78,7 +80,8 @@ fn compaction_forgets_only_returned_dots_that_the_pages_cover() {
     let mut cluster = Cluster::default();
     cluster.put(0, &value(1, &[]), ALL);
     cluster.put(1, &value(2, &[]), &[0, 1]);
-    let (page, empty_page) = (scan(&cluster, 0, &[2, 0]).unwrap(), scan(&Cluster::default(), 0, ALL).unwrap());
+    let page = scan(&cluster, 0, &[2, 0]).unwrap();
+    let empty_page = scan(&Cluster::default(), 0, ALL).unwrap();
     let covered_after = |dots_max| {
         let mut changes = Changes::since(Marker::default());
         changes.add_page::<_, _, Sound>(&page);
@@ -130,7 +133,8 @@ impl Clone for CountedCopies<'_> {
 #[test]
 fn agreed_value_is_copied_once_and_is_a_suspect_if_no_replica_sent_its_content() {
     for has_content in [[true, true], [true, false], [false, true], [false, false]] {
-        let (copies, mut scan) = (Cell::new(0), Scan::<Key, _, Sound>::new(sets(&[0, 1])));
+        let copies = Cell::new(0);
+        let mut scan = Scan::<Key, _, Sound>::new(sets(&[0, 1]));
         let mut step = scan.on(Input::Start);
         for (node, has_content) in has_content.into_iter().enumerate() {
             let item = |key: Key| {
@@ -138,7 +142,9 @@ fn agreed_value_is_copied_once_and_is_a_suspect_if_no_replica_sent_its_content()
                 let bytes = has_content.then_some(CountedCopies(&copies));
                 (key, vec![Value { dot, entry, bytes }])
             };
-            let (vector, items, bound) = (VersionVector::default(), (0..100).map(item).collect(), None);
+            let vector = VersionVector::default();
+            let items = (0..100).map(item).collect();
+            let bound = None;
             step = scan.on(Input::Response(1, id(node), Scanned { vector, items, bound }));
         }
         let Step::Done(Some(page)) = step else { panic!("all replicas have responded") };

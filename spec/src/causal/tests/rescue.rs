@@ -26,7 +26,8 @@ fn replies(letters: &str) -> BTreeMap<NodeId, Vec<Value<Bytes>>> {
 }
 
 fn adopted(values: &[Value<Bytes>]) -> (VersionVector, ItemRows<Bytes>) {
-    let (mut replica, mut rows) = (Replica::<Key>::default(), ItemRows::default());
+    let mut replica = Replica::<Key>::default();
+    let mut rows = ItemRows::default();
     let batch = replica.adopt::<_, Sound>(&KEY, &rows, values);
     replica.commit::<_, Sound>(&batch);
     batch.items.into_iter().for_each(|(_, change)| rows.commit(change));

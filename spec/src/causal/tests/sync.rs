@@ -4,9 +4,11 @@ use super::*;
 
 #[test]
 fn page_of_an_abandoned_request_is_ignored() {
-    let (mut source, mut node) = (Node::default(), Node::default());
+    let mut source = Node::default();
+    let mut node = Node::default();
     let step = node.start_repair();
-    let (old_request, old_source) = (node.pull(&source, step), source.clone());
+    let old_request = node.pull(&source, step);
+    let old_source = source.clone();
     source.write(KEY, &value(1, &[]));
     let step = node.start_repair();
     let step = node.pull(&source, step);
@@ -18,7 +20,8 @@ fn page_of_an_abandoned_request_is_ignored() {
 #[test]
 fn early_dot_that_arrives_during_a_sync_stays_replaced() {
     for prunes in [false, true] {
-        let (mut source, mut node) = (Node::default(), Node::default());
+        let mut source = Node::default();
+        let mut node = Node::default();
         source.write(KEY, &value(2, &[1]));
         source.write(KEY, &value(3, &[2]));
         let step = node.start_repair();
@@ -45,7 +48,9 @@ fn lost_rows_are_repaired_rather_than_spread() {
     for corrupt in corruptions {
         let mut healthy = Node::default();
         healthy.write(KEY, &value(1, &[]));
-        let (mut corrupted, mut empty, expected) = (healthy.clone(), Node::default(), healthy.rows.clone());
+        let mut corrupted = healthy.clone();
+        let mut empty = Node::default();
+        let expected = healthy.rows.clone();
         corrupt(corrupted.rows.get_mut(&KEY).unwrap());
         healthy.repair(&corrupted);
         empty.repair(&corrupted);

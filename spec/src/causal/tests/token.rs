@@ -43,7 +43,8 @@ fn malformed_text_is_rejected() {
     let marker = Marker::default().encode();
     let duplicate = encode(0x11, &[dot(1, 1), dot(1, 1)]);
     let unsorted = encode(0x11, &[dot(2, 1), dot(1, 1)]);
-    let (padded, garage_token) = (token([1]).encode() + "=", "AAAAAAAAAC4AAAAAAAAABAAAAAAAAAAq");
+    let padded = token([1]).encode() + "=";
+    let garage_token = "AAAAAAAAAC4AAAAAAAAABAAAAAAAAAAq";
     let endless_varint = "_".repeat(64);
     for text in ["", "A", "é", garage_token, &marker, &duplicate, &unsorted, &padded, &endless_varint] {
         assert_eq!(Token::decode(text), Err(DecodeError::Malformed), "{text}");

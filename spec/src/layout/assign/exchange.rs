@@ -134,7 +134,8 @@ impl<'a> ExchangeGraph<'a> {
     fn find(&self, from: usize, to: usize) -> usize {
         let cheapest = self.cheapest[from * self.load.len() + to];
         let allows_exchange = |partition: &usize| {
-            let (constraints, set) = (&self.problem.partitions[*partition], &self.sets[*partition]);
+            let constraints = &self.problem.partitions[*partition];
+            let set = &self.sets[*partition];
             cheapest == Some(moves(constraints, from, to)) && self.problem.may_exchange(constraints, set, from, to)
         };
         (0..self.sets.len()).find(allows_exchange).expect("a partition allows every counted exchange")
@@ -153,7 +154,8 @@ impl<'a> ExchangeGraph<'a> {
 
     /// Applies `change` to the counter of every exchange that the partition allows.
     fn count(&mut self, partition: usize, change: impl Fn(&mut u32)) {
-        let (constraints, set) = (&self.problem.partitions[partition], &self.sets[partition]);
+        let constraints = &self.problem.partitions[partition];
+        let set = &self.sets[partition];
         for (from, to) in set.iter().flat_map(|from| (0..self.load.len()).map(move |to| (*from, to))) {
             if self.problem.may_exchange(constraints, set, from, to) {
                 let pair = from * self.load.len() + to;

@@ -72,7 +72,8 @@ impl Plan {
             node.zone.clone_from(&spec.zone);
             node.change.capacity_bytes = capacity_bytes;
         }
-        let (previous, replicas) = (&history.previous, &placement.replicas);
+        let previous = &history.previous;
+        let replicas = &placement.replicas;
         count(&mut nodes, pairs(previous), |change| change.before += 1);
         count(&mut nodes, pairs(replicas), |change| change.after += 1);
         count(&mut nodes, &pairs(replicas) - &pairs(previous), |change| change.gains += 1);

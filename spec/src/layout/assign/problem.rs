@@ -69,7 +69,8 @@ impl Problem {
         if !requirements.partitions.is_power_of_two() || requirements.partitions > PARTITIONS_MAX {
             return Err(AssignError::Partitions(requirements.partitions));
         }
-        let (before, now) = (history.previous.len(), requirements.partitions);
+        let before = history.previous.len();
+        let now = requirements.partitions;
         if before != 0 && before != now as usize {
             return Err(AssignError::PartitionsChanged { before, now });
         }
@@ -110,7 +111,8 @@ impl Problem {
     ) -> Option<Vec<usize>> {
         let mut nodes: Vec<usize> = (0..self.nodes.len()).filter(|node| constraints.allows(*node)).collect();
         nodes.sort_by_cached_key(|node| weight(*node));
-        let (mut chosen, mut zones) = (Vec::new(), Vec::new());
+        let mut chosen = Vec::new();
+        let mut zones = Vec::new();
         for node in nodes {
             let zone = self.nodes[node].zone;
             let is_new = !zones.contains(&zone);
@@ -160,7 +162,8 @@ impl Problem {
     /// too large.
     pub(super) fn largest_size(&self, nodes: &[usize], replicas: u64) -> Option<u64> {
         let fits = |size: u64| nodes.iter().map(|node| self.max_load(*node, size)).sum::<u64>() >= replicas;
-        let (mut fitting, mut failing) = (0, u64::MAX);
+        let mut fitting = 0;
+        let mut failing = u64::MAX;
         while failing - fitting > 1 {
             let middle = fitting + (failing - fitting) / 2;
             if fits(middle) {
@@ -214,7 +217,8 @@ fn storage_nodes(specs: &[NodeSpec]) -> Result<Vec<Node>, AssignError> {
     }
     let mut zone_names: Vec<&str> = specs.iter().map(|spec| spec.zone.as_str()).collect();
     zone_names.sort();
-    let (mut nodes, mut total) = (Vec::new(), 0_u64);
+    let mut nodes = Vec::new();
+    let mut total = 0_u64;
     for spec in specs {
         let capacity_bytes = match spec.role {
             Role::Gateway | Role::Absent { .. } => continue,

@@ -94,9 +94,11 @@ mod tests {
 
     #[test]
     fn chosen_proposal_is_void_only_if_an_older_value_has_a_higher_ballot() {
-        let (new, stamp) = (NewVersion::unlocked(Body::Object(Text("a"))), |time| Stamp::new(time, 1));
+        let new = NewVersion::unlocked(Body::Object(Text("a")));
+        let stamp = |time| Stamp::new(time, 1);
         let is_void = |ballot, base: Option<u64>, content| {
-            let (command, op) = (Command::PutNullIf(new.clone(), Always), OpId::default());
+            let command = Command::PutNullIf(new.clone(), Always);
+            let op = OpId::default();
             let mut operation = Operation::<_, _, Sound>::new(command, ReplicaSets::default(), op, u64::MAX);
             operation.chosen_null = Some(stamp(5));
             operation.discard_void_null(Some(&Accepted { ballot: stamp(ballot), op, base: base.map(stamp), content }));

@@ -79,7 +79,8 @@ impl<P: Value, C: Condition<P>, R: Rules> Operation<P, C, R> {
 
     /// Returns the null version, which a quorum has reported in place of a missing current row.
     fn finish_with_legacy(&mut self) -> Step<P> {
-        let (row, null) = (RowId::Version(VersionId::Null), self.evidence.null.as_ref());
+        let row = RowId::Version(VersionId::Null);
+        let null = self.evidence.null.as_ref();
         match version_in(null).cloned() {
             // The replicas from which the inline body was requested have not responded.
             Some(head) if !head.is_whole() && matches!(self.command, Command::Get(Fetch::Full)) => {

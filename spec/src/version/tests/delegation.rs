@@ -16,7 +16,8 @@ impl Cluster {
     fn add_version_without(&mut self, replica: usize, name: &'static str) -> VersionId {
         self.reachable = (0..3).filter(|index| *index != replica).collect();
         let id = self.write(Command::Put(new_version(name)));
-        let (ballot, purpose) = (Stamp::new(self.clock_us + 50, 1), Purpose::Propose);
+        let ballot = Stamp::new(self.clock_us + 50, 1);
+        let purpose = Purpose::Propose;
         for row in [RowId::Current, RowId::Version(id)] {
             self.serve(replica, Request::Row(row, register::Request::Prepare { ballot, purpose }));
         }

@@ -34,7 +34,8 @@ fn accept(row: RowId, value: Row) -> Request<Object> {
 }
 
 fn prepare(id: VersionId, time: u64) -> Request<Object> {
-    let (ballot, purpose) = (stamp(time), Purpose::Propose);
+    let ballot = stamp(time);
+    let purpose = Purpose::Propose;
     Request::Row(RowId::Version(id), register::Request::Prepare { ballot, purpose })
 }
 

@@ -64,7 +64,8 @@ fn pinned_marker_is_deleted_only_in_the_revision_that_was_found() {
         cluster.clause = clause;
         cluster.run(command)
     };
-    let (pin, delete) = (Command::Amend(id, ExpectName(None)), Command::DeleteVersion(id, Bypass::None));
+    let pin = Command::Amend(id, ExpectName(None));
+    let delete = Command::DeleteVersion(id, Bypass::None);
     let (Outcome::Amended(first), Outcome::Amended(second)) = (run(Clause::Pin, pin.clone()), run(Clause::Pin, pin))
     else {
         panic!("the marker was not pinned");

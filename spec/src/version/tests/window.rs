@@ -17,7 +17,8 @@ impl Cluster {
     }
 
     fn pages(&mut self, limit: u32) -> Vec<Vec<&'static str>> {
-        let (mut pages, mut next) = (Vec::new(), Some(Window::newest(limit)));
+        let mut pages = Vec::new();
+        let mut next = Some(Window::newest(limit));
         while let Some(window) = next {
             let Outcome::Listed(listed) = self.run(Command::List(window)) else {
                 panic!("the listing failed");
@@ -85,7 +86,8 @@ fn get_does_not_repair_rows_below_the_newest_live_version() {
 fn snapshot_omits_loaded_rows_at_or_below_the_bound() {
     let mut cluster = Cluster::with_legacy_object();
     let ids = ["a", "b", "c"].map(|name| cluster.write(Command::Put(new_version(name))));
-    let (below, bound) = (ids[2].stamp(), ids[0].stamp());
+    let below = ids[2].stamp();
+    let bound = ids[0].stamp();
     let snapshot = cluster.replicas[0].snapshot::<Sound>(Window { below, limit: 5 }, bound);
     assert!(snapshot.versions.keys().eq(&[VersionId::Null, ids[1]]));
     assert!(snapshot.agrees && snapshot.bound == bound);

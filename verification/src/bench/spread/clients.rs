@@ -96,7 +96,8 @@ impl Clients {
     pub(super) async fn with_light_load<T>(&self, work: impl Future<Output = T>) -> T {
         let is_done = &Cell::new(false);
         let clients = (0..LIGHT_CLIENTS).map(|number| async move {
-            let (mut client, count) = (self.client(number), self.objects.len());
+            let mut client = self.client(number);
+            let count = self.objects.len();
             while !is_done.get() {
                 // Each object belongs to one client, so every read has exactly one correct result.
                 let object = &self.objects[fastrand::usize(..count / LIGHT_CLIENTS) * LIGHT_CLIENTS + number];
@@ -180,7 +181,8 @@ impl Client<'_> {
 
     async fn list_all(&mut self) {
         let shared = self.shared;
-        let (mut expected, mut request) = (shared.in_order(0), listing(FULL_PAGE_KEYS));
+        let mut expected = shared.in_order(0);
+        let mut request = listing(FULL_PAGE_KEYS);
         loop {
             let Some((entries, next)) = self.list(&request).await else {
                 return;
@@ -229,7 +231,8 @@ impl Client<'_> {
             Ok(reply) => reply.describe(),
             Err(failure) => failure.to_string(),
         };
-        let (node, elapsed) = (self.node + 1, clock.elapsed());
+        let node = self.node + 1;
+        let elapsed = clock.elapsed();
         shared.latencies.borrow_mut().add(None);
         shared.fail(&format!("{request} failed on node {node} after {elapsed:.1?}: {error}"));
         None

@@ -76,7 +76,8 @@ impl Spread {
 
         let clock = Clock::start();
         clients.fill().await;
-        let (seconds, requests) = (clock.elapsed().as_secs_f64(), summary(&clients.take_latencies()));
+        let seconds = clock.elapsed().as_secs_f64();
+        let requests = summary(&clients.take_latencies());
         let rate = self.objects as f64 / seconds;
         println!("filled in {seconds:.1} s, {rate:.0} objects/s; {requests}");
 
@@ -148,7 +149,9 @@ impl Spread {
         println!("\n| node | zone | object rows | share | difference, % | live MiB | commit log MiB |");
         println!("|---|---|---|---|---|---|---|");
         for member in 0..cluster.len() {
-            let (node, zone, rows) = (member + 1, member % ZONES + 1, cluster.stored_objects(member)?);
+            let node = member + 1;
+            let zone = member % ZONES + 1;
+            let rows = cluster.stored_objects(member)?;
             let percent = (rows as f64 / share - 1.0) * 100.0;
             let live = rows as f64 * self.size as f64 / MIB;
             let log = cluster.log_bytes(member)? as f64 / MIB;
@@ -164,6 +167,7 @@ impl Spread {
 
 fn summary(latencies: &Latencies) -> String {
     let [median, p99, max] = [50, 99, 100].map(|percent| latencies.percentile_ms(percent).unwrap_or(f64::NAN));
-    let (served, failed) = (latencies.count(), latencies.failed);
+    let served = latencies.count();
+    let failed = latencies.failed;
     format!("{served} requests served (median {median:.1} ms, p99 {p99:.1} ms, max {max:.0} ms), {failed} failed")
 }

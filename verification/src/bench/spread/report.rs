@@ -27,7 +27,8 @@ pub(super) async fn converge(
     interval: Duration,
     timeout: Duration,
 ) -> Result<(Duration, usize), String> {
-    let (clock, mut stable) = (Clock::start(), None);
+    let clock = Clock::start();
+    let mut stable = None;
     loop {
         let report = cluster.query(0, &["bucket", "show", BUCKET]).await;
         let report = report.map_err(|error| error.to_string());
@@ -53,7 +54,8 @@ pub(super) async fn converge(
 
 /// The IDs of the shards, if no range is moving and every node stores close to an even share of the bucket.
 fn balanced_shards(bucket: &Value) -> Result<Vec<Value>, String> {
-    let (report, mut nodes) = (&bucket["sharding"], BTreeMap::<&str, f64>::new());
+    let report = &bucket["sharding"];
+    let mut nodes = BTreeMap::<&str, f64>::new();
     let shards = report["shards"].as_array().ok_or("the bucket has not been split")?;
     if !report["move"].is_null() {
         return Err(format!("a move is in progress: {}", report["move"]));

@@ -168,7 +168,8 @@ struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     fn new(operations: &'a [Operation], purge_age: u64) -> Self {
-        let (mut writes, mut reads) = (Vec::new(), Vec::new());
+        let mut writes = Vec::new();
+        let mut reads = Vec::new();
         for operation in operations {
             match operation {
                 Operation::Write { span, value, token, is_acknowledged } => writes.push(Write {
@@ -254,7 +255,8 @@ impl<'a> Checker<'a> {
     /// for the writes that it shows, for tombstones that can be purged by the end of `span`, and for every write that
     /// one of these replaced.
     fn missing_from(&self, view: &View, span: Span) -> Option<&Write<'a>> {
-        let (mut replaced, mut tombstones_replaced_until) = (BTreeSet::new(), None);
+        let mut replaced = BTreeSet::new();
+        let mut tombstones_replaced_until = None;
         for write in self.writes.iter().rev() {
             let is_replaced = match write.value {
                 Some(value) => replaced.contains(&value),

@@ -53,7 +53,8 @@ impl History {
     }
 
     fn unchanged(&mut self, poll: Poll, view: &View) {
-        let (span, view) = (self.span(), view.clone());
+        let span = self.span();
+        let view = view.clone();
         self.operations.push(Operation::Unchanged { span, poll, view });
     }
 

@@ -37,7 +37,8 @@ fn register_history() -> impl Strategy<Value = Vec<Step>> {
             let mut state = State::Absent;
             let mut steps = Vec::new();
             for (index, (before, after, kind, value, outcome_roll)) in plan.into_iter().enumerate() {
-                let (value, point) = (State::Value(value), 100 + 10 * index as u64);
+                let value = State::Value(value);
+                let point = 100 + 10 * index as u64;
                 let guard = match state {
                     State::Value(current) => Guard::Is(current),
                     State::Absent | State::Unmentioned => Guard::Absent,

@@ -28,7 +28,8 @@ struct Writes<'a>(BTreeMap<State<'a>, Vec<&'a Operation>>);
 /// cover.
 pub(super) fn apply(history: &History, claim: Claim) -> AdjustedHistory {
     let writes = Writes::of(&history.operations);
-    let (mut operations, mut older_than_token) = (history.operations.clone(), Vec::new());
+    let mut operations = history.operations.clone();
+    let mut older_than_token = Vec::new();
     let mut ignored_offline_reads = 0;
     for index in &history.searches {
         ignore(&mut operations[*index]);
@@ -121,7 +122,8 @@ impl<'a> Writes<'a> {
 
     /// The writes of a state that can take effect between `from` and the end of a read.
     fn during(&self, state: State<'a>, from: u64, read: &Operation) -> impl Iterator<Item = &'a Operation> {
-        let (writes, until) = (self.0.get(&state), read.response_time.unwrap_or(u64::MAX));
+        let writes = self.0.get(&state);
+        let until = read.response_time.unwrap_or(u64::MAX);
         writes.into_iter().flatten().copied().filter(move |write| {
             let end = write.response_time.filter(|_| write.outcome == Outcome::Done);
             write.call <= until && end.is_none_or(|end| end >= from)

@@ -172,7 +172,8 @@ impl Verdict {
 
 impl Display for Explanation<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (Violation { claim, finding }, history) = (self.violation, &self.history.operations);
+        let Violation { claim, finding } = self.violation;
+        let history = &self.history.operations;
         write!(f, "{claim:?} is violated: {}", FindingReport { finding, history })?;
         let seconds = |nanoseconds: u64| nanoseconds as f64 / 1e9;
         for index in &finding.operations {

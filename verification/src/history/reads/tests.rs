@@ -24,7 +24,8 @@ impl History {
     }
 
     fn write_if(&mut self, span: Range<u64>, value: &str, condition: Condition, outcome: Outcome) -> usize {
-        let (key, value) = (KEY.to_owned(), value.to_owned());
+        let key = KEY.to_owned();
+        let value = value.to_owned();
         let action = match value.as_str() {
             NONE => Action::Delete { key, condition },
             _ => Action::Put { key, value, condition },
@@ -37,7 +38,9 @@ impl History {
     }
 
     fn read(&mut self, start_s: u64, value: &str) -> usize {
-        let (key, value, condition) = (KEY.to_owned(), value.to_owned(), Condition::Always);
+        let key = KEY.to_owned();
+        let value = value.to_owned();
+        let condition = Condition::Always;
         let outcome = match value.as_str() {
             NONE => Outcome::NotFound,
             _ => Outcome::Found { value },
@@ -46,7 +49,9 @@ impl History {
     }
 
     fn read_with_staleness(&mut self, start_s: u64, value: &str, mode: Mode, staleness_s: u64) -> usize {
-        let (index, bound, staleness) = (self.read(start_s, value), BOUND_S * SECOND, staleness_s * SECOND);
+        let index = self.read(start_s, value);
+        let bound = BOUND_S * SECOND;
+        let staleness = staleness_s * SECOND;
         self.local_reads.insert(index, LocalRead { mode, bound, staleness });
         index
     }
@@ -57,9 +62,12 @@ impl History {
 
     /// Adds a search that returns this value. The filter matches only the value "red".
     fn search(&mut self, start_s: u64, value: &str) {
-        let (key, value) = (KEY.to_owned(), value.to_owned());
+        let key = KEY.to_owned();
+        let value = value.to_owned();
         let entries = (value != NONE).then_some(Entry { key, value }).into_iter().collect();
-        let (prefix, after, until) = (String::new(), String::new(), None);
+        let prefix = String::new();
+        let after = String::new();
+        let until = None;
         let index = self.push(start_s..start_s + 1, Action::List { prefix, after }, Outcome::Page { entries, until });
         self.searches.insert(index);
         self.matching.insert("red".to_owned());

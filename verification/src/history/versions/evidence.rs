@@ -92,7 +92,9 @@ impl<'a> Evidence<'a> {
         let mut candidates = Candidates::new();
         for stamp in self.versions.keys().copied().collect::<Vec<_>>() {
             let version = &self.versions[&stamp];
-            let (content, acknowledged, end) = (version.content, version.acknowledged, version.created_by.0);
+            let content = version.content;
+            let acknowledged = version.acknowledged;
+            let end = version.created_by.0;
             let creators = candidates.entry(stamp).or_default();
             for (number, (write, contents)) in writes.iter().enumerate() {
                 let is_creator = match acknowledged {

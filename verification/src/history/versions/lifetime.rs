@@ -54,7 +54,8 @@ pub(super) fn lifetimes(operations: &[Operation]) -> BTreeMap<u128, Lifetime<'_>
 
 /// Whether the operation found the version missing after its creation.
 fn proves_deletion(operation: &Operation, stamp: u128, version: &Lifetime<'_>) -> bool {
-    let (id, existed) = (Id::Stamped(stamp), version.created_by.0 < operation.span.start);
+    let id = Id::Stamped(stamp);
+    let existed = version.created_by.0 < operation.span.start;
     match (&operation.action, &operation.outcome) {
         (Action::Get(None), Outcome::Missing) => existed,
         (Action::Get(None), Outcome::Found(current @ Id::Stamped(_), ..)) => existed && *current < id,

@@ -12,7 +12,8 @@ pub(super) struct Register<V> {
 
 impl<V> Default for Register<V> {
     fn default() -> Self {
-        let (writes, observations) = (Vec::new(), Vec::new());
+        let writes = Vec::new();
+        let observations = Vec::new();
         Register { writes, observations }
     }
 }

@@ -168,7 +168,8 @@ impl Evidence<'_> {
         let Outcome::Found(id, _, Some(Attributes { tags, lock })) = &operation.outcome else {
             return true;
         };
-        let (registers, span) = (&self.attributes[id], operation.span);
+        let registers = &self.attributes[id];
+        let span = operation.span;
         registers.tags.may_hold(span, |value| value == tags)
             && registers.retention.may_hold(span, |value| *value == lock.retention)
             && registers.legal_hold.may_hold(span, |value| *value == lock.legal_hold)
@@ -182,7 +183,8 @@ impl Evidence<'_> {
         else {
             return true;
         };
-        let (span, now) = (operation.span, self.latest_clock(operation.span));
+        let span = operation.span;
+        let now = self.latest_clock(operation.span);
         let retention = &self.attributes[id].retention;
         retention.may_show(span, |old, written| written != span && retention_lock(*old).changed(*change, now).is_ok())
     }
@@ -191,7 +193,9 @@ impl Evidence<'_> {
         let (Some(id), Outcome::Locked) = (operation.target(), &operation.outcome) else {
             return true;
         };
-        let (registers, span, now) = (&self.attributes[&id], operation.span, self.earliest_clock(operation.span));
+        let registers = &self.attributes[&id];
+        let span = operation.span;
+        let now = self.earliest_clock(operation.span);
         match operation.action {
             Action::Delete(_, bypass) => {
                 registers.legal_hold.may_hold(span, |is_held| *is_held)

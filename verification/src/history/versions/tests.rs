@@ -70,7 +70,8 @@ fn hold(number: u128, is_held: bool) -> Step {
 /// Runs one step every 10 ms.
 fn sequential(steps: &[Step]) -> KeyHistory {
     let operation = |(number, (action, outcome)): (u64, Step)| {
-        let (start, end) = (number * 10 * MS, (number * 10 + 1) * MS);
+        let start = number * 10 * MS;
+        let end = (number * 10 + 1) * MS;
         let span = Span { start, end };
         Operation { span, action, outcome }
     };
@@ -180,7 +181,8 @@ fn the_null_version_is_replaced_and_has_a_position() {
 
 #[test]
 fn locks_prevent_deletion_while_they_apply() {
-    let (plain, bypass) = (delete(1, Bypass::None), delete(1, Bypass::Governance));
+    let plain = delete(1, Bypass::None);
+    let bypass = delete(1, Bypass::Governance);
     assert_valid(&[put(1, "a"), retain(1, Mode::Compliance, 25), plain.clone()]);
     assert_valid(&[put(1, "a"), retain(1, Mode::Governance, 99), bypass.clone()]);
     assert_valid(&[put(1, "a"), hold(1, true), hold(1, false), plain.clone()]);

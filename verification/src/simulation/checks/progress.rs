@@ -44,7 +44,8 @@ struct Check<'a> {
 }
 
 pub(crate) async fn verify(world: &World, workloads: &Workloads) {
-    let (sim, params) = (&world.sim, &world.params);
+    let sim = &world.sim;
+    let params = &world.params;
     let faults = [
         (Fault::Down, params.injects(FaultClass::Processes)),
         (Fault::CutOff, params.injects(FaultClass::Links)),
@@ -75,7 +76,8 @@ pub(crate) async fn verify(world: &World, workloads: &Workloads) {
 
 impl Check<'_> {
     fn inject(&self) {
-        let (world, faulty) = (self.world, self.faulty);
+        let world = self.world;
+        let faulty = self.faulty;
         let fault = format!("all faults end, except that node {faulty} is {:?}", self.fault);
         world.journal.log_fault(fault);
         match self.fault {
@@ -110,7 +112,8 @@ impl Check<'_> {
     /// Whether a transition to a layout with shares needs the faulty node. Claim C8 excludes that case. The node may be
     /// synced without being able to announce it, so only the knowledge of the others counts.
     fn is_awaited(&self) -> bool {
-        let (cluster, (newest, _)) = (&self.world.cluster, relayout::newest_layout(self.world));
+        let cluster = &self.world.cluster;
+        let (newest, _) = relayout::newest_layout(self.world);
         let others = Vec::from_iter(self.healthy().filter_map(|node| Some(cluster.layouts(node)?.knowledge())));
         let is_faulty = |id| cluster.index_of(id).is_none_or(|node| node == self.faulty);
         let waits = |partition| {
@@ -159,7 +162,8 @@ impl Check<'_> {
                 return None;
             }
             if world.sim.now() > deadline {
-                let (faulty, fault) = (self.faulty, self.fault);
+                let faulty = self.faulty;
+                let fault = self.fault;
                 let problem = format!("{operations} do not finish while only node {faulty} is {fault:?}");
                 world.journal.fail(problem);
                 return None;

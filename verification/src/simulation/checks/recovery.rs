@@ -62,7 +62,8 @@ pub(crate) async fn read_main_bucket(world: &World) {
 
 /// Writes, reads and conditionally writes a key, and returns whether each request had a definite outcome.
 pub(crate) async fn write_once(world: &World, node: usize, bucket: BucketInfo) -> bool {
-    let (session, key) = (Session::new(INSPECTOR, world, WaitMode::Forever), "progress".to_owned());
+    let session = Session::new(INSPECTOR, world, WaitMode::Forever);
+    let key = "progress".to_owned();
     let path = ObjectPath { bucket, key };
     session.put(node, &path, Size::Large, Condition::Always).await == Outcome::Done
         && matches!(session.get(node, &path).await, Outcome::Found { .. })

@@ -17,7 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Waits for a report of full redundancy based on evidence newer than this call, then compares it with the disks.
 pub(crate) async fn verify(world: &World) {
-    let (started, nodes) = (world.sim.now(), world.cluster.len());
+    let started = world.sim.now();
+    let nodes = world.cluster.len();
     let wall_times_us: Vec<u64> = (0..nodes).map(|node| world.cluster.wall_us(node)).collect();
     let limit = match world.params.clocks {
         ClockSkew::None | ClockSkew::Small => TIMEOUT,

@@ -80,8 +80,10 @@ fn check_disks(world: &World, stated: &Tolerance, layout: &Layout) {
 /// Crashes as many relays and replicas of the main bucket as may fail, or their entire zones. Requests must still
 /// succeed, and the verdict must change.
 async fn check_service(world: &World, stated: &Tolerance, layout: &Layout) -> Option<()> {
-    let (tolerated, all) = (stated.without_stopping, 0..world.cluster.len());
-    let (relays, mut replicas) = (0..world.params.relays, nodes_of(world, layout, partition_of(world, layout)?));
+    let tolerated = stated.without_stopping;
+    let all = 0..world.cluster.len();
+    let relays = 0..world.params.relays;
+    let mut replicas = nodes_of(world, layout, partition_of(world, layout)?);
     replicas.retain(|node| !relays.contains(node));
     let needed = Vec::from_iter(relays.chain(replicas));
     let zones = Vec::from_iter(needed.iter().take(tolerated.zones).map(|node| zone(world, layout, *node)));

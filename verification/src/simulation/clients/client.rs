@@ -27,7 +27,8 @@ impl Client {
     }
 
     pub(crate) async fn run(self, until: Duration) {
-        let (sim, think_time) = (self.session.world.sim.clone(), self.session.world.params.think_time);
+        let sim = self.session.world.sim.clone();
+        let think_time = self.session.world.params.think_time;
         while sim.now() < until {
             sim.sleep_up_to(think_time).await;
             let params = &self.session.world.params;
@@ -43,7 +44,8 @@ impl Client {
 
     /// The node for the next request, usually the client's preferred one.
     fn pick_node(&self) -> usize {
-        let (sim, nodes) = (&self.session.world.sim, self.session.world.cluster.len());
+        let sim = &self.session.world.sim;
+        let nodes = self.session.world.cluster.len();
         if sim.percent(70) { self.session.number as usize % nodes } else { sim.below(nodes) }
     }
 

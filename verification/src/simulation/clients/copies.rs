@@ -29,7 +29,8 @@ impl Session {
 
     /// Opens the source of a copy.
     pub(crate) async fn open(&self, node: usize, from: &ObjectPath) -> Option<Reader> {
-        let (bucket, key) = (from.bucket.clone(), key(from));
+        let bucket = from.bucket.clone();
+        let key = key(from);
         let opened = self
             .send(node, |store| async move {
                 unlock(&store, store.get_object(GetObject::current(&bucket, &key)).await.result?).await
@@ -52,7 +53,9 @@ impl Session {
         let _exposure = self.expose(Change::Copy, node);
         let call = self.world.journal.now();
         let value = source.info().etag.as_str().to_owned();
-        let (bucket, key, origin) = (to.bucket.clone(), key(to), self.origin(None));
+        let bucket = to.bucket.clone();
+        let key = key(to);
+        let origin = self.origin(None);
         let copy = CopyObject { condition: write_condition(&condition), ..CopyObject::default() };
         let response = self
             .send(node, |store| async move {

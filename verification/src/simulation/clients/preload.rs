@@ -21,7 +21,8 @@ pub(crate) async fn fill(world: &World) {
         let bucket = bucket.clone();
         async move {
             for number in (writer..world.params.keys).step_by(WRITERS) {
-                let (bucket, key) = (bucket.clone(), world.key(number));
+                let bucket = bucket.clone();
+                let key = world.key(number);
                 let node = number % world.cluster.len();
                 session.put(node, &ObjectPath { bucket, key }, Size::Small, Condition::Always).await;
             }
@@ -33,8 +34,11 @@ pub(crate) async fn fill(world: &World) {
 impl Session {
     /// Requests all pages of a listing, each through the next node. Returns the last page, or the first error.
     pub(crate) async fn list_all_pages(&self, node: usize, bucket: &BucketInfo, limit: usize) -> Outcome {
-        let (mut node, nodes, bucket) = (node, self.world.cluster.len(), bucket.clone());
-        let (scope, key) = (scope(&bucket), String::new());
+        let mut node = node;
+        let nodes = self.world.cluster.len();
+        let bucket = bucket.clone();
+        let scope = scope(&bucket);
+        let key = String::new();
         let mut from = ObjectPath { bucket, key };
         loop {
             let page = self.list(node, &from, "", limit).await;

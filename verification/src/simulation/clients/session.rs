@@ -111,7 +111,8 @@ impl Session {
     /// Reads an object, and compares its bytes with those that were written under its ETag.
     pub(crate) async fn get(&self, node: usize, path: &ObjectPath) -> Outcome {
         let call = self.world.journal.now();
-        let (bucket, key) = (path.bucket.clone(), key(path));
+        let bucket = path.bucket.clone();
+        let key = key(path);
         let response = self
             .send(node, |store| async move {
                 download(&store, store.get_object(GetObject::current(&bucket, &key)).await.result?).await
@@ -152,7 +153,8 @@ impl Session {
             Condition::Is(_) | Condition::Always | Condition::Absent | Condition::Present | Condition::IsNot(_) => 1,
         };
         let invocation = format!("{}-{call}", self.number);
-        let (mut node, mut outcome) = (node, Outcome::Unknown { reason: String::new() });
+        let mut node = node;
+        let mut outcome = Outcome::Unknown { reason: String::new() };
         for attempt in 0..attempts {
             let origin = self.origin((attempts > 1).then(|| invocation.clone()));
             let response = self.put_once(node, origin, path, chunks.clone(), body.len(), &condition).await;
@@ -187,7 +189,9 @@ impl Session {
         condition: &Condition,
     ) -> Response<ObjectInfo> {
         let _exposure = self.expose(Change::Put, node);
-        let (bucket, key, condition) = (path.bucket.clone(), key(path), write_condition(condition));
+        let bucket = path.bucket.clone();
+        let key = key(path);
+        let condition = write_condition(condition);
         let encryption = self.encryption();
         let mut put = PutObject { metadata: Metadata::default(), condition, ..PutObject::default() };
         self.send(node, |store| async move {
@@ -221,7 +225,9 @@ impl Session {
     pub(crate) async fn delete(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let _exposure = self.expose(Change::Delete, node);
         let call = self.world.journal.now();
-        let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
+        let bucket = path.bucket.clone();
+        let key = key(path);
+        let origin = self.origin(None);
         let precondition = write_condition(&condition);
         let response = self
             .send(node, |store| async move {
@@ -361,7 +367,8 @@ impl Session {
 
 pub(crate) async fn download(store: &ClusterStore, reader: Reader) -> Result<(ObjectInfo, Vec<u8>), StoreError> {
     let reader = unlock(store, reader).await?;
-    let (info, mut bytes) = (reader.info().clone(), Vec::new());
+    let info = reader.info().clone();
+    let mut bytes = Vec::new();
     let mut stream = reader.read(0..info.size);
     while let Some(chunk) = stream.next().await {
         bytes.extend_from_slice(&chunk?);

@@ -18,10 +18,12 @@ impl Client {
         let Some(bucket) = world.journal.main_bucket() else {
             return;
         };
-        let (node, key_set) = (self.any_node(), world.key_set());
+        let node = self.any_node();
+        let key_set = world.key_set();
         let number = world.sim.below(world.params.keys);
         let path = |key: String| ObjectPath { bucket: bucket.clone(), key };
-        let (object, copy_target) = (path(world.key(number)), path(format!("{key_set:04}/copy-{number:02}")));
+        let object = path(world.key(number));
+        let copy_target = path(format!("{key_set:04}/copy-{number:02}"));
         match self.session.number % ROLES {
             0..2 => self.write_object(node, &object, &copy_target).await,
             2..4 if world.sim.percent(80) => drop(self.get(node, &object).await),

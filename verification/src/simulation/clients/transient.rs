@@ -31,7 +31,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 impl Session {
     /// Performs a random operation on a transient bucket or one of its objects.
     pub(crate) async fn use_transient_bucket(&self, node: usize) {
-        let (sim, name) = (&self.world.sim, *self.world.sim.pick(&NAMES));
+        let sim = &self.world.sim;
+        let name = *self.world.sim.pick(&NAMES);
         if sim.percent(10) {
             return self.list_buckets(node).await;
         }
@@ -72,7 +73,8 @@ impl Session {
     pub(crate) async fn create_bucket(&self, node: usize, name: &str) -> Outcome {
         let _exposure = self.expose(Change::CreateBucket, node);
         let call = self.world.journal.now();
-        let (parsed_name, origin) = (bucket_name(name), self.origin(None));
+        let parsed_name = bucket_name(name);
+        let origin = self.origin(None);
         let response =
             self.send(node, |store| async move { store.create_bucket(&origin, &parsed_name, None).await }).await;
         let outcome = match response {
@@ -97,7 +99,9 @@ impl Session {
     pub(crate) async fn change_settings(&self, bucket: &BucketInfo, change: SettingsChange, until: Duration) -> bool {
         let sim = &self.world.sim;
         while sim.now() < until {
-            let (bucket, change, origin) = (bucket.clone(), change.clone(), self.origin(None));
+            let bucket = bucket.clone();
+            let change = change.clone();
+            let origin = self.origin(None);
             let node = sim.below(self.world.cluster.len());
             let exposure = self.expose(Change::Settings, node);
             let response =
@@ -128,7 +132,8 @@ impl Session {
     pub(crate) async fn remove_bucket(&self, node: usize, bucket: &BucketInfo) -> Outcome {
         let _exposure = self.expose(Change::DeleteBucket, node);
         let call = self.world.journal.now();
-        let (target, origin) = (bucket.clone(), self.origin(None));
+        let target = bucket.clone();
+        let origin = self.origin(None);
         let response = self.send(node, |store| async move { store.delete_bucket(&origin, &target).await }).await;
         let outcome = match response {
             Response::Received(Ok(())) => {

@@ -34,7 +34,8 @@ struct UploadedPart {
 impl Session {
     /// Runs a multipart upload. The parts are sent concurrently, each through a random node.
     pub(crate) async fn upload(&self, node: usize, path: &ObjectPath, condition: Condition) {
-        let (sim, counters) = (&self.world.sim, &self.world.counters);
+        let sim = &self.world.sim;
+        let counters = &self.world.counters;
         let Some(upload) = self.create_upload(node, path).await else {
             return;
         };
@@ -63,7 +64,8 @@ impl Session {
         node: usize,
         path: &ObjectPath,
     ) -> Option<(UploadId, Vec<NamedPart>, String)> {
-        let (upload, count) = (self.create_upload(node, path).await?, *self.world.sim.pick(&PART_COUNTS[..2]));
+        let upload = self.create_upload(node, path).await?;
+        let count = *self.world.sim.pick(&PART_COUNTS[..2]);
         let uploaded = join_all((1..=count).map(|number| self.send_part(path, &upload, number))).await;
         let parts: Vec<UploadedPart> = uploaded.into_iter().collect::<Option<_>>()?;
         Some((upload, named_parts(&parts), self.multipart_etag(&parts)))
@@ -73,13 +75,15 @@ impl Session {
     pub(crate) async fn abort_uploads(&self, node: usize, bucket: &BucketInfo) {
         let mut next = Some(UploadBound::Key(Bound::Unbounded));
         while let Some(from) = next.take() {
-            let (scanned_bucket, scan) = (bucket.clone(), all_uploads(from));
+            let scanned_bucket = bucket.clone();
+            let scan = all_uploads(from);
             let response =
                 self.send(node, |store| async move { store.scan_uploads(&scanned_bucket, scan).await }).await;
             let Response::Received(Ok(page)) = response else { return };
             for upload_entry in page.entries {
                 let _exposure = self.expose(Change::AbortUpload, node);
-                let (bucket, origin) = (bucket.clone(), self.origin(None));
+                let bucket = bucket.clone();
+                let origin = self.origin(None);
                 self.send(node, |store| async move {
                     store.abort_upload(&origin, &bucket, &upload_entry.key, &upload_entry.id).await
                 })
@@ -91,8 +95,11 @@ impl Session {
 
     async fn create_upload(&self, node: usize, path: &ObjectPath) -> Option<UploadId> {
         let _exposure = self.expose(Change::CreateUpload, node);
-        let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
-        let (encryption, mut upload) = (self.encryption(), NewUpload::default());
+        let bucket = path.bucket.clone();
+        let key = key(path);
+        let origin = self.origin(None);
+        let encryption = self.encryption();
+        let mut upload = NewUpload::default();
         let created = self
             .send(node, |store| async move {
                 encryption.seal(&store, &mut upload.metadata).await?;
@@ -157,7 +164,9 @@ impl Session {
         for _ in 0..ATTEMPTS_MAX {
             let node = self.world.sim.below(self.world.cluster.len());
             let _exposure = self.expose(Change::PutPart, node);
-            let (bucket, origin, bytes) = (path.bucket.clone(), self.origin(None), body.clone());
+            let bucket = path.bucket.clone();
+            let origin = self.origin(None);
+            let bytes = body.clone();
             let target = PartTarget { key: key(path), upload: upload.clone(), number };
             let stored =
                 self.send(node, |store| async move {
@@ -177,7 +186,8 @@ impl Session {
 
     /// Returns the ETag of the object that consists of these parts, and records its body in the journal.
     fn multipart_etag(&self, parts: &[UploadedPart]) -> String {
-        let (mut digests, mut body) = (Md5::new(), Vec::new());
+        let mut digests = Md5::new();
+        let mut body = Vec::new();
         for part in parts {
             digests.update(part.named.etag.md5().unwrap_or_default());
             body.extend_from_slice(&part.body);
@@ -198,7 +208,8 @@ impl Session {
         parts: &[UploadedPart],
         condition: Condition,
     ) {
-        let (attempts, mut node) = (if condition.is_always() { ATTEMPTS_MAX } else { 1 }, node);
+        let attempts = if condition.is_always() { ATTEMPTS_MAX } else { 1 };
+        let mut node = node;
         let value = self.multipart_etag(parts);
         let call = self.world.journal.now();
         let action = Action::Put { key: path.name(), value: value.clone(), condition: condition.clone() };
@@ -241,7 +252,8 @@ impl Session {
 
     /// Returns an invalid list of parts, and the error that it must cause.
     fn invalid_parts(&self, parts: &[UploadedPart]) -> (Vec<NamedPart>, StoreError) {
-        let (sim, mut named) = (&self.world.sim, named_parts(parts));
+        let sim = &self.world.sim;
+        let mut named = named_parts(parts);
         let replaced = parts.iter().find_map(|part| part.replaced.as_ref());
         if let Some(old) = replaced
             && sim.percent(50)
@@ -269,8 +281,11 @@ impl Session {
         condition: &Condition,
     ) -> Response<ObjectInfo> {
         let _exposure = self.expose(Change::CompleteUpload, node);
-        let (bucket, key, origin) = (path.bucket.clone(), key(path), self.origin(None));
-        let (upload, precondition) = (upload.clone(), write_condition(condition));
+        let bucket = path.bucket.clone();
+        let key = key(path);
+        let origin = self.origin(None);
+        let upload = upload.clone();
+        let precondition = write_condition(condition);
         let completion = Completion { parts, ..Completion::default() };
         self.send(node, |store| async move {
             store
@@ -286,7 +301,10 @@ impl Session {
         let value = self.multipart_etag(parts);
         let _exposure = self.expose(Change::AbortUpload, node);
         let call = self.world.journal.now();
-        let (bucket, key, origin, upload) = (path.bucket.clone(), key(path), self.origin(None), upload.clone());
+        let bucket = path.bucket.clone();
+        let key = key(path);
+        let origin = self.origin(None);
+        let upload = upload.clone();
         self.send(node, |store| async move { store.abort_upload(&origin, &bucket, &key, &upload).await }).await;
         let action = Action::Put { key: path.name(), value, condition: Condition::Always };
         self.record(call, action, Outcome::Failed { reason: "the upload was aborted".to_owned() });

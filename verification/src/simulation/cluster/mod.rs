@@ -429,7 +429,8 @@ impl SimulatedCluster {
         let Some(store) = store else {
             return Response::NotSent;
         };
-        let (env, work) = (node.env(), work(store));
+        let env = node.env();
+        let work = work(store);
         let completed = node.run(async move {
             match timeout {
                 Some(timeout) => env.timeout(timeout, work).await.ok(),

@@ -58,7 +58,8 @@ impl SecretFiles {
 
 impl KeychainStore for SimulatedFile {
     fn save(&self, state: Arc<KeychainState>) -> Boxed<'static, Result<(), SaveError>> {
-        let (env, stored) = (self.0.clone(), self.1.stored.clone());
+        let env = self.0.clone();
+        let stored = self.1.stored.clone();
         Box::pin(async move {
             env.clock.sleep(SAVE_TIME).await;
             *stored.lock() = Some(KeychainState::clone(&state));
@@ -97,7 +98,8 @@ impl SimulatedCluster {
     /// Starts a machine that belongs to no slot, without its background workers. Returns `None` if its disk is corrupt.
     pub(in crate::simulation) fn start_outside(&self, machine: &Machine) -> Option<(SimulatedNode, AssembledNode)> {
         let node = self.simulation.node("thief");
-        let (env, key) = (node.env(), PeerId(machine.member.key));
+        let env = node.env();
+        let key = PeerId(machine.member.key);
         machine.rows.cut_power_or_kill(self.simulation.draw(u64::MAX));
         machine.rows.restore_flipped_bits();
         machine.rows.set_full(false);

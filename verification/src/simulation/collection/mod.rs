@@ -36,7 +36,8 @@ const OLDER_ROWS_PERCENT: u32 = 80;
 
 /// The last step of a run with random faults.
 pub(super) async fn run(world: &World) {
-    let (sim, params) = (&world.sim, &world.params);
+    let sim = &world.sim;
+    let params = &world.params;
     let is_prompt = params.limits.gc_interval_ms <= GC_INTERVAL_MAX_MS;
     // The other checks have ignored the files that a node may retain.
     let is_selected = sim.choose(Choice::Collection, is_prompt || retention::has_forced_layout(world));

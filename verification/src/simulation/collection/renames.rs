@@ -65,7 +65,9 @@ async fn rename(objects: &Objects<'_>, source: &Key) -> Result<Key, String> {
     let world = objects.world;
     let mut target = objects.key(format!("{}.renamed", source.name));
     let copy = async || {
-        let (bucket, from, to) = (source.bucket.clone(), source.object_key(), target.object_key());
+        let bucket = source.bucket.clone();
+        let from = source.object_key();
+        let to = target.object_key();
         let request = |store: ClusterStore| async move {
             let opened = store.get_object(GetObject::current(&bucket, &from)).await.result?;
             store.copy_object(&origin(), opened, &bucket, &to, CopyObject::default()).await

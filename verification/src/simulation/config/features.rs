@@ -110,7 +110,8 @@ pub(crate) fn replicas_min(features: &Features) -> usize {
 impl Setup {
     /// The features of the run. The seed selects each one independently, and the profile and the scale filter them.
     pub fn features(&self) -> Features {
-        let (filter, mut rng) = (self.profile.filter(), Rng::with_seed(self.seed));
+        let filter = self.profile.filter();
+        let mut rng = Rng::with_seed(self.seed);
         let is_required =
             |feature: &Feature| filter.required.contains(feature) || self.scale.required.contains(feature);
         let mut features = Features::new();

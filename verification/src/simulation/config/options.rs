@@ -62,7 +62,8 @@ impl SetupOptions {
     }
 
     fn unforced_setup(&self, number: u64) -> Setup {
-        let (seed, full_scale) = (self.seed.wrapping_add(number), self.profile.scale());
+        let seed = self.seed.wrapping_add(number);
+        let full_scale = self.profile.scale();
         let nodes = match self.nodes {
             0 => self.profile.nodes(seed),
             nodes => usize::from(nodes),

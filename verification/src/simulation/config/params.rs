@@ -330,7 +330,8 @@ impl Params {
 
     /// Adjusts the sizes and timings to the features and the scale.
     fn adjust_sizes(&mut self, sim: &SimHandle, setup: &Setup) {
-        let (scale, ObjectWorkloads { ordinary, versions, reads }) = (&setup.scale, self.workloads);
+        let scale = &setup.scale;
+        let ObjectWorkloads { ordinary, versions, reads } = self.workloads;
         let workloads = [ordinary, versions, reads, self.has(Feature::K2v)].map(u32::from);
         let clients = self.clients.min(scale.clients_max);
         self.clients = (clients / workloads.iter().sum::<u32>()).max(2).min(clients);

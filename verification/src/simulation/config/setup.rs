@@ -105,7 +105,8 @@ impl Scale {
             scale.excluded.insert(*feature);
             smaller.push(scale);
         }
-        let (clients_max, keys_max) = (self.clients_max.div_ceil(2), self.keys_max.div_ceil(2));
+        let clients_max = self.clients_max.div_ceil(2);
+        let keys_max = self.keys_max.div_ceil(2);
         let fault_time_max_s = self.fault_time_max_s.div_ceil(2);
         smaller.push(Scale { fault_time_max_s, ..self.clone() });
         smaller.push(Scale { clients_max, ..self.clone() });
@@ -141,7 +142,8 @@ impl Display for FaultClass {
 impl Display for Setup {
     /// Formats the arguments of `simulate` that reproduce the run.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let (scale, full_scale) = (&self.scale, self.profile.scale());
+        let scale = &self.scale;
+        let full_scale = self.profile.scale();
         write!(f, "--seed {} --nodes {} --profile {}", self.seed, self.nodes, self.profile)?;
         if self.sabotage != Sabotage::None {
             write!(f, " --sabotage {}", self.sabotage)?;

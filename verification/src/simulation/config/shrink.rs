@@ -11,7 +11,9 @@ const SEEDS_PER_SCALE: u64 = 6;
 
 /// Returns the smallest run found that fails in the same way as `failed`, or `None` if no smaller run does.
 pub fn shrink(failed: &Run) -> Option<Run> {
-    let (mut smallest, mut scale, mut runs_left) = (None, failed.setup.scale.clone(), RUNS_MAX);
+    let mut smallest = None;
+    let mut scale = failed.setup.scale.clone();
+    let mut runs_left = RUNS_MAX;
     // The other seeds that are tried must have the same features as the failed run. Object Lock needs versioning, which
     // must therefore not be excluded.
     scale.required = failed.setup.features();
@@ -36,7 +38,8 @@ fn find_smaller(failed: &Run, scale: &Scale, runs_left: &mut usize) -> Option<Ru
     for scale in scale.smaller() {
         for number in 0..SEEDS_PER_SCALE {
             *runs_left = runs_left.checked_sub(1)?;
-            let (seed, scale) = (failed.setup.seed.wrapping_add(number), scale.clone());
+            let seed = failed.setup.seed.wrapping_add(number);
+            let scale = scale.clone();
             let candidate = run(Setup { seed, scale, ..failed.setup.clone() });
             if fails_in_same_way(failed, &candidate) {
                 return Some(candidate);

@@ -126,7 +126,8 @@ impl Canaries {
     }
 
     async fn add(&self, kind: Kind) {
-        let (world, node) = (self.world(), self.any_node());
+        let world = self.world();
+        let node = self.any_node();
         let key = format!("{kind:?}-{}-through-{node}", self.next_key.replace(self.next_key.get() + 1));
         let canary = Canary {
             kind,
@@ -139,7 +140,8 @@ impl Canaries {
             version: None,
             upload: None,
         };
-        let (now_ms, start) = (world.cluster.correct_time_us() / 1000, world.sim.now());
+        let now_ms = world.cluster.correct_time_us() / 1000;
+        let start = world.sim.now();
         let response = self.session.send(node, |store| canary.write(store, now_ms)).await;
         if let Response::Received(Ok(canary)) = response {
             world.journal.log_fault(format!("{} was written from {start:?}", canary.key));
@@ -166,7 +168,8 @@ impl Canaries {
 
     /// Checks that every canary exists, and that its key is writable.
     pub(super) async fn verify(&self) {
-        let (world, stored) = (self.world(), self.stored.take());
+        let world = self.world();
+        let stored = self.stored.take();
         for canary in stored {
             let read = self.session.send(self.any_node(), |store| canary.clone().read(store));
             match read.await {
@@ -242,7 +245,8 @@ impl Canary {
     }
 
     async fn start_upload(&self, store: &ClusterStore) -> Result<(UploadId, NamedPart), StoreError> {
-        let (origin, bucket) = (origin(), &self.bucket);
+        let origin = origin();
+        let bucket = &self.bucket;
         let upload = store.create_upload(&origin, bucket, &self.key, NewUpload::default());
         let target = PartTarget { key: self.key.clone(), upload: upload.await?, number: 1 };
         let body = Body::from_bytes(self.body.clone());
@@ -253,7 +257,9 @@ impl Canary {
 
     /// Completes the upload, if this is one, and returns the stored bytes.
     async fn read(self, store: ClusterStore) -> Result<Vec<u8>, StoreError> {
-        let (origin, bucket, key) = (origin(), &self.bucket, &self.key);
+        let origin = origin();
+        let bucket = &self.bucket;
+        let key = &self.key;
         if let Some((upload, part)) = &self.upload {
             let completion = Completion { parts: vec![part.clone()], ..Completion::default() };
             let complete = || {

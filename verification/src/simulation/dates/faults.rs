@@ -38,7 +38,8 @@ pub(crate) fn set_wrong_date(world: &World, node: usize) {
 
 /// Gives a minority of the nodes a wrong date for a while.
 async fn inject_clock_error(world: &World) {
-    let (sim, cluster) = (&world.sim, &world.cluster);
+    let sim = &world.sim;
+    let cluster = &world.cluster;
     let may_crash = world.params.injects(FaultClass::Processes);
     let mut correct: Vec<usize> = (0..cluster.len()).collect();
     // A single node has no minority, and must survive an error of its own clock.

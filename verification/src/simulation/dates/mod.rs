@@ -45,8 +45,8 @@ pub(super) struct Dates {
 
 impl Dates {
     pub(super) async fn create(world: &World) -> Self {
-        let (world, canaries) = (world.clone(), Canaries::create(world).await);
-        Dates { world, canaries }
+        let canaries = Canaries::create(world).await;
+        Dates { world: world.clone(), canaries }
     }
 
     pub(super) async fn run(&self, until: Duration) {
@@ -109,11 +109,14 @@ async fn write_every_key(world: &World) {
     let Some(bucket) = world.journal.main_bucket() else {
         return;
     };
-    let (session, names) = (Session::new(FINAL_WRITER, world, WaitMode::Forever), world.journal.keys());
+    let session = Session::new(FINAL_WRITER, world, WaitMode::Forever);
+    let names = world.journal.keys();
     let keys = names.iter().filter_map(|name| name.strip_prefix(&scope(&bucket)));
     for key in keys.filter(|key| !key.starts_with(EXPIRING)).rev().take(KEYS_MAX) {
-        let (bucket, key) = (bucket.clone(), key.to_owned());
-        let (path, node) = (ObjectPath { bucket, key }, world.sim.below(world.cluster.len()));
+        let bucket = bucket.clone();
+        let key = key.to_owned();
+        let path = ObjectPath { bucket, key };
+        let node = world.sim.below(world.cluster.len());
         for attempt in 1..=WRITE_ATTEMPTS {
             let outcome = session.put(node, &path, Size::Large, Condition::Always).await;
             if outcome == Outcome::Done {

@@ -48,15 +48,19 @@ impl SlowPut {
 
     /// Sends the body, except that its last byte waits for [`SlowPut::resume`].
     pub(super) async fn send(&self) -> Response<()> {
-        let (bucket, resumed, size) = (self.bucket.clone(), self.resumed.clone(), self.body.len());
-        let (head, tail) = (self.body.slice(..size - 1), self.body.slice(size - 1..));
+        let bucket = self.bucket.clone();
+        let resumed = self.resumed.clone();
+        let size = self.body.len();
+        let head = self.body.slice(..size - 1);
+        let tail = self.body.slice(size - 1..);
         let tail = stream::once(async move {
             resumed.notified().await;
             Ok(tail)
         });
         let body = Body::from_stream(Box::pin(stream_of([head]).chain(tail)), size as u64);
         let response = self.world.cluster.send(self.node, None, |store| async move {
-            let (origin, key) = (origin(), key());
+            let origin = origin();
+            let key = key();
             let put = store.put_object(&origin, &bucket, &key, PutObject::default(), body);
             put.await.map(drop)
         });
@@ -69,7 +73,8 @@ impl SlowPut {
 
     /// Checks the outcome of the PUT. It may fail only if its node had a fault, or if its deadline is short.
     pub(super) async fn verify(&self, outcome: Response<()>) {
-        let (world, bucket) = (&self.world, self.bucket.clone());
+        let world = &self.world;
+        let bucket = self.bucket.clone();
         let had_fault = world.cluster.outages().has_impaired_process(self.node, self.started);
         let may_fail = had_fault || world.params.limits.upload_timeout_min_s < DEADLINE_MIN_S;
         match outcome {

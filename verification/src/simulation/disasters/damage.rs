@@ -50,7 +50,8 @@ impl Targets<'_> {
 /// Destroys up to three kinds of data on all running nodes, except on the `exempt` ones.
 pub(super) fn destroy(world: &World, exempt: &[usize]) {
     use Destruction::{BlockDisk, Blocks, Bodies, Metadata, Values};
-    let (sim, cluster) = (&world.sim, &world.cluster);
+    let sim = &world.sim;
+    let cluster = &world.cluster;
     let mut nodes = world.running_nodes();
     nodes.retain(|node| !exempt.contains(node));
     for _ in 0..sim.choose(Choice::Destructions, sim.below(4)) {
@@ -83,7 +84,8 @@ pub(super) fn destroy(world: &World, exempt: &[usize]) {
 
 /// Returns the number of destroyed files.
 fn destroy_blocks(targets: &mut Targets<'_>, node: usize, has_disk_failed: bool) -> usize {
-    let (world, disk) = (targets.world, targets.world.cluster.block_disk(node));
+    let world = targets.world;
+    let disk = targets.world.cluster.block_disk(node);
     let mut files = disk.names();
     files.retain(|file| has_disk_failed || targets.hits(fragment::common_prefix(file)));
     for &file in &files {

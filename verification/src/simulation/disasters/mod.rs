@@ -150,7 +150,8 @@ impl Disasters<'_> {
     /// Runs one disaster and its recovery.
     async fn strike(&mut self) -> Result<(), String> {
         use Disaster::{Death, Expansion, Interruption, Majority, Rebuild, Restore, Retirement, Unmount};
-        let (world, sim) = (self.world, &self.world.sim);
+        let world = self.world;
+        let sim = &self.world.sim;
         let disaster = sim.choose(
             Choice::Disaster,
             *sim.pick(&[Death, Death, Retirement, Majority, Interruption, Expansion, Restore, Rebuild, Unmount]),
@@ -261,7 +262,8 @@ impl Disasters<'_> {
         let (replaced, sources) = victims.split_at(1);
         let mut dead = self.kill(replaced);
         self.workload.run(self.world.sim.below(8)).await;
-        let (sim, cluster) = (&self.world.sim, &self.world.cluster);
+        let sim = &self.world.sim;
+        let cluster = &self.world.cluster;
         let members = self.operator.members();
         for outsider in (0..cluster.len()).filter(|node| !members.contains(node)) {
             cut_off(self.world, outsider);
@@ -272,7 +274,8 @@ impl Disasters<'_> {
         cluster.heal_links();
         let version = newest_layout(self.world).0.version;
         let is_unaware = |node: &usize| cluster.layouts(*node).is_some_and(|layouts| layouts.now().newest() < version);
-        let (members, deadline) = (self.operator.members(), sim.now() + CLEANUP_TIME);
+        let members = self.operator.members();
+        let deadline = sim.now() + CLEANUP_TIME;
         while members.iter().any(is_unaware) && sim.now() < deadline {
             sim.sleep(Duration::from_millis(1)).await;
         }
@@ -285,7 +288,8 @@ impl Disasters<'_> {
 
     /// Writes while one node may be down, so that the replicas differ.
     async fn write_while_a_node_lags(&mut self) {
-        let (sim, cluster) = (&self.world.sim, &self.world.cluster);
+        let sim = &self.world.sim;
+        let cluster = &self.world.cluster;
         let node = *sim.pick(&self.operator.members());
         let is_lagging = sim.decide(Choice::LaggingNode, 30);
         if is_lagging {
@@ -302,7 +306,8 @@ impl Disasters<'_> {
     /// Stops the nodes, and draws the fate of each.
     fn kill(&self, nodes: &[usize]) -> Vec<(usize, Fate)> {
         use Fate::{Destroyed, Returns, ReturnsEarly, Stopped};
-        let (sim, cluster) = (&self.world.sim, &self.world.cluster);
+        let sim = &self.world.sim;
+        let cluster = &self.world.cluster;
         let kill = |&node: &usize| {
             let fate = sim.choose(Choice::Fate, *sim.pick(&[ReturnsEarly, Returns, Returns, Stopped, Destroyed]));
             self.world.journal.log_fault(format!("node {node} dies: {fate:?}"));
@@ -318,7 +323,8 @@ impl Disasters<'_> {
 
     /// Starts the dead nodes that have this fate, unless a new machine has taken their index.
     fn start(&self, dead: &[(usize, Fate)], fate: Fate) {
-        let (world, cluster) = (self.world, &self.world.cluster);
+        let world = self.world;
+        let cluster = &self.world.cluster;
         for &(node, _) in dead.iter().filter(|dead| dead.1 == fate && !cluster.is_up(dead.0)) {
             if newest_layout(world).0.member(cluster.id(node)).is_none() {
                 world.counters.count("disasters: a removed node returned");
@@ -330,7 +336,8 @@ impl Disasters<'_> {
 
     /// Takes a backup of each node at another moment, and later restores them all.
     async fn restore(&mut self, nodes: &[usize]) {
-        let (world, mut backups) = (self.world, Vec::new());
+        let world = self.world;
+        let mut backups = Vec::new();
         for &node in nodes {
             backups.push((node, world.cluster.snapshot(node)));
             self.workload.run(6).await;
@@ -347,7 +354,8 @@ impl Disasters<'_> {
     }
 
     fn slow_down_links(&self) {
-        let (sim, cluster) = (&self.world.sim, &self.world.cluster);
+        let sim = &self.world.sim;
+        let cluster = &self.world.cluster;
         for from in 0..cluster.len() {
             for to in (0..cluster.len()).filter(|to| *to != from && sim.percent(50)) {
                 (cluster.network()).lag(cluster.peer(from), cluster.peer(to), sim.up_to(LAG_MAX));

@@ -94,7 +94,8 @@ struct TrackedKey {
 impl<'a> Workload<'a> {
     /// Creates the buckets, and writes every key.
     pub(super) async fn create(world: &'a World) -> Result<Self, String> {
-        let (layout, mut keys) = (newest_layout(world).0, Vec::new());
+        let layout = newest_layout(world).0;
+        let mut keys = Vec::new();
         for kind in [Kind::Plain, Kind::Versioned, Kind::Sharded, Kind::Item] {
             let bucket = create_bucket(world, kind).await?;
             for (number, shape) in SHAPES.into_iter().enumerate() {
@@ -122,7 +123,8 @@ impl<'a> Workload<'a> {
 
     /// Sends one request each for about this many keys.
     pub(super) async fn run(&mut self, requests: usize) {
-        let (world, sim) = (self.world, &self.world.sim);
+        let world = self.world;
+        let sim = &self.world.sim;
         let selected = BTreeSet::from_iter((0..requests).map(|_| sim.below(self.keys.len())));
         let is_source = |tracked: &&TrackedKey| tracked.shape != Shape::Inline || sim.percent(20);
         let sources = Vec::from_iter(self.keys.iter().filter(is_source).map(|tracked| tracked.key.clone()));
@@ -178,7 +180,8 @@ impl TrackedKey {
     /// Copies the current version of `source` to this key, and returns the ID of that version.
     async fn copy(&mut self, world: &World, source: &Key) -> Result<Option<VersionId>, String> {
         let node = world.running_node();
-        let (bucket, key) = (source.bucket.name.clone(), source.object_key());
+        let bucket = source.bucket.name.clone();
+        let key = source.object_key();
         let open = |store: ClusterStore| async move {
             store.get_object(GetObject::current(&store.bucket(&bucket).await?, &key)).await.result
         };
@@ -187,7 +190,8 @@ impl TrackedKey {
         let mut writes = source.writes.iter();
         let original = writes.find(|write| write.etag == opened.info().etag.as_str());
         let body = original.ok_or("the source is not an acknowledged write")?.body.clone();
-        let (bucket, key) = (self.key.bucket.name.clone(), self.key.object_key());
+        let bucket = self.key.bucket.name.clone();
+        let key = self.key.object_key();
         let request = CopyObject { condition: WriteCondition::default(), ..CopyObject::default() };
         let copy = |store: ClusterStore| async move {
             let bucket = store.bucket(&bucket).await?;
@@ -207,7 +211,9 @@ impl TrackedKey {
         };
         let mut body = vec![0; full_blocks * BLOCK_BYTES + BLOCK_BYTES / 2];
         fastrand::Rng::with_seed(world.journal.next_body_number()).fill(&mut body);
-        let (key, body, node) = (self.key.clone(), Bytes::from(body), world.running_node());
+        let key = self.key.clone();
+        let body = Bytes::from(body);
+        let node = world.running_node();
         let result = match self.shape {
             Shape::Multipart => send(world, node, |store| upload(store, key, body.clone())).await,
             Shape::Inline | Shape::Blocks | Shape::Paged => {
@@ -271,9 +277,12 @@ async fn delete_version(world: &World, key: Key, version: Option<VersionId>) -> 
 
 /// Uploads a body in two parts, of which the second is inline.
 async fn upload(store: ClusterStore, key: Key, body: Bytes) -> Result<Write, StoreError> {
-    let (bucket, key, origin) = (store.bucket(&key.bucket.name).await?, key.object_key(), origin());
+    let bucket = store.bucket(&key.bucket.name).await?;
+    let key = key.object_key();
+    let origin = origin();
     let upload = store.create_upload(&origin, &bucket, &key, NewUpload::default()).await?;
-    let (mut completion, boundary) = (Completion::default(), body.len() - BLOCK_BYTES / 2);
+    let mut completion = Completion::default();
+    let boundary = body.len() - BLOCK_BYTES / 2;
     for (number, bytes) in [(1, body.slice(..boundary)), (2, body.slice(boundary..))] {
         let target = PartTarget { key: key.clone(), upload: upload.clone(), number };
         let part = store.put_part(&origin, &bucket, &target, Body::from_bytes(bytes)).await?;

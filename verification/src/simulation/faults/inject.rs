@@ -62,8 +62,10 @@ pub(crate) enum DiskFault {
 
 /// Injects faults until `until`. Only crashes, clock errors and lost data outlast this call.
 pub(crate) async fn run(world: &World, until: Duration) {
-    let (params, is_storm) = (&world.params, world.params.pace == Pace::Storm);
-    let (has_bad_links, is_decaying) = (params.injects(FaultClass::Links), params.damage == Some(Damage::Decay));
+    let params = &world.params;
+    let is_storm = world.params.pace == Pace::Storm;
+    let has_bad_links = params.injects(FaultClass::Links);
+    let is_decaying = params.damage == Some(Damage::Decay);
     let has_bad_disks = params.injects(FaultClass::Disks) && !is_decaying && (!is_storm || params.damage.is_some());
     let injectors: [(bool, LocalBoxFuture<'_, ()>); 10] = [
         (params.injects(FaultClass::Processes), crash_repeatedly(world, until).boxed_local()),
@@ -181,7 +183,8 @@ async fn disrupt_links(world: &World, until: Duration) {
 }
 
 pub(super) fn cut_one_way(world: &World) {
-    let (from, to) = (world.sim.below(world.cluster.len()), world.sim.below(world.cluster.len()));
+    let from = world.sim.below(world.cluster.len());
+    let to = world.sim.below(world.cluster.len());
     if from != to {
         world.counters.count("a link was cut in one direction");
         world.journal.log_fault(format!("the link from {from} to {to} is cut"));
@@ -200,7 +203,8 @@ pub(crate) fn cut_off(world: &World, isolated: usize) {
     world.journal.log_fault(format!("node {isolated} is cut off"));
     for other in (0..world.cluster.len()).filter(|other| *other != isolated) {
         world.cluster.cut(other, isolated);
-        let (from, to) = (world.cluster.peer(isolated), world.cluster.peer(other));
+        let from = world.cluster.peer(isolated);
+        let to = world.cluster.peer(other);
         world.cluster.network().cut(from, to);
     }
 }
@@ -239,7 +243,8 @@ pub(crate) fn fill_disks(world: &World, node: usize, free_bytes: Option<u64>) {
 }
 
 async fn fill_disk(world: &World, node: usize) {
-    let (rows, blocks) = (world.cluster.row_disk(node), world.cluster.block_disk(node));
+    let rows = world.cluster.row_disk(node);
+    let blocks = world.cluster.block_disk(node);
     world.counters.count("a disk was full");
     world.journal.log_fault(format!("the disk of node {node} is full"));
     let free_bytes = world.sim.percent(70).then(|| *world.sim.pick(&FREE_BYTES));
@@ -335,7 +340,8 @@ async fn skew_clocks(world: &World, until: Duration) {
         sim.sleep_up_to(2 * world.params.fault_gap).await;
         let node = sim.below(world.cluster.len());
         let draw_signed = |max: u64| sim.between(0, 2 * max).cast_signed() - max.cast_signed();
-        let (offset_us, drift) = (draw_signed(max_us), draw_signed(DRIFT_PPM));
+        let offset_us = draw_signed(max_us);
+        let drift = draw_signed(DRIFT_PPM);
         world.counters.count("a clock jumped");
         world.journal.log_fault(format!("the clock of node {node} is off by {} ms", offset_us / 1000));
         if world.params.clocks == ClockSkew::Large {

@@ -57,7 +57,8 @@ pub(crate) async fn change(world: &World, node: usize, replicas_min: usize) {
     let Some(next) = candidate(world, node, replicas_min) else {
         return;
     };
-    let (description, is_recoding) = (describe(world, &next), changes_code_and_owners(world, &next));
+    let description = describe(world, &next);
+    let is_recoding = changes_code_and_owners(world, &next);
     let coverage_event = coverage_event(world);
     let outcome = match world.cluster.elect(node, next).await {
         Some(Ok(ElectionResult::Won)) => ELECTED,
@@ -135,7 +136,8 @@ fn candidate(world: &World, node: usize, replicas_min: usize) -> Option<Layout> 
     let layout_state = world.cluster.layouts(node)?.now();
     let newest = layout_state.peer.knowledge.newest()?;
     let members = world.cluster.members();
-    let (replicas_max, is_storm) = (world.params.replicas_max(), world.params.pace == Pace::Storm);
+    let replicas_max = world.params.replicas_max();
+    let is_storm = world.params.pace == Pace::Storm;
     let replicas_min = replicas_min.max(world.params.replicas_min()).min(replicas_max);
     // A wrong clock or a lost node must remain a minority of the storage nodes.
     let keeps_roles = world.params.has_victim() || world.params.has(Feature::WrongClocks);
@@ -227,7 +229,8 @@ pub(crate) fn timeout(params: &Params) -> Duration {
 /// Waits until every node has completed every transition, and the reconciliation of buckets that follows a forced
 /// layout. Both must finish once the faults have ended.
 pub(crate) async fn await_transitions(world: &World) {
-    let (started, limit) = (world.sim.now(), timeout(&world.params));
+    let started = world.sim.now();
+    let limit = timeout(&world.params);
     while let Some(missing) = unfinished_transitions(world) {
         if world.sim.now() - started > limit {
             world.journal.fail(format!("without faults, a transition does not finish: {missing}"));

@@ -82,13 +82,14 @@ pub(super) async fn propose(world: &World) -> bool {
     let Some(next) = replacing_layout(world, &layout_state.peer.knowledge) else {
         return false;
     };
-    let (version, forced) = (next.version.0, next.forced.clone());
+    let version = next.version.0;
+    let forced = next.forced.clone();
     let outcome = world.cluster.elect(SURVIVOR, next).await;
     if let (Some(_), Some(Ok(ElectionResult::Won))) = (&forced, &outcome) {
         world.journal.record_fault(Feature::ForcedLayouts);
     }
-    let (lost, outcome) =
-        (forced.map(|forced| forced.lost), outcome.map(|result| result.map(|result| result == ElectionResult::Won)));
+    let lost = forced.map(|forced| forced.lost);
+    let outcome = outcome.map(|result| result.map(|result| result == ElectionResult::Won));
     let fault = format!("layout {version} is to replace node {VICTIM}, and declares {lost:?} lost: won {outcome:?}");
     world.journal.log_fault(fault);
     true
@@ -96,7 +97,8 @@ pub(super) async fn propose(world: &World) -> bool {
 
 /// The next layout, if the newest one lacks the victim's machine, or a lost machine has yet to be declared lost.
 fn replacing_layout(world: &World, knowledge: &Knowledge) -> Option<Layout> {
-    let (newest, new_id) = (knowledge.newest()?, world.cluster.id(VICTIM));
+    let newest = knowledge.newest()?;
+    let new_id = world.cluster.id(VICTIM);
     let all_members = (knowledge.since(LayoutVersion::default())).flat_map(|layout| &layout.members);
     let is_lost = |id: &NodeId| world.cluster.index_of(*id).is_none() && !knowledge.lost().contains(id);
     let lost: BTreeSet<NodeId> = all_members.map(|member| member.id).filter(is_lost).collect();

@@ -46,7 +46,8 @@ pub(super) async fn run(world: &World, until: Duration) {
     let sim = &world.sim;
     while sim.now() < until {
         sim.sleep_up_to(PAUSE_MAX).await;
-        let (delay_max, node) = (*sim.pick(&DELAYS_MAX), sim.below(world.cluster.len()));
+        let delay_max = *sim.pick(&DELAYS_MAX);
+        let node = sim.below(world.cluster.len());
         let delay_max = sim.choose_duration(Choice::BurstDelayMs, delay_max);
         let drawn = match sim.below(100) {
             0..40 => Burst::AllLinks,
@@ -101,6 +102,7 @@ fn delay_outbound(world: &World, node: usize, delay_max: Duration) {
 
 fn delay_link(world: &World, from: usize, to: usize, delay_max: Duration) {
     let delay = world.sim.up_to(delay_max);
-    let (from, to) = (world.cluster.peer(from), world.cluster.peer(to));
+    let from = world.cluster.peer(from);
+    let to = world.cluster.peer(to);
     world.cluster.network().lag(from, to, delay);
 }

@@ -85,7 +85,8 @@ impl Theft {
         }
         self.attack(world).await;
         for key in self.keys.take() {
-            let (node, id) = (world.sim.below(cluster.len()), key.id.clone());
+            let node = world.sim.below(cluster.len());
+            let id = key.id.clone();
             let lookup = cluster.send(node, None, |store| async move {
                 store.signer(&id).await.map(|signer| signer.map(|signer| signer.credential))
             });
@@ -113,7 +114,8 @@ impl Theft {
 
     /// Rotates the secret through a random node, and revokes the stolen machine. Returns whether the rotation finished.
     async fn rotate(&self, world: &World, may_crash: bool) -> bool {
-        let (sim, cluster) = (&world.sim, &world.cluster);
+        let sim = &world.sim;
+        let cluster = &world.cluster;
         let index = sim.below(cluster.len());
         let membership = Membership {
             members: cluster.members().iter().map(|member| member.key).collect(),
@@ -186,7 +188,8 @@ impl Theft {
         let Some((process, thief)) = cluster.start_outside(&machine) else {
             return;
         };
-        let (store, layouts) = (thief.store.clone(), thief.coordinator.layouts().clone());
+        let store = thief.store.clone();
+        let layouts = thief.coordinator.layouts().clone();
         let first_version = layouts.now().newest();
         let attempt = process.run(async move { store.create_key("thief", true).await.is_ok() });
         let has_succeeded = attempt.await.unwrap_or(false);

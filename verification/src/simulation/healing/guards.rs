@@ -95,7 +95,8 @@ pub(in crate::simulation) fn adjust(params: &mut Params, number: u64) {
 }
 
 pub(in crate::simulation) async fn run(world: &World, number: u64) -> Option<()> {
-    let ((scenario, zones), script) = (select(number), Script { world });
+    let (scenario, zones) = select(number);
+    let script = Script { world };
     world.journal.log_fault(format!("scenario {scenario:?}"));
     script
         .arrange(|node, member| {
@@ -185,7 +186,8 @@ impl Script<'_> {
     async fn write_objects(&self) -> Option<()> {
         let session = Session::new(WRITER, self.world, WaitMode::Forever);
         for number in 0..40 {
-            let (bucket, key) = (self.world.journal.main_bucket()?, number.to_string());
+            let bucket = self.world.journal.main_bucket()?;
+            let key = number.to_string();
             let path = ObjectPath { bucket, key };
             session.put(0, &path, Size::Large, Condition::Always).await;
         }

@@ -57,12 +57,14 @@ pub(super) fn disk(state: DiskState, free_percent: u64) -> DiskReport {
 }
 
 pub(super) async fn run(world: &World) -> Option<()> {
-    let (sim, cluster) = (&world.sim, &world.cluster);
+    let sim = &world.sim;
+    let cluster = &world.cluster;
     set_period(world, Some(PERIOD)).await?;
     // A witness is never left out.
     let witness = relayout::newest_layout(world).0.witness();
     let candidates = Vec::from_iter((0..cluster.len()).filter(|node| Some(cluster.id(*node)) != witness));
-    let (subject, died_at) = (*sim.pick(&candidates), sim.now());
+    let subject = *sim.pick(&candidates);
+    let died_at = sim.now();
     stop(world, subject);
     if world.params.has_shares() && sim.decide(Choice::RivalLayout, 60) {
         stall_migration(world, subject).await;
@@ -110,7 +112,8 @@ async fn await_role_despite_crashes(world: &World, subject: usize, stores: bool)
     let is_due = |pending: &Pending| pending.remaining_ms == 0 && pending.blocker.is_none();
     let is_decided = || has_role(world, subject, stores) || pending(world).iter().any(is_due);
     require(world, "no automatic layout becomes due", is_decided).await?;
-    let (has_rival, has_crash) = (sim.decide(Choice::RivalLayout, 30), sim.decide(Choice::HealingCrash, 70));
+    let has_rival = sim.decide(Choice::RivalLayout, 30);
+    let has_crash = sim.decide(Choice::HealingCrash, 70);
     let rival = async {
         sim.sleep_up_to(CRASH_WAIT / 2).await;
         // The admin API rejects a third active layout that would wait for a dead node.
@@ -135,7 +138,8 @@ async fn await_role_despite_crashes(world: &World, subject: usize, stores: bool)
 
 /// Crashes one or all of the other nodes at a random await point, and restarts them.
 async fn crash(world: &World, subject: usize, event: &'static str) {
-    let (sim, cluster) = (&world.sim, &world.cluster);
+    let sim = &world.sim;
+    let cluster = &world.cluster;
     if !world.params.injects(FaultClass::Processes) {
         return;
     }
@@ -222,7 +226,8 @@ fn start(world: &World, node: usize) {
 }
 
 async fn set_period(world: &World, period: Option<Duration>) -> Option<()> {
-    let (deadline, after_s) = (world.sim.now() + TIMEOUT, period.map(|period| period.as_secs()));
+    let deadline = world.sim.now() + TIMEOUT;
+    let after_s = period.map(|period| period.as_secs());
     while world.sim.now() < deadline {
         let change = move |store: ClusterStore| async move { store.healer.set_period(after_s).await };
         let node = world.sim.below(world.cluster.len());

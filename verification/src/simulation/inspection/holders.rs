@@ -10,10 +10,12 @@ use crate::simulation::World;
 /// The name of each row and block in the ledger, with those of its replicas that store it durably. Of the owners
 /// of fragments, k - 1 are omitted, so that any data is lost only if as many nodes are lost as are listed.
 pub(crate) fn holders(world: &World, layout: &Layout) -> Vec<(String, Vec<usize>)> {
-    let (mut inspection, mut found) = (Inspection::default(), Vec::new());
+    let mut inspection = Inspection::default();
+    let mut found = Vec::new();
     inspection.learn(world);
     for (location, acked) in inspection.ledger(world, layout) {
-        let (partition, row) = (location.partition, &location.row);
+        let partition = location.partition;
+        let row = &location.row;
         let Some(current) = inspection.current(world, partition, row, &acked) else {
             continue;
         };

@@ -80,7 +80,8 @@ pub(crate) fn is_unrouted(maps: &[ShardMap], row: &[u8]) -> bool {
 /// Finds a row in one of a node's current partitions whose key has moved to another shard, according to the node's own
 /// fence.
 pub(crate) fn departed_row(world: &World, node: usize) -> Option<RowKey> {
-    let (state, rows) = (layout_state(world, node)?, world.cluster.row_store(node)?);
+    let state = layout_state(world, node)?;
+    let rows = world.cluster.row_store(node)?;
     let rows = rows.scan(&[stored::ROWS], &[stored::ROWS + 1], usize::MAX).ok()?;
     rows.value.into_iter().find_map(|(storage_key, value)| {
         let (partition, entered, row) = stored::parse(&storage_key)?;
@@ -97,7 +98,8 @@ pub(crate) fn departed_row(world: &World, node: usize) -> Option<RowKey> {
 /// have damaged (docs/design/forced-layouts.md).
 pub(crate) fn is_retained(world: &World, node: usize, partition: Partition) -> bool {
     layout_state(world, node).is_some_and(|state| {
-        let (knowledge, me) = (&state.peer.knowledge, state.peer.me);
+        let knowledge = &state.peer.knowledge;
+        let me = state.peer.me;
         let is_owner = knowledge.newest().is_some_and(|layout| layout.holds(me, partition));
         let is_retained = !is_owner && damaged_partitions(knowledge, LayoutVersion::default()).contains(&partition);
         world.counters.allow_if(is_retained, Allowance::RetainedAfterForce)
@@ -108,7 +110,8 @@ pub(crate) fn is_retained(world: &World, node: usize, partition: Partition) -> b
 /// former owner keeps those even if it becomes an owner again, but no longer serves them.
 pub(crate) fn are_rows_retained(world: &World, node: usize, partition: Partition, entered: LayoutVersion) -> bool {
     let is_earlier_tenure_retained = layout_state(world, node).is_some_and(|state| {
-        let (knowledge, me) = (&state.peer.knowledge, state.peer.me);
+        let knowledge = &state.peer.knowledge;
+        let me = state.peer.me;
         let has_reentered = knowledge.entered(me, partition).is_some_and(|latest| entered < latest);
         has_reentered && damaged_partitions(knowledge, entered).contains(&partition)
     });

@@ -190,7 +190,8 @@ impl Inspection {
         let (Some(state), Some(bucket)) = (&self.newest, world.journal.main_bucket()) else {
             return Vec::new();
         };
-        let (map, rows) = (stored_map(world, state, &bucket), world.ledger.rows().into_iter());
+        let map = stored_map(world, state, &bucket);
+        let rows = world.ledger.rows().into_iter();
         rows.map(|(row, acked)| (Location::of(&map, layout, row), acked)).collect()
     }
 
@@ -324,7 +325,8 @@ impl Inspection {
         for block in &current.blocks {
             let partition = newest.block_partition_of(&block.name.0);
             let Some(oldest) = self.oldest(partition) else { continue };
-            let (version, replicas) = (oldest.version, nodes_of(world, oldest, partition));
+            let version = oldest.version;
+            let replicas = nodes_of(world, oldest, partition);
             let holders = replicas.iter().filter(|node| {
                 is_excused_as_down(world, **node)
                     || has_reference(world, **node, partition, block, current.version)

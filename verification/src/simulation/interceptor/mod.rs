@@ -302,7 +302,9 @@ struct InterceptedNetwork {
 
 impl Network for InterceptedNetwork {
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>> {
-        let (interceptor, node, network) = (self.interceptor.clone(), self.node, Arc::clone(&self.network));
+        let interceptor = self.interceptor.clone();
+        let node = self.node;
+        let network = Arc::clone(&self.network);
         // The keys of simulated nodes are their numbers, counted from one.
         let path = (node, usize::from(to.0[0]).saturating_sub(1));
         Box::pin(async move {
@@ -314,7 +316,8 @@ impl Network for InterceptedNetwork {
             let Some((id, request_released)) = interceptor.hold_request(path, &message, &responder) else {
                 return network.call(to, lane, message).await;
             };
-            let (spawner, interceptor) = (interceptor.host.env().spawner, interceptor);
+            let spawner = interceptor.host.env().spawner;
+            let interceptor = interceptor;
             let delivery = async move {
                 // The request is released at the end of the scenario at the latest.
                 let _ = request_released.await;

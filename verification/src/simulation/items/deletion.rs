@@ -45,9 +45,11 @@ async fn race(session: &Session, bucket: &BucketInfo) {
         write(session, bucket, Some(Bytes::from_static(b"live"))).await
     };
     let delete = async {
-        let (sim, delay) = (&world.sim, world.sim.up_to(world.params.flush));
+        let sim = &world.sim;
+        let delay = world.sim.up_to(world.params.flush);
         sim.sleep(sim.choose_duration(Choice::DeletionDelayMs, delay)).await;
-        let (origin, bucket) = (session.origin(None), bucket.clone());
+        let origin = session.origin(None);
+        let bucket = bucket.clone();
         let node = random_node(world);
         let _exposure = session.expose(Change::DeleteBucket, node);
         let deleted = session.send(node, |store| async move { store.delete_bucket(&origin, &bucket).await });
@@ -68,7 +70,8 @@ async fn race(session: &Session, bucket: &BucketInfo) {
 
 /// Writes a random item, and returns whether the write was acknowledged.
 async fn write(session: &Session, bucket: &BucketInfo, value: Option<Bytes>) -> bool {
-    let (world, bucket) = (&session.world, bucket.clone());
+    let world = &session.world;
+    let bucket = bucket.clone();
     let key = ItemKey { partition: world.sim.below(100).to_string(), sort: "item".to_owned() };
     let writes = vec![ItemWrite { key, token: None, value }];
     let node = random_node(world);

@@ -33,7 +33,8 @@ pub(super) struct Items {
 
 impl Items {
     pub(super) async fn create(world: &World, bucket: BucketInfo) -> Self {
-        let (world, log) = (world.clone(), Log::default());
+        let world = world.clone();
+        let log = Log::default();
         let items = Items { world, bucket, log };
         // Under faults, the first write can take most of a run, so it is usually sent before they start.
         if items.world.sim.decide(Choice::EarlySetup, 80) {
@@ -43,7 +44,8 @@ impl Items {
     }
 
     fn session(&self, wait_mode: WaitMode, node: Option<usize>) -> k2v::Session<'_, SimulatedBackend<'_>> {
-        let (session, bucket) = (Session::new(0, &self.world, wait_mode), &self.bucket);
+        let session = Session::new(0, &self.world, wait_mode);
+        let bucket = &self.bucket;
         k2v::Session::new(SimulatedBackend { session, bucket, node }, &self.log)
     }
 
@@ -52,7 +54,8 @@ impl Items {
     }
 
     pub(super) async fn run(&self, until: Duration) {
-        let (world, params) = (&self.world, &self.world.params);
+        let world = &self.world;
+        let params = &self.world.params;
         let plan = ClientPlan {
             clients: params.clients,
             keys: params.keys,
@@ -77,7 +80,8 @@ impl Items {
 
     /// Checks the replicas and the items. Full redundancy must have been reported, and no item read since the faults.
     pub(super) async fn verify(&self) {
-        let (world, verifier) = (&self.world, self.verifier());
+        let world = &self.world;
+        let verifier = self.verifier();
         replicas::check_redundancy(world, &self.bucket);
         verifier.verify().await;
         if relayout::replicas(world) >= 3 {
@@ -100,7 +104,8 @@ impl Items {
 
     /// Counts the events, checks the histories, and describes their violations.
     pub(super) fn violations(&self, reporter: &Reporter<'_>) -> Vec<String> {
-        let (world, log) = (&self.world, &self.log);
+        let world = &self.world;
+        let log = &self.log;
         world.counters.add(ITEM_OPERATIONS, log.operations());
         for (event, times) in log.events() {
             world.counters.add(event, times);
@@ -117,7 +122,8 @@ impl Items {
 
 /// The number and the total size of a bucket's live items, according to its index. Both are part of its usage.
 pub(super) async fn usage(store: &ClusterStore, bucket: &BucketInfo) -> Result<(u64, u64), StoreError> {
-    let (mut range, mut usage) = (KeyRange::default(), (0, 0));
+    let mut range = KeyRange::default();
+    let mut usage = (0, 0);
     loop {
         let page = store.read_index(bucket, &range, 1000).await?;
         for (_, counts) in page.entries {

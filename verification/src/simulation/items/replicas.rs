@@ -46,7 +46,8 @@ pub(super) async fn await_convergence(world: &World, bucket: &BucketInfo) {
 }
 
 fn differences(world: &World, bucket: &BucketInfo) -> Vec<Difference> {
-    let (cluster, mut values) = (&world.cluster, BTreeMap::new());
+    let cluster = &world.cluster;
+    let mut values = BTreeMap::new();
     for node_index in 0..cluster.len() {
         let (layouts, rows) = cluster.layouts(node_index).zip(cluster.row_store(node_index)).expect("all nodes are up");
         let knowledge = layouts.knowledge();

@@ -40,7 +40,8 @@ struct StoredObject {
 
 impl Store {
     fn of(world: &World, node: usize) -> Option<Self> {
-        let (rows, id) = (world.cluster.row_store(node)?, world.cluster.id(node));
+        let rows = world.cluster.row_store(node)?;
+        let id = world.cluster.id(node);
         let knowledge = world.cluster.layouts(node)?.knowledge();
         let parse = |(key, value): (Bytes, Bytes)| {
             let (partition, entered, row) = stored::parse(&key)?;
@@ -128,7 +129,8 @@ pub(super) fn check(world: &World, layout: &Layout, keys: &[Key], exempt: &[usiz
                 continue;
             };
             for block in blocks {
-                let (partition, owner) = (layout.block_partition_of(&block.name.0), copy.object.body_owner());
+                let partition = layout.block_partition_of(&block.name.0);
+                let owner = copy.object.body_owner();
                 let missing = replicas(partition).find(|(node, _)| {
                     !has_reference(world, *node, partition, block, owner)
                         || !has_share(world, layout, *node, block.name)

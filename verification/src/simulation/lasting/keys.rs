@@ -158,7 +158,8 @@ impl Key {
                 }
                 Ok(found) => {
                     let start = |body: &Bytes| body.slice(..body.len().min(8));
-                    let (found, expected) = (found.as_ref().map(start), expected.map(start));
+                    let found = found.as_ref().map(start);
+                    let expected = expected.map(start);
                     world.journal.fail(format!(
                         "lasting: node {node} returns {found:?} instead of {expected:?} for {self}, version {version:?}"
                     ));
@@ -195,16 +196,21 @@ impl Key {
     pub(crate) async fn put(self, store: ClusterStore, body: Bytes, until: Timestamp) -> Result<Write, StoreError> {
         let bucket = store.bucket(&self.bucket.name).await?;
         if self.kind == Kind::Item {
-            let (key, token, value) = (self.item_key(), None, Some(body.clone()));
+            let key = self.item_key();
+            let token = None;
+            let value = Some(body.clone());
             store.write_items(&bucket, vec![ItemWrite { key, token, value }]).await?;
-            let (etag, version) = (String::new(), None);
+            let etag = String::new();
+            let version = None;
             return Ok(Write { body, etag, version });
         }
-        let (mut put, mode) = (PutObject::default(), Mode::Governance);
+        let mut put = PutObject::default();
+        let mode = Mode::Governance;
         let lock =
             Lock { retention: (self.kind == Kind::Locked).then_some(Retention { mode, until }), legal_hold: false };
         lock.write_to(&mut put.metadata);
-        let (key, content) = (self.object_key(), Body::from_bytes(body.clone()));
+        let key = self.object_key();
+        let content = Body::from_bytes(body.clone());
         let info = store.put_object(&origin(), &bucket, &key, put, content).await?.info;
         Ok(Write::of(body, &info))
     }
@@ -214,7 +220,8 @@ impl Key {
         store: ClusterStore,
         version: Option<VersionId>,
     ) -> Result<Option<Bytes>, StoreError> {
-        let (bucket, key) = (store.bucket(&self.bucket.name).await?, &self.object_key());
+        let bucket = store.bucket(&self.bucket.name).await?;
+        let key = &self.object_key();
         if self.kind == Kind::Item {
             let item = store.read_item(&bucket, &self.item_key()).await?;
             return Ok(item.and_then(|item| item.values.into_iter().flatten().next()));
@@ -232,7 +239,8 @@ impl Key {
     pub(crate) async fn remove(self, store: ClusterStore) -> Result<(), StoreError> {
         let bucket = store.bucket(&self.bucket.name).await?;
         if self.kind == Kind::Item {
-            let (key, value) = (self.item_key(), None);
+            let key = self.item_key();
+            let value = None;
             let token = store.read_item(&bucket, &key).await?.map(|item| item.token);
             return store.write_items(&bucket, vec![ItemWrite { key, token, value }]).await;
         }
@@ -265,7 +273,10 @@ impl Key {
 impl Display for Key {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let sizes: Vec<usize> = self.writes.iter().map(|write| write.body.len()).collect();
-        let (bucket, name, failed, loss) = (&self.bucket.name, &self.name, self.failed.len(), self.loss);
+        let bucket = &self.bucket.name;
+        let name = &self.name;
+        let failed = self.failed.len();
+        let loss = self.loss;
         write!(f, "{bucket}/{name} (writes of {sizes:?} bytes, {failed} failed, lost: {loss:?})")
     }
 }

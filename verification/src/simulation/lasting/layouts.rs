@@ -23,7 +23,8 @@ fn owners(world: &World, layout: &Layout) -> Vec<BTreeSet<usize>> {
 impl Lasting<'_> {
     /// Gives a node a new machine, which must get exactly the partitions of the old one.
     pub(super) async fn replace(&self, node: usize) -> Result<(), String> {
-        let (world, previous) = (self.world, newest_layout(self.world).0);
+        let world = self.world;
+        let previous = newest_layout(self.world).0;
         let previous_owners = owners(world, &previous);
         world.operator().start_new_machine(node);
         self.elect(world.params.first_members(), &[]).await?;
@@ -38,7 +39,8 @@ impl Lasting<'_> {
     /// Elects the optimal layout for the current machines of the first `nodes` nodes. Those in `small` get little
     /// capacity. If the run has drawn its erasure code, it is drawn again.
     pub(super) async fn elect(&self, nodes: usize, small: &[usize]) -> Result<(), String> {
-        let (world, cluster) = (self.world, &self.world.cluster);
+        let world = self.world;
+        let cluster = &self.world.cluster;
         let with_role = |member: Member| match cluster.index_of(member.id)? {
             node if small.contains(&node) => {
                 Some(Member::storage(member.key, member.disk, member.zone, SMALL_CAPACITY_BYTES))
@@ -51,7 +53,8 @@ impl Lasting<'_> {
         let mut requirements = previous.requirements();
         requirements.members = scheme::inherit(&previous, members);
         if let Some(old) = previous.code().filter(|_| !self.plan.starts_with_copies()) {
-            let (code, mut recoded) = (scheme::draw_code(world), requirements.clone());
+            let code = scheme::draw_code(world);
+            let mut recoded = requirements.clone();
             recoded.replication_factor = code.width();
             recoded.set_code(Some(code));
             // A node cannot re-enter a partition during a transition, so a wider code may need the full nodes.
@@ -70,7 +73,8 @@ impl Lasting<'_> {
 
     /// Elects a layout, or forces it if nodes are declared `lost`.
     pub(super) async fn apply(&self, requirements: LayoutRequirements, lost: &[usize]) -> Result<(), String> {
-        let (world, cluster) = (self.world, &self.world.cluster);
+        let world = self.world;
+        let cluster = &self.world.cluster;
         let lost = BTreeSet::from_iter(lost.iter().map(|node| cluster.id(*node)));
         let next = |knowledge: &Knowledge| {
             let forced = (!lost.is_empty()).then(|| declare_lost(knowledge, &lost));

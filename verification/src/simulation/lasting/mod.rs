@@ -73,7 +73,8 @@ pub(super) async fn run(world: &World, plan: Plan) {
 impl<'a> Lasting<'a> {
     /// Assigns the faults to the replicas of one bucket, so that they coincide in a cluster of any size.
     fn new(world: &'a World, plan: Plan, workload: Workload<'a>) -> Self {
-        let (layout, bucket) = (&newest_layout(world).0, world.sim.pick(&workload.buckets));
+        let layout = &newest_layout(world).0;
+        let bucket = world.sim.pick(&workload.buckets);
         let mut nodes = nodes_of(world, layout, Placement::Index(BucketId(bucket.id.0), 0).partition(layout));
         let replicas = nodes.len();
         nodes.rotate_left(world.sim.below(replicas));
@@ -137,7 +138,8 @@ impl<'a> Lasting<'a> {
 
     /// Writes more than the small disks hold, and reads it through their nodes.
     async fn fill_disks(&mut self) -> Result<(), String> {
-        let (world, cluster) = (self.world, &self.world.cluster);
+        let world = self.world;
+        let cluster = &self.world.cluster;
         self.await_replicas("before the faults", &[]).await?;
         if newest_layout(world).0.code().is_some() {
             self.code_buckets().await?;
@@ -212,7 +214,8 @@ impl<'a> Lasting<'a> {
 
     /// Destroys every copy of a recent small object, if there is one.
     fn lose_row(&mut self) {
-        let (world, sim) = (self.world, &self.world.sim);
+        let world = self.world;
+        let sim = &self.world.sim;
         let loss = sim.choose(Choice::Loss, *sim.pick(&[Loss::Body, Loss::Body, Loss::Metadata]));
         let is_candidate = |key: &&mut Key| {
             let is_inline = (key.writes.last()).is_some_and(|write| write.body.len() as u64 <= BLOCK_BYTES);
@@ -263,7 +266,8 @@ impl<'a> Lasting<'a> {
 
     /// Applies the remedy for full disks.
     async fn free_space(&mut self) -> Result<(), String> {
-        let (world, cluster) = (self.world, &self.world.cluster);
+        let world = self.world;
+        let cluster = &self.world.cluster;
         let Some(&first) = self.small.first() else {
             return Ok(());
         };

@@ -42,7 +42,8 @@ impl Lasting<'_> {
     /// Half of a 2+2 cluster dies when its disks are 60% full. The survivors cannot store the copies that the forced layout
     /// requires, until two new nodes join and the code returns.
     pub(super) async fn force_coded_layout(&mut self) -> Result<(), String> {
-        let (world, code) = (self.world, Code::TwoTwo);
+        let world = self.world;
+        let code = Code::TwoTwo;
         self.apply_code(code).await?;
         self.store_objects().await?;
         for node in world.running_nodes() {

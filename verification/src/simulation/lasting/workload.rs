@@ -33,7 +33,8 @@ pub(super) struct Workload<'a> {
 impl<'a> Workload<'a> {
     /// Creates the buckets and their first keys.
     pub(super) async fn create(world: &'a World) -> Result<Self, String> {
-        let (buckets, keys) = (Vec::new(), Vec::new());
+        let buckets = Vec::new();
+        let keys = Vec::new();
         let mut workload = Workload { world, buckets, keys };
         for kind in Kind::ALL {
             workload.buckets.push(create_bucket(world, kind).await?);
@@ -61,7 +62,8 @@ impl<'a> Workload<'a> {
 
     /// Writes new keys and overwrites some early ones, and reads a part of them back. Any request may fail.
     pub(super) async fn fill(&mut self, writes: usize) {
-        let (world, sim) = (self.world, &self.world.sim);
+        let world = self.world;
+        let sim = &self.world.sim;
         for _ in 0..writes {
             let kind = sim.choose(Choice::LastingTarget, *sim.pick(&Kind::ALL));
             let is_overwrite = kind != Kind::Item && sim.percent(25);
@@ -90,7 +92,8 @@ impl<'a> Workload<'a> {
 
     /// Writes new objects of two or three blocks. No request may fail.
     pub(super) async fn write_large(&mut self, objects: usize) -> Result<(), String> {
-        let (world, sim) = (self.world, &self.world.sim);
+        let world = self.world;
+        let sim = &self.world.sim;
         for _ in 0..objects {
             let kind = *sim.pick(&[Kind::Plain, Kind::Versioned, Kind::Locked, Kind::Sharded]);
             let bytes = sim.between(2 * BLOCK_BYTES, 3 * BLOCK_BYTES);
@@ -110,10 +113,12 @@ impl<'a> Workload<'a> {
     /// Lists the objects and versions of every bucket. A wrong listing fails the run. Returns an error if a listing is
     /// unavailable.
     pub(super) async fn list(&self) -> Result<(), String> {
-        let (world, mut result) = (self.world, Ok(()));
+        let world = self.world;
+        let mut result = Ok(());
         let of_objects = [Kind::Plain, Kind::Versioned, Kind::Locked, Kind::Sharded].map(|kind| (kind, false));
         for (kind, of_versions) in of_objects.into_iter().chain([(Kind::Versioned, true), (Kind::Locked, true)]) {
-            let (bucket, node) = (self.buckets[kind as usize].clone(), world.running_node());
+            let bucket = self.buckets[kind as usize].clone();
+            let node = world.running_node();
             let listing = format!("the {} of {}", if of_versions { "versions" } else { "objects" }, bucket.name);
             let names = match send(world, node, |store| list(store, bucket, of_versions)).await {
                 Ok(names) => names,
@@ -141,7 +146,8 @@ impl<'a> Workload<'a> {
         let delete_remaining = async || {
             let keys = stream::iter(std::mem::take(&mut remaining));
             let deletions = keys.map(|key| async move { (key.delete(world, world.running_node()).await, key) });
-            let (mut deletions, mut result) = (deletions.buffer_unordered(READERS), Ok(()));
+            let mut deletions = deletions.buffer_unordered(READERS);
+            let mut result = Ok(());
             while let Some((deletion, key)) = deletions.next().await {
                 remaining.extend(deletion.is_err().then_some(key));
                 result = result.and(deletion);
@@ -153,7 +159,8 @@ impl<'a> Workload<'a> {
 
     /// Waits until every bucket accepts a small write, and one accepts a large object.
     pub(super) async fn await_writes(&mut self) -> Result<(), String> {
-        let (world, small) = (self.world, Kind::ALL.map(|kind| (kind, TINY_BYTES)));
+        let world = self.world;
+        let small = Kind::ALL.map(|kind| (kind, TINY_BYTES));
         for (kind, bytes) in small.into_iter().chain([(Kind::Plain, BLOCK_BYTES + TINY_BYTES)]) {
             let write = async || self.add_key(kind).write(world, world.running_node(), bytes).await;
             eventually(world, "writes do not resume", write).await?;
@@ -184,7 +191,8 @@ pub(crate) async fn create_named_bucket(world: &World, kind: Kind, name: &str) -
 }
 
 pub(crate) async fn split(world: &World, bucket: &BucketInfo) -> Result<(), String> {
-    let (target, middle) = (bucket.clone(), ObjectKey::parse("5").expect("the key is short"));
+    let target = bucket.clone();
+    let middle = ObjectKey::parse("5").expect("the key is short");
     let request = |store: ClusterStore| async move { Ok(store.sharding.split(&target, Some(&middle)).await) };
     send(world, 0, request).await?.map_err(|error| error.to_string())?;
     let check_finished = async || match current_map(world, bucket).current_move() {

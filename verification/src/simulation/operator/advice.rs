@@ -121,7 +121,8 @@ impl Operator<'_> {
     /// Deletes the objects and versions that `trellis repair lost` lists as corrupt on every node. The run fails if the
     /// cluster can still recover one of them.
     pub(super) async fn delete_corrupt_objects(self) -> Option<()> {
-        let (world, cluster) = (self.world, &self.world.cluster);
+        let world = self.world;
+        let cluster = &self.world.cluster;
         let report = self.losses().await?;
         let confirmed = report.corrupt.iter().filter(|row| row.is_confirmed);
         let objects = Vec::from_iter(confirmed.filter_map(|row| Some((row, row.key.as_ref()?))));
@@ -145,7 +146,8 @@ impl Operator<'_> {
     /// Stops the replaced nodes that are rejected as older copies, as their own status advises. They can then be declared
     /// lost.
     pub(super) fn stop_rejected_nodes(self) {
-        let (cluster, members) = (&self.world.cluster, self.members());
+        let cluster = &self.world.cluster;
+        let members = self.members();
         for node in (0..cluster.len()).filter(|node| !members.contains(node)) {
             if cluster.is_up(node) && cluster.is_rejected(node) {
                 self.log(format!("the operator stops node {node}, which is rejected"));

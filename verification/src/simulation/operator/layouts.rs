@@ -151,7 +151,8 @@ impl Operator<'_> {
 
     /// Adopts the nodes that are rejected as older copies, or replaces them if the others have every quorum.
     pub(in crate::simulation) async fn adopt(self) -> Result<(), String> {
-        let (world, cluster) = (self.world, &self.world.cluster);
+        let world = self.world;
+        let cluster = &self.world.cluster;
         world.sim.sleep(REJECTION_TIME).await;
         let (console, knowledge) = self.console();
         let (node, coordinator) = cluster.coordinator(console).expect("the node is up");
@@ -217,7 +218,8 @@ impl Operator<'_> {
 
     /// The optimal next layout of these nodes, with the code or the witness of the newest one.
     fn draft_for(self, knowledge: &Knowledge, nodes: &[usize], forced: Option<Forced>) -> Result<Layout, String> {
-        let (cluster, newest) = (&self.world.cluster, newest(knowledge));
+        let cluster = &self.world.cluster;
+        let newest = newest(knowledge);
         let mut members = cluster.members();
         members.retain(|member| nodes.iter().any(|node| cluster.id(*node) == member.id));
         let mut requirements = newest.requirements();

@@ -91,8 +91,10 @@ fn content(prefix: &str) -> Bytes {
 
 /// Creates the buckets. Offline reads have a weaker guarantee, so only some of the buckets allow them.
 pub(super) async fn create(world: &World) -> Vec<Bucket> {
-    let (session, params) = (Session::new(OPERATOR, world, WaitMode::Forever), &world.params);
-    let (offline_s, allow_delete) = (params.local_reads.map_or(0, |reads| reads.offline_s), world.sim.percent(50));
+    let session = Session::new(OPERATOR, world, WaitMode::Forever);
+    let params = &world.params;
+    let offline_s = params.local_reads.map_or(0, |reads| reads.offline_s);
+    let allow_delete = world.sim.percent(50);
     let has_addresses = params.has(Feature::ReadModes);
     let addressed = Kind::ContentAddressed(ContentAddressing { allow_delete });
     let mut buckets = Vec::new();
@@ -115,7 +117,8 @@ pub(super) async fn create(world: &World) -> Vec<Bucket> {
         if kind == Kind::Versioned {
             // Write one object before versioning is enabled, to cover keys that have no separate row for their current
             // version.
-            let (path, node) = (bucket.current_key(world), 0);
+            let path = bucket.current_key(world);
+            let node = 0;
             session.put(node, &path, Size::Small, Condition::Always).await;
             change.insert(Setting::Versioning, Versioning::Enabled.document());
         }
@@ -134,7 +137,8 @@ pub(in crate::simulation) fn consistency(max_stale_s: u32, offline_s: u32) -> Co
 
 async fn create_empty(session: &Session, name: &str, kind: Kind) -> BucketInfo {
     for _ in 0..CREATE_ATTEMPTS {
-        let (origin, parsed_name) = (session.origin(None), bucket_name(name));
+        let origin = session.origin(None);
+        let parsed_name = bucket_name(name);
         let create = |store: ClusterStore| async move {
             match kind {
                 Kind::Unversioned | Kind::Versioned => store.create_bucket(&origin, &parsed_name, None).await,

@@ -59,7 +59,9 @@ impl Client {
     }
 
     async fn send_random_request(&self, bucket: &Bucket) -> Outcome {
-        let (sim, requester, node) = (&self.world.sim, &self.requester, self.random_node());
+        let sim = &self.world.sim;
+        let requester = &self.requester;
+        let node = self.random_node();
         let path = bucket.current_key(&self.world);
         if let Kind::ContentAddressed(addressing) = bucket.kind {
             return match sim.below(100) {

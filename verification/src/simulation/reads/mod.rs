@@ -77,12 +77,15 @@ impl Workload {
 
     /// Reads every key from a quorum. Such a final read shows whether the last local reads returned chosen values.
     pub(super) async fn read_all_keys(&self) {
-        let (world, names) = (&self.world, self.world.journal.keys());
+        let world = &self.world;
+        let names = self.world.journal.keys();
         let session = Session::new(OPERATOR, world, WaitMode::Forever);
         for Bucket { info, .. } in &self.buckets {
             for key in names.iter().filter_map(|name| name.strip_prefix(&scope(info))) {
-                let (bucket, key) = (info.clone(), key.to_owned());
-                let (path, node) = (ObjectPath { bucket, key }, world.sim.below(world.cluster.len()));
+                let bucket = info.clone();
+                let key = key.to_owned();
+                let path = ObjectPath { bucket, key };
+                let node = world.sim.below(world.cluster.len());
                 if let Outcome::Unknown { reason } = session.get(node, &path).await {
                     let problem = format!("without faults, node {node} cannot read it: {reason}");
                     world.journal.fail_key(path.name(), problem);

@@ -29,8 +29,10 @@ pub(in crate::simulation) fn duration(reads: LocalReads) -> Duration {
 }
 
 pub(in crate::simulation) async fn run(workload: &Workload, reads: LocalReads) {
-    let (world, sim) = (&workload.world, &workload.world.sim);
-    let (node, until) = (sim.below(world.cluster.len()), sim.now() + duration(reads));
+    let world = &workload.world;
+    let sim = &workload.world.sim;
+    let node = sim.below(world.cluster.len());
+    let until = sim.now() + duration(reads);
     let reader = Client::new(READER, workload, Role::OfflineReader(node));
     let writer = Requester::new(WRITER, workload);
     let buckets = workload.buckets.iter().filter(|bucket| matches!(bucket.kind, Kind::Unversioned | Kind::Versioned));

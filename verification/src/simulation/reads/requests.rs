@@ -103,14 +103,16 @@ impl Requester {
                 .map(|written| (written.info, written.token))
         });
         let (response, token) = response.await;
-        let (key, outcome) = (path.name(), self.session.write_outcome(response, &condition));
+        let key = path.name();
+        let outcome = self.session.write_outcome(response, &condition);
         self.record(path, call, Action::Put { key, value, condition }, &outcome, token);
         outcome
     }
 
     pub(super) async fn delete(&self, node: usize, path: &ObjectPath, condition: Condition) -> Outcome {
         let _exposure = self.session.expose(Change::Delete, node);
-        let (call, precondition) = (self.world().journal.now(), write_condition(&condition));
+        let call = self.world().journal.now();
+        let precondition = write_condition(&condition);
         let response = self.write(node, path, |request| async move {
             request
                 .store
@@ -119,7 +121,8 @@ impl Requester {
                 .map(|deletion| ((), deletion.token))
         });
         let (response, token) = response.await;
-        let (key, outcome) = (path.name(), self.session.write_outcome(response, &condition));
+        let key = path.name();
+        let outcome = self.session.write_outcome(response, &condition);
         self.record(path, call, Action::Delete { key, condition }, &outcome, token);
         outcome
     }
@@ -153,7 +156,8 @@ impl Requester {
 
     /// Sends a GET or a HEAD.
     pub(super) async fn read(&self, node: usize, bucket: &Bucket, path: &ObjectPath, read: Read) -> Outcome {
-        let (call, previous) = (self.world().journal.now(), self.last_responses.lock().get(&path.name()).cloned());
+        let call = self.world().journal.now();
+        let previous = self.last_responses.lock().get(&path.name()).cloned();
         let guarantee = match read {
             Read::Linearizable => Guarantee::Linearizable,
             Read::Session => Guarantee::Session(previous.as_ref().map(|previous| previous.token)),
@@ -163,7 +167,8 @@ impl Requester {
         let offline = matches!(read, Read::Bounded | Read::ContentAddressed).then(|| path.bucket.name.clone());
         let is_head = self.world().sim.percent(25);
         let response = self.send(node, path, offline, move |request| observe(request, guarantee, is_head)).await;
-        let (mut token, mut staleness) = (None, None);
+        let mut token = None;
+        let mut staleness = None;
         let response = response.and_then(|observed| {
             (token, staleness) = (Some(observed.token), observed.staleness);
             observed.result
@@ -209,7 +214,8 @@ impl Requester {
     }
 
     fn record_local_read(&self, index: usize, bucket: &Bucket, mode: Mode, staleness: Duration, outcome: &Outcome) {
-        let (world, max_stale) = (self.world(), Duration::from_secs(bucket.consistency.max_stale_s.into()));
+        let world = self.world();
+        let max_stale = Duration::from_secs(bucket.consistency.max_stale_s.into());
         let bound = match mode {
             Mode::Bounded | Mode::Session { .. } => max_stale,
             Mode::Offline => Duration::from_millis(bucket.consistency.offline_limit_ms()),
@@ -232,7 +238,8 @@ impl Requester {
             world.counters.add(event, has_occurred.into());
         }
         shards::count_if_moving(world, "reads: a read was local during a shard move");
-        let (bound, staleness) = (nanos(bound), nanos(staleness));
+        let bound = nanos(bound);
+        let staleness = nanos(staleness);
         let read = LocalRead { mode, bound, staleness };
         self.workload.history().local_reads.insert(index, read);
     }
@@ -250,7 +257,8 @@ impl Requester {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let (name, origin) = (path.bucket.name.clone(), self.session.origin(None));
+        let name = path.bucket.name.clone();
+        let origin = self.session.origin(None);
         let response = self.session.send(node, |store| {
             let work =
                 Box::pin(work(Request { store: store.clone(), origin, bucket: path.bucket.clone(), key: key(path) }));
@@ -336,7 +344,8 @@ impl Requester {
 }
 
 fn get(path: &ObjectPath) -> Action {
-    let (key, condition) = (path.name(), Condition::Always);
+    let key = path.name();
+    let condition = Condition::Always;
     Action::Get { key, condition }
 }
 

@@ -27,8 +27,11 @@ pub(super) fn metadata(workload: &Workload, etag: &str) -> Metadata {
 
 /// Requests one page, which starts at the bucket's first key or right after the given one.
 pub(super) async fn page(workload: &Workload, session: &Session, node: usize, path: &ObjectPath) -> Outcome {
-    let (world, bucket, scope) = (&workload.world, path.bucket.clone(), scope(&path.bucket));
-    let (call, after) = (world.journal.now(), *world.sim.pick(&["", path.key.as_str()]));
+    let world = &workload.world;
+    let bucket = path.bucket.clone();
+    let scope = scope(&path.bucket);
+    let call = world.journal.now();
+    let after = *world.sim.pick(&["", path.key.as_str()]);
     let search = Search {
         prefix: String::new(),
         from: format!("{after}\0"),
@@ -42,7 +45,8 @@ pub(super) async fn page(workload: &Workload, session: &Session, node: usize, pa
             key: format!("{scope}{}", object.listed.key),
             value: object.listed.etag.as_str().to_owned(),
         });
-        let (entries, until): (Vec<_>, _) = (entries.collect(), page.next.map(|next| last_key_before(&next)));
+        let entries: Vec<_> = entries.collect();
+        let until = page.next.map(|next| last_key_before(&next));
         world.counters.add("reads: a search found an object", entries.len());
         if !entries.is_empty() {
             world.journal.record_use(Feature::Search, &path.bucket);
@@ -50,7 +54,8 @@ pub(super) async fn page(workload: &Workload, session: &Session, node: usize, pa
         let until = until.map(|key| format!("{scope}{key}"));
         Outcome::Page { entries, until }
     }));
-    let (after, prefix) = (format!("{scope}{after}"), scope);
+    let after = format!("{scope}{after}");
+    let prefix = scope;
     let index = (world.journal).record(session.number, call, Action::List { prefix, after }, outcome.clone());
     workload.history().searches.insert(index);
     outcome

@@ -61,7 +61,8 @@ impl Outages {
 
     /// Whether the clock or the disk of this node has been faulty at any time since `since`.
     pub(crate) fn has_impaired_process(&self, node: usize, since: Duration) -> bool {
-        let (ends, impairments) = (self.ends(), [Impairment::Clock(node), Impairment::Disk(node)]);
+        let ends = self.ends();
+        let impairments = [Impairment::Clock(node), Impairment::Disk(node)];
         (impairments.iter()).any(|impairment| ends.get(impairment).is_some_and(|end| *end >= since))
     }
 
@@ -93,7 +94,8 @@ mod tests {
 
     #[test]
     fn an_impairment_concerns_only_its_node_and_its_time() {
-        let (outages, second) = (Outages::default(), Duration::from_secs(1));
+        let outages = Outages::default();
+        let second = Duration::from_secs(1);
         outages.begin(Impairment::Links(1));
         assert!(outages.has_impaired(1, 9 * second) && !outages.has_impaired(2, Duration::ZERO));
         outages.end(2 * second, |_| true);

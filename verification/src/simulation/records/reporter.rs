@@ -26,7 +26,8 @@ impl Reporter<'_> {
         let describe = |failure: &FailedCheck| match &failure.key {
             Some(key) if shown_keys.insert(key.clone()) => {
                 let until = u64::try_from(failure.time.as_nanos()).unwrap_or(u64::MAX);
-                let (history, preceding) = (self.history, self.faults_until(failure.time));
+                let history = self.history;
+                let preceding = self.faults_until(failure.time);
                 format!("{failure}\n{}{preceding}", KeyReport { key, until, history })
             }
             Some(_) | None => failure.to_string(),

@@ -54,7 +54,8 @@ impl Service for CountingService {
         let call = envelope.and_then(|envelope| {
             if matches!(envelope.call, Call::Shard(_)) { decode::<Call>(&message.body) } else { Ok(envelope.call) }
         });
-        let (counters, sabotage) = (self.counters.clone(), self.sabotage.clone());
+        let counters = self.counters.clone();
+        let sabotage = self.sabotage.clone();
         let relay = CountedRelay::of(&message, &counters);
         let request_bytes = (message.head.first() != Some(&GARBAGE)).then(|| message.head.len() + message.body.len());
         let pending_reply = self.service.serve(from, message);

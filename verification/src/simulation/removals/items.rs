@@ -46,7 +46,8 @@ impl Items {
         owners: &Owners,
         is_in_use: impl Fn(BucketId) -> bool,
     ) -> (usize, Vec<RowKey>) {
-        let (mut removals, mut lost) = (0, Vec::new());
+        let mut removals = 0;
+        let mut lost = Vec::new();
         for ((key, place), new) in changes {
             let Some(copies) = self.copies.get(key) else { continue };
             if copies.get(place) != Some(&ValueCopy::Intact) || *new == Some(ValueCopy::Intact) {

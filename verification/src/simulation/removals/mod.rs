@@ -126,7 +126,8 @@ impl Removals {
 
     /// Reads the disks of a machine whose row store has just been opened. They can have lost writes, or be restored.
     pub(super) fn attach(&self, index: usize, machine: &Machine) {
-        let (state, node) = (&mut *self.lock(), machine.member.id);
+        let state = &mut *self.lock();
+        let node = machine.member.id;
         let store = state.machines.entry(node).or_default();
         (store.index, store.disaster_at) = (index, None);
         store.started_at = state.rows.tick();
@@ -272,7 +273,8 @@ impl State {
 
     /// Applies a batch to the mirror of a machine.
     fn apply(&mut self, node: NodeId, writes: &[Write]) -> Effects {
-        let (mut rows, mut values) = (rows::Changes::new(), items::Changes::new());
+        let mut rows = rows::Changes::new();
+        let mut values = items::Changes::new();
         for (physical, value) in writes {
             if physical[0] == LAYOUTS {
                 if let Some(layout) = self.owners.new_forced_layout(physical, value.as_deref()) {

@@ -184,7 +184,8 @@ impl RowCopies {
 
     /// The block of which this file is a copy or a fragment, if any row has listed it.
     pub(super) fn listed_block(&self, file: BlockName) -> Option<BlockName> {
-        let (prefix, mut first) = (fragment::common_prefix(&file), BlockName::default());
+        let prefix = fragment::common_prefix(&file);
+        let mut first = BlockName::default();
         first.0[..prefix.len()].copy_from_slice(prefix);
         match self.users.range(Piece::Block(first)..).next()? {
             (Piece::Block(block), _) => block.0.starts_with(prefix).then_some(*block),
@@ -226,7 +227,8 @@ impl RowCopies {
 
     pub(super) fn commit(&mut self, changes: Changes, owners: &Owners) {
         for ((key, place), copy) in changes {
-            let (value, copies) = (copy.value().cloned(), self.copies.entry(key.clone()).or_default());
+            let value = copy.value().cloned();
+            let copies = self.copies.entry(key.clone()).or_default();
             if copy.head.is_some() || copy.is_corrupt || copy.body.is_some() {
                 copies.insert(place, copy)
             } else {
@@ -256,7 +258,8 @@ impl RowCopies {
             let value = self.at(key, place).and_then(RowCopy::value);
             value.map_or(Stamp::ZERO, |value| value.ballot)
         };
-        let (reached, epoch) = (owners.quorum_ballot(partition, ballot_at), owners.epoch());
+        let reached = owners.quorum_ballot(partition, ballot_at);
+        let epoch = owners.epoch();
         let History { candidates, superseded } = self.histories.entry(self.history_key(key)).or_default();
         let id = id_of(value);
         // A write that has lost can be retried under a higher ballot.

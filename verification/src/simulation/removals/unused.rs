@@ -88,7 +88,8 @@ impl<'a> Usage<'a> {
 
     /// How the rows that could prove the version of a reference dead were lost, if they were.
     fn lost_evidence(&self, reference: &BlockReference) -> Option<Allowance> {
-        let (versions, key) = (&self.versions, &reference.owner.key);
+        let versions = &self.versions;
+        let key = &reference.owner.key;
         let is_stored = |key: &RowKey| {
             let keys = versions.rows.keys_in_all_shards(key);
             keys.iter().any(|key| self.has_live_row(key))

@@ -56,7 +56,9 @@ impl Versions<'_> {
     /// Counts the intact rows that a batch would remove, and returns the named, readable versions that may need them.
     /// A row that gets a newer value no longer needs its earlier one, because a client has replaced it.
     pub(super) fn at_risk(&self, changes: &Changes) -> (usize, Vec<Version>) {
-        let (mut removals, mut versions, mut overwritten) = (0, Vec::new(), BTreeSet::new());
+        let mut removals = 0;
+        let mut versions = Vec::new();
+        let mut overwritten = BTreeSet::new();
         for ((key, place), new) in changes {
             let Some(old) = self.rows.at(key, place) else { continue };
             if let (Some(old), Some(new)) = (old.value(), new.value())

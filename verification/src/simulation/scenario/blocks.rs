@@ -88,7 +88,8 @@ impl Blocks {
                 "multipart uploads cannot be replayed: nodes settle an object's row before they abort its upload",
             );
         }
-        let (layout, session) = (world.cluster.first_layout(), Session::new(0, world, WaitMode::Forever));
+        let layout = world.cluster.first_layout();
+        let session = Session::new(0, world, WaitMode::Forever);
         let partition = |(body, _): &(Bytes, String)| Placement::Block(BlockName::of(body)).partition(layout);
         let is_suitable = |body: &_| plan.layouts.len() < 2 || partition(body) == block_partition_pair(layout).1;
         let mut bodies = std::iter::repeat_with(|| session.body(Size::Small));
@@ -118,7 +119,8 @@ impl Blocks {
     /// Opens an object with this body at each of the `copiers`, then deletes and collects it. Their copies will refer
     /// to its block.
     async fn prepare_sources(&mut self, copiers: &[usize], bucket: &BucketInfo) -> Result<(), String> {
-        let (inspector, last) = (Session::new(0, &self.world, WaitMode::Forever), self.world.cluster.len() - 1);
+        let inspector = Session::new(0, &self.world, WaitMode::Forever);
+        let last = self.world.cluster.len() - 1;
         let source = ObjectPath { bucket: bucket.clone(), key: SOURCE.to_owned() };
         inspector.put_body(last, &source, self.body.clone(), Condition::Always).await;
         for copier in copiers {
@@ -269,7 +271,8 @@ impl Replay<'_> {
     /// Delivers a syncing node's request for the block's data, to whichever replica it was sent, and then the reply.
     async fn fetch(&self, node: u8) -> Result<(), String> {
         let request = RequestSummary { row: None, kind: RequestKind::Fetch };
-        let (interceptor, mut waited) = (&self.harness.interceptor, Duration::ZERO);
+        let interceptor = &self.harness.interceptor;
+        let mut waited = Duration::ZERO;
         loop {
             let mut paths = (0..self.plan.replicas).map(|holder| (node.into(), holder.into()));
             if let Some(request) = paths.find_map(|path| interceptor.request(path, request, MessageAge::Newest)) {

@@ -81,19 +81,22 @@ enum Progress {
 impl Harness {
     /// Sets up the cluster and the clients, or returns why the scenario cannot be replayed.
     pub(crate) async fn begin(plan: &ReplayPlan, simulation: &Simulation) -> Result<Self, &'static str> {
-        let (replicas, op_count) = (usize::from(plan.replicas), plan.ops.len());
+        let replicas = usize::from(plan.replicas);
+        let op_count = plan.ops.len();
         // One more node runs the setup and the final checks.
         let nodes = replicas + op_count + 1;
         if nodes > NODES_MAX {
             return Err("it has more operations than there are nodes to coordinate them");
         }
-        let (sim, interceptor) = (SimHandle::new(simulation, Forced::default()), Interceptor::new(simulation));
+        let sim = SimHandle::new(simulation, Forced::default());
+        let interceptor = Interceptor::new(simulation);
         // The disks are compared with the acknowledged values only if layouts change or blocks can be deleted.
         let inspects_disks = plan.layouts.len() > 1 || plan.block.is_some();
         let params = Params::for_scenario(nodes, plan.replicas, inspects_disks, limits::shared_limits(plan));
         let limits = (0..nodes).map(|node_index| limits::node_limits(plan, node_index));
         let first_layout = |members: &[Member]| layouts::first_layout(plan, &params, members);
-        let (journal, counters) = (Journal::new(simulation), Counters::default());
+        let journal = Journal::new(simulation);
+        let counters = Counters::default();
         let cluster =
             SimulatedCluster::for_scenario(simulation, &params, first_layout, limits.collect(), &interceptor, &journal);
         let world = World {
@@ -175,7 +178,8 @@ impl Harness {
             path: self.path(self.operations[index].key.0),
             body: self.bodies[index].clone(),
         };
-        let (received, client_request) = (self.received.clone(), self.client_request(index));
+        let received = self.received.clone();
+        let client_request = self.client_request(index);
         let request = async move {
             let outcome = client.send(client_request).await;
             received.lock().insert(index, outcome);
@@ -186,7 +190,8 @@ impl Harness {
     /// Makes the collector check whether the version of an operation is dead (can never be read again). This can be
     /// repeated.
     pub(super) fn inquire(&mut self, op: OpIndex) -> Result<(), String> {
-        let (collector, node) = (self.operations.len() - 1, self.coordinator_of(op));
+        let collector = self.operations.len() - 1;
+        let node = self.coordinator_of(op);
         let blocks = self.blocks.as_mut().ok_or("there is no collector")?;
         blocks.prepare_inquiry(node)?;
         self.received.lock().remove(&collector);
@@ -330,8 +335,8 @@ impl Harness {
             self.world.journal.fail("a client has no response after all messages were released".to_owned());
         }
         self.inspection.inspect(&self.world);
-        let (inspector, last) =
-            (Session::new(0, &self.world, WaitMode::Forever), self.replicas + self.operations.len());
+        let inspector = Session::new(0, &self.world, WaitMode::Forever);
+        let last = self.replicas + self.operations.len();
         let objects = self.operations.iter().map(|operation| operation.key.0 + 1).max().unwrap_or(0);
         for object in 0..objects {
             inspector.get(last, &self.path(object)).await;
@@ -349,7 +354,8 @@ fn key(object: u8) -> String {
 
 /// Creates the scenario's bucket. If layouts change, its rows must be in a different partition from the bucket names.
 async fn create_bucket(world: &World, plan: &ReplayPlan) -> Option<BucketInfo> {
-    let (inspector, last) = (Session::new(0, world, WaitMode::Forever), world.cluster.len() - 1);
+    let inspector = Session::new(0, world, WaitMode::Forever);
+    let last = world.cluster.len() - 1;
     for _ in 0..BUCKETS_MAX {
         inspector.create_bucket(last, MAIN_BUCKET).await;
         let bucket = world.journal.main_bucket()?;

@@ -72,7 +72,8 @@ pub(crate) fn first_layout(plan: &ReplayPlan, params: &Params, members: &[Member
         return build_layout(holders, params.replicas);
     };
     let layout = build_layout(members.to_vec(), 1);
-    let (model_positions, auxiliary) = (positions(&layout, members, nodes), members.len() - 1);
+    let model_positions = positions(&layout, members, nodes);
+    let auxiliary = members.len() - 1;
     let is_auxiliary = |row_partition| match &plan.block {
         // The partition of the scenario's rows is not known yet.
         None => row_partition == Placement::System.partition(&layout),
@@ -130,7 +131,8 @@ impl LayoutSequence {
         interceptor: &Interceptor,
         keys: &[String],
     ) -> Result<Self, &'static str> {
-        let (cluster, bucket) = (&world.cluster, world.journal.main_bucket().ok_or("there is no bucket")?);
+        let cluster = &world.cluster;
+        let bucket = world.journal.main_bucket().ok_or("there is no bucket")?;
         let first = cluster.first_layout();
         let rows = partition_of(world, first).ok_or("there is no bucket")?;
         let (row_partition, partition) = match &plan.block {
@@ -174,7 +176,9 @@ impl LayoutSequence {
 
     /// Starts a task that syncs the scenario's partition on a node whenever a sync is due.
     fn start_sync_task(&self, node: usize) {
-        let (cluster, interceptor, partition) = (&self.world.cluster, self.interceptor.clone(), self.partition);
+        let cluster = &self.world.cluster;
+        let interceptor = self.interceptor.clone();
+        let partition = self.partition;
         let (Some(migration), Some(layouts)) = (cluster.migration(node), cluster.layouts(node)) else {
             return;
         };
@@ -301,7 +305,8 @@ impl LayoutSequence {
 
 /// Builds all layouts, starting with the cluster's initial one. Only the partitions with the replicas of `moving` move.
 fn build_layouts(plan: &ReplayPlan, cluster: &SimulatedCluster, moving: Partition) -> Vec<Layout> {
-    let (mut layouts, mut nodes) = (vec![cluster.first_layout().clone()], cluster.members());
+    let mut layouts = vec![cluster.first_layout().clone()];
+    let mut nodes = cluster.members();
     // Use the scenario's numbering instead of the order of IDs.
     nodes.sort_by_key(|member| cluster.index_of(member.id));
     let auxiliary = u8::try_from(cluster.len() - 1).expect("a scenario has few nodes");
@@ -309,7 +314,8 @@ fn build_layouts(plan: &ReplayPlan, cluster: &SimulatedCluster, moving: Partitio
         let forced = plan.force.as_ref().filter(|force| force.layout == number);
         let forced = forced.map(|force| forced_declaration(&layouts, force, cluster));
         let mut current = layouts.last().expect("there is an initial layout").clone();
-        let (version, previous) = (current.version.next(), current.hash());
+        let version = current.version.next();
+        let previous = current.hash();
         let lost = forced.iter().flat_map(|forced| &forced.lost);
         lost.for_each(|lost| current.members.retain(|member| member.id != *lost));
         let assign = |row_partition: Partition| {

@@ -99,7 +99,8 @@ pub fn run_scenario(title: String, plan: ReplayPlan, seed: u64) -> ScenarioRepor
 }
 
 async fn replay_and_check(title: String, plan: ReplayPlan, simulation: Simulation) -> ScenarioReport {
-    let (steps, verdict) = (plan.beats.len(), plan.verdict);
+    let steps = plan.beats.len();
+    let verdict = plan.verdict;
     let divergence = match Replay::begin(&plan, &simulation).await {
         Ok(mut replay) => {
             let divergence = replay.run_steps().await;
@@ -283,13 +284,15 @@ impl<'a> Replay<'a> {
 
     /// Waits until an operation has sent a request to a node, and returns the message's ID.
     async fn request(&self, op: OpIndex, node: u8, request: RequestSummary, age: MessageAge) -> Result<u64, String> {
-        let (interceptor, from) = (&self.harness.interceptor, self.sender(op));
+        let interceptor = &self.harness.interceptor;
+        let from = self.sender(op);
         let mut waited = Duration::ZERO;
         loop {
             match interceptor.request((from, usize::from(node)), request, age) {
                 Some(id) => return Ok(id),
                 None if waited >= STEP_TIMEOUT => {
-                    let (request, name) = (describe_request(request), node_name(usize::from(node)));
+                    let request = describe_request(request);
+                    let name = node_name(usize::from(node));
                     return Err(format!(
                         "#{} sends no {request} to {name}: {}",
                         op.0,

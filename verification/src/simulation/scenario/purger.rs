@@ -44,7 +44,8 @@ impl Purger {
     /// Collects a node's report of the ballot that it holds for a row.
     pub(crate) async fn report(&mut self, node_index: usize, row: Key) -> Result<(), String> {
         let ballot = self.reported_ballot(node_index, row).await?;
-        let (knowledge, node) = (self.knowledge(node_index)?, self.world.cluster.id(node_index));
+        let knowledge = self.knowledge(node_index)?;
+        let node = self.world.cluster.id(node_index);
         let view = knowledge.view(self.partition);
         let empty_reports = || Reports::new(knowledge.replica_sets::<Sound>(self.partition, view));
         self.reports.entry((view, row)).or_insert_with(empty_reports).insert(node, ballot);

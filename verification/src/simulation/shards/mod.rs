@@ -50,7 +50,8 @@ fn count_finished(world: &World, bucket: &BucketInfo, map: &ShardMap) {
         return;
     }
     let starts = |map: &ShardMap| -> Vec<RowKey> { map.shards().iter().map(|shard| shard.start.clone()).collect() };
-    let (before, after) = (starts(&previous), starts(map));
+    let before = starts(&previous);
+    let after = starts(map);
     let common = before.iter().filter(|start| after.contains(start)).count();
     world.counters.add("shards: a split finished", after.len() - common);
     world.counters.add("shards: a merge finished", before.len() - common);
@@ -58,6 +59,7 @@ fn count_finished(world: &World, bucket: &BucketInfo, map: &ShardMap) {
         world.journal.record_use(Feature::Shards, bucket);
     }
     let starts: Vec<_> = after.iter().map(|start| String::from_utf8_lossy(start)).collect();
-    let (name, version) = (&bucket.name, map.version());
+    let name = &bucket.name;
+    let version = map.version();
     world.journal.log_fault(format!("shard map {version} of {name} has no move, and shards at {starts:?}"));
 }

@@ -53,7 +53,8 @@ impl<'a> Operator<'a> {
 
     /// Returns whether a move is known to be in progress.
     async fn send_random_request(&self) -> bool {
-        let (world, sim) = (&self.session.world, &self.session.world.sim);
+        let world = &self.session.world;
+        let sim = &self.session.world.sim;
         let Some((bucket, key)) = self.target().await else {
             return false;
         };
@@ -83,7 +84,8 @@ impl<'a> Operator<'a> {
         };
         let key = key.map(|key| ObjectKey::parse(key).expect("keys of the workload are short"));
         let timeout = if sim.percent(5) { sim.up_to(SHORT_TIMEOUT_MAX) } else { TIMEOUT };
-        let (node, name) = (self.random_node(), bucket.name.clone());
+        let node = self.random_node();
+        let name = bucket.name.clone();
         let response = world.cluster.send(node, Some(timeout), |store| async move {
             Ok(match boundary {
                 Some(boundary) => store.sharding.merge(&bucket, &boundary).await,
@@ -119,7 +121,8 @@ impl<'a> Operator<'a> {
 
     /// A bucket, and a key that clients use in it.
     async fn target(&self) -> Option<(BucketInfo, String)> {
-        let (world, sim) = (&self.session.world, &self.session.world.sim);
+        let world = &self.session.world;
+        let sim = &self.session.world.sim;
         if world.params.deletes_buckets() && sim.percent(30) {
             let name = *sim.pick(&transient::NAMES);
             return match self.session.find_bucket(self.random_node(), name).await? {
@@ -139,7 +142,8 @@ impl<'a> Operator<'a> {
     /// The boundary between two shards to remove, if the next request is a merge. The last one is preferred, because
     /// clients use the highest keys.
     fn boundary(&self, map: &ShardMap) -> Option<ObjectKey> {
-        let (sim, shards) = (&self.session.world.sim, map.shards());
+        let sim = &self.session.world.sim;
+        let shards = map.shards();
         let (last, others) = shards.get(1..)?.split_last()?;
         if shards.len() < SHARDS_MAX && sim.percent(55) {
             return None;

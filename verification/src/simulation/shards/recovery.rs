@@ -108,9 +108,11 @@ async fn snapshot(store: ClusterStore, name: BucketName) -> Result<Snapshot, Sto
     // This refreshes the node's cached map. The listing then stores the fences, without which the background task that
     // plans moves would not find a small bucket.
     let map = store.sharding.map(&bucket).await?;
-    let (mut listed, mut next) = (items::usage(&store, &bucket).await?, Some(VersionBound::Key(Bound::Unbounded)));
+    let mut listed = items::usage(&store, &bucket).await?;
+    let mut next = Some(VersionBound::Key(Bound::Unbounded));
     while let Some(from) = next {
-        let (prefix, limit) = (String::new(), 1000);
+        let prefix = String::new();
+        let limit = 1000;
         let page = store.scan_versions(&bucket, VersionScan::new(prefix, from, limit)).await?;
         for version in page.entries {
             listed.0 += 1;

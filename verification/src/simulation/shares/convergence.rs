@@ -57,7 +57,8 @@ pub(crate) fn check(world: &World, buckets: &[BucketInfo]) -> Result<(), String>
             let found = pieces(world, node, block);
             if !found.covers(needed) || is_due && found != Pieces::from(needed) {
                 let all = Vec::from_iter(owners.iter().map(|owner| (owner, pieces(world, *owner, block))));
-                let (row, version) = (users.row.escape_ascii(), layout.version.0);
+                let row = users.row.escape_ascii();
+                let version = layout.version.0;
                 return Err(format!(
                     "node {node} needs {needed:?} of block {block} of row {row}, and the owners in layout {version} \
                      have {all:?}"
@@ -76,7 +77,8 @@ fn live_blocks(world: &World, layout: &Layout, buckets: &[BucketInfo]) -> BTreeM
     let rows = Vec::from_iter(nodes.filter_map(|node| owned_rows(world, layout, node)).flatten());
     let mut blocks = BTreeMap::<_, Users>::new();
     for bucket in buckets {
-        let (address, maps) = (Address::bucket(BucketId(bucket.id.0)), [current_map(world, bucket)]);
+        let address = Address::bucket(BucketId(bucket.id.0));
+        let maps = [current_map(world, bucket)];
         let copies = rows.iter().filter(|(key, _)| *key == address.key);
         let newest = (copies.filter_map(|(_, cell)| cell.accepted.as_ref())).max_by_key(|accepted| accepted.ballot);
         let Some(bucket_row) = newest.and_then(|accepted| accepted.content.live()) else {
@@ -99,7 +101,8 @@ fn live_blocks(world: &World, layout: &Layout, buckets: &[BucketInfo]) -> BTreeM
 
 /// The readable rows in the partitions that a node owns.
 fn owned_rows(world: &World, layout: &Layout, node: usize) -> Option<Vec<(RowKey, Cell<Row>)>> {
-    let (id, knowledge) = (world.cluster.id(node), world.cluster.layouts(node)?.knowledge());
+    let id = world.cluster.id(node);
+    let knowledge = world.cluster.layouts(node)?.knowledge();
     let scanned = (world.cluster.row_store(node)?).scan(&[stored::ROWS], &[stored::ROWS + 1], usize::MAX);
     let rows = scanned.ok()?.value.into_iter().filter_map(|(key, value)| {
         let (partition, entered, row) = stored::parse(&key)?;

@@ -72,7 +72,8 @@ pub(super) async fn set_coded(world: &World, node: usize, bucket: &BucketInfo, i
 
 /// Repeats an attempt until it succeeds, or reports `problem` with the last error.
 async fn require<T>(world: &World, problem: &str, attempt: impl AsyncFn() -> Result<T, String>) -> Option<T> {
-    let (started, timeout) = (world.sim.now(), relayout::timeout(&world.params) + REPAIR_TIME);
+    let started = world.sim.now();
+    let timeout = relayout::timeout(&world.params) + REPAIR_TIME;
     loop {
         let waited = world.sim.now() - started;
         match Box::pin(attempt()).await {
@@ -102,11 +103,13 @@ async fn create_bucket(session: &Session, name: &str) -> Option<BucketInfo> {
 fn unique_body(world: &World) -> (Bytes, String) {
     /// A shorter last block could equal another by chance.
     const TAIL_BYTES_MIN: usize = 16;
-    let (sim, limits) = (&world.sim, &world.params.limits);
+    let sim = &world.sim;
+    let limits = &world.params.limits;
     let head = *sim.pick(&[limits.inline_max_bytes, limits.block_bytes]);
     let mut body = vec![0; head + TAIL_BYTES_MIN + sim.below(limits.block_bytes / 4)];
     fastrand::Rng::with_seed(world.journal.next_body_number()).fill(&mut body);
-    let (etag, body) = (Etag::of_md5(Md5::digest(&body).into()), Bytes::from(body));
+    let etag = Etag::of_md5(Md5::digest(&body).into());
+    let body = Bytes::from(body);
     world.journal.add_body(etag.as_str(), &body);
     (body, etag.as_str().to_owned())
 }
@@ -169,7 +172,8 @@ impl Shares {
 
     /// Adds an object to the archive. It is a copy of `source`, if there is one.
     async fn write(&self, bucket: &BucketInfo, source: Option<&ObjectPath>) -> Option<()> {
-        let (session, node) = (&self.session, self.random_node());
+        let session = &self.session;
+        let node = self.random_node();
         let path = ObjectPath { bucket: bucket.clone(), key: format!("{:03}", self.objects.borrow().len()) };
         let outcome = match source {
             Some(source) => {
@@ -188,7 +192,8 @@ impl Shares {
 
     /// Uses the archive and switches buckets until `until`.
     pub(super) async fn run(&self, until: Duration) {
-        let (world, sim) = (&self.world, &self.world.sim);
+        let world = &self.world;
+        let sim = &self.world.sim;
         let pause_max = 2 * until.saturating_sub(sim.now()) / REQUESTS;
         let client = async {
             while sim.now() < until {
@@ -241,7 +246,8 @@ impl Shares {
 
     /// Checks that all conversions finish, and that the archive is then readable without a minority of the replicas.
     pub(super) async fn verify(&self) {
-        let (world, buckets) = (&self.world, self.world.journal.buckets());
+        let world = &self.world;
+        let buckets = self.world.journal.buckets();
         self.watch_during(Box::pin(self.await_convergence(&buckets))).await;
         let minority = usize::from(relayout::replicas(world).saturating_sub(1) / 2);
         let offline = world.cluster.len() - minority..world.cluster.len();
@@ -259,7 +265,8 @@ impl Shares {
 
     /// Deletes the archive, and checks that all its copies and fragments disappear.
     pub(super) async fn verify_deletion(&self) {
-        let (world, objects) = (&self.world, self.objects.take());
+        let world = &self.world;
+        let objects = self.objects.take();
         let delete = async |path| {
             let outcome = self.session.delete(self.random_node(), path, Condition::Always).await;
             (outcome == Outcome::Done).then_some(()).ok_or_else(|| format!("{outcome:?}"))

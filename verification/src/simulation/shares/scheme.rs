@@ -29,7 +29,8 @@ impl Scheme {
 
     /// One scheme for each selected feature, in random order.
     pub(super) fn draw_each(world: &World) -> Vec<Self> {
-        let (sim, params) = (&world.sim, &world.params);
+        let sim = &world.sim;
+        let params = &world.params;
         let code = draw_code(world);
         let mut schemes = Vec::from_iter(params.has(Feature::Coding).then_some(Scheme::Coded(code)));
         if params.has(Feature::Witness) {
@@ -106,7 +107,8 @@ impl Scheme {
 
 /// A code that fits the cluster.
 pub(crate) fn draw_code(world: &World) -> Code {
-    let (sim, params) = (&world.sim, &world.params);
+    let sim = &world.sim;
+    let params = &world.params;
     let width_max = match params.lasting {
         Some(_) => params.first_members(),
         None if params.has_disasters => params.first_members(),

@@ -57,7 +57,8 @@ impl Watch {
                 continue;
             };
             for node in 0..world.cluster.len() {
-                let (id, now) = (world.cluster.id(node), pieces(world, node, block));
+                let id = world.cluster.id(node);
+                let now = pieces(world, node, block);
                 let before = watched.seen.insert(id, now).unwrap_or(now);
                 count_change(world, before, now, oldest.witness() == Some(id), self.is_under_load);
             }

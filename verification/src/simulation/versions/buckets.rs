@@ -54,7 +54,9 @@ pub(super) fn keys(world: &World, bucket: &BucketInfo, key_set: u128) -> Vec<Obj
 }
 
 pub(super) async fn create(operator: &Requester) -> Buckets {
-    let (world, mut plain, mut locked) = (&operator.session.world, None, None);
+    let world = &operator.session.world;
+    let mut plain = None;
+    let mut locked = None;
     if world.params.has(Feature::Versions) {
         plain = Some(create_with_objects(operator, "plain").await);
     }
@@ -69,7 +71,8 @@ pub(super) async fn create(operator: &Requester) -> Buckets {
 }
 
 async fn create_with_objects(operator: &Requester, name: &str) -> BucketInfo {
-    let (session, world) = (&operator.session, &operator.session.world);
+    let session = &operator.session;
+    let world = &operator.session.world;
     let mut created = None;
     for _ in 0..CREATE_ATTEMPTS {
         session.create_bucket(0, name).await;

@@ -48,13 +48,16 @@ impl Client {
     }
 
     async fn send_random_request(&self) -> Outcome {
-        let (world, sim, requester) = (&self.world, &self.world.sim, &self.requester);
-        let (node, bucket) = (sim.below(world.cluster.len()), *sim.pick(&self.buckets.all()));
+        let world = &self.world;
+        let sim = &self.world.sim;
+        let requester = &self.requester;
+        let node = sim.below(world.cluster.len());
+        let bucket = *sim.pick(&self.buckets.all());
         let latest = buckets::current_key_set(world, self.started);
         let key_set = if sim.percent(85) { latest } else { sim.between(0, u64::try_from(latest).unwrap_or(0)).into() };
         let paths = buckets::keys(world, bucket, key_set);
-        let (path, has_lock) =
-            (sim.pick(&paths), self.buckets.locked.as_ref().is_some_and(|locked| locked.id == bucket.id));
+        let path = sim.pick(&paths);
+        let has_lock = self.buckets.locked.as_ref().is_some_and(|locked| locked.id == bucket.id);
         let id = self.version(path);
         match sim.below(100) {
             0..26 => {
@@ -108,7 +111,8 @@ impl Client {
 
     /// A version that any client has seen recently, which may have been deleted since.
     fn version(&self, path: &ObjectPath) -> Id {
-        let (sim, recent_versions) = (&self.world.sim, self.requester.log.recent_versions(path, RECENT_RESPONSES));
+        let sim = &self.world.sim;
+        let recent_versions = self.requester.log.recent_versions(path, RECENT_RESPONSES);
         match recent_versions.first() {
             _ if sim.choose(Choice::NullVersion, false) => Id::Null,
             Some((latest, _)) if sim.percent(40) => *latest,
@@ -127,7 +131,8 @@ impl Client {
     }
 
     fn attributes(&self, path: &ObjectPath) -> Attributes {
-        let (sim, log) = (&self.world.sim, &self.requester.log);
+        let sim = &self.world.sim;
+        let log = &self.requester.log;
         // The S3 server accepts a lock only in a bucket with Object Lock.
         let is_locked = log.has_object_lock(&path.bucket) && sim.decide(Choice::LockedWrite, 25);
         Attributes {
@@ -141,7 +146,8 @@ impl Client {
     }
 
     fn retention(&self) -> Retention {
-        let (sim, now_ms) = (&self.world.sim, self.world.cluster.correct_time_us() / 1000);
+        let sim = &self.world.sim;
+        let now_ms = self.world.cluster.correct_time_us() / 1000;
         Retention {
             mode: *sim.pick(&[Mode::Governance, Mode::Compliance]),
             until: Timestamp::from_ms(now_ms + sim.choose(Choice::RetentionMs, *sim.pick(&RETENTIONS_MS))),

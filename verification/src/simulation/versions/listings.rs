@@ -78,7 +78,8 @@ impl Requester {
         prefix: &str,
         limit: usize,
     ) -> Option<Vec<ListedVersion>> {
-        let (mut entries_so_far, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+        let mut entries_so_far = Vec::new();
+        let mut next = Some(VersionBound::Key(Bound::Unbounded));
         let mut nodes = (0..self.session.world.cluster.len()).cycle().skip(node);
         while let Some(from) = next {
             let start = self.log.now();

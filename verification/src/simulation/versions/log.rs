@@ -56,7 +56,8 @@ impl Log {
 
     /// Records that a change of a bucket's versioning state has been acknowledged or, with `None`, has started.
     pub(super) fn set_versioning(&self, bucket: &BucketInfo, versioning: Option<Versioning>) {
-        let (name, now) = (bucket.name.to_string(), self.now());
+        let name = bucket.name.to_string();
+        let now = self.now();
         self.world.journal.log_fault(format!("versioning of {name}: {versioning:?}"));
         match versioning {
             Some(versioning) => self.state.lock().versioning.insert(name, (versioning, now)),
@@ -86,7 +87,8 @@ impl Log {
         } else if outcome == Outcome::Locked {
             self.world.journal.record_use(Feature::Locks, &path.bucket);
         }
-        let (name, mut state) = (format!("{}/{}", path.bucket.name, path.key), self.state.lock());
+        let name = format!("{}/{}", path.bucket.name, path.key);
+        let mut state = self.state.lock();
         let (_, operations) = state.keys.entry(name).or_insert_with(|| (path.clone(), Vec::new()));
         operations.push(Operation { span, action, outcome });
     }
@@ -108,7 +110,8 @@ impl Log {
 
     /// The acknowledged versions of a key that no client has tried to delete.
     pub(super) fn undeleted_versions(&self, path: &ObjectPath) -> BTreeSet<Id> {
-        let (state, mut versions) = (self.state.lock(), BTreeSet::new());
+        let state = self.state.lock();
+        let mut versions = BTreeSet::new();
         let key = state.keys.get(&format!("{}/{}", path.bucket.name, path.key));
         let operations = || key.into_iter().flat_map(|(_, operations)| operations);
         for operation in operations() {
@@ -148,7 +151,8 @@ impl Log {
             versions::allowances(&history).for_each(|allowance| self.world.counters.allow(allowance));
             let violation = versions::check(&history).into_iter().next()?;
             let end = Duration::from_nanos(history.operations[violation.operation].span.end);
-            let (operations, faults) = (format_history(&history.operations, &violation), reporter.faults_until(end));
+            let operations = format_history(&history.operations, &violation);
+            let faults = reporter.faults_until(end);
             Some(format!("{:?} on {name}, version {:?}\n{operations}{faults}", violation.rule, violation.version))
         };
         keys.into_iter().filter_map(describe).collect()

@@ -63,7 +63,8 @@ impl Workload {
 
     /// A key that clients currently use, if the bucket belongs to this workload.
     pub(super) fn active_key(&self, bucket: &BucketInfo) -> Option<String> {
-        let (world, bucket) = (&self.world, self.buckets.all().into_iter().find(|own| own.id == bucket.id)?);
+        let world = &self.world;
+        let bucket = self.buckets.all().into_iter().find(|own| own.id == bucket.id)?;
         let key_set = buckets::current_key_set(world, self.started);
         Some(world.sim.pick(&buckets::keys(world, bucket, key_set)).key.clone())
     }
@@ -72,7 +73,8 @@ impl Workload {
     pub(super) async fn write_once(&self, node: usize) -> bool {
         let operator = self.requester(OPERATOR, WaitMode::Forever);
         for bucket in self.buckets.all() {
-            let (bucket, key) = (bucket.clone(), "progress".to_owned());
+            let bucket = bucket.clone();
+            let key = "progress".to_owned();
             let path = ObjectPath { bucket, key };
             let put = operator.put(node, &path, Size::Large, Attributes::default(), Condition::Always);
             if !matches!(put.await, Outcome::Written(..))

@@ -117,7 +117,8 @@ impl Verifier<'_> {
                 continue;
             };
             for entry in listed {
-                let (bucket, key) = (bucket.clone(), entry.key.to_string());
+                let bucket = bucket.clone();
+                let key = entry.key.to_string();
                 versions.push((ObjectPath { bucket, key }, id_of(&entry.version)));
             }
         }
@@ -223,7 +224,8 @@ impl Verifier<'_> {
     /// Describes something that a node still stores or counts. Parts, manifests and blocks do not name their bucket, so
     /// they are checked directly only if no other workload stores objects.
     async fn leftover(&self) -> Option<String> {
-        let (cluster, params) = (&self.world.cluster, &self.world.params);
+        let cluster = &self.world.cluster;
+        let params = &self.world.params;
         let is_alone = !(params.workloads.ordinary
             || params.workloads.reads
             || params.has(Feature::WrongClocks)
@@ -287,7 +289,8 @@ impl Verifier<'_> {
     async fn delete_buckets(&self, item_bucket: Option<BucketInfo>) {
         self.world.counters.count("versions: all rows and blocks were reclaimed");
         for bucket in self.buckets.all() {
-            let (session, target) = (&self.operator.session, bucket.clone());
+            let session = &self.operator.session;
+            let target = bucket.clone();
             let origin = session.origin(None);
             let response =
                 session.send(self.random_node(), |store| async move { store.delete_bucket(&origin, &target).await });

@@ -60,7 +60,8 @@ impl Requester {
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        let (name, origin) = (path.bucket.name.clone(), self.session.origin(None));
+        let name = path.bucket.name.clone();
+        let origin = self.session.origin(None);
         let response = self.session.send(node, |store| {
             let work = work(Request { store: store.clone(), origin, bucket: path.bucket.clone(), key: key(path) });
             async move {
@@ -138,7 +139,8 @@ impl Requester {
         condition: Condition,
     ) -> Outcome {
         let _exposure = self.session.expose(Change::Put, node);
-        let ((body, etag), start) = (self.session.body(size), self.log.now());
+        let (body, etag) = self.session.body(size);
+        let start = self.log.now();
         let mut put =
             PutObject { metadata: Metadata::default(), condition: write_condition(&condition), ..PutObject::default() };
         attributes.lock.write_to(&mut put.metadata);
@@ -163,12 +165,14 @@ impl Requester {
         let Some((upload, parts, etag)) = self.session.upload_parts(node, path).await else {
             return Outcome::Failed;
         };
-        let (world, start) = (&self.session.world, self.log.now());
+        let world = &self.session.world;
+        let start = self.log.now();
         let source = Source::Upload(etag, Attributes::default());
         let mut result = Err(Outcome::Failed);
         for number in 0..if condition.is_always() { COMPLETE_ATTEMPTS } else { 1 } {
             let _exposure = self.session.expose(Change::CompleteUpload, node);
-            let (upload, precondition) = (upload.clone(), write_condition(&condition));
+            let upload = upload.clone();
+            let precondition = write_condition(&condition);
             let completion = Completion { parts: parts.clone(), ..Completion::default() };
             let attempt_result = self.send(node, path, |request| async move {
                 let completed = request.store.complete_upload(
@@ -213,9 +217,11 @@ impl Requester {
 
     pub(super) async fn restore(&self, node: usize, path: &ObjectPath, source: Id, condition: Condition) -> Outcome {
         let _exposure = self.session.expose(Change::RestoreVersion, node);
-        let (start, precondition) = (self.log.now(), write_condition(&condition));
+        let start = self.log.now();
+        let precondition = write_condition(&condition);
         let result = self.send(node, path, |request| async move {
-            let (key, version) = (&request.key, &version_id(source));
+            let key = &request.key;
+            let version = &version_id(source);
             request
                 .store
                 .restore_version(&request.origin, ObjectAddress::by_id(&request.bucket, key, version), precondition)
@@ -306,9 +312,11 @@ impl Requester {
 
     pub(super) async fn set_tags(&self, node: usize, path: &ObjectPath, id: Id, tags: String) -> Outcome {
         let _exposure = self.session.expose(Change::Tags, node);
-        let (start, change) = (self.log.now(), tagging(Some(tags.clone())));
+        let start = self.log.now();
+        let change = tagging(Some(tags.clone()));
         let result = self.send(node, path, |request| async move {
-            let (key, version) = (&request.key, &version_id(id));
+            let key = &request.key;
+            let version = &version_id(id);
             request
                 .store
                 .change_internal_metadata(&request.origin, ObjectAddress::by_id(&request.bucket, key, version), change)

@@ -57,7 +57,8 @@ impl Replay<'_> {
                 }
             }
             None if operation.kind == Kind::Elect => {
-                let (operator, candidates) = (self.operator.clone(), self.candidates.clone());
+                let operator = self.operator.clone();
+                let candidates = self.candidates.clone();
                 let coordinator = u16::try_from(self.coordinator_of(op.0.into()) + 1).unwrap_or(u16::MAX);
                 self.clients.spawn(async move {
                     if let Some(version) = operator.propose_tag(coordinator, &format!("proposed-by-{}", op.0)).await {

@@ -157,7 +157,8 @@ impl<'a> Replay<'a> {
         let can_set_clocks =
             plan.collection == Collection::Off && binary_contains(&runner.binary, CLOCK_SKEW_VARIABLE).unwrap_or(false);
         for (op, clock) in plan.clocks.iter().enumerate().filter(|_| can_set_clocks) {
-            let (coordinator, ahead_ms) = (usize::from(plan.replicas) + op, (clock - earliest) * CLOCK_STEP_MS);
+            let coordinator = usize::from(plan.replicas) + op;
+            let ahead_ms = (clock - earliest) * CLOCK_STEP_MS;
             cluster.set_clock(coordinator, i64::try_from(ahead_ms).unwrap_or(0));
             cluster.kill(coordinator).await?;
             cluster.restart_process(coordinator)?;

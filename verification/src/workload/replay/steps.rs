@@ -111,7 +111,8 @@ impl Replay<'_> {
     }
 
     async fn open_link(&self, op: OpIndex, node: u8, outbound: Flow, inbound: Flow) {
-        let (sender, node) = (self.sender(op), usize::from(node));
+        let sender = self.sender(op);
+        let node = usize::from(node);
         if sender != node {
             self.set_link(sender, node, outbound, inbound);
         }
@@ -139,7 +140,8 @@ impl Replay<'_> {
     async fn crash_during_write(&mut self, op: OpIndex, node: usize) -> Result<(), ExperimentError> {
         self.start(op);
         let directory = self.cluster.data_directory(node)?;
-        let (before, clock) = (bytes_below(&directory), Clock::start());
+        let before = bytes_below(&directory);
+        let clock = Clock::start();
         self.set_link(self.sender(op), node, Flow::Open, Flow::Stalled);
         while bytes_below(&directory) <= before && clock.elapsed() < WRITE_START_TIMEOUT {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -182,7 +184,8 @@ impl Replay<'_> {
                 electors.iter().find(|replica| **replica == node).or(electors.first()).copied().unwrap_or(node);
             let via = u16::try_from(replica + 1).unwrap_or(1);
             self.set_links_among(electors.iter().copied(), Flow::Open);
-            let (next, mut applied) = (node_numbers(next), None);
+            let next = node_numbers(next);
+            let mut applied = None;
             if let Some(force) = force {
                 applied = self.operator.force(via, &next, &node_numbers(&force.lost)).await;
             }

@@ -17,9 +17,11 @@ use survey::{HEALTH_CHECK_WAIT, Surveys};
 #[test]
 fn concurrent_callers_share_one_survey() {
     explore(2, || {
-        let (surveys, coordinator) = (Arc::new(Surveys::default()), Arc::new(Coordinator::new()));
+        let surveys = Arc::new(Surveys::default());
+        let coordinator = Arc::new(Coordinator::new());
         let other = {
-            let (surveys, coordinator) = (surveys.clone(), coordinator.clone());
+            let surveys = surveys.clone();
+            let coordinator = coordinator.clone();
             spawn(move || block_on(surveys.newest(&coordinator, HEALTH_CHECK_WAIT)).is_some())
         };
         assert!(block_on(surveys.newest(&coordinator, HEALTH_CHECK_WAIT)).is_some());

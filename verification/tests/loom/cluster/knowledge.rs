@@ -50,10 +50,12 @@ fn layout_knowledge_is_durable_before_it_is_reported() {
     explore(2, move || {
         let disk = Disk::default();
         let engine = open(&disk);
-        let (layouts, announcements) = (layouts(&engine, &peer), sync_announcements(&peer));
+        let layouts = layouts(&engine, &peer);
+        let announcements = sync_announcements(&peer);
         let writer = run(&engine, Engine::run_writer);
         let receiver = {
-            let (layouts, announcements) = (layouts.clone(), announcements.clone());
+            let layouts = layouts.clone();
+            let announcements = announcements.clone();
             spawn(move || layouts.record_announcements(&announcements).unwrap())
         };
         let snapshot = layouts.now();
@@ -81,7 +83,8 @@ fn concurrent_announcements_are_all_applied_and_wake_waiters() {
         let layouts = layouts(&open(&Disk::default()), &peer);
         let mut changes = layouts.changes();
         let notifiers = [0, 1].map(|number| {
-            let (layouts, announcement) = (layouts.clone(), announcements[number]);
+            let layouts = layouts.clone();
+            let announcement = announcements[number];
             spawn(move || layouts.record_announcements(&[announcement]).unwrap())
         });
         let is_applied = |sent: &Announcement| layouts.synced(PARTITION, sent.node) == sent.version;
@@ -104,7 +107,8 @@ fn trace_preamble_includes_all_lost_announcements() {
         let recorder = Recorder::new(peer.me, 0, 0, 100);
         layouts.record_to(&recorder);
         let receiver = {
-            let (layouts, announcements) = (layouts.clone(), announcements.clone());
+            let layouts = layouts.clone();
+            let announcements = announcements.clone();
             spawn(move || layouts.record_announcements(&announcements).unwrap())
         };
         if let Some(record) = resumption_record(&recorder) {

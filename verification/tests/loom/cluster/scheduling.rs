@@ -39,10 +39,12 @@ impl Probe {
 #[test]
 fn partition_is_checked_exclusively_and_again_after_a_fault() {
     explore(3, || {
-        let (due, probe) = (Arc::new(Due::default()), Arc::new(Probe::default()));
+        let due = Arc::new(Due::default());
+        let probe = Arc::new(Probe::default());
         due.add([PARTITION], Priority::Routine);
         let workers = [(); 2].map(|()| {
-            let (due, probe) = (due.clone(), probe.clone());
+            let due = due.clone();
+            let probe = probe.clone();
             spawn(move || probe.check_due(&due))
         });
         probe.state.store(1, Ordering::SeqCst);
@@ -58,9 +60,11 @@ fn partition_is_checked_exclusively_and_again_after_a_fault() {
 #[test]
 fn waiting_worker_is_woken_when_a_partition_is_due() {
     explore(3, || {
-        let (due, probe) = (Arc::new(Due::default()), Arc::new(Probe::default()));
+        let due = Arc::new(Due::default());
+        let probe = Arc::new(Probe::default());
         let notifiers = [1, 2].map(|bit| {
-            let (due, probe) = (due.clone(), probe.clone());
+            let due = due.clone();
+            let probe = probe.clone();
             spawn(move || {
                 probe.state.fetch_or(bit, Ordering::SeqCst);
                 due.add([PARTITION], Priority::Urgent);
@@ -89,9 +93,11 @@ fn scan(scans: &DiskScans, state: &AtomicU64) {
 #[test]
 fn scan_from_before_an_invalidation_is_not_cached() {
     explore(3, || {
-        let (scans, state) = (Arc::new(DiskScans::default()), Arc::new(AtomicU64::new(1)));
+        let scans = Arc::new(DiskScans::default());
+        let state = Arc::new(AtomicU64::new(1));
         let invalidator = {
-            let (scans, state) = (scans.clone(), state.clone());
+            let scans = scans.clone();
+            let state = state.clone();
             spawn(move || {
                 state.store(2, Ordering::SeqCst);
                 scans.invalidate(&[PARTITION]);

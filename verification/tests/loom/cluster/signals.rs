@@ -12,10 +12,12 @@ use crate::{explore, spawn};
 #[test]
 fn no_change_is_missed() {
     explore(3, || {
-        let (signal, bits) = (Arc::new(Signal::default()), Arc::new(AtomicU64::new(0)));
+        let signal = Arc::new(Signal::default());
+        let bits = Arc::new(AtomicU64::new(0));
         let mut changes = signal.subscribe();
         let notifiers = [1, 2].map(|bit| {
-            let (signal, bits) = (signal.clone(), bits.clone());
+            let signal = signal.clone();
+            let bits = bits.clone();
             spawn(move || {
                 bits.fetch_or(bit, Ordering::SeqCst);
                 signal.changed();
@@ -32,7 +34,8 @@ fn no_change_is_missed() {
 fn no_change_is_seen_twice() {
     explore(0, || {
         let signal = Signal::default();
-        let (mut first, mut second) = (signal.subscribe(), signal.subscribe());
+        let mut first = signal.subscribe();
+        let mut second = signal.subscribe();
         assert_eq!(first.changed().now_or_never(), None);
         signal.changed();
         signal.changed();

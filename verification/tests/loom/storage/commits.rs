@@ -27,7 +27,8 @@ fn caller_is_notified_once_its_batch_is_durable() {
         let engine = open(&disk);
         let writer = run(&engine, Engine::run_writer);
         let other = {
-            let (engine, disk) = (engine.clone(), disk.clone());
+            let engine = engine.clone();
+            let disk = disk.clone();
             spawn(move || write_durably(&engine, &disk, "row b").unwrap())
         };
         write_durably(&engine, &disk, "row a").unwrap();
@@ -46,7 +47,8 @@ fn disk_failure_fails_exactly_the_unwritten_batches() {
         disk.break_after(1);
         let writer = run(&engine, Engine::run_writer);
         let other = {
-            let (engine, disk) = (engine.clone(), disk.clone());
+            let engine = engine.clone();
+            let disk = disk.clone();
             spawn(move || write_durably(&engine, &disk, "row b"))
         };
         let results = [("row a", write_durably(&engine, &disk, "row a")), ("row b", other.join().unwrap())];

@@ -18,9 +18,11 @@ fn create_and_sync(disk: &Disk, syncs: &DirSyncs, name: &str) -> std::io::Result
 #[test]
 fn directory_sync_returns_only_when_the_change_is_durable() {
     explore(3, || {
-        let (disk, syncs) = (Disk::default(), Arc::new(DirSyncs::default()));
+        let disk = Disk::default();
+        let syncs = Arc::new(DirSyncs::default());
         let callers = ["/a", "/b", "/c"].map(|name| {
-            let (disk, syncs) = (disk.clone(), syncs.clone());
+            let disk = disk.clone();
+            let syncs = syncs.clone();
             spawn(move || {
                 create_and_sync(&disk, &syncs, name).unwrap();
                 assert!(disk.after_power_cut().exists(name), "reported before it was durable");
@@ -35,10 +37,12 @@ fn directory_sync_returns_only_when_the_change_is_durable() {
 #[test]
 fn failed_directory_sync_is_reported_to_all_callers() {
     explore(3, || {
-        let (disk, syncs) = (Disk::default(), Arc::new(DirSyncs::default()));
+        let disk = Disk::default();
+        let syncs = Arc::new(DirSyncs::default());
         disk.break_after(0);
         let callers = ["/a", "/b"].map(|name| {
-            let (disk, syncs) = (disk.clone(), syncs.clone());
+            let disk = disk.clone();
+            let syncs = syncs.clone();
             spawn(move || assert!(create_and_sync(&disk, &syncs, name).is_err()))
         });
         callers.into_iter().for_each(|caller| caller.join().unwrap());

@@ -15,7 +15,8 @@ fn durability_waiter_returns_only_when_its_position_is_durable() {
         let progress = Arc::new(Progress::new(Position::default()));
         let disk = Arc::new(AtomicU64::new(0));
         let waiters = [1, 2].map(|position| {
-            let (progress, disk) = (progress.clone(), disk.clone());
+            let progress = progress.clone();
+            let disk = disk.clone();
             spawn(move || {
                 block_on(progress.wait(Position(position))).unwrap();
                 assert!(disk.load(Ordering::SeqCst) >= position, "reported before it was durable");

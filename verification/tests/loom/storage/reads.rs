@@ -56,7 +56,8 @@ fn batch_is_visible_atomically_and_monotonically() {
             let [(_, a), (_, b)] = rows.as_slice() else { panic!("a row is missing: {rows:?}") };
             assert!(a == b && *a >= before, "{rows:?} after {before:?}");
             // Sequential reads never go back in time, even across the two rows.
-            let (a_later, b_later) = (get(&engine, "a").unwrap(), get(&engine, "b").unwrap());
+            let a_later = get(&engine, "a").unwrap();
+            let b_later = get(&engine, "b").unwrap();
             assert!(*a <= a_later && a_later <= b_later, "{a_later:?} and {b_later:?} after {rows:?}");
             before = b_later;
         }

@@ -26,7 +26,8 @@ const LOST: u8 = 0;
 
 /// Mimics the thread of `TraceFiles`, and returns all that it writes. Its first wait times out immediately.
 fn run_writer(queue: &Queue) -> Vec<u8> {
-    let (mut written, mut timeout) = (Vec::new(), Duration::ZERO);
+    let mut written = Vec::new();
+    let mut timeout = Duration::ZERO;
     loop {
         let Drained { frames, lost, is_last } = queue.take_after(timeout, Vec::new());
         written.extend(frames);

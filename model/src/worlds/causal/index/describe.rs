@@ -10,8 +10,10 @@ use crate::worlds::rules::select_rules;
 impl IndexWorld {
     /// The request of an operation to a replica, and the response.
     fn exchange(&self, last: &State, op: usize, index: usize, is_received: bool) -> Vec<Event> {
-        let (line, node) = (self.script[op], &last.nodes[index]);
-        let (client, replica) = (Party::client(line.client), Party::node(index));
+        let line = self.script[op];
+        let node = &last.nodes[index];
+        let client = Party::client(line.client);
+        let replica = Party::node(index);
         let call =
             if last.calls[op] == Call::Waiting { self.start(&mut last.clone(), op) } else { last.calls[op].clone() };
         let (request, response) = match call {
@@ -50,7 +52,8 @@ impl Narrated for IndexWorld {
                 .with_facts(node.gate.gate.is_closed().then_some("gate closed"))
         };
         let clients = (0..self.script.len()).map(client);
-        let (late, replicas) = (Lifeline::late_requests(state.late.len()), state.nodes.iter().enumerate());
+        let late = Lifeline::late_requests(state.late.len());
+        let replicas = state.nodes.iter().enumerate();
         clients.chain([late]).chain(replicas.map(replica)).collect()
     }
 

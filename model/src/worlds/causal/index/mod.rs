@@ -245,7 +245,8 @@ impl IndexWorld {
                 let read = state.reads.get(&(client, key)).filter(|_| kind != Kind::Insert);
                 let (token, seen) = read.cloned().unwrap_or_default();
                 state.history.start_write(op, seen);
-                let (by, number) = (Incarnation(1), op as u64);
+                let by = Incarnation(1);
+                let number = op as u64;
                 let mut value = Value::new(Dot { by, number }, &token, kind.length().map(|_| [op as u8]), number);
                 value.entry.length = kind.length();
                 Call::item(Command::Write(value))
@@ -404,7 +405,8 @@ impl Model for IndexWorld {
                 next.nodes[*node].serve(*key, request);
             }
             Action::CloseGate(node) => {
-                let (gate, ballot) = (Gate::Closed, BALLOT);
+                let gate = Gate::Closed;
+                let ballot = BALLOT;
                 next.nodes[node].gate = GateState { gate, ballot };
             }
         }

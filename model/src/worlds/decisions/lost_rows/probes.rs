@@ -72,8 +72,11 @@ impl Row {
         if self.decide(None, &Request::Read(Fetch::Metadata), silent).is_none() {
             return false;
         }
-        let (ballot, purpose, sets) = (Stamp::new(SURVEY_TIME, 1), Purpose::Settle, self.sets());
-        let (mut replies, mut unstored) = (BTreeMap::new(), Vec::new());
+        let ballot = Stamp::new(SURVEY_TIME, 1);
+        let purpose = Purpose::Settle;
+        let sets = self.sets();
+        let mut replies = BTreeMap::new();
+        let mut unstored = Vec::new();
         for node in self.without(silent) {
             let before = self.replicas[node].clone();
             let prepare = Request::Prepare { ballot, purpose };

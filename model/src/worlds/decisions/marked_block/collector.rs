@@ -139,7 +139,8 @@ impl Cluster {
     /// Serves a request of the current round. Returns that round, and the references of the node.
     fn serve(&mut self, node: usize) -> Option<(u32, Set)> {
         let query = self.query.as_ref().filter(|query| query.evidence.awaits(node_id(node)))?;
-        let (round, stage) = (query.evidence.round(), query.stage);
+        let round = query.evidence.round();
+        let stage = query.stage;
         self.admit(node, stage)?;
         Some((round, self.nodes[node].references))
     }

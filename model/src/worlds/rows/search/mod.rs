@@ -51,7 +51,8 @@ fn walk(world: &World, seed: u64, walks: usize) -> Report<FailureTrace> {
     let properties = world.properties();
     let starts = world.init_states();
     let mut has_held = vec![false; properties.len()];
-    let (mut visits, mut depth) = (0, 0);
+    let mut visits = 0;
+    let mut depth = 0;
     for _ in 0..walks {
         let start = starts[rng.below(starts.len() as u64) as usize].clone();
         let mut state = start.clone();

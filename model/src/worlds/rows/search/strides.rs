@@ -25,7 +25,9 @@ pub(crate) fn search(world: &World) -> Report<FailureTrace> {
             queue.push_back((start, 1));
         }
     }
-    let (mut transitions, mut depth, mut failure) = (queue.len(), 0, None);
+    let mut transitions = queue.len();
+    let mut depth = 0;
+    let mut failure = None;
     while let Some((state, length)) = queue.pop_front() {
         depth = length;
         for (property, has_held) in properties.iter().zip(&mut has_held) {
@@ -89,7 +91,8 @@ fn failure_trace(world: &World, visited: &Visited, mut current: u64, property: &
     }
     let start = world.init_states().into_iter().find(|start| digest(start) == current);
     let start = start.expect("every path starts in an initial state");
-    let (mut state, mut actions) = (start.clone(), Vec::new());
+    let mut state = start.clone();
+    let mut actions = Vec::new();
     for action in strides.into_iter().rev().flatten() {
         if let Some(next) = step(world, &state, *action) {
             state = next;

@@ -39,7 +39,8 @@ impl World {
     }
 
     pub(super) fn restore_backups(&self, state: &mut State) {
-        let (lo, hi) = (oldest_needed(state), LayoutVersion(state.decided.into()));
+        let lo = oldest_needed(state);
+        let hi = LayoutVersion(state.decided.into());
         for index in 0..state.columns.len() {
             let replica = state.column(index);
             replica.late.clear();

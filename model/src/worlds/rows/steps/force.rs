@@ -121,7 +121,8 @@ impl World {
     fn oldest_certified(&self, state: &State) -> LayoutVersion {
         let lo = oldest_needed(state);
         let hi = LayoutVersion(u64::from(state.decided) - 1);
-        let (knowledge, synced) = (self.knowledge(View { lo, hi }), Self::synced(state));
+        let knowledge = self.knowledge(View { lo, hi });
+        let synced = Self::synced(state);
         let any_node = World::node(0);
         let is_certified = |lo: &LayoutVersion| self.protocol.certificate(knowledge, any_node, *lo, &synced).is_some();
         let mut newer = (lo.0 + 1..=hi.0).rev().map(LayoutVersion);

@@ -51,7 +51,8 @@ impl World {
 
     /// Whether this replica could purge a tombstone of another row, and so raise its purge watermark.
     fn watermark_may_rise(&self, state: &State, column: u8) -> bool {
-        let (index, replica) = (usize::from(column), &state.columns[usize::from(column)]);
+        let index = usize::from(column);
+        let replica = &state.columns[usize::from(column)];
         let is_replica = self.is_replica_in(replica.layout_state.view.hi, index);
         let is_quiet = self.sync_activity(state, index) == SyncActivity::Quiet;
         can_reply(replica) && self.is_open(replica) && is_replica && is_quiet && replica.watermark < newest_stamp(state)

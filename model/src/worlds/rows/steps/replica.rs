@@ -36,7 +36,8 @@ impl World {
             running.after = Some(definite);
             running.watermark = newest_returned;
         }
-        let (view, audience) = (running.view, running.audience);
+        let view = running.view;
+        let audience = running.audience;
         let call = running.call.clone().expect("an operation that is served has a request");
         if self.votes_unstored(op.into(), &state.columns[usize::from(column)], view) {
             return self.serve_unstored(column.into(), state.column(column.into()), view, call);
@@ -100,7 +101,8 @@ impl World {
 
     /// The digest of a replica's rows.
     pub(super) fn digest_tree(&self, index: usize, replica: &Column) -> Tree {
-        let (mut tree, mut unsettled) = (Tree::default(), Tree::default());
+        let mut tree = Tree::default();
+        let mut unsettled = Tree::default();
         for (key, cell) in (0_u8..).zip(replica.snapshot.as_ref().unwrap_or(&replica.rows)) {
             if let Some(value) = &cell.accepted {
                 tree.add(&[key], &[&row_digest(value)]);
@@ -170,7 +172,8 @@ impl World {
         key: Key,
         value: &Accepted<RowValue>,
     ) -> Result<CopyOutcome, Rejection> {
-        let (view, operation) = (replica.layout_state.view, Operation::Copy { value, mover: None });
+        let view = replica.layout_state.view;
+        let operation = Operation::Copy { value, mover: None };
         let step = |replica: &Column, fencing| self.call_step(replica, fencing, key, operation);
         let served = self.with_view(index, replica, (view, false), step)?;
         if served.transaction.is_some() && !fits(replica, &Request::Write(value.clone())) {

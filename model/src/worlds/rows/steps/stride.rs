@@ -222,7 +222,8 @@ impl World {
     fn with_prior_reads(&self, start: &Stride, stride: &Stride, reads: &[(u8, u8, Stride)]) -> Vec<Stride> {
         let changes = |column: usize| !is_indistinguishable(&start.end.columns[column], &stride.end.columns[column]);
         let is_last_chance = |(op, column, read): &&(u8, u8, Stride)| {
-            let (op, column) = (usize::from(*op), usize::from(*column));
+            let op = usize::from(*op);
+            let column = usize::from(*column);
             let slot = &read.end.columns[column].slots[op];
             let later_reply = || self.current_reply(&stride.end, op, column).map(|(reply, _)| Slot::Replying(reply));
             !stride.involves(op as u8) && changes(column) && later_reply().as_ref() != Some(slot)

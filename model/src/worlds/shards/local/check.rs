@@ -256,7 +256,8 @@ impl Reads<'_> {
             (Clients::Rows(script), History::Rows(records)) => self.are_rows_linearizable(script, records, reads),
             (Clients::Versions(versions), History::Versions(history)) => {
                 let version = |read: &Read<'_>| {
-                    let (found, state) = (read.found?.content.live()?.clone(), version::State::Live);
+                    let found = read.found?.content.live()?.clone();
+                    let state = version::State::Live;
                     Some(Version { state, ..found })
                 };
                 let reads = reads.iter().map(|read| (read.after, version(read)));

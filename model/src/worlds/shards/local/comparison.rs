@@ -72,7 +72,8 @@ impl Comparer {
     pub(in crate::worlds::shards) fn new(context: &mut StepContext<'_>, replica: usize) -> Self {
         let local = &context.state.replicas[replica];
         context.endpoint.views[local.shard] = local.view;
-        let (shard, fences) = (local.shard, local.fences());
+        let shard = local.shard;
+        let fences = local.fences();
         let comparer = Comparer {
             replica,
             shard,

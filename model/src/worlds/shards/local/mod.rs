@@ -104,7 +104,8 @@ impl ShardWorld {
     /// Whether a replica can start a comparison under its own view.
     pub(super) fn can_compare(&self, state: &State, replica: usize) -> bool {
         let stored = &state.replicas[replica];
-        let (partition, limit) = (&self.partitions[stored.shard], self.comparisons());
+        let partition = &self.partitions[stored.shard];
+        let limit = self.comparisons();
         // Without a layout change, the replicas of a shard are symmetric until one of them has been compared.
         let is_redundant = limit == 1 && !partition.changes() && replica != partition.first;
         state.comparisons < limit

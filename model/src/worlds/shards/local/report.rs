@@ -71,7 +71,8 @@ impl ShardWorld {
     /// The reports with which one replica would serve each kind of coordinator under each header. Newer state that the
     /// replica takes from a header is not stored, because a local read is not a step of the world.
     fn reports_of(&self, state: &State, index: usize, key: u8, headers: &[Option<Header>]) -> Vec<ReplicaReport> {
-        let (replica, versions) = (&state.replicas[index], self.versions());
+        let replica = &state.replicas[index];
+        let versions = self.versions();
         let partition = &self.partitions[replica.shard];
         let fencing_state = replica.fencing_state((partition, partition.node(index)));
         let ledger = state.informed_ledger(replica);

@@ -126,7 +126,8 @@ impl AttemptWorld {
         let is_legacy = script.starts_with('L');
         let is_completion = script.starts_with('C');
         let mut ids = Vec::from_iter(is_legacy.then_some(VersionId::Null));
-        let (mut lines, mut latest) = (Vec::<Line>::new(), ids.first().copied());
+        let mut lines = Vec::<Line>::new();
+        let mut latest = ids.first().copied();
         for (index, letter) in (1..).zip(script.trim_start_matches(['L', 'V']).chars()) {
             let retried = lines.last().filter(|_| letter == '+');
             let stamp = Stamp::new(100 * index, 2 * index);
@@ -248,7 +249,8 @@ impl AttemptWorld {
 
 /// Reads the log, examines its next attempt, or removes it. An attempt that is alive is examined again later.
 fn collect_log(state: &mut State, excluded: usize) {
-    let (address, incarnation) = (KEY.attempt_log(OBJECT), Incarnation(40 + 2 * state.collections));
+    let address = KEY.attempt_log(OBJECT);
+    let incarnation = Incarnation(40 + 2 * state.collections);
     let Some((read, proofs)) = &mut state.collection else {
         let read = state.log.read().filter(|_| state.collections < COLLECTIONS);
         state.collection = read.map(|read| (read.clone(), Vec::new()));

@@ -52,7 +52,8 @@ pub(crate) async fn create(
 ) -> Result<Bytes, AdminError> {
     check_key_name(&request.name)?;
     let permissions = KeyRights { creates_buckets: false, operator: false };
-    let (store, provenance) = (context.store(), actor.provenance(Some(bucket)));
+    let store = context.store();
+    let provenance = actor.provenance(Some(bucket));
     let key = store.access_keys.create_key(&request.name, permissions, provenance).await?;
     let change = if request.writes { RightChange::AllowWrite } else { RightChange::AllowRead };
     if let Err(error) = store.buckets.change_permission(&bucket.name, &key.id, change).await {
@@ -70,7 +71,8 @@ pub(crate) async fn delete(
     bucket: &BucketInfo,
     id_or_name: &str,
 ) -> Result<Bytes, AdminError> {
-    let (store, id) = (context.store(), confined_key(context, actor, bucket, id_or_name, "delete").await?);
+    let store = context.store();
+    let id = confined_key(context, actor, bucket, id_or_name, "delete").await?;
     store.access_keys.delete_key(id.as_str()).await?;
     store.buckets.change_permission(&bucket.name, &id, RightChange::DenyAll).await?;
     Ok(to_json(&()))
@@ -101,7 +103,8 @@ async fn confined_key(
     id_or_name: &str,
     command: &str,
 ) -> Result<AccessKey, AdminError> {
-    let (store, bucket_id) = (context.store(), hex(&bucket.id.0));
+    let store = context.store();
+    let bucket_id = hex(&bucket.id.0);
     let mut keys = store.access_keys.list_keys().await?;
     keys.retain(|key| is_related(bucket, &bucket_id, key));
     let key = key_names::find_for_owner(&keys, id_or_name, &bucket_id)?;
@@ -131,7 +134,8 @@ async fn resolve_key(
     bucket: &BucketInfo,
     id_or_name: &str,
 ) -> Result<KeySummary, AdminError> {
-    let (mut keys, bucket_id) = (context.access_keys().list_keys().await?, hex(&bucket.id.0));
+    let mut keys = context.access_keys().list_keys().await?;
+    let bucket_id = hex(&bucket.id.0);
     if !matches!(actor, Actor::Owner(_)) {
         return key_names::find(&keys, id_or_name, Some(&bucket_id)).cloned();
     }

@@ -91,7 +91,8 @@ impl Principal {
 /// Reads all access keys and roles.
 #[boxed]
 pub(super) async fn principals(context: &AdminContext) -> Result<Vec<Principal>, AdminError> {
-    let (store, federation) = (context.store(), context.identity());
+    let store = context.store();
+    let federation = context.identity();
     let (reports, identities) = tokio::try_join!(store.access_keys.list_effective_keys(), store.all_identities())?;
     let (roles, providers) = tokio::try_join!(federation.roles(), federation.providers())?;
     let applicants: Vec<&Identity> = (reports.iter())

@@ -28,7 +28,8 @@ pub(crate) async fn secrets(context: &AdminContext, actor: &Actor) -> Result<Exp
         let message = "existing secrets are not sent over the network; run `trellis export FILE --secrets` on a node";
         return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
     }
-    let (store, mut credentials) = (context.store(), ExportedCredentials::default());
+    let store = context.store();
+    let mut credentials = ExportedCredentials::default();
     for key in store.export_key_secrets().await? {
         // Another cluster could not tell that such a secret is compromised.
         if store.is_exposed_key(&key.id, Some(&key.secret)).await? {

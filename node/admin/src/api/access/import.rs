@@ -103,7 +103,9 @@ pub(crate) async fn check_import(
 ) -> Result<Bytes, AdminError> {
     let validation = check_key_id(&id).and_then(|()| check_key_secret(&secret));
     validation.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
-    let (store, id, secret) = (context.store(), AccessKey(id), Secret(secret));
+    let store = context.store();
+    let id = AccessKey(id);
+    let secret = Secret(secret);
     let key = NewKey { id, secret };
     let is_id_used = store.access_keys.is_key_id_used(&key.id).await?;
     let state = match store.access_keys.key_has_secret(&key).await? {
@@ -217,7 +219,8 @@ mod tests {
     fn keys_of_other_s3_services_are_accepted_and_malformed_ones_rejected() {
         let check = |id: &str, secret: &str| {
             let key = NewKeyName { name: String::new(), creates_buckets: true, operator: false };
-            let (id, secret) = (id.to_owned(), secret.to_owned());
+            let id = id.to_owned();
+            let secret = secret.to_owned();
             check(&NewImportedKey { id, secret, key })
         };
         let long = "b89".repeat(21);

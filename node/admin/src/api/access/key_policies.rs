@@ -108,7 +108,8 @@ pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, Admi
 
 #[boxed]
 pub(crate) async fn change(context: &AdminContext, id: &str, request: AttachmentChange) -> Result<Bytes, AdminError> {
-    let (store, mut request) = (context.store(), request);
+    let store = context.store();
+    let mut request = request;
     if let Some(parent) = request.inherits_from.as_mut().filter(|parent| !parent.is_empty()) {
         let keys = store.access_keys.list_keys().await?;
         *parent = key_names::find(&keys, parent, None)?.id.clone();

@@ -117,7 +117,8 @@ impl Profile {
     ) -> Result<Profile, StoreError> {
         let Some(identity) = identity else {
             let id = AccessKey(key.id.clone());
-            let (buckets, caller) = (context.buckets().buckets_of(&id).await?, Caller::Key(id));
+            let buckets = context.buckets().buckets_of(&id).await?;
+            let caller = Caller::Key(id);
             let mut profile = Profile::without_buckets(context, key);
             profile.buckets = buckets.iter().map(|bucket| permissions_in(&caller, bucket)).collect();
             return profile.with_storage(context).await;

@@ -118,7 +118,8 @@ pub(super) async fn in_all_buckets(
 
 #[boxed]
 pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: ObjectAcls) -> Result<Bytes, AdminError> {
-    let (store, now_ms) = (context.store(), context.now_ms());
+    let store = context.store();
+    let now_ms = context.now_ms();
     let (settings, buckets) = tokio::try_join!(store.buckets.settings_uncached(bucket), store.buckets.all_buckets())?;
     let mut principals = callers::principals(context).await?;
     let grants = if acls == ObjectAcls::Included && honors_acls(bucket, &settings) {
@@ -258,7 +259,8 @@ async fn in_bucket(
         }
     }
     let describe = |(id, effective): (&String, Vec<EffectiveAccess>)| {
-        let (key, principal) = (AccessKey(id.clone()), principals.iter().find(|other| other.id() == id));
+        let key = AccessKey(id.clone());
+        let principal = principals.iter().find(|other| other.id() == id);
         let granted = access(&Caller::Key(key.clone()), bucket);
         KeyPermission {
             bucket: bucket.name.to_string(),

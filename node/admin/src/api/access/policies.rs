@@ -117,7 +117,8 @@ impl Surroundings {
 
 #[boxed]
 pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
-    let (policies, surroundings) = (context.store().policies().await?, Surroundings::read(context).await?);
+    let policies = context.store().policies().await?;
+    let surroundings = Surroundings::read(context).await?;
     let describe = |(name, document)| surroundings.report(name, document);
     Ok(to_json(&policies.into_iter().map(describe).collect::<Vec<_>>()))
 }

@@ -151,7 +151,8 @@ pub(crate) async fn create(context: &AdminContext, request: NewToken) -> Result<
         let message = "the lifetime of a token must be between one second and ten years";
         return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
     }
-    let (store, now_ms) = (context.store(), context.now_ms());
+    let store = context.store();
+    let now_ms = context.now_ms();
     let old_entry = store.entry(ENTRY_KIND, &name).await?;
     let is_in_use = old_entry
         .as_ref()

@@ -111,7 +111,8 @@ pub(crate) async fn change_permission(
     bucket: &BucketInfo,
     change: RightChange,
 ) -> Result<Bytes, AdminError> {
-    let (store, name) = (context.store(), bucket.name.as_str());
+    let store = context.store();
+    let name = bucket.name.as_str();
     if change == RightChange::AllowRead
         && blocks_public_access(bucket, &*store.buckets.settings_uncached(bucket).await?)
     {

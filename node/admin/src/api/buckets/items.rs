@@ -89,7 +89,9 @@ async fn delete_page(
         Some(cursor) if cursor.partition_key == partition_key => cursor.clone(),
         _ => ItemCursor { partition_key, sort_key: None },
     };
-    let (mut starts, mut expected_items, mut next_partition_key) = (Vec::new(), 0, index.next);
+    let mut starts = Vec::new();
+    let mut expected_items = 0;
+    let mut next_partition_key = index.next;
     for (partition_key, counts) in index.entries {
         if expected_items >= PAGE_ITEMS as u64 {
             next_partition_key = Some(partition_key);

@@ -91,7 +91,8 @@ async fn describe_all(
         store.buckets.names_of_buckets(),
         store.buckets.usage_with_counts(&buckets)
     );
-    let (keys, mut names) = (keys?, names?);
+    let keys = keys?;
+    let mut names = names?;
     let key_names = KeyNames::new(keys.iter().map(|report| &report.key));
     let describe = |(bucket, settings): (BucketInfo, Arc<Settings>)| {
         let mut aliases = names.remove(&bucket.id.0).unwrap_or_default();

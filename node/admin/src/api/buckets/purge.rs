@@ -70,7 +70,8 @@ pub(crate) async fn purge(
         return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
     }
     let PurgeRequest { id, cursor } = parse_body(body)?;
-    let (store, name) = (context.store(), &bucket.name);
+    let store = context.store();
+    let name = &bucket.name;
     if id != hex(&bucket.id.0) {
         let message = format!("bucket {name} does not have the ID {id:?}; see `trellis bucket show {name} --json`");
         return Err(admin_error(StatusCode::CONFLICT, message));

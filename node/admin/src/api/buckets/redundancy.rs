@@ -109,7 +109,8 @@ pub(crate) async fn preview(
         return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
     }
     let NewRedundancy { redundancy, together_with } = parse_body(body)?;
-    let (store, bucket) = (context.store(), buckets::find(context, name).await?);
+    let store = context.store();
+    let bucket = buckets::find(context, name).await?;
     let previous = BucketRedundancy::of(store.buckets.is_coded(&bucket).await?);
     let snapshot = context.layouts();
     let newest = snapshot.newest_layout();
@@ -181,7 +182,8 @@ struct Conversion<'a> {
 impl Conversion<'_> {
     /// The space on all disks, with copies and coded.
     fn space(&self) -> [String; 2] {
-        let (width, data) = (self.code.width(), self.code.data());
+        let width = self.code.width();
+        let data = self.code.data();
         [1, data].map(|divisor| match self.bytes {
             0 => format!("{:.1} times its size", f32::from(width) / f32::from(divisor)),
             bytes => binary_size((bytes / u64::from(divisor)).saturating_mul(width.into())),
@@ -189,7 +191,8 @@ impl Conversion<'_> {
     }
 
     fn effects_of_coding(&self, compresses: bool) -> Vec<String> {
-        let ([copies, coded], code) = (self.space(), self.code);
+        let [copies, coded] = self.space();
+        let code = self.code;
 
         let mut effects = vec![
             format!("With {code}, the bucket will use about {coded} instead of {copies}."),
@@ -220,7 +223,8 @@ impl Conversion<'_> {
         survey: &Redundancy,
         nodes: &[NodeStatus],
     ) -> Result<Vec<String>, AdminError> {
-        let ([copies, coded], Conversion { layout, code, bytes }) = (self.space(), self);
+        let [copies, coded] = self.space();
+        let Conversion { layout, code, bytes } = self;
         let growth_per_replica = |bytes: u64| bytes - bytes / u64::from(code.data());
         let mut effects = vec![
             format!("The bucket will use about {copies} instead of {coded}."),

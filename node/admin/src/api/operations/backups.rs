@@ -282,7 +282,8 @@ async fn update(
     let store = context.store();
     let entry = store.entry(ENTRY_KIND, name).await?;
     let backup = change(entry.as_ref().and_then(|entry| serde_json::from_slice(&entry.text).ok()))?;
-    let (last_write, text) = (entry.map(|entry| entry.written_by), Blob::from(&to_json(&backup)[..]));
+    let last_write = entry.map(|entry| entry.written_by);
+    let text = Blob::from(&to_json(&backup)[..]);
     let is_written = store.change_entry(ENTRY_KIND, name, last_write, Some(text)).await?;
     is_written.then_some(backup).ok_or_else(conflict_error)
 }

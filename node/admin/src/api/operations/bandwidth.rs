@@ -53,10 +53,13 @@ pub struct BandwidthChange {
 }
 
 pub(crate) async fn show(context: &AdminContext) -> Result<BandwidthReport, AdminError> {
-    let (coordinator, nodes) = (context.coordinator(), context.nodes());
+    let coordinator = context.coordinator();
+    let nodes = context.nodes();
     let ids: Vec<_> = nodes.iter().filter_map(node_id).collect();
     let (stored_limits, reports) = join(read_limits(context), uplink_reports(coordinator, ids.clone())).await;
-    let (limits, snapshot, now_us) = (stored_limits?.0, context.layouts(), context.now_ms().saturating_mul(1000));
+    let limits = stored_limits?.0;
+    let snapshot = context.layouts();
+    let now_us = context.now_ms().saturating_mul(1000);
     let describe = |((node, id), report): ((&NodeStatus, _), Option<UplinkReport>)| NodeBandwidth {
         id: node.id.clone(),
         name: node.name.clone(),
@@ -82,7 +85,8 @@ pub(crate) async fn change(context: &AdminContext, change: BandwidthChange) -> R
         (Some(zone), Some(limit)) => _ = limits.zones.insert(zone, limit),
         (Some(zone), None) => _ = limits.zones.remove(&zone),
     }
-    let ((kind, name), text) = (LIMITS_ENTRY, Blob::from(&to_json(&limits)[..]));
+    let (kind, name) = LIMITS_ENTRY;
+    let text = Blob::from(&to_json(&limits)[..]);
     if !context.store().change_entry(kind, name, last_write, Some(text)).await? {
         let message = "the limits were modified concurrently, so nothing was changed; retry the command";
         return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));

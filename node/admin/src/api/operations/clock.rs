@@ -22,7 +22,8 @@ pub struct ConfirmedDate {
 
 /// Accepts the node's clock if it shows the given date.
 pub(crate) async fn confirm(context: &AdminContext, request: ConfirmedDate) -> Result<ConfirmedDate, AdminError> {
-    let (text, now_ms) = (&request.date, context.now_ms());
+    let text = &request.date;
+    let now_ms = context.now_ms();
     let date = Date::parse(text, format_description!("[year]-[month]-[day]")).map_err(|_| {
         let message = format!("{text:?} is not a date; specify today's date as YYYY-MM-DD");
         admin_error(StatusCode::BAD_REQUEST, message)

@@ -147,7 +147,8 @@ pub struct ExportedSecret {
 }
 
 pub(crate) fn preview(context: &AdminContext, request: &PreviewRotation) -> Result<RotationPreview, AdminError> {
-    let (revoke, mut members) = (resolve(context, &request.revoke)?, resolve(context, &request.keep)?);
+    let revoke = resolve(context, &request.revoke)?;
+    let mut members = resolve(context, &request.keep)?;
     members.extend(required_members(context));
     let state = context.store().keychain().state();
     let is_revoked = |name: &NodeName| {
@@ -166,7 +167,8 @@ pub(crate) fn preview(context: &AdminContext, request: &PreviewRotation) -> Resu
 }
 
 pub(crate) async fn rotate(context: &AdminContext, request: RotateSecret) -> Result<ClusterSecretReport, AdminError> {
-    let (members, revoke) = (resolve(context, &request.members)?, resolve(context, &request.revoke)?);
+    let members = resolve(context, &request.members)?;
+    let revoke = resolve(context, &request.revoke)?;
     check(context, &members, &revoke)?;
     let loss = quorum_loss(context, &revoke);
     // A loss that an earlier revocation caused has already been accepted.
@@ -222,8 +224,10 @@ pub(crate) async fn report(context: &AdminContext) -> Result<ClusterSecretReport
 
 /// The part of the report that needs no other node.
 pub(crate) fn local_report(context: &AdminContext) -> ClusterSecretReport {
-    let (keychain, snapshot) = (context.store().keychain(), context.layouts());
-    let (state, knowledge) = (keychain.state(), &snapshot.peer.knowledge);
+    let keychain = context.store().keychain();
+    let snapshot = context.layouts();
+    let state = keychain.state();
+    let knowledge = &snapshot.peer.knowledge;
     let history = state.history();
     let is_revoked = |name: &NodeName| history.revoked().contains(&name.key.0);
     // A node that is not among the members has joined with the current secret.

@@ -95,7 +95,8 @@ pub(crate) async fn show(context: &AdminContext) -> Traffic {
 
 fn combine(end_ms: u64, replies: impl Iterator<Item = (String, Option<NodeHistory>)>) -> Traffic {
     let first_interval = (end_ms / INTERVAL_MS + 1).saturating_sub(INTERVALS);
-    let (mut sums, mut total) = (vec![Sample::default(); INTERVALS as usize], Sample::default());
+    let mut sums = vec![Sample::default(); INTERVALS as usize];
+    let mut total = Sample::default();
     let mut nodes = Vec::new();
     for (id, reply) in replies {
         let (state, version, samples) = match reply {
@@ -134,7 +135,8 @@ mod tests {
 
     #[test]
     fn samples_of_the_last_hour_are_added_and_all_others_ignored() {
-        let (first_interval, last_interval) = (1001 - INTERVALS, 1000);
+        let first_interval = 1001 - INTERVALS;
+        let last_interval = 1000;
         let replies = [
             history(&[first_interval - 1, first_interval, last_interval]),
             history(&[last_interval, last_interval + 1]),

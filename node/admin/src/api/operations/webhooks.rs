@@ -13,7 +13,8 @@ pub(crate) fn list(context: &AdminContext) -> Bytes {
 }
 
 pub(crate) fn events(context: &AdminContext, webhook: &str, bucket: &str) -> Result<Bytes, AdminError> {
-    let (webhook, bucket) = (percent_decode(webhook), percent_decode(bucket));
+    let webhook = percent_decode(webhook);
+    let bucket = percent_decode(bucket);
     Ok(to_json(&queue(context, &webhook)?.events(&webhook, &bucket)?))
 }
 
@@ -24,7 +25,9 @@ pub(crate) async fn drop_events(
     bucket: &str,
     id: Option<&str>,
 ) -> Result<Bytes, AdminError> {
-    let (webhook, bucket, id) = (percent_decode(webhook), percent_decode(bucket), id.map(percent_decode));
+    let webhook = percent_decode(webhook);
+    let bucket = percent_decode(bucket);
+    let id = id.map(percent_decode);
     let queue = queue(context, &webhook)?;
     Ok(to_json(&queue.drop_events(&webhook, &bucket, id.as_deref()).await?))
 }

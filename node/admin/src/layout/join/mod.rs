@@ -160,7 +160,8 @@ async fn retry(context: &AdminContext) {
     if let Err(error) = context.membership().introduce(request.host) {
         tracing::warn!(%error, "cannot connect to the inviting node");
     }
-    let (mut delay, mut logged) = (Duration::ZERO, String::new());
+    let mut delay = Duration::ZERO;
+    let mut logged = String::new();
     loop {
         delay = RETRY_DELAY_MAX.min(delay + RETRY_STEP);
         context.coordinator().env.clock.sleep(delay).await;
@@ -230,7 +231,8 @@ async fn attempt(
     may_apply: bool,
     progress: &mut JoinProgress,
 ) -> Result<(JoinState, String), AdminError> {
-    let (snapshot, nodes) = (context.layouts(), context.nodes());
+    let snapshot = context.layouts();
+    let nodes = context.nodes();
     let version = newest(&snapshot)?.version;
     let is_starting = context.uptime() < CONNECT_TIMEOUT;
     let is_alone = nodes.iter().all(|node| node.state != LinkState::Connected);
@@ -309,7 +311,8 @@ fn not_connected(id: &str) -> (JoinState, String) {
 /// The reason why a node could not store the data of this layout, if one is known.
 async fn space_obstacle(context: &AdminContext, preview: &Preview) -> Option<String> {
     if let Some(node) = preview.capacity_check.too_small.first() {
-        let (id, missing) = (node.id.to_string(), format_bytes(node.lacking_bytes));
+        let id = node.id.to_string();
+        let missing = format_bytes(node.lacking_bytes);
         return Some(format!("node {id:.16} needs {missing} more capacity"));
     }
     let status = context.full_status().await.status;

@@ -19,7 +19,8 @@ pub(in crate::layout) fn check(
     sizes: &PartitionSizes,
     survey: &Redundancy,
 ) -> Result<(), String> {
-    let (next, mut next_knowledge) = (&draft.next, knowledge.clone());
+    let next = &draft.next;
+    let mut next_knowledge = knowledge.clone();
     next_knowledge.learn(next.clone()).map_err(|error| format!("{error:?}"))?;
     for member in &next.members {
         let Some(condition) = survey.conditions.get(&member.id).and_then(|reply| reply.condition()) else {

@@ -52,9 +52,11 @@ pub(in crate::layout) fn check_combination(requirements: &LayoutRequirements) ->
 pub(in crate::layout) fn check_staged(newest: &Layout, staged: &Staged) -> Result<(), String> {
     let requirements = staged.requirements(newest);
     check_combination(&requirements)?;
-    let (members, factor) = (&requirements.members, requirements.replication_factor);
+    let members = &requirements.members;
+    let factor = requirements.replication_factor;
     if let Some(code) = requirements.code() {
-        let (width, nodes) = (code.width(), data_nodes(members).count());
+        let width = code.width();
+        let nodes = data_nodes(members).count();
         if factor != width {
             return Err(format!(
                 "the erasure code {code} needs the replication factor {width}, not {factor}. To return all buckets to full \
@@ -236,14 +238,17 @@ pub(in crate::layout) fn stalled_migration_advice(
 pub(in crate::layout) fn reversal_advice(knowledge: &Knowledge, staged: &Staged) -> Option<String> {
     let newest = knowledge.newest().filter(|newest| newest.has_shares())?;
     let oldest = newest.block_partitions().map(|blocks| knowledge.view(blocks).lo).min();
-    let (oldest, remaining) = (knowledge.layout(oldest?)?, staged.requirements(newest).members);
+    let oldest = knowledge.layout(oldest?)?;
+    let remaining = staged.requirements(newest).members;
     let only_in = |layout: &Layout, other: &Layout| {
         let mut members =
             layout.members.iter().filter(|member| member.role.stores() && other.member(member.id).is_none());
         members.find(|member| remaining.iter().all(|kept| kept.id != member.id)).map(NodeName::of)
     };
-    let (new, old) = (only_in(newest, oldest)?, only_in(oldest, newest)?);
-    let (new, old) = (short_id(&new), short_id(&old));
+    let new = only_in(newest, oldest)?;
+    let old = only_in(oldest, newest)?;
+    let new = short_id(&new);
+    let old = short_id(&old);
     Some(format!(
         ". If the former node {old} still has its data, it can return instead: run `trellis layout revert`, and then \
          `trellis node replace {new} {old}`"

@@ -54,7 +54,8 @@ fn shortfalls(draft: &Draft, sizes: &PartitionSizes) -> (Vec<u64>, u64) {
 #[test]
 fn uncounted_partitions_are_assumed_to_have_the_average_size() {
     let draft = shrinking_draft();
-    let (rows, blocks) = (draft.next.row_partitions(), draft.next.block_partitions());
+    let rows = draft.next.row_partitions();
+    let blocks = draft.next.block_partitions();
     let counted = rows.take(8).chain(blocks.take(8));
     let sizes = sizes_of(counted.map(|partition| (partition, 10 * GIB)));
     // With its rows and blocks, a partition has 20 GiB. 48 partitions fit in 1 TiB, but 64 do not.

@@ -25,7 +25,9 @@ impl Cluster {
 
     /// Stages and commits changes, with a forced layout if nodes are `lost`. Returns false if they were rejected.
     fn change(&mut self, changes: Vec<Change>, lost: BTreeSet<NodeId>) -> bool {
-        let (knowledge, none, mut staged) = (&self.knowledge, BTreeSet::new(), Staged::default());
+        let knowledge = &self.knowledge;
+        let none = BTreeSet::new();
+        let mut staged = Staged::default();
         let names = (0..=STEPS).map(name).collect();
         for change in changes {
             staged.stage(self.newest(), &names, knowledge.lost(), change).unwrap();
@@ -62,9 +64,11 @@ impl Cluster {
     fn step(&mut self, rng: &mut Rng, new: u8) {
         let mut members = self.newest().members.clone();
         rng.shuffle(&mut members);
-        let (count, before) = (members.len() as u8, self.newest().replication_factor);
+        let count = members.len() as u8;
+        let before = self.newest().replication_factor;
         let old = NodeName::of(&members[0]).to_string();
-        let (zone, capacity_bytes) = (ZONES[rng.usize(..7) / 2], TIB * rng.u64(1..4));
+        let zone = ZONES[rng.usize(..7) / 2];
+        let capacity_bytes = TIB * rng.u64(1..4);
         let assign = |node: String| Change::Assign {
             node,
             zone: Some(zone.to_owned()),
@@ -74,7 +78,8 @@ impl Cluster {
         let config =
             |factor: u8| Change::Config { replication_factor: Some(factor), zone_redundancy: None, offline: None };
         let lower_to = |nodes: u8| (nodes < before).then(|| config(nodes));
-        let (mut lost, mut wanted) = (BTreeSet::new(), self.wanted);
+        let mut lost = BTreeSet::new();
+        let mut wanted = self.wanted;
         let changes: Vec<Change> = match rng.u8(..12) {
             0..=4 if members.len() < NODES_MAX => vec![assign(prefix(new))],
             5 => vec![Change::Replace { old, new: prefix(new) }],

@@ -41,7 +41,8 @@ fn join_never_changes_a_role_that_the_operator_assigned_or_removed() {
     let mut fixture = Fixture::new();
     assert_eq!(all(&fixture), [Some(2); 3]);
 
-    let (old, new) = (prefix(3), prefix(4));
+    let old = prefix(3);
+    let new = prefix(4);
     fixture.stage(Change::Replace { old, new }).unwrap();
     fixture.apply();
     assert_eq!(all(&fixture), [Some(1), None, None], "node 4 is now in zone-3");

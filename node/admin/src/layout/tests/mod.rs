@@ -53,7 +53,8 @@ impl Fixture {
 
     fn stage(&mut self, change: Change) -> Result<(), StagedError> {
         let node_names: BTreeSet<NodeName> = (1..=5).map(name).collect();
-        let (newest, lost) = (self.knowledge.newest().unwrap(), self.knowledge.lost());
+        let newest = self.knowledge.newest().unwrap();
+        let lost = self.knowledge.lost();
         self.staged.stage(newest, &node_names, lost, change)
     }
 
@@ -185,7 +186,8 @@ fn successor_of_a_layout_with_an_invalid_proof_has_a_valid_one() {
 
 #[test]
 fn staged_changes_accumulate_and_survive_a_restart() {
-    let (mut fixture, directory) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let mut fixture = Fixture::new();
+    let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("staged");
     assert_eq!(Staged::load(&file).unwrap(), Staged::default());
     fixture.assign(&prefix(4), Some("attic"), Some(STORAGE)).unwrap();

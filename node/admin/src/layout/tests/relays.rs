@@ -19,7 +19,9 @@ fn tolerance(zones: &str, storage: u8) -> Tolerance {
         let matching = nodes.iter().filter(|(_, zone)| zone.is_uppercase() == is_reachable);
         Vec::from_iter(matching.map(|(number, _)| PeerId(member(*number).key)))
     };
-    let (relays, ends, mut links) = (keys(true), keys(false), Vec::new());
+    let relays = keys(true);
+    let ends = keys(false);
+    let mut links = Vec::new();
     for (index, first) in ends.iter().enumerate() {
         links.extend(ends[..index].iter().map(|second| RelayedLink {
             ends: [*first, *second],

@@ -69,7 +69,8 @@ impl Fixture {
 
     /// Stages requests, and drafts a layout with the checks of a preview.
     fn plan(&mut self, requests: &[Value]) -> Result<Draft, String> {
-        let (newest, names) = (self.knowledge.newest().unwrap(), (1..=5).map(name).collect());
+        let newest = self.knowledge.newest().unwrap();
+        let names = (1..=5).map(name).collect();
         for request in requests {
             let request = serde_json::from_value(request.clone()).map_err(|error| error.to_string())?;
             let staged = self.staged.stage_request(newest, &names, &BTreeSet::new(), request);

@@ -27,7 +27,8 @@ impl AdminContext {
     /// Whether a layout that is still in use relies on another node at this node's address, which this node has
     /// therefore replaced.
     fn has_predecessor(&self) -> bool {
-        let (membership, snapshot) = (&self.inner.components.membership, self.layouts());
+        let membership = &self.inner.components.membership;
+        let snapshot = self.layouts();
         let own_addresses = membership.own_contact().addresses;
         membership.known_peers().iter().any(|node| {
             let is_active =

@@ -209,7 +209,9 @@ impl AdminContext {
 
     #[boxed]
     async fn assemble(&self, survey: Option<Arc<Survey>>, storage: StorageStatus) -> Assembled {
-        let (components, snapshot, nodes) = (&self.inner.components, self.layouts(), self.nodes());
+        let components = &self.inner.components;
+        let snapshot = self.layouts();
+        let nodes = self.nodes();
         let votes = self.votes(survey.as_deref());
         let survey = &survey.unwrap_or_default();
         let redundancy = &survey.redundancy;

@@ -56,7 +56,8 @@ impl AdminContext {
     /// The number of partitions that would have no quorum without these nodes. `None` if the partition of the buckets
     /// and access keys is among them.
     pub(crate) fn unavailable_without(&self, excluded: &BTreeSet<NodeKey>) -> Option<u64> {
-        let (snapshot, mut connected) = (self.layouts(), self.connected_nodes(&self.inner.components.mesh.status()));
+        let snapshot = self.layouts();
+        let mut connected = self.connected_nodes(&self.inner.components.mesh.status());
         let cut_off = self.relayed_only_by(excluded);
         connected.retain(|peer| !excluded.contains(&peer.0) && !cut_off.contains(peer));
         let unavailable = self.unavailable_partitions(&snapshot, &connected);
@@ -169,7 +170,8 @@ impl AdminContext {
 
     /// The work that remains after a rotation of the cluster secret.
     pub(super) async fn rotation_problems(&self) -> Vec<Problem> {
-        let (local, completed) = (cluster_secret::local_report(self), &self.inner.revocation.completed_generation);
+        let local = cluster_secret::local_report(self);
+        let completed = &self.inner.revocation.completed_generation;
         if local.generation == completed.load(Ordering::Relaxed) {
             return describe(&local);
         }
@@ -226,7 +228,8 @@ fn describe(report: &ClusterSecretReport) -> Vec<Problem> {
         );
         Problem::new(ProblemCode::RevokedNodeHasRole, summary, action).on(id)
     }));
-    let (keys, tokens) = (exposed(&report.access_keys), exposed(&report.tokens));
+    let keys = exposed(&report.access_keys);
+    let tokens = exposed(&report.tokens);
     if keys + tokens > 0 {
         problems.push(Problem::new(
             ProblemCode::CredentialsExposed,

@@ -75,7 +75,8 @@ impl AdminContext {
     /// The response of `/health`.
     pub async fn health_report(&self) -> HealthReport {
         let survey = self.survey().await;
-        let (snapshot, now) = (self.layouts(), self.survey_time());
+        let snapshot = self.layouts();
+        let now = self.survey_time();
         let is_storage_offline =
             health::is_storage_node_offline(&snapshot.peer.knowledge, |key| self.is_connected(key));
         let health = self.health_with(&self.votes(survey.as_deref()));
@@ -95,7 +96,8 @@ impl AdminContext {
 
     pub(super) fn votes(&self, survey: Option<&Survey>) -> Votes {
         let connected = self.connected_nodes(&self.inner.components.mesh.status());
-        let (votes, snapshot) = (Votes::count(self.coordinator(), connected, survey), self.layouts());
+        let votes = Votes::count(self.coordinator(), connected, survey);
+        let snapshot = self.layouts();
         let is_unconfirmed = !self.inner.components.standing.has_majority()
             && member(&snapshot, self.name().id()).is_some_and(|member| member.role.stores());
         // If every request fails anyway, the unreachable nodes are the more useful explanation.
@@ -210,7 +212,8 @@ impl AdminContext {
     /// The votes according to an older survey, if they are unlikely to have changed: a peer that stops serving reads
     /// has usually just reconnected. This keeps load balancers from adding much to the traffic between sites.
     fn quiet_votes(&self) -> Option<Votes> {
-        let (peers, now) = (self.inner.components.mesh.status(), self.uptime());
+        let peers = self.inner.components.mesh.status();
+        let now = self.uptime();
         let connections: u64 = peers.iter().map(|peer| peer.control.connections).sum();
         let stable_for = {
             let mut seen = self.inner.probes.connections.lock();

@@ -35,7 +35,8 @@ pub(crate) fn warning(trust: Trust, wall_us: u64) -> Option<Problem> {
             problem(&summary, CORRECT_OR_CONFIRM)
         }
         Trust::Jumped { expected_us, remaining_us } => {
-            let (shown, expected) = (utc_date(wall_us), utc_date(expected_us));
+            let shown = utc_date(wall_us);
+            let expected = utc_date(expected_us);
             let (cause, paused, wait_advice) = match remaining_us {
                 Some(remaining_us) => (
                     "jumped forward, or the node was off for more than a day",
@@ -69,7 +70,8 @@ fn hours(span_us: u64) -> u64 {
 
 /// Describes a clock that is too far from those of most other nodes.
 pub(crate) fn clock_skew_message(ahead_us: i64) -> String {
-    let (ms, direction) = (ahead_us.unsigned_abs() / 1000, if ahead_us > 0 { "behind" } else { "ahead of" });
+    let ms = ahead_us.unsigned_abs() / 1000;
+    let direction = if ahead_us > 0 { "behind" } else { "ahead of" };
     format!(
         "the clock of this node is {direction} most other nodes' by {ms} ms or more: it coordinates no writes until the \
          clock is corrected (`timedatectl` shows whether it is synchronised)"

@@ -102,7 +102,8 @@ impl NoRole {
 
 /// Logs once that this node was removed or left out, and the next step. Being declared lost is logged elsewhere.
 pub async fn log_removal(env: Env, peer_trust: Arc<PeerTrust>, layouts: Arc<Layouts>, own_name: NodeName) {
-    let (mut changes, mut logged) = (layouts.changes(), None);
+    let mut changes = layouts.changes();
+    let mut logged = None;
     loop {
         env.clock.sleep(LOG_DELAY).await;
         // If the peers reject this node, for example because its data directory is an outdated copy, it has already
@@ -142,7 +143,8 @@ mod tests {
         assert_eq!(NoRole::of(&knowledge, one.id), None);
         assert_eq!(NoRole::of(&knowledge, new_node.id), Some(NoRole::New));
 
-        let (lo, hi) = (second.version, second.version);
+        let lo = second.version;
+        let hi = second.version;
         knowledge.learn(second).unwrap();
         assert_eq!(NoRole::of(&knowledge, one.id), Some(NoRole::Leaving));
         for partition in first.partitions() {
@@ -160,7 +162,8 @@ mod tests {
         requirements.members.retain(|member| member.id != removed);
         let second = successor(&first, requirements, BTreeMap::new()).unwrap();
         let third = successor(&second, second.requirements(), BTreeMap::new()).unwrap();
-        let (lo, hi) = (third.version, third.version);
+        let lo = third.version;
+        let hi = third.version;
         let role_after_quorum_loss = |affected: Partition| {
             let forced = Forced { doubtful: BTreeSet::from([affected]), ..Forced::default() };
             let forced = Layout { forced: Some(forced), ..third.clone() };

@@ -41,7 +41,8 @@ impl SetupVariables {
     }
 
     fn zone_problem(&self, context: &AdminContext) -> Option<Problem> {
-        let (requested, snapshot) = (self.zone.as_ref()?, context.layouts());
+        let requested = self.zone.as_ref()?;
+        let snapshot = context.layouts();
         let zone = snapshot.newest_layout()?.member(context.name().id())?.zone.trim();
         (zone != requested.as_str()).then(|| {
             let summary = format!("{ZONE} is {requested:?}, but the layout has this node in zone {zone:?}");
@@ -64,7 +65,8 @@ impl SetupVariables {
 
 /// Whether a node belongs or belonged to this cluster. An invitation often stays set after its node was replaced.
 fn was_ever_known(context: &AdminContext, key: PeerId) -> bool {
-    let (membership, snapshot) = (context.membership(), context.layouts());
+    let membership = context.membership();
+    let snapshot = context.layouts();
     let mut members = snapshot.all_members();
     context.name().key == key
         || members.any(|member| member.key == key.0)

@@ -17,7 +17,8 @@ pub(crate) fn warnings(context: &AdminContext) -> Vec<Problem> {
     if missing.is_empty() {
         return Vec::new();
     }
-    let (nodes, own_key) = (context.nodes(), context.name().key);
+    let nodes = context.nodes();
+    let own_key = context.name().key;
     let warnings = missing.into_iter().filter_map(|missing| describe(missing, own_key, &nodes));
     warnings.take(SHOWN_MAX).collect()
 }

@@ -78,7 +78,8 @@ impl Votes {
     }
 
     fn with_faults(connected: BTreeSet<PeerId>, faults: BTreeMap<NodeName, Fault>) -> Self {
-        let (mut readers, mut writers) = (connected.clone(), connected.clone());
+        let mut readers = connected.clone();
+        let mut writers = connected.clone();
         for (name, fault) in &faults {
             match fault {
                 Fault::OldCopy | Fault::Excluded | Fault::Closed | Fault::Unconfirmed | Fault::NewerFormat => {

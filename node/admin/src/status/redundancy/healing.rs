@@ -68,7 +68,8 @@ impl AdminContext {
     /// `None` if the node has never been able to read them.
     pub(crate) async fn healing(&self, max_age: Duration) -> Option<HealingReport> {
         let progress = self.store().healer.recent_progress(max_age).await;
-        let (policy, snapshot) = (progress.policy?, self.layouts());
+        let policy = progress.policy?;
+        let snapshot = self.layouts();
         let newest = snapshot.newest_layout()?;
         let describe = |pending: &Pending| {
             // A newer layout may already have made the change.

@@ -123,7 +123,8 @@ impl ShareSurvey<'_> {
             }
         }
         let problem = |(node, (remedy, step))| {
-            let (label, version) = (self.label(node), newest.version.0);
+            let label = self.label(node);
+            let version = newest.version.0;
             let summary = format!(
                 "{label} stalls the migration to layout {version}, which needs every replica because of its {}",
                 if newest.code().is_some() { "erasure code" } else { "witness" }

@@ -70,7 +70,8 @@ impl Surveys {
         coordinator: &Arc<Coordinator>,
         wait: Duration,
     ) -> Option<Arc<Survey>> {
-        let (now, newest) = (coordinator.env.clock.monotonic(), coordinator.layouts().now().newest());
+        let now = coordinator.env.clock.monotonic();
+        let newest = coordinator.layouts().now().newest();
         let is_fresh = |last: &&Arc<Survey>| last.is_fresh(now, newest);
         // Subscribe before reading the state, so that a survey which finishes in between is not missed.
         let done = self.done.notified();
@@ -91,7 +92,8 @@ impl Surveys {
 
     /// Starts a survey in a separate task, so that it outlives its caller.
     fn start(self: &Arc<Self>, coordinator: &Arc<Coordinator>) {
-        let (surveys, task_coordinator) = (self.clone(), coordinator.clone());
+        let surveys = self.clone();
+        let task_coordinator = coordinator.clone();
         let task = async move {
             let survey = Survey::run(&task_coordinator, survey_redundancy(&task_coordinator)).await;
             *surveys.state.lock() = SurveyState { last: Some(Arc::new(survey)), is_running: false };

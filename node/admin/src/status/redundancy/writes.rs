@@ -26,7 +26,8 @@ pub(crate) fn write_outage(
         let writable = writable_nodes(status, data);
         count_blocked(&|id| writable.contains(id))
     };
-    let (blocked, total) = (blocked_partitions(Data::Blocks)?, status.layout.partitions);
+    let blocked = blocked_partitions(Data::Blocks)?;
+    let total = status.layout.partitions;
     let writes = match blocked_partitions(Data::Rows) {
         Some(_) => "uploads fail",
         None => "uploads fail, except for small objects",

@@ -75,7 +75,8 @@ impl DiskMonitor {
 
     /// Monitors the disks, probes them daily, and logs when one fills up, stalls or recovers.
     pub async fn run(self: Arc<Self>) {
-        let (mut states, mut probed_period) = (BTreeMap::new(), None);
+        let mut states = BTreeMap::new();
+        let mut probed_period = None;
         loop {
             let period = self.env.clock.wall_us() / PROBE_PERIOD_US;
             let is_due = probed_period.replace(period) != Some(period);
@@ -128,7 +129,8 @@ impl DiskMonitor {
     async fn current(&self) -> Vec<DiskReport> {
         let disks = self.disks.clone();
         let measurement = self.sampler.measure(&self.env, MEASURE_TIMEOUT, move || disks.measure()).await;
-        let (mut disks, now) = (measurement.unwrap_or_default(), self.env.clock.monotonic());
+        let mut disks = measurement.unwrap_or_default();
+        let now = self.env.clock.monotonic();
         let blocked = self.blocked_writes(&disks, now);
         for disk in &mut disks {
             if let Some(waited) =

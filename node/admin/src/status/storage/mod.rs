@@ -59,7 +59,8 @@ struct FreeSpace {
 impl StorageMonitor {
     /// The inodes of the data directory and of each mounted block directory, if its file system limits them.
     pub(crate) async fn inodes(&self, components: &NodeComponents) -> Vec<(String, Inodes)> {
-        let (data_dir, blocks) = (components.data_dir.clone(), components.blocks.clone());
+        let data_dir = components.data_dir.clone();
+        let blocks = components.blocks.clone();
         let read = move || {
             let blocks = blocks.directories().into_iter().filter(is_available).map(|directory| directory.path);
             let inodes_of = |path: PathBuf| Some((path.display().to_string(), inodes(&path)?));
@@ -69,7 +70,8 @@ impl StorageMonitor {
     }
 
     async fn free_space(&self, components: &NodeComponents) -> (Option<u64>, Vec<BlockDirectoryInfo>) {
-        let (data_dir, blocks) = (components.data_dir.clone(), components.blocks.clone());
+        let data_dir = components.data_dir.clone();
+        let blocks = components.blocks.clone();
         let read = move || FreeSpace { free_bytes: free_bytes(&data_dir), blocks: blocks.directories() };
         let space = self.free_space.measure(&components.env, MEASURE_TIMEOUT, read).await;
         space.map_or_else(Default::default, |space| (space.free_bytes, space.blocks))
@@ -88,7 +90,8 @@ impl StorageMonitor {
     /// Reports the state and the size of the directories.
     pub(crate) async fn status(&self, components: &NodeComponents) -> StorageStatus {
         let (free, blocks) = self.free_space(components).await;
-        let (free_bytes, min_free_bytes) = (free.unwrap_or_default(), components.min_free_bytes);
+        let free_bytes = free.unwrap_or_default();
+        let min_free_bytes = components.min_free_bytes;
         let row_directories = [components.directories.log.clone(), components.directories.index.clone()];
         let count = move || row_directories.map(|directory| directory_bytes(&directory));
         let [log_bytes, index_bytes] = self
@@ -141,7 +144,8 @@ impl StorageMonitor {
 /// amount that must be reclaimed before the node accepts new data, or `None` if it accepts new data now.
 fn reclaimable_space(by_time: &BTreeMap<u64, u64>, now_us: u64, needed_bytes: Option<u64>) -> Option<ReclaimableSpace> {
     let seconds_to = |due_us: u64| due_us.saturating_sub(now_us).div_ceil(1_000_000);
-    let (mut bytes, mut writes_in_s) = (0_u64, None);
+    let mut bytes = 0_u64;
+    let mut writes_in_s = None;
     for (due_us, due_bytes) in by_time {
         bytes = bytes.saturating_add(*due_bytes);
         if writes_in_s.is_none() && needed_bytes.is_some_and(|needed_bytes| bytes >= needed_bytes) {

@@ -74,7 +74,9 @@ impl<T: Clone + Send + 'static> Sampler<T> {
         version: Option<u64>,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let (last, permit, clock) = (self.last.clone(), self.permit.clone(), env.clock.clone());
+        let last = self.last.clone();
+        let permit = self.permit.clone();
+        let clock = env.clock.clone();
         let refresh = async move {
             let permit = permit.acquire_owned().await;
             let task = tokio::task::spawn_blocking(move || {
@@ -104,8 +106,10 @@ mod tests {
 
     #[tokio::test]
     async fn hung_measurement_returns_the_previous_value() {
-        let (env, sampler) = (Env::real(), Sampler::default());
-        let (long_timeout, short_timeout) = (Duration::from_secs(60), Duration::from_millis(1));
+        let env = Env::real();
+        let sampler = Sampler::default();
+        let long_timeout = Duration::from_secs(60);
+        let short_timeout = Duration::from_millis(1);
         assert_eq!(sampler.measure(&env, long_timeout, || 1).await, Some(1));
         let (release, blocker) = mpsc::channel::<()>();
         let hang = move || {
@@ -146,9 +150,12 @@ mod tests {
     async fn slow_measurement_is_cached_in_proportion_to_its_duration() {
         let clock = Arc::new(ManualClock::default());
         let env = Env { clock: clock.clone(), ..Env::real() };
-        let (sampler, second) = (Sampler::default(), Duration::from_secs(1));
+        let sampler = Sampler::default();
+        let second = Duration::from_secs(1);
         let count = |measurement: u32, version: u64| {
-            let (clock, env, sampler) = (clock.clone(), &env, &sampler);
+            let clock = clock.clone();
+            let env = &env;
+            let sampler = &sampler;
             let read = move || {
                 clock.advance(second);
                 measurement

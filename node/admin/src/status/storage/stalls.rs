@@ -66,7 +66,8 @@ impl Probes {
             return None;
         }
         in_flight.insert(directory.to_owned(), now);
-        let (probes, directory) = (self.clone(), directory.to_owned());
+        let probes = self.clone();
+        let directory = directory.to_owned();
         Some(tokio::task::spawn_blocking(move || {
             // A write that fails is not a stall. The stores report their own I/O errors.
             let result = probe(Path::new(&directory));
@@ -110,7 +111,8 @@ mod tests {
 
     #[tokio::test]
     async fn disk_is_stalled_from_the_threshold_until_its_probe_returns() {
-        let (probes, start) = (Arc::new(Probes::default()), Duration::from_secs(100));
+        let probes = Arc::new(Probes::default());
+        let start = Duration::from_secs(100);
         let (thaw, frozen) = mpsc::channel::<()>();
         let blocked = probes.start("/frozen", start, move |_| frozen.recv().map_err(io::Error::other));
         let failing = probes.start("/failing", start, |_| Err(io::Error::other("no space")));

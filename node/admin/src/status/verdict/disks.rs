@@ -21,20 +21,25 @@ pub(crate) fn space(status: &Status, node: &NodeStatus, condition: &Condition) -
     if node.role != NodeRole::Storage {
         return Vec::new();
     }
-    let (label, stored) = (label(status, &node.id), condition.stored_bytes.unwrap_or(0));
+    let label = label(status, &node.id);
+    let stored = condition.stored_bytes.unwrap_or(0);
     let filling = |disk: &DiskReport| {
-        let (free, size) = (disk.free_bytes?, disk.size_bytes?);
+        let free = disk.free_bytes?;
+        let size = disk.size_bytes?;
         // A disk that is mostly used by other files is no problem while the node's data can still double.
         let threshold = (size / 100 * FILLING_FREE_PERCENT).min(stored.max(GROWTH_MIN_BYTES));
         (disk.state == DiskState::InUse && free < threshold).then(|| {
-            let (directory, free, size) = (&disk.directory, format_bytes(free), format_bytes(size));
+            let directory = &disk.directory;
+            let free = format_bytes(free);
+            let size = format_bytes(size);
             let summary = format!("disk {directory} of {label} is filling up: {free} of {size} remain for new data");
             let action = "add a disk or a node, or delete data, before it is full";
             Problem::new(ProblemCode::DiskFilling, summary, action).about(directory)
         })
     };
     let excess = (stored > node.capacity_bytes).then(|| {
-        let (stored, offered) = (format_bytes(stored), format_bytes(node.capacity_bytes));
+        let stored = format_bytes(stored);
+        let offered = format_bytes(node.capacity_bytes);
         let summary = format!("{label} stores {stored}, but offers a capacity of {offered}");
         let action = format!(
             "add a node, delete data, or run `trellis layout assign {} --capacity SIZE` and `trellis layout apply`",
@@ -112,7 +117,8 @@ pub(super) fn faults(status: &Status) -> Vec<Diagnosis> {
         (&status.id, &directory.path, state, reason)
     });
     let local = [(&status.id, &status.data_dir, data_state, None)].into_iter().chain(blocks);
-    let (mut listed, mut problems) = (Vec::new(), Vec::new());
+    let mut listed = Vec::new();
+    let mut problems = Vec::new();
     for (id, directory, state, reason) in reported.chain(local) {
         let Some((code, description, action)) = disk_problem(state).filter(|_| !listed.contains(&(id, directory)))
         else {

@@ -87,7 +87,8 @@ pub(crate) fn backup_problem(backup: &BackupReport, nodes: &[NodeStatus], now_ms
         }
         return Some(Problem::new(ProblemCode::BackupFailing, summary, action).about(&backup.name));
     }
-    let (name, hours) = (&backup.name, backup.age_s(now_ms) / 3600);
+    let name = &backup.name;
+    let hours = backup.age_s(now_ms) / 3600;
     if let Some(node) = backup.departed_node(nodes) {
         let summary = format!("backup {name} has stopped, because its node {} has left the cluster", short_id(node));
         let action = format!(

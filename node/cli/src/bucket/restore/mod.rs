@@ -133,7 +133,8 @@ impl Job<'_> {
 
     async fn write(&self, node: &mut Client, preview: &Summary) -> CliResult {
         let changes = preview.totals.changes();
-        let (mut signals, mut summary) = (Signals::listen()?, Summary::default());
+        let mut signals = Signals::listen()?;
+        let mut summary = Summary::default();
         let result = signals.run_until_signal(self.pass(node, Pass::Write(changes), &mut summary)).await;
         self.print_json(&summary)?;
         let is_new =
@@ -192,7 +193,8 @@ impl Job<'_> {
             "" => format!("bucket {}", self.bucket),
             prefix => format!("prefix {prefix:?} in bucket {}", self.bucket),
         };
-        let (to, age) = (timestamp(self.to_ms), format_duration((now_ms - self.to_ms) / 1000));
+        let to = timestamp(self.to_ms);
+        let age = format_duration((now_ms - self.to_ms) / 1000);
         self.show(&format!("Restore of {scope} to {to} ({age} ago):\n"));
         let totals = &preview.totals;
         if preview.examined() == 0 {
@@ -215,7 +217,8 @@ impl Job<'_> {
     /// added such a rule. The rule's ID is escaped because clients choose it.
     fn warn_of_expiry<'e>(&self, rules: impl Iterator<Item = &'e RestoreExpiry>) {
         let warning = |expiry: &RestoreExpiry| {
-            let (objects, first) = (counted(expiry.objects, "object", "objects"), timestamp(expiry.first_ms));
+            let objects = counted(expiry.objects, "object", "objects");
+            let first = timestamp(expiry.first_ms);
             let rule = &expiry.rule;
             format!(
                 "\nWarning: the lifecycle rule {rule:?} will expire {objects} after the restore, starting at {first}."
@@ -255,7 +258,8 @@ impl Job<'_> {
         if summary.failed == 0 {
             return Ok(());
         }
-        let (keys, command) = (counted(summary.failed, "key", "keys"), self.command());
+        let keys = counted(summary.failed, "key", "keys");
+        let command = self.command();
         Err(format!("{keys} could not be {verb}; resolve the causes above, then run:\n  {command}").into())
     }
 

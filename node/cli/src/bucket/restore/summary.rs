@@ -45,7 +45,8 @@ impl Summary {
             ("unchanged", &totals.unchanged, "same as the version from that time"),
         ];
         let row = |(action, group, reason): &(&str, &RestoreGroup, &str)| {
-            let (objects, size) = (group.objects.to_string(), bytes(group.bytes));
+            let objects = group.objects.to_string();
+            let size = bytes(group.bytes);
             [(*action).to_owned(), objects, size, (*reason).to_owned()]
         };
         let rows = groups.iter().filter(|(_, group, _)| group.objects > 0).map(row);

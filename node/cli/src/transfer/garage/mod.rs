@@ -264,7 +264,8 @@ fn convert(keys: &[Key], buckets: &[Bucket], owner: &str) -> Description {
         table.set("name", name).set("owner", owner);
         let aliases: Vec<&str> = names.into_iter().filter(|alias| *alias != name).collect();
         table.set("aliases", (!aliases.is_empty()).then_some(aliases));
-        let (objects, bytes) = (bucket.quotas.max_objects, bucket.quotas.max_size.map(|bytes| format!("{bytes}B")));
+        let objects = bucket.quotas.max_objects;
+        let bytes = bucket.quotas.max_size.map(|bytes| format!("{bytes}B"));
         let has_quota = objects.is_some() || bytes.is_some();
         table.set("quota", has_quota.then(|| json!({ "objects": objects, "bytes": bytes })));
         description.add(table);

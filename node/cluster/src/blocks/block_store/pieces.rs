@@ -143,7 +143,8 @@ impl BlockStore {
         piece: Fragment,
         within: Range<u32>,
     ) -> Result<Option<Bytes>, BlocksError> {
-        let (length, slot) = (fragment::length(piece.code(), block_bytes) as usize, usize::from(piece.slot()));
+        let length = fragment::length(piece.code(), block_bytes) as usize;
+        let slot = usize::from(piece.slot());
         let end = length.min(within.end as usize);
         let start = end.min(within.start as usize);
         let from_copy = async {
@@ -241,7 +242,8 @@ impl Inner {
 
     async fn look_up_share(&self, name: BlockName) -> LocalCopy {
         let _lock = self.lock(name).await;
-        let (files, share) = (self.files(name).await, self.assignment(name).share);
+        let files = self.files(name).await;
+        let share = self.assignment(name).share;
         match (is_source::<NodeRules>(files.pieces), files.pieces.covers(share)) {
             (true, true) => LocalCopy::Here(files.bytes),
             (true, false) => LocalCopy::Unknown,

@@ -121,7 +121,8 @@ impl BlockStore {
 
     /// Stores a copy of a block, and returns `true`, if the block is referenced on this node.
     pub(crate) fn restore(&self, block: Block) -> Outcome<'_, bool> {
-        let (name, env) = (block.name(), self.env.clone());
+        let name = block.name();
+        let env = self.env.clone();
         self.locked(name, move |inner| async move {
             // Data without a reference would never be collected.
             if inner.references_of(name).await?.is_empty() {
@@ -144,7 +145,8 @@ impl BlockStore {
         name: BlockName,
         work: impl FnOnce(Arc<Inner>) -> F,
     ) -> Outcome<'_, T> {
-        let (inner, work) = (self.inner.clone(), work(self.inner.clone()));
+        let inner = self.inner.clone();
+        let work = work(self.inner.clone());
         Box::pin(self.run_to_completion("convert a block", async move {
             let _lock = inner.lock(name).await;
             work.await
@@ -162,7 +164,8 @@ impl Inner {
     }
 
     async fn state(&self, name: BlockName) -> Result<BlockState, BlockStoreError> {
-        let (references, files) = (self.references_of(name).await?, self.files(name).await);
+        let references = self.references_of(name).await?;
+        let files = self.files(name).await;
         let pieces = files.error.filter(|_| !files.pieces.has_copy()).map_or(Ok(files.pieces), Err)?;
         Ok(BlockState { references, pieces })
     }

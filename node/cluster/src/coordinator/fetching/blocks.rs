@@ -130,7 +130,8 @@ impl Coordinator {
         if self.replica.has_slow_block_reads() && self.is_first_source(block.name) {
             read.queued = Mutex::new(Some(download.0.disk_order.enqueue()));
         }
-        let (coordinator, (mut sender, receiver)) = (self.clone(), oneshot::channel());
+        let coordinator = self.clone();
+        let (mut sender, receiver) = oneshot::channel();
         let task = async move {
             let fetched = tokio::select! {
                 biased;
@@ -160,7 +161,8 @@ impl Coordinator {
     /// Reads a block, and retries under a newer view, because a replica may have dropped the block together with its
     /// partition.
     async fn read_block(&self, read: BlockRead) -> Result<Bytes, BlockFailure> {
-        let (mut place, mut retries) = (self.place(&Placement::Block(read.block.name)), 0);
+        let mut place = self.place(&Placement::Block(read.block.name));
+        let mut retries = 0;
         loop {
             let fetched = if self.is_any_active(&place, Layout::has_shares) {
                 self.read_with_shares(&place, &read).await
@@ -189,7 +191,8 @@ impl Coordinator {
         sources: Vec<Source>,
         read: &BlockRead,
     ) -> Result<Bytes, BlockFailure> {
-        let (block, within) = (read.block, read.within.start as usize..read.within.end as usize);
+        let block = read.block;
+        let within = read.within.start as usize..read.within.end as usize;
 
         let mut fetch = Fetch::new(self, sources, read.demand.clone(), |node| self.request_block(place, node, read));
         let mut failure = BlockFailure::from(BlockError::Missing);

@@ -110,7 +110,8 @@ impl Coordinator {
         ranges: Vec<(Holder, Range<u32>)>,
     ) -> Boxed<'a, Option<Bytes>> {
         let fetches = ranges.into_iter().map(move |(Holder { node, fragment, .. }, within)| async move {
-            let (block_bytes, bytes) = (read.block.length, within.len());
+            let block_bytes = read.block.length;
+            let bytes = within.len();
             let request = ShareRequest::FetchRange { block_bytes, fragment, within };
             match self.fetch_share(place, read.block.name, node, read.demand.resized(bytes as u64), request).await {
                 Some((CallReply::Block, data)) if data.len() == bytes => Ok(data),
@@ -126,7 +127,8 @@ impl Coordinator {
 
     fn reconstruct<'a>(&'a self, place: &'a Place, read: &'a BlockRead) -> Boxed<'a, Fetched> {
         Box::pin(async move {
-            let (block, whole) = (read.block, read.of_whole_block());
+            let block = read.block;
+            let whole = read.of_whole_block();
             let _memory = self.scheduler.reserve_reconstruction_memory(block.length).await;
             let trusted_length = (read.verifier == Verifier::Replica).then_some(block.length);
             let mut gathering = Gathering::new(self, place, block.name, whole.demand.clone(), trusted_length);
@@ -155,7 +157,8 @@ impl Coordinator {
     /// Whether the owners have a copy or enough fragments of a block. No data is read.
     #[boxed]
     pub(super) async fn has_enough_pieces<'a>(&'a self, place: &'a Place, name: BlockName) -> Result<bool, BlockError> {
-        let (mut found, mut result) = (Pieces::NONE, Ok(false));
+        let mut found = Pieces::NONE;
+        let mut result = Ok(false);
         for _ in 0..read_rounds::<NodeRules>() {
             let owners = place.sets.members().into_iter();
             let mut states: FuturesUnordered<_> = owners.map(|node| self.inspect_block(node, place, name)).collect();
@@ -174,7 +177,8 @@ impl Coordinator {
 /// The ranges of the fragments that make up a read, in order. Returns `None` if the block must be reconstructed, or if
 /// that transfers as little.
 fn ranges_in_fragments(holders: &[Holder], read: &BlockRead) -> Option<Vec<(Holder, Range<u32>)>> {
-    let (code, Range { start, end }) = (holders.first()?.fragment.code(), read.within.clone());
+    let code = holders.first()?.fragment.code();
+    let Range { start, end } = read.within.clone();
     if read.verifier == Verifier::Both || start >= end || end - start == read.block.length {
         return None;
     }

@@ -84,7 +84,8 @@ pub(super) struct Gathering<'a> {
 impl Coordinator {
     /// The nodes that can have fragments of this partition, best first.
     pub(super) fn fragment_holders(&self, place: &Place) -> Vec<Holder> {
-        let (snapshot, owners) = (self.layouts().now(), place.sets.members());
+        let snapshot = self.layouts().now();
+        let owners = place.sets.members();
         let knowledge = &snapshot.peer.knowledge;
         // A retired layout matters only for a block that a sync could not reconstruct.
         let retired = knowledge.newest_first().filter(|layout| layout.version < place.view.lo);
@@ -193,15 +194,20 @@ impl<'a> Gathering<'a> {
     pub(super) async fn round(&mut self, copy: Boxed<'_, Option<Bytes>>) -> Option<Bytes> {
         let holders = std::mem::take(&mut self.holders);
         let needed = holders.first().map_or(1, |holder| usize::from(holder.fragment.code().data()));
-        let (mut replies, mut stalls) = (FuturesUnordered::new(), FuturesUnordered::new());
-        let (mut untried, mut delivering) = (holders.into_iter().enumerate().peekable(), Vec::new());
-        let (mut copy, mut is_copy_finished, mut is_exhausted) = (pin!(copy), false, false);
+        let mut replies = FuturesUnordered::new();
+        let mut stalls = FuturesUnordered::new();
+        let mut untried = holders.into_iter().enumerate().peekable();
+        let mut delivering = Vec::new();
+        let mut copy = pin!(copy);
+        let mut is_copy_finished = false;
+        let mut is_exhausted = false;
         loop {
             // If k fragments have not matched the block's hash, one of them is wrong, and another is needed.
             while is_exhausted || delivering.len() < needed.saturating_sub(self.found.len()).max(1) {
                 is_exhausted |= untried.peek().is_none_or(|(_, holder)| !holder.is_preferred);
                 let Some((index, holder)) = untried.next() else { break };
-                let (reply, stalled) = (self.request(holder), self.stalled(holder));
+                let reply = self.request(holder);
+                let stalled = self.stalled(holder);
                 replies.push(async move { (index, holder, reply.await) });
                 stalls.push(async move { (index, stalled.await) });
                 delivering.push(index);

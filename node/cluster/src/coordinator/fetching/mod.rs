@@ -179,11 +179,13 @@ impl<'a, T> Fetch<'a, T> {
 
     async fn receive(&mut self) -> Option<(NodeId, SizedReply<T>)> {
         let coordinator = self.coordinator;
-        let (calls, clock) = (&coordinator.calls, &coordinator.env.clock);
+        let calls = &coordinator.calls;
+        let clock = &coordinator.env.clock;
         let timeout = Duration::from_millis(coordinator.limits.block_deadline_ms);
         let watch = |node| ProgressWatch::new(calls, node, Lane::Bulk);
         let mut watches: Vec<ProgressWatch> = self.silent_sources().into_iter().map(watch).collect();
-        let (mut deadline, mut waiting) = (clock.sleep(timeout), None);
+        let mut deadline = clock.sleep(timeout);
+        let mut waiting = None;
         loop {
             if waiting.is_none() && !self.attempts.iter().any(|attempt| attempt.is_delivering) {
                 waiting = self.enqueue(Vec::new());
@@ -273,7 +275,8 @@ impl<'a, T> Fetch<'a, T> {
 
     /// How long a source may deliver nothing before another one is tried.
     fn hedge_delay(&self, source: &Source) -> Duration {
-        let (delay, timeout) = (self.coordinator.hedge_delay(source), self.coordinator.block_timeout());
+        let delay = self.coordinator.hedge_delay(source);
+        let timeout = self.coordinator.block_timeout();
         let longest = delay.max(timeout / BACKGROUND_HEDGE_FRACTION);
         if self.demand.is_background { longest } else { delay.saturating_mul(self.backoff).min(longest) }
     }
@@ -332,7 +335,8 @@ impl<'a, T> Fetch<'a, T> {
 
     /// Charges received data to the limit on background traffic, less the prepaid amount.
     async fn charge(&mut self, node: NodeId, bytes: u64) {
-        let (coordinator, prepaid) = (self.coordinator, self.prepaid.take_if(|prepaid_node| *prepaid_node == node));
+        let coordinator = self.coordinator;
+        let prepaid = self.prepaid.take_if(|prepaid_node| *prepaid_node == node);
         let prepaid_bytes = prepaid.map_or(0, |_| self.demand.bytes);
         if bytes > prepaid_bytes {
             coordinator.pace_background(node, bytes - prepaid_bytes).await;

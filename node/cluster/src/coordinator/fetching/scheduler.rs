@@ -208,7 +208,8 @@ impl Scheduler {
 
     /// Grants slots until no waiting request has a source with capacity.
     fn dispatch(&self, mut state: MutexGuard<'_, State>) {
-        let (now, mut grants) = (self.now(), Vec::new());
+        let now = self.now();
+        let mut grants = Vec::new();
         while let Some((waiter, source)) = self.take_next(&mut state, now) {
             let Waiter { demand, grant, .. } = waiter;
             demand.download.0.last_served.store(state.next_number(), Ordering::Relaxed);
@@ -312,7 +313,8 @@ impl Slot {
     /// Releases the slot after a reply with `bytes` of data.
     pub(super) fn finish(self, bytes: u64) {
         if bytes > self.scheduler.0.block_bytes / SAMPLE_MIN_FRACTION {
-            let (now, mut state) = (self.scheduler.now(), self.scheduler.0.state.lock());
+            let now = self.scheduler.now();
+            let mut state = self.scheduler.0.state.lock();
             let load = state.loads.entry(self.node).or_default();
             load.sample(bytes, self.granted_at, now);
         }

@@ -97,7 +97,8 @@ impl Coordinator {
     ) -> AttemptResult<M::Outcome> {
         let mut timeout = timeout.map(|timeout| self.env.clock.sleep(timeout));
         let mut machine = Traced::<M>::new(self.replica.recorder(), &place, argument);
-        let (mut quorum, mut current) = (Quorum::new(self, place), None::<Round>);
+        let mut quorum = Quorum::new(self, place);
+        let mut current = None::<Round>;
         let mut step = machine.on(Input::Start);
         let outcome = loop {
             let round = match (step, &mut current) {
@@ -216,7 +217,9 @@ impl Coordinator {
     }
 
     fn send_items(&self, node: NodeId, place: &Place, call: &Arc<ItemCall>) -> Boxed<'static, Event> {
-        let (calls, place, call) = (self.calls.clone(), place.clone(), call.clone());
+        let calls = self.calls.clone();
+        let place = place.clone();
+        let call = call.clone();
         if !call.is_watch() {
             return Box::pin(
                 async move { Event::Reply(node, calls.call_items(node, &place, &call, None).await, None) },

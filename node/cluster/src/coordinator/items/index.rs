@@ -55,7 +55,8 @@ impl ItemClient<'_> {
             let call_for = move |()| ItemCall::Index(range.clone(), keys_per_partition);
             (self.coordinator).exchange::<IndexScan<DirectedKey, NodeRules>>(place, (), call_for, None)
         });
-        let (mut merged, mut bound) = (BTreeMap::new(), None);
+        let mut merged = BTreeMap::new();
+        let mut bound = None;
         for result in join_all(scans).await {
             let error = result.rejections.of_range();
             let mut page = self.record_gate(result).ok_or(error)?;
@@ -76,7 +77,8 @@ impl ItemClient<'_> {
         if let Some(counts) = agreed_counts {
             return Ok((prefix, counts));
         }
-        let (mut range, mut total) = (ItemRange::new(prefix.clone(), &KeyRange::default()), Counts::default());
+        let mut range = ItemRange::new(prefix.clone(), &KeyRange::default());
+        let mut total = Counts::default();
         loop {
             let page = self.read_page(&range, usize::MAX, true).await?;
             for counts in page.entries.iter().map(|(_, siblings)| siblings.counts()) {

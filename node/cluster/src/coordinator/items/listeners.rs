@@ -95,7 +95,8 @@ impl Listeners {
 
     /// Allocates a watch on a replica.
     pub(super) fn subscribe(&self, node: NodeId) -> Subscription {
-        let (env, mut sessions) = (&self.calls.env, self.sessions.lock());
+        let env = &self.calls.env;
+        let mut sessions = self.sessions.lock();
         let is_new = !sessions.contains_key(&node);
         let session = sessions.entry(node).or_insert_with(|| Session {
             id: env.random_u64(),

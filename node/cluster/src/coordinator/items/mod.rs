@@ -70,7 +70,8 @@ impl<'a> ItemClient<'a> {
 
     /// Reads an item.
     pub async fn read(&self, key: &RowKey) -> Result<Siblings<Blob>, ItemError> {
-        let (place, me) = (self.place(key), self.coordinator.me());
+        let place = self.place(key);
+        let me = self.coordinator.me();
         // A local replica supplies the content of the values. Without one, all replicas send it, because a single
         // remote one could be slow and cost the read a second round.
         let is_replica = place.sets.members().contains(&me);

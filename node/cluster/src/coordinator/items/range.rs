@@ -112,7 +112,8 @@ impl ItemClient<'_> {
             None => timeout,
         };
         let clock = &self.coordinator.env.clock;
-        let (end, mut has_read) = (clock.monotonic() + timeout, false);
+        let end = clock.monotonic() + timeout;
+        let mut has_read = false;
         loop {
             let place = self.place(&range.parent);
             let call_for = |marker| ItemCall::WatchRange(range.clone(), marker);

@@ -66,7 +66,8 @@ impl ItemClient<'_> {
 
     async fn attempt(&self, write: &mut PendingWrite) -> Result<(), ItemError> {
         let Coordinator { env, dots, .. } = self.coordinator;
-        let (place, is_insert) = (self.place(&write.key), write.content.is_some());
+        let place = self.place(&write.key);
+        let is_insert = write.content.is_some();
         let partition = place.partition;
         let created_ms = self.coordinator.creation_ms().await.map_err(ItemError::Cluster)?;
         let is_first_attempt = write.current.is_none();

@@ -220,7 +220,8 @@ impl Delivery {
         let Some(WaitingChain { chain, .. }) = self.waiting.take() else {
             return;
         };
-        let (source, mut relays) = (chain.source, Vec::<(NodeId, Shared<RelayReply>)>::new());
+        let source = chain.source;
+        let mut relays = Vec::<(NodeId, Shared<RelayReply>)>::new();
         for target in chain.targets {
             if !self.placing.on_relay(source, target) {
                 self.send_directly(target);
@@ -261,7 +262,9 @@ impl Delivery {
     /// which also reconciles the views. A `neighbour` in its zone replaces `source`, unless its own relay fails or is late.
     fn relay(&self, mut source: NodeId, neighbour: Option<(NodeId, Shared<RelayReply>)>, target: NodeId) -> RelayReply {
         let envelope = self.place.envelope(Call::StoreBlock(self.reference.clone()));
-        let (calls, loads, block_timeout) = (self.calls.clone(), self.loads.clone(), self.block_timeout);
+        let calls = self.calls.clone();
+        let loads = self.loads.clone();
+        let block_timeout = self.block_timeout;
         let load = loads.add(neighbour.as_ref().map_or(source, |(node, _)| *node));
         Box::pin(async move {
             if let Some((node, reply)) = neighbour
@@ -269,10 +272,12 @@ impl Delivery {
             {
                 source = node;
             }
-            let (peer, request) = (calls.peer_of(target)?, StoreFrom { envelope, source }.to_message());
+            let peer = calls.peer_of(target)?;
+            let request = StoreFrom { envelope, source }.to_message();
             // On the bulk lane, requests that wait for their fetch would take the slots of those that carry data.
             let reply = calls.network.call(peer, Lane::Control, request);
-            let (timeout, relay_counts) = (block_timeout.saturating_mul(RELAY_TIMEOUTS), loads.clone());
+            let timeout = block_timeout.saturating_mul(RELAY_TIMEOUTS);
+            let relay_counts = loads.clone();
             let message = tokio::select! {
                 biased;
                 message = reply => message.ok()?,

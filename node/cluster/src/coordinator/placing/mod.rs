@@ -269,7 +269,9 @@ impl Coordinator {
         admission: &mut Admission,
     ) -> PlacingResult {
         let mut trace = recorded::placing(self.replica.recorder(), block, place);
-        let (mut acks, mut cause, mut is_full) = (Vec::new(), None, false);
+        let mut acks = Vec::new();
+        let mut cause = None;
+        let mut is_full = false;
         let mut timeout = self.block_timeout();
         while let Some((from, received)) = delivery.next(timeout).await {
             let (reply, body) = &received;

@@ -105,7 +105,8 @@ impl Calls {
         }
         let partition = envelope.partition;
         if node == self.me {
-            let (replica, resend_delay) = (self.replica.clone(), self.resend_delay);
+            let replica = self.replica.clone();
+            let resend_delay = self.resend_delay;
             return Box::pin(async move {
                 // Wait until this node has the partition's purge watermark, just as requests to peers are retried until
                 // they have it.

@@ -11,7 +11,8 @@ use crate::inventory::contact::{COMPARE_DELAY, PeerRole};
 impl Calls {
     /// Records whether a node replied to a request.
     pub(crate) fn record_contact(&self, node: NodeId, has_replied: bool) {
-        let (snapshot, contact) = (self.layouts().now(), &self.replica.repairs().contact);
+        let snapshot = self.layouts().now();
+        let contact = &self.replica.repairs().contact;
         let newest = snapshot.newest_layout();
         let role = match newest.and_then(|newest| newest.member(node)) {
             Some(member) if member.role.stores() => PeerRole::Replica,
@@ -25,7 +26,8 @@ impl Calls {
     }
 
     fn schedule_repair(&self) {
-        let (replica, delay) = (Arc::downgrade(&self.replica), self.env.clock.sleep(COMPARE_DELAY));
+        let replica = Arc::downgrade(&self.replica);
+        let delay = self.env.clock.sleep(COMPARE_DELAY);
         let task = async move {
             delay.await;
             if let Some(replica) = replica.upgrade() {

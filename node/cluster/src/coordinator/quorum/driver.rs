@@ -133,7 +133,8 @@ impl<'a> Quorum<'a> {
         row: Subject<'_>,
         round: &RoundRequest<Row>,
     ) -> Option<Reply<Row>> {
-        let (place, me) = (&self.place, self.coordinator.me());
+        let place = &self.place;
+        let me = self.coordinator.me();
         let (Request::Read(_), Audience::All) = (&round.request, round.audience) else {
             return None;
         };
@@ -375,7 +376,8 @@ impl<'a> Quorum<'a> {
 
     /// Ends the attempt.
     pub(in crate::coordinator) fn finish<O>(self, outcome: O) -> AttemptResult<O> {
-        let (gate, rejections) = (self.tracker.gate, self.tracker.rejections(&self.place.sets));
+        let gate = self.tracker.gate;
+        let rejections = self.tracker.rejections(&self.place.sets);
         // If no value was proposed, the replicas of the outstanding requests miss nothing, so there is no need to wait.
         if self.tracker.has_proposed() {
             self.linger();

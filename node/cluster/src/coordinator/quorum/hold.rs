@@ -120,7 +120,8 @@ impl<'a> Hold<'a> {
         if !self.is_enabled() {
             return None;
         }
-        let (was_holding, retry) = (escalation.is_holding(), escalation.on_rejection());
+        let was_holding = escalation.is_holding();
+        let retry = escalation.on_rejection();
         self.place();
         let needs_backoff = was_holding && retry == Retry::Reread;
         Some(NextTry { retry, needs_backoff })
@@ -170,7 +171,8 @@ impl Drop for Hold<'_> {
     /// Sends the release once. If it is lost, the hold expires.
     fn drop(&mut self) {
         let Some(holder) = self.holder.get() else { return };
-        let (coordinator, id) = (self.coordinator, holder.id);
+        let coordinator = self.coordinator;
+        let id = holder.id;
         let mut nodes = std::mem::take(&mut *holder.nodes.lock());
         if nodes.remove(&coordinator.me()) {
             coordinator.replica.held_keys.release(id);

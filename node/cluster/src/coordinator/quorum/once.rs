@@ -132,7 +132,8 @@ impl<'a> OnceQuorum<'a> {
         audience: Audience,
         request: &Request<Row>,
     ) -> Option<Reply<Row>> {
-        let (place, me) = (&self.quorum.place, self.coordinator.me());
+        let place = &self.quorum.place;
+        let me = self.coordinator.me();
         let Some(Effect::Reserves { stamp, .. }) = Effect::of::<_, NodeRules>(request) else {
             return None;
         };
@@ -160,7 +161,8 @@ impl<'a> OnceQuorum<'a> {
         };
         self.start_round(round, reserved_stamp.is_none());
         let body = self.attempt.has_reserved.then(|| offer_body(self.priority));
-        let (place, calls) = (&self.quorum.place, &self.coordinator.calls);
+        let place = &self.quorum.place;
+        let calls = &self.coordinator.calls;
         let is_remote = !calls.is_excluded() && recipients.clone().all(|member| member != calls.me);
         if reserved_stamp.is_none() && is_remote && place.route.is_none() {
             // All recipients get the same message, so the value is encoded once.
@@ -240,7 +242,9 @@ impl<'a> OnceQuorum<'a> {
 
     /// Sends a request of the current round. A reply ends `reservation`.
     fn call(&mut self, member: NodeId, request: Outgoing, reservation: Option<Reservation>) {
-        let (calls, place, round) = (&self.coordinator.calls, &self.quorum.place, self.attempt.round);
+        let calls = &self.coordinator.calls;
+        let place = &self.quorum.place;
+        let round = self.attempt.round;
         let node = place.node_of(member);
         // The time of a reservation shows little about its node: it needs no flush, and can wait for a reader's hold.
         let carries_value = self.quorum.tracker.is_proposal(round);
@@ -307,7 +311,8 @@ impl<'a> OnceQuorum<'a> {
 
     fn on_reply(&mut self, received: RoundReply) -> OnceEvent {
         self.quorum.tracker.record(&received);
-        let (round, member) = (received.round, received.node);
+        let round = received.round;
+        let member = received.node;
         let is_nack = observe_nack(&received.reply, self.coordinator);
         self.attempt.is_preempted |= is_nack && round == self.attempt.round;
         let carried_value = self.quorum.tracker.is_proposal(round);
@@ -354,7 +359,8 @@ impl<'a> OnceQuorum<'a> {
         self.quorum.restart();
         // Dropping the reservations releases them, so that other writers do not wait during the backoff.
         self.attempt = StampAttempt::default();
-        let (coordinator, started) = (self.coordinator, self.retries.started);
+        let coordinator = self.coordinator;
+        let started = self.retries.started;
         // Holds reject the write instead of queueing it, so a stream of them would starve it without a priority.
         self.priority.get_or_insert_with(|| deferred_id(stamp, coordinator.writer_deferral_us()));
         // A hold reports the write's own stamp, and a lead does not help against it.

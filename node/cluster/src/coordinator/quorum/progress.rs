@@ -60,7 +60,8 @@ impl Calls {
     pub fn stalled(&self, timeout: Duration, measure: impl Fn(&Calls) -> u64 + Send + 'static) -> Boxed<'static, ()> {
         let calls = self.clone();
         Box::pin(async move {
-            let (mut last, mut unchanged_samples) = (measure(&calls), 0);
+            let mut last = measure(&calls);
+            let mut unchanged_samples = 0;
             while unchanged_samples < SAMPLES {
                 calls.env.clock.sleep(timeout / SAMPLES).await;
                 let current = measure(&calls);
@@ -85,7 +86,8 @@ impl Calls {
 
     /// The second half of a [`Self::request_deadline`], which starts when it is first polled.
     pub(super) fn second_half_of_deadline(&self, place: &Place, timeout: Duration) -> Boxed<'static, ()> {
-        let (calls, place) = (self.clone(), place.clone());
+        let calls = self.clone();
+        let place = place.clone();
         Box::pin(async move {
             let mut period = timeout - timeout / 2;
             for _ in 0..REQUEST_TIMEOUTS_MAX {

@@ -156,7 +156,9 @@ impl ReplyTracker {
 
     /// Records a reply, and returns whether it contains an input for the attempt.
     pub fn record(&mut self, received: &RoundReply) -> bool {
-        let (round, node, call_reply) = (received.round, received.node, &received.reply);
+        let round = received.round;
+        let node = received.node;
+        let call_reply = &received.reply;
         self.has_met_corruption |= received.is_corrupt;
         let proposal = self.proposal.as_mut().filter(|(proposal_round, _)| *proposal_round == round);
         let is_proposal = proposal.map(|(_, acks)| acks.insert(node, ack_of(call_reply))).is_some();

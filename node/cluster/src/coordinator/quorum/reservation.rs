@@ -34,7 +34,8 @@ impl Drop for Reservation {
     /// Sends the release once. If it is lost, the reservation expires.
     fn drop(&mut self) {
         let Some(calls) = self.calls.take() else { return };
-        let (node, stamp) = (self.node, self.stamp);
+        let node = self.node;
+        let stamp = self.stamp;
         if node == calls.me {
             return calls.replica.held_keys.unreserve(stamp);
         }

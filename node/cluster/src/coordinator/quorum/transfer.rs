@@ -98,7 +98,8 @@ impl Calls {
     ) -> Boxed<'a, Option<T>> {
         let calls = self.clone();
         Box::pin(async move {
-            let (mut call, mut watch) = (pin!(call), ProgressWatch::new(&calls, node, lane));
+            let mut call = pin!(call);
+            let mut watch = ProgressWatch::new(&calls, node, lane);
             loop {
                 if let Ok(reply) = calls.env.timeout(timeout, call.as_mut()).await {
                     return Some(reply);

@@ -110,7 +110,9 @@ impl Coordinator {
         filter: ReplyFilter,
         mut abridgement: Option<&Abridgement>,
     ) -> Result<Listed<V>, ClusterError> {
-        let (mut remaining_span, mut earlier_pages, mut shard_count) = (None, None, 1);
+        let mut remaining_span = None;
+        let mut earlier_pages = None;
+        let mut shard_count = 1;
         loop {
             let (listed, has_shard_ended) =
                 match self.scan_at(&place, remaining_span.as_ref().unwrap_or(span), filter, abridgement).await {
@@ -160,7 +162,9 @@ impl Coordinator {
             let pending_reply = self.call_abridged(place, node, Lane::Control, call, abridgement);
             calls.push(async move { (node, pending_reply.await) });
         }
-        let (mut gate, mut error, mut omissions) = (Gate::Open, ClusterError::NoQuorum, Omissions::default());
+        let mut gate = Gate::Open;
+        let mut error = ClusterError::NoQuorum;
+        let mut omissions = Omissions::default();
         while let Some((node, (reply, body))) = calls.next().await {
             if is_redirection(&reply)
                 && let Some(new_place) = self.redirect(place, &span.from, &reply).await

@@ -40,7 +40,8 @@ impl Coordinator {
                 calls.push(async move { (member, pending_reply.await.0) });
             }
             let mut search = Search::<_, _, NodeRules>::new(place.sets.clone(), range.from.clone());
-            let (mut step, mut gate) = (SearchStep::Wait, Gate::Open);
+            let mut step = SearchStep::Wait;
+            let mut gate = Gate::Open;
             let mut stragglers = None;
             while step != SearchStep::Done {
                 let reply = tokio::select! {

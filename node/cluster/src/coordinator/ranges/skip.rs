@@ -75,14 +75,17 @@ impl Coordinator {
     /// Like [`Self::skip_deleted_versions`], for a listing of current versions.
     #[boxed]
     pub async fn skip_deleted_keys(&self, range: &KeyRange) -> Option<Option<RowKey>> {
-        let (key, below) = (range.from.clone(), None);
+        let key = range.from.clone();
+        let below = None;
         let runs = self.runs_from(range, &Position { key, below }).await?;
         Some(runs.first_key::<NodeRules>().cloned())
     }
 
     /// Finds the runs of tombstones in the three tables of a versioned bucket.
     async fn runs_from(&self, range: &KeyRange, start: &Position) -> Option<Runs> {
-        let (bucket, shard, key) = (range.bucket, range.shard, start.key.clone());
+        let bucket = range.bucket;
+        let shard = range.shard;
+        let key = start.key.clone();
         let first_version = match start.below {
             Some(below) => after_version(&VersionedKey { bucket, shard, key }, below),
             None => bucket.versions_from(&key),
@@ -131,13 +134,16 @@ impl Coordinator {
     async fn skip_at(&self, place: &Place, span: &Span) -> Option<Skipped> {
         let end = place.row_end(&span.from, &span.to).unwrap_or_else(|| span.to.clone());
         let deadline = Duration::from_millis(self.limits.request_deadline_ms);
-        let (mut from, mut limit, mut is_searching) = (span.from.clone(), SKIPPED_MAX, false);
+        let mut from = span.from.clone();
+        let mut limit = SKIPPED_MAX;
+        let mut is_searching = false;
         while limit >= span.limit.max(1) as u64 {
             let step = self.env.timeout(deadline, self.query_run(place, &from, &end, limit));
             match step.await.ok()? {
                 SkipStep::To(Some(key)) if is_searching => (from, limit) = (key, limit / 2),
                 SkipStep::To(key) => {
-                    let (to, is_end_of_run) = (key.unwrap_or(end), true);
+                    let to = key.unwrap_or(end);
+                    let is_end_of_run = true;
                     return Some(Skipped { to, is_end_of_run });
                 }
                 // A replica that has missed a deletion usually agrees on the tombstones before it.
@@ -146,7 +152,8 @@ impl Coordinator {
                 SkipStep::Wait => return None,
             }
         }
-        let (to, is_end_of_run) = (from, false);
+        let to = from;
+        let is_end_of_run = false;
         Some(Skipped { to, is_end_of_run })
     }
 
@@ -156,13 +163,15 @@ impl Coordinator {
         let mut skip = Skip::<_, NodeRules>::new(place.sets.clone());
         let mut calls = FuturesUnordered::new();
         for node in self.nearest_first(place.sets.members()) {
-            let (from, to) = (from.clone(), to.clone());
+            let from = from.clone();
+            let to = to.clone();
             let pending_reply = self.call_member(place, node, Lane::Control, Call::Skip { from, to, limit });
             calls.push(async move { (node, pending_reply.await) });
         }
         // Pages get past a corrupt row, so the caller need not wait for a replica that may be offline.
         let mut has_met_corruption = false;
-        let (mut step, mut stragglers) = (SkipStep::Wait, self.quorum_timer(place));
+        let mut step = SkipStep::Wait;
+        let mut stragglers = self.quorum_timer(place);
         loop {
             let received = tokio::select! {
                 biased;

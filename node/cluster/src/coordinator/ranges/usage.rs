@@ -192,7 +192,8 @@ impl Coordinator {
         buckets: &'a [BucketId],
         scope: Scope<'a>,
     ) -> (Vec<PartitionQuery>, Vec<Arc<ShardMap>>) {
-        let (mut buckets, mut tries) = (buckets.to_vec(), 0);
+        let mut buckets = buckets.to_vec();
+        let mut tries = 0;
         loop {
             let maps: Vec<_> = buckets.iter().filter_map(|id| self.shard_maps.get(*id)).collect();
             let other_shards = maps.iter().flat_map(|map| map.counted_ids().into_iter().skip(1));
@@ -243,7 +244,8 @@ impl Coordinator {
         let mut calls = FuturesUnordered::new();
         for (node, query_indexes) in nodes {
             let partitions = query_indexes.iter().map(|index| queries[*index].request_entry()).collect();
-            let (sender, request) = (self.calls.clone(), UsageRequest { newest, partitions });
+            let sender = self.calls.clone();
+            let request = UsageRequest { newest, partitions };
             calls.push(async move { (node, query_indexes, sender.query_usage(node, request, with_counts).await) });
         }
         let mut versions = MapVersions::new();

@@ -71,7 +71,8 @@ impl Coordinator {
             };
             Some(page)
         };
-        let (call, convert_row) = (Call::ListCurrentHeads(range.clone()), |row: Row| row.object().map(hit));
+        let call = Call::ListCurrentHeads(range.clone());
+        let convert_row = |row: Row| row.object().map(hit);
         self.merge_current(range, call, page_in, convert_row, hit, OnCorruption::Fail).await
     }
 
@@ -88,7 +89,9 @@ impl Coordinator {
     ) -> Result<KeyPage<Option<T>>, ClusterError> {
         let (sets, pages) = self.gather_pages(range, call, page_in, |page| &mut page.scanned.bound).await?;
         let mut listing = Listing::<RowKey, V, NodeRules>::new(sets, ReplyFilter::All);
-        let (mut step, mut gate, mut disagreeing) = (ListingStep::Wait, Gate::Open, BTreeSet::new());
+        let mut step = ListingStep::Wait;
+        let mut gate = Gate::Open;
+        let mut disagreeing = BTreeSet::new();
         for (node, page) in pages {
             if step == ListingStep::Wait {
                 gate = gate.combined(page.scanned.gate.gate);
@@ -107,7 +110,8 @@ impl Coordinator {
             Content::Tombstone => (key, None),
         });
         let keys: BTreeMap<_, _> = rows.chain(reread).collect();
-        let (keys, bound) = (keys.into_iter().collect(), page.bound);
+        let keys = keys.into_iter().collect();
+        let bound = page.bound;
         Ok(KeyPage { keys, bound, gate })
     }
 
@@ -191,7 +195,10 @@ impl Coordinator {
         key: &[u8],
         command: KeyCommand,
     ) -> Result<KeyOutcome, ClusterError> {
-        let (bucket, shard, key, gate) = (range.bucket, range.shard, key.to_vec(), range.gate);
+        let bucket = range.bucket;
+        let shard = range.shard;
+        let key = key.to_vec();
+        let gate = range.gate;
         let key = VersionedKey { bucket, shard, key };
         let options = KeyOptions {
             // The page has already shown that the key's versions differ.
@@ -215,13 +222,15 @@ impl Coordinator {
         let mut abridgement = Some(&Abridgement::DeadRows);
         'place: loop {
             abridgement = abridgement.filter(|_| place.can_omit_dead_rows());
-            let (mut calls, mut pages) = (FuturesUnordered::new(), Replies::new());
+            let mut calls = FuturesUnordered::new();
+            let mut pages = Replies::new();
             for member in place.sets.members() {
                 let pending_reply = self.call_abridged(&place, member, Lane::Control, call.clone(), abridgement);
                 calls.push(async move { (member, pending_reply.await) });
             }
             let end = place.key_end().filter(|end| end.starts_with(&range.prefix)).cloned();
-            let (mut error, mut omissions) = (ClusterError::NoQuorum, Omissions::default());
+            let mut error = ClusterError::NoQuorum;
+            let mut omissions = Omissions::default();
             loop {
                 let (member, (reply, body)) = tokio::select! {
                     biased;

@@ -69,7 +69,8 @@ impl ShardRoute {
 impl Place {
     /// The same replicas, for requests that carry this header.
     pub(crate) fn with_header(self, header: Header) -> Place {
-        let (destination, end) = (None, None);
+        let destination = None;
+        let end = None;
         let route = Some(Arc::new(ShardRoute { header, destination, end }));
         Place { route, ..self }
     }
@@ -77,7 +78,8 @@ impl Place {
     /// The same place, for a sync that settles a row. In the joint stage, it counts unstored votes.
     pub(crate) fn for_sync(mut self) -> Place {
         if let Some(destination) = self.route.as_ref().and_then(|route| route.destination.as_ref()) {
-            let (source, destination) = (destination.source_sets.clone(), destination.place.sets.clone());
+            let source = destination.source_sets.clone();
+            let destination = destination.place.sets.clone();
             self.joint_repair = Some(Box::new(JointRepair::new(source, destination)));
         }
         self
@@ -199,7 +201,8 @@ impl Coordinator {
         let route = map.route::<NodeRules>(key);
         let mut place = self.place_shard(route.shard, spread);
         let destination = route.joint.map(|shard| {
-            let (source_sets, place) = (place.sets.clone(), self.place_shard(shard, spread));
+            let source_sets = place.sets.clone();
+            let place = self.place_shard(shard, spread);
             Destination {
                 source_sets,
                 members: place.sets.members().into_iter().map(destination_member).collect(),

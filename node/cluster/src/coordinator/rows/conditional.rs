@@ -84,7 +84,8 @@ impl Coordinator {
         let change = DeferredSwap::default();
         let attempt: Conditional<Row, DeferredSwap, NodeRules> =
             Conditional::new(place.sets.clone(), op, change.clone(), until_us);
-        let (first_stamp, mut failure) = (self.stamp(Stamp::ZERO), None);
+        let first_stamp = self.stamp(Stamp::ZERO);
+        let mut failure = None;
         let ready = async {
             match pending_swap.await {
                 Ok(swap) => change.set(swap),

@@ -52,7 +52,8 @@ impl Coordinator {
         let mut quorum = Quorum::new(self, place);
         let mut retries = Retries::new(self.env.clock.monotonic());
         let mut escalation = Escalation::new(row.hold.is_some_and(Hold::is_placed));
-        let (mut stamp, mut step) = (first_stamp, attempt.on(Input::Start(first_stamp)));
+        let mut stamp = first_stamp;
+        let mut step = attempt.on(Input::Start(first_stamp));
         // Whether the attempt needs only the head, and whether it is fetching the body in order to write it back.
         let is_head_read = matches!(&step, Step::Ask(first) if matches!(first.request, Request::Read(Fetch::Metadata)));
         let mut is_fetching = false;
@@ -76,7 +77,8 @@ impl Coordinator {
                         let call_for = &mut |node: NodeId, needs_body: bool| {
                             let request = request_for(&broadcast.request, needs_body);
                             attempt.record_event(|run| run.record_sent(node, &request));
-                            let (key, gate) = (row.key.clone(), row.gate.cloned());
+                            let key = row.key.clone();
+                            let gate = row.gate.cloned();
                             Call::Row { key, gate, request }
                         };
                         quorum.send(broadcast.round, proposes(&broadcast.request), broadcast.audience, call_for);

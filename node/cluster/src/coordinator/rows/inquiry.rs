@@ -95,7 +95,8 @@ impl Coordinator {
             loop {
                 let page = self.list_unrepaired(&span, ReplyFilter::All).await?.page;
                 for (row_key, row) in page.live().filter(|(_, row)| row.names(object)) {
-                    let (placement, key) = (key.placement(), row_key.clone());
+                    let placement = key.placement();
+                    let key = row_key.clone();
                     found.push((Address { placement, key }, row.clone()));
                     if found.len() == limit {
                         return Ok(found);
@@ -150,7 +151,9 @@ impl Coordinator {
         if !recovery.allows_deletion::<NodeRules>() {
             // A forced layout has not been reconciled yet. The inquiry must wait, because it would write a tombstone,
             // possibly to a shard that does not own the key.
-            let (outcome, gate, rejections) = (Finding::NoQuorum, Gate::default(), Rejections::default());
+            let outcome = Finding::NoQuorum;
+            let gate = Gate::default();
+            let rejections = Rejections::default();
             return AttemptResult { outcome, gate, rejections };
         }
         let place = self.place_at(owner);

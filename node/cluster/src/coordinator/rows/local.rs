@@ -112,7 +112,8 @@ impl Coordinator {
             self.call_member(&place, node, Lane::Control, Call::Local(Request::Confirm { key, ballot }))
         };
         let calls = join_all(self.local_replicas(&place, replicas).into_iter().map(confirm));
-        let (env, timeout) = (self.env.clone(), Duration::from_millis(self.limits.linger_ms));
+        let env = self.env.clone();
+        let timeout = Duration::from_millis(self.limits.linger_ms);
         let task = async move { drop(env.timeout(timeout, calls).await) };
         self.env.spawner.spawn("confirm", Box::pin(task));
     }
@@ -156,7 +157,8 @@ impl Coordinator {
     async fn until_quorum_lost(&self, address: &Address) {
         let started = self.env.clock.monotonic();
         loop {
-            let (place, unreachable) = (self.place_at(address), self.replica.unreachable(|_| true));
+            let place = self.place_at(address);
+            let unreachable = self.replica.unreachable(|_| true);
             let has_waited = self.env.clock.monotonic().saturating_sub(started) >= CONNECT_TIMEOUT;
             let is_unreachable = |member| {
                 let node = place.node_of(member);

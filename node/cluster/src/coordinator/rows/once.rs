@@ -77,7 +77,8 @@ impl Coordinator {
         let row = Subject::from(target);
         let mut quorum = OnceQuorum::new(self, self.place_at(&target.address));
         let write = &mut {
-            let (place, route) = (quorum.place(), quorum.route().clone());
+            let place = quorum.place();
+            let route = quorum.route().clone();
             let write: Once<Row, NodeRules> = Once::new(place.sets.clone(), route, op, content, until_us);
             recorded::attempt(self.replica.recorder(), row, place, write)
         };

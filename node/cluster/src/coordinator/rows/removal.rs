@@ -19,7 +19,8 @@ impl Coordinator {
     /// which is safe only for a row whose key no live version can use again.
     pub(crate) async fn delete_dead_row(&self, permit: &Permit, address: Address) -> bool {
         permit.assert_for(Removal::Rows);
-        let (target, op) = (Target::of(address), OpId(self.env.random_id()));
+        let target = Target::of(address);
+        let op = OpId(self.env.random_id());
         self.write_row(&target, op, Content::Tombstone, u64::MAX).await.is_ok()
     }
 

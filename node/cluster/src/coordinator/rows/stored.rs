@@ -83,7 +83,9 @@ impl Coordinator {
             return;
         };
         let discard = |member| {
-            let (key, gate, request) = (key.clone(), gate_of(key), request.clone());
+            let gate = gate_of(key);
+            let key = key.clone();
+            let request = request.clone();
             self.call_member(place, member, Lane::Control, Call::Row { key, gate, request })
         };
         let calls = join_all(place.sets.members().into_iter().map(discard));
@@ -94,9 +96,12 @@ impl Coordinator {
     /// The inline body with this digest, from any replica of its row.
     #[boxed]
     pub async fn fetch_inline<'a>(&'a self, row: &'a Address, digest: BlockName) -> Option<Blob> {
-        let (place, timeout) = (self.place_at(row), Duration::from_millis(self.limits.request_deadline_ms));
+        let place = self.place_at(row);
+        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         let fetch = |member| {
-            let (key, gate, request) = (row.key.clone(), None, Request::Read(Fetch::Full));
+            let key = row.key.clone();
+            let gate = None;
+            let request = Request::Read(Fetch::Full);
             let pending_reply = self.call_member(&place, member, Lane::Bulk, Call::Row { key, gate, request });
             self.calls.transfer(place.node_of(member), Lane::Bulk, timeout, pending_reply)
         };

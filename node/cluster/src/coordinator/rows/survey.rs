@@ -50,14 +50,17 @@ impl Coordinator {
     ) -> BTreeMap<NodeId, Holding<Row>> {
         let timeout = Duration::from_millis(self.limits.request_deadline_ms);
         let read = |member: NodeId| {
-            let (key, gate, request) = (key.clone(), None, request.clone());
+            let key = key.clone();
+            let gate = None;
+            let request = request.clone();
             let pending_reply = self.call_member(place, member, Lane::Bulk, Call::Row { key, gate, request });
             self.calls.transfer(place.node_of(member), Lane::Bulk, timeout, pending_reply)
         };
         let mut members = place.sets.members();
         members.retain(|member| self.is_connected(place.node_of(*member)));
         let received = join_all(members.clone().into_iter().map(read)).await;
-        let (mut replies, mut unstored) = (BTreeMap::new(), Vec::new());
+        let mut replies = BTreeMap::new();
+        let mut unstored = Vec::new();
         for (member, received) in members.into_iter().zip(received) {
             let Some((reply, body)) = received else { continue };
             if is_redirection(&reply) {

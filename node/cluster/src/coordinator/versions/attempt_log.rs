@@ -351,7 +351,8 @@ impl Coordinator {
         let Some(removal) = AttemptLog::removal::<NodeRules>(log_row, address, proofs) else {
             return false;
         };
-        let (row, op) = (Target::of(address.clone()), OpId(self.env.random_id()));
+        let row = Target::of(address.clone());
+        let op = OpId(self.env.random_id());
         matches!(self.swap_row(&row, op, removal, u64::MAX).await, Ok(Swapped::Written(_)))
     }
 }

@@ -196,12 +196,15 @@ impl Coordinator {
         let Some(node) = self.replica.sole_replica(place.partition) else {
             return false;
         };
-        let (timeout, mut above) = (Duration::from_millis(self.limits.request_deadline_ms), Stamp::ZERO);
+        let timeout = Duration::from_millis(self.limits.request_deadline_ms);
+        let mut above = Stamp::ZERO;
         // The replica rejects the first write, and thereby reports the stamp that the second one must exceed.
         for _ in 0..2 {
             let tombstone =
                 RowRequest::Write(unconditional(self.stamp(above), OpId(self.env.random_id()), Content::Tombstone));
-            let (key, gate, request) = (target.key.clone(), target.gate, Request::Row(RowId::Version(id), tombstone));
+            let key = target.key.clone();
+            let gate = target.gate;
+            let request = Request::Row(RowId::Version(id), tombstone);
             let pending_reply = self.call_member(&place, node, Lane::Control, Call::Key { key, gate, request });
             let Ok((CallReply::Key { response, .. }, _)) = self.env.timeout(timeout, pending_reply).await else {
                 return false;
@@ -334,7 +337,8 @@ impl<'a> Driver<'a> {
         if let Some(command) = &self.reread
             && next.is_some_and(|next| next.retry == Retry::Reread)
         {
-            let (sets, options) = (self.quorum.place.sets.clone(), &self.options);
+            let sets = self.quorum.place.sets.clone();
+            let options = &self.options;
             self.operation = Operation::new(command.clone(), sets, options.op, options.until_us).delegating();
             self.quorum.restart();
             self.promises = PromiseOrder::default();
@@ -366,7 +370,8 @@ impl<'a> Driver<'a> {
     }
 
     fn send(&mut self, round: u32, audience: Audience, request: &Request<Object>) {
-        let (target, is_proposal) = (self.target, matches!(request, Request::Row(_, request) if proposes(request)));
+        let target = self.target;
+        let is_proposal = matches!(request, Request::Row(_, request) if proposes(request));
         self.quorum.send(round, is_proposal, audience, &mut |_, needs_body| Call::Key {
             key: target.key.clone(),
             gate: target.gate,
@@ -399,7 +404,8 @@ impl<'a> Driver<'a> {
     }
 
     fn finish(self, outcome: KeyOutcome) -> KeyResult {
-        let (is_gated, has_proposed) = (self.quorum.tracker.is_gated, self.quorum.tracker.has_proposed());
+        let is_gated = self.quorum.tracker.is_gated;
+        let has_proposed = self.quorum.tracker.has_proposed();
         let result = self.quorum.finish(outcome);
         let rejections = result.rejections;
         let outcome = match result.outcome {

@@ -19,7 +19,8 @@ const REPAIR_RETRIES_MAX: u32 = 2;
 impl Driver<'_> {
     /// Does the work that must precede a scan. Returns the step that replaces the scan, if any.
     pub(super) async fn prepare_scan(&mut self) -> Option<Step<Object>> {
-        let (coordinator, target) = (self.coordinator, self.target);
+        let coordinator = self.coordinator;
+        let target = self.target;
         let repairs = self.operation.take_repairs();
         if !repairs.is_empty() {
             let batch = coordinator.run_repairs(target, self.quorum.place.clone(), repairs);
@@ -62,7 +63,8 @@ impl Coordinator {
         place: Place,
         repairs: Vec<KeyOperation>,
     ) -> Result<(), ClusterError> {
-        let (place, count) = (&place, repairs.len());
+        let place = &place;
+        let count = repairs.len();
         let runs = stream::iter(repairs).map(|repair| async move {
             let _permit = self.repair_permit(count).await;
             let driver = Driver {

@@ -34,7 +34,8 @@ pub(crate) async fn leaves_without_data(
     partition: Partition,
     extent: &Extent,
 ) -> Result<LeafSet, BlockStoreError> {
-    let (mut missing, mut after) = (LeafSet::default(), None);
+    let mut missing = LeafSet::default();
+    let mut after = None;
     loop {
         let _permit = replica.disk_permit().await;
         let (references, next) =
@@ -54,7 +55,8 @@ pub(crate) async fn detect_lost_blocks(
     coordinator: &Coordinator,
     is_routine: bool,
 ) -> Result<Vec<Partition>, BlockStoreError> {
-    let (repairs, mut lost) = (coordinator.replica.repairs(), Vec::new());
+    let repairs = coordinator.replica.repairs();
+    let mut lost = Vec::new();
     let mut partitions = coordinator.replica.partitions_of_blocks();
     let is_due = |partition| !is_routine || !repairs.disk_scans.is_valid(partition, coordinator.env.clock.monotonic());
     partitions.retain(|partition| is_due(*partition));

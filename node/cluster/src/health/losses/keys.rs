@@ -30,12 +30,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Records the missing keys among the owners of this node's references, at the rate of background work.
 #[boxed]
 pub async fn find_missing_keys(coordinator: &Coordinator) -> Result<(), String> {
-    let (mut from, mut checked) = (None, BTreeSet::new());
+    let mut from = None;
+    let mut checked = BTreeSet::new();
     loop {
         let page = coordinator.replica.block_store().references().walk(from, PAGE_ROWS);
         let page = page.map_err(|error| error.to_string())?;
         for (_, reference) in page.found {
-            let (owner, until_us) = (reference.owner, reference.until);
+            let owner = reference.owner;
+            let until_us = reference.until;
             if checked.len() >= CHECKED_MAX {
                 checked.clear();
             }
@@ -81,8 +83,10 @@ pub(crate) async fn record_before_drop(
 /// there are records, and all of them remain.
 #[boxed]
 pub async fn recheck_missing_keys(coordinator: &Coordinator) -> bool {
-    let (losses, mut last_key) = (coordinator.recovery.losses(), None);
-    let (mut has_records, mut has_removed) = (false, false);
+    let losses = coordinator.recovery.losses();
+    let mut last_key = None;
+    let mut has_records = false;
+    let mut has_removed = false;
     loop {
         let keys = losses.missing_keys(last_key.as_ref(), PAGE_ROWS);
         for key in &keys {

@@ -159,7 +159,8 @@ pub async fn report_losses(coordinator: &Coordinator, max: usize) -> LossReport 
     if coordinator.recovery.now().forced == LayoutVersion::default() {
         return LossReport { versions, blocks, unreadable, corrupt, corrupt_is_truncated, ..LossReport::default() };
     }
-    let (damage, keys) = (coordinator.recovery.losses().damage(), recorded_keys(coordinator).await);
+    let damage = coordinator.recovery.losses().damage();
+    let keys = recorded_keys(coordinator).await;
     let buckets = damage.iter().map(|damage| damage.bucket);
     let buckets = buckets.chain(keys.iter().map(|key| key.bucket)).collect();
     let names = names_of(coordinator, buckets).await;

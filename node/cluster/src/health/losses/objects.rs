@@ -161,7 +161,8 @@ impl StatusServer<'_> {
 fn page_of(records: &[&LostBlocks], from: u64) -> Message {
     let references = records.iter().flat_map(|record| record.references());
     let mut references = references.skip(usize::try_from(from).unwrap_or(usize::MAX));
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     while bytes <= PAGE_BYTES
         && let Some(reference) = references.next()
     {
@@ -212,7 +213,8 @@ pub(super) async fn check_until<'a, T>(
     concurrency: usize,
     checks: &mut (dyn Iterator<Item = Boxed<'a, T>> + Send + 'a),
 ) -> Vec<T> {
-    let (mut running, mut results) = (FuturesUnordered::new(), Vec::new());
+    let mut running = FuturesUnordered::new();
+    let mut results = Vec::new();
     loop {
         // The first checks start regardless, so that no report is empty.
         let may_start = results.is_empty() || coordinator.env.clock.monotonic() < deadline;
@@ -273,7 +275,8 @@ pub(super) async fn objects_needing(
     let losses = Vec::from_iter(results.into_iter().filter_map(Result::ok));
     let more = unlisted + (listed - losses.len()) as u64;
     // Several versions of a key can be affected.
-    let (mut objects, mut versions) = (BTreeSet::new(), BTreeSet::new());
+    let mut objects = BTreeSet::new();
+    let mut versions = BTreeSet::new();
     for (object, its_versions) in losses.into_iter().flatten() {
         objects.insert(object);
         versions.extend(its_versions);

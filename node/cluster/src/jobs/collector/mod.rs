@@ -230,7 +230,8 @@ impl Collector {
 
     /// Evicts the entries that have not been used for longer than their candidates usually wait.
     fn evict_unreadable(&mut self) {
-        let (now, limits) = (self.coordinator.env.clock.monotonic(), &self.coordinator.limits);
+        let now = self.coordinator.env.clock.monotonic();
+        let limits = &self.coordinator.limits;
         let period = Duration::from_millis(limits.gc_grace_ms + 2 * limits.gc_interval_ms);
         if now.saturating_sub(self.evicted_at) > period {
             self.evicted_at = now;

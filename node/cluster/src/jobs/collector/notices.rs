@@ -58,7 +58,8 @@ pub(crate) async fn serve(replica: &Replica, message: &Message) -> Option<Messag
     match untagged::<Request>(GARBAGE, message)? {
         Request::Notice(notice) => {
             retry_if_missed(replica, &notice);
-            let (cells, batch) = (replica.cells(), vec![stored(replica.layouts().now().peer.me, &notice)]);
+            let cells = replica.cells();
+            let batch = vec![stored(replica.layouts().now().peer.me, &notice)];
             cells.ready().await.ok()?;
             let store = || cells.rows.apply_within(batch.clone(), SpaceClass::Upkeep);
             cells.durable(replica.read(store).await.ok()?).await.ok()?;
@@ -80,7 +81,8 @@ fn retry_if_missed(replica: &Replica, notice: &Notice) {
 
 /// The result of [`is_named`] for as many lookups as fit into one reply, and for at least one.
 pub(super) async fn look_up(replica: &Replica, lookups: &[Lookup]) -> Vec<bool> {
-    let (mut found, deadline) = (Vec::new(), replica.reply_deadline());
+    let mut found = Vec::new();
+    let deadline = replica.reply_deadline();
     for lookup in lookups {
         found.push(replica.read(|| is_named(replica, lookup)).await);
         if deadline.has_passed() {
@@ -135,7 +137,8 @@ pub(super) fn next_for(
 /// Turns the versions that this node's rows have dropped into stored notices.
 #[boxed]
 pub(super) async fn create(coordinator: &Coordinator) -> Result<(), CellsError> {
-    let (cells, recipients) = (coordinator.replica.cells(), coordinator.layouts().now().storage_nodes());
+    let cells = coordinator.replica.cells();
+    let recipients = coordinator.layouts().now().storage_nodes();
     let mut from = record_key(DROPPED, &[]);
     let end = end_of(&from);
     loop {
@@ -180,7 +183,8 @@ pub(super) async fn deliver_forever(coordinator: &Coordinator) {
 
 /// Returns whether all notices were delivered.
 async fn deliver(coordinator: &Coordinator) -> Result<bool, CellsError> {
-    let (rows, mut deliveries) = (&coordinator.replica.cells().rows, Vec::new());
+    let rows = &coordinator.replica.cells().rows;
+    let mut deliveries = Vec::new();
     let mut from = record_key(NOTICES, &[]);
     let end = end_of(&from);
     while let Some(key) = rows.keys(&from, &end, 1)?.value.pop()
@@ -197,7 +201,8 @@ async fn deliver(coordinator: &Coordinator) -> Result<bool, CellsError> {
 
 /// Notices are discarded if the node has left the layout.
 async fn deliver_to(coordinator: &Coordinator, node: NodeId) -> Result<bool, CellsError> {
-    let (cells, mut after) = (coordinator.replica.cells(), Bytes::new());
+    let cells = coordinator.replica.cells();
+    let mut after = Bytes::new();
     let is_needed = coordinator.layouts().now().storage_nodes().contains(&node);
     while let Some((key, notice)) = next_for(cells.rows.as_ref(), node, &after)? {
         if is_needed && send(coordinator, node, Request::Notice(notice)).await.is_none() {

@@ -233,7 +233,8 @@ impl Collector {
             check.wait_for(Wait::default());
             return Ok(());
         }
-        let (coordinator, grace) = (&self.coordinator, self.grace());
+        let coordinator = &self.coordinator;
+        let grace = self.grace();
         let now = coordinator.env.clock.monotonic();
         let dead_for = elapsed(&mut self.state.lock().dead_since, dependent.version, now);
         if let Some(part) = row.part()
@@ -289,7 +290,8 @@ impl Collector {
         let Some(permit) = self.coordinator.permit(Job::Collector, Removal::DeadReference(partition)) else {
             return Ok(false);
         };
-        let (version, block) = ((reference.owner.clone(), reference.version), reference.block);
+        let version = (reference.owner.clone(), reference.version);
+        let block = reference.block;
         let since_us = unreadable.block_since_us::<NodeRules>(&version, block, now_us);
         let outcome = self.block_store().drop_reference(&permit, partition, reference, proof.clone(), since_us).await?;
         unreadable.record_drop(block, since_us, outcome);

@@ -76,7 +76,8 @@ type Page = Vec<(Dependent, Stored)>;
 impl Collector {
     /// Loads the progress, unless an earlier release has run since it was stored, and records this start.
     pub(super) fn load_sweep(&mut self) {
-        let (start, stored) = (self.rows().starts(), self.rows().get(&record_key(SWEEP, &[])));
+        let start = self.rows().starts();
+        let stored = self.rows().get(&record_key(SWEEP, &[]));
         let progress = stored.ok().and_then(|stored| decode::<Progress>(&stored.value?).ok());
         let progress = progress.filter(|progress| matches!(start.checked_sub(progress.start), Some(0 | 1)));
         let is_outdated = progress.as_ref().is_some_and(|progress| progress.start != start);
@@ -105,7 +106,8 @@ impl Collector {
         if self.sweep.progress.next.is_some() {
             return true;
         }
-        let (coordinator, progress) = (&self.coordinator, &self.sweep.progress);
+        let coordinator = &self.coordinator;
+        let progress = &self.sweep.progress;
         let interval_s = match self.speed {
             Speed::Urgent => coordinator.limits.scrub_interval_s.min(URGENT_INTERVAL_S),
             Speed::Throttled(_) => coordinator.limits.scrub_interval_s,
@@ -133,7 +135,8 @@ impl Collector {
     /// Continues a sweep in progress for about this time.
     #[boxed]
     pub(super) async fn continue_sweep(&mut self, time: Duration) -> Result<(), BlockStoreError> {
-        let (clock, partitions) = (self.coordinator.env.clock.clone(), self.coordinator.replica.partitions_of_rows());
+        let clock = self.coordinator.env.clock.clone();
+        let partitions = self.coordinator.replica.partitions_of_rows();
         let end = clock.monotonic().saturating_add(time);
         while let Some(cursor) = self.sweep.progress.next.clone() {
             let permit = self.disk_permit().await;
@@ -175,7 +178,9 @@ impl Collector {
             let next = next.map_or(Cursor::References(None), |next| Cursor::Rows(*next, Vec::new()));
             return Ok((Page::new(), Some(next)));
         };
-        let (from, end, max_bytes) = (from.max(vec![table]), vec![table + 1], replica.limits.scan_max_bytes);
+        let from = from.max(vec![table]);
+        let end = vec![table + 1];
+        let max_bytes = replica.limits.scan_max_bytes;
         let range = replica.cells().scan_intact(epoch, &from, &end, STEP_ROWS, max_bytes)?;
         let found = (range.cells.into_iter())
             .filter_map(|(key, cell)| Some((Dependent::of_row(partition, &key, &cell)?, Stored::Row(cell.accepted?))));
@@ -201,8 +206,10 @@ impl Collector {
             }
         }
         let named = self.named_among(by_subject.keys().collect()).await;
-        let (is_outage, mut batch) = (!self.unreachable_nodes().is_empty(), Batch::new());
-        let (this, mut checks) = (&*self, Vec::new());
+        let is_outage = !self.unreachable_nodes().is_empty();
+        let mut batch = Batch::new();
+        let this = &*self;
+        let mut checks = Vec::new();
         for (index, (subject, dependents)) in by_subject.into_iter().enumerate() {
             if named.contains(&index) {
                 // The object may not use all parts. The check of a candidate reads its manifest once for all pages.
@@ -233,7 +240,8 @@ impl Collector {
 
     /// The positions of the subjects whose version one replica of an owner refers to.
     async fn named_among(&self, subjects: Vec<&Subject>) -> BTreeSet<usize> {
-        let (coordinator, unreachable) = (&*self.coordinator, self.unreachable_nodes());
+        let coordinator = &*self.coordinator;
+        let unreachable = self.unreachable_nodes();
         let mut by_node: BTreeMap<NodeId, Vec<(usize, Lookup)>> = BTreeMap::new();
         for (index, subject) in subjects.into_iter().enumerate() {
             for (owner, version) in subject.owners() {
@@ -261,7 +269,8 @@ impl Collector {
 
     /// The results of lookups on one node, in order. They end at the first request that fails.
     async fn look_up_at(&self, node: NodeId, lookups: &[Lookup]) -> Vec<bool> {
-        let (coordinator, mut found) = (&*self.coordinator, Vec::new());
+        let coordinator = &*self.coordinator;
+        let mut found = Vec::new();
         while found.len() < lookups.len() {
             let end = lookups.len().min(found.len() + REQUEST_LOOKUPS);
             let chunk = &lookups[found.len()..end];

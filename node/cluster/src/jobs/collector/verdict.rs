@@ -181,7 +181,8 @@ impl Collector {
             return Some(Verdict::Alive);
         }
         self.state.lock().steps += 1;
-        let (coordinator, waiting) = (&self.coordinator, Verdict::waiting(WaitReason::UploadTimeout, 0));
+        let coordinator = &self.coordinator;
+        let waiting = Verdict::waiting(WaitReason::UploadTimeout, 0);
         let found = coordinator.read_row(&Target::of(version.0.clone()), Fetch::Metadata).await;
         let Some(row) = found.ok().and_then(|found| found.accepted) else {
             return Some(self.dead_with_bucket_or(version, waiting).await);

@@ -39,7 +39,8 @@ impl super::Comparison {
     /// Compares the fingerprints of this node's partitions of rows. Returns those that need a full comparison.
     #[boxed]
     pub(super) async fn compare_fingerprints(&self) -> Vec<Partition> {
-        let (coordinator, replica) = (&self.coordinator, &self.coordinator.replica);
+        let coordinator = &self.coordinator;
+        let replica = &self.coordinator.replica;
         let check = SyncCheck {
             until_us: coordinator.env.clock.wall_us(),
             at: coordinator.env.clock.monotonic(),

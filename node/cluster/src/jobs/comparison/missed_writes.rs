@@ -44,7 +44,8 @@ pub(crate) async fn report_missed_writes(coordinator: &Coordinator) {
 /// Requests that another replica of each partition notifies `node`, which this node cannot reach. `until` is the
 /// logical time of the failed notification.
 async fn forward(coordinator: &Coordinator, node: NodeId, until: u64) {
-    let (calls, misses) = (&coordinator.calls, &coordinator.replica.repairs().contact.misses);
+    let calls = &coordinator.calls;
+    let misses = &coordinator.replica.repairs().contact.misses;
     let can_forward = |other: &NodeId| ![node, calls.me].contains(other) && calls.round_trip_to(*other).is_some();
     let mut by_forwarder: BTreeMap<NodeId, Vec<Partition>> = BTreeMap::new();
     for partition in misses.unforwarded(node) {

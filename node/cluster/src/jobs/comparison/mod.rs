@@ -98,7 +98,8 @@ impl Comparison {
     /// Schedules every partition once per repair interval, and the partitions of rows more often.
     async fn schedule_rounds(&self) {
         let delay = Duration::from_millis(self.coordinator.limits.repair_interval_ms) / ROW_ROUNDS_PER_INTERVAL;
-        let (mut runner, clock) = (Runner::new(&self.coordinator), &self.coordinator.env.clock);
+        let mut runner = Runner::new(&self.coordinator);
+        let clock = &self.coordinator.env.clock;
         for round in (0..ROW_ROUNDS_PER_INTERVAL).cycle() {
             let next_round = clock.monotonic() + delay;
             let mut partitions = self.compare_fingerprints().await;
@@ -126,7 +127,8 @@ impl Comparison {
 
     /// Checks every partition that is due, and schedules a retry for those that are not in sync.
     async fn check_due(&self) {
-        let (repairs, assigned) = (self.repairs(), self.owned_partitions());
+        let repairs = self.repairs();
+        let assigned = self.owned_partitions();
         let repaired_before = repairs.repaired.total();
         repairs.retain(&assigned);
 
@@ -135,7 +137,8 @@ impl Comparison {
         }
         let progress = self.coordinator.progress(Job::Comparison);
         progress.begin(repairs.due.len() as u64);
-        let (finished, is_finished) = (Notify::new(), AtomicBool::new(false));
+        let finished = Notify::new();
+        let is_finished = AtomicBool::new(false);
         let checks = async {
             let checks = (0..CONCURRENT_CHECKS).map(|_| self.check_until_none_due(&|_| true));
             let retries = join_all(checks).await.concat();
@@ -184,7 +187,8 @@ impl Comparison {
         &self,
         is_eligible: &(dyn Fn(Partition) -> bool + Sync),
     ) -> Vec<(Partition, Priority)> {
-        let (workers, env) = (&self.repairs().workers, &self.coordinator.env);
+        let workers = &self.repairs().workers;
+        let env = &self.coordinator.env;
         let mut retries = Vec::new();
         while let Some(guard) = self.repairs().due.take_among(is_eligible) {
             let partition = guard.partition;
@@ -244,7 +248,8 @@ impl Comparison {
 
     /// Compares a partition and its K2V items, and repairs them. Returns `None` if too few replicas respond.
     async fn check(&self, partition: Partition, now: Duration) -> Option<CheckResult> {
-        let (schedule, attempt) = (&self.repairs().copies.failed_repairs, self.coordinator.attempt());
+        let schedule = &self.repairs().copies.failed_repairs;
+        let attempt = self.coordinator.attempt();
         if schedule.check(partition, &attempt).is_err() {
             return Some(CheckResult::Unverified);
         }
@@ -275,7 +280,8 @@ impl Comparison {
         let place = self.coordinator.place_of(partition, Spread::Majorities);
         // During a transition the owners sync anyway, and the partition is compared afterwards. With shares, it lasts
         // until the slowest owner has all its blocks, so those that are synced must keep repairing theirs.
-        let (coordinator, snapshot) = (&self.coordinator, self.coordinator.layouts().now());
+        let coordinator = &self.coordinator;
+        let snapshot = self.coordinator.layouts().now();
         let awaits_other_owners = || {
             coordinator.replica.is_block_partition(partition)
                 && snapshot.synced(partition, coordinator.me()) >= place.view.hi

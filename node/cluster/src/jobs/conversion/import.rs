@@ -95,7 +95,8 @@ async fn verified_pieces(coordinator: &Coordinator, node: NodeId, place: &Place,
 /// The hash of the block, and its intact copy and fragments; `None` if there are none.
 fn intact_files(name: BlockName, files: Vec<Bytes>) -> Option<(BlockName, Option<Bytes>, Vec<Bytes>)> {
     let matches = |block: BlockName| common_prefix(&block) == common_prefix(&name);
-    let (mut block, mut fragments) = (None, Vec::new());
+    let mut block = None;
+    let mut fragments = Vec::new();
     for content in files {
         if let Some(file) = FragmentFile::parse(&content).filter(|file| matches(file.block) && file.is_intact()) {
             block = Some(file.block);

@@ -111,8 +111,10 @@ impl Conversion {
 
     /// Waits until the settings differ from `current`, and reports the progress meanwhile.
     async fn changed_settings(&self, current: Option<&Settings>) -> Settings {
-        let (env, state) = (&self.coordinator.env, &self.coordinator.replica.conversion);
-        let (mut is_due, mut intervals) = (current.is_none(), 0_u32);
+        let env = &self.coordinator.env;
+        let state = &self.coordinator.replica.conversion;
+        let mut is_due = current.is_none();
+        let mut intervals = 0_u32;
         loop {
             if is_due {
                 let announcements = state.unread_announcements();
@@ -134,7 +136,8 @@ impl Conversion {
 
     #[boxed]
     async fn convert_forever<'a>(&'a self, settings: &'a Settings) {
-        let (mut runner, progress) = (Runner::new(&self.coordinator), self.coordinator.progress(Job::Conversion));
+        let mut runner = Runner::new(&self.coordinator);
+        let progress = self.coordinator.progress(Job::Conversion);
         loop {
             let mut scanned = self.newest(|layout| Some((layout.version, settings.hash)));
             let mut partitions: Vec<Partition> = self.newest(|layout| layout.block_partitions().collect());
@@ -172,7 +175,9 @@ impl Conversion {
 
     /// Queues all blocks of a partition if its baseline has changed.
     async fn queue_if_outdated(&self, partition: Partition, settings: &Settings) -> Result<(), BlockStoreError> {
-        let (replica, store, queue) = (&self.coordinator.replica, self.block_store(), self.block_store().conversions());
+        let replica = &self.coordinator.replica;
+        let store = self.block_store();
+        let queue = self.block_store().conversions();
         if !self.partitions.lock().contains_key(&partition) {
             queue.count(partition).await?;
             let stored = queue.baseline(partition).await?;
@@ -211,7 +216,8 @@ impl Conversion {
 
     /// Updates the schedule of a partition, and returns whether its queue should be visited now.
     fn is_due(&self, partition: Partition) -> bool {
-        let (coordinator, now) = (&self.coordinator, self.coordinator.env.clock.monotonic());
+        let coordinator = &self.coordinator;
+        let now = self.coordinator.env.clock.monotonic();
         let length = self.block_store().conversions().length(partition);
         let is_empty = length == 0;
         let view = coordinator.layouts().now().peer.knowledge.view(partition);
@@ -278,7 +284,8 @@ impl Conversion {
     #[boxed]
     async fn report(&self, mut paused: Option<ConversionPause>) {
         const SAMPLE_BLOCKS: usize = 32;
-        let (queue, partitions) = (self.block_store().conversions(), self.partitions.lock().clone());
+        let queue = self.block_store().conversions();
+        let partitions = self.partitions.lock().clone();
         let mut sample = Vec::new();
         for (partition, progress) in partitions {
             let length = queue.length(partition);

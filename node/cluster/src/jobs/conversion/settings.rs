@@ -25,7 +25,8 @@ pub(super) struct Settings {
 impl Settings {
     #[boxed]
     pub(super) async fn read(coordinator: &Coordinator) -> Result<Self, ClusterError> {
-        let (mut coded, mut next) = (BTreeSet::new(), Some(b"b".to_vec()));
+        let mut coded = BTreeSet::new();
+        let mut next = Some(b"b".to_vec());
         while let Some(from) = next {
             let span = coordinator.span(Placement::System, from, b"c".to_vec());
             let page = coordinator.list_live_rows(&span).await?.page;
@@ -63,7 +64,8 @@ impl Settings {
 /// Notifies all connected nodes that the redundancy of a bucket has changed, so that they convert it without delay.
 #[boxed]
 pub async fn announce_redundancy_change(coordinator: &Coordinator) {
-    let (place, mut nodes) = (coordinator.place(&Placement::System), coordinator.calls.newest_members());
+    let place = coordinator.place(&Placement::System);
+    let mut nodes = coordinator.calls.newest_members();
     nodes.retain(|node| coordinator.is_connected(*node));
     let notify =
         |node| coordinator.call_share(node, &place, BlockName::default(), ShareRequest::SettingsChanged, Bytes::new());

@@ -50,10 +50,13 @@ impl Visitor<'_> {
     pub(super) async fn visit_queue(&self) -> Result<(), Option<ConversionPause>> {
         /// A few failures are tolerated, so that one unreadable block does not hold up the others.
         const FAILURES_MAX: usize = 4;
-        let (coordinator, snapshot) = (self.coordinator, self.coordinator.layouts().now());
+        let coordinator = self.coordinator;
+        let snapshot = self.coordinator.layouts().now();
         let layout = snapshot.peer.knowledge.layout(self.place.view.hi).ok_or(None)?;
         let queue = coordinator.replica.block_store().conversions();
-        let (mut after, mut failures, mut result) = (None, 0, Ok(()));
+        let mut after = None;
+        let mut failures = 0;
+        let mut result = Ok(());
         loop {
             let page = queue.page(self.place.partition, after).await;
             let page = page.map_err(|error| local_failure(coordinator, &error.into()))?;
@@ -81,7 +84,8 @@ impl Visitor<'_> {
     }
 
     async fn visit(&self, permit: &Permit, layout: &Layout, name: BlockName) -> Result<(), Deferral> {
-        let (coordinator, store) = (self.coordinator, self.coordinator.replica.block_store());
+        let coordinator = self.coordinator;
+        let store = self.coordinator.replica.block_store();
         let disk = coordinator.replica.disk_permit().await;
         let state = store.state(name).await?;
         drop(disk);
@@ -114,7 +118,8 @@ impl Visitor<'_> {
 
     /// Replaces this node's fragments with a copy. Returns the pieces that it should have afterwards.
     async fn return_to_copy(&self, permit: &Permit, name: BlockName, pieces: Pieces) -> Result<Pieces, Deferral> {
-        let (coordinator, store) = (self.coordinator, self.coordinator.replica.block_store());
+        let coordinator = self.coordinator;
+        let store = self.coordinator.replica.block_store();
         if !pieces.has_copy() {
             // Avoids fetching data that cannot be stored. Other blocks may still be converted, which frees space.
             store.check_open()?;
@@ -198,7 +203,8 @@ impl Visitor<'_> {
         name: BlockName,
         request: ShareRequest,
     ) -> Vec<(NodeId, Result<Bytes, ConversionPause>)> {
-        let (coordinator, timeout) = (self.coordinator, self.coordinator.block_timeout() * CHANGE_TIMEOUTS);
+        let coordinator = self.coordinator;
+        let timeout = self.coordinator.block_timeout() * CHANGE_TIMEOUTS;
         let requests = self.place.sets.members().into_iter().map(|node| {
             let call = coordinator.call_share(node, &self.place, name, request.clone(), Bytes::new());
             async move {

@@ -64,8 +64,10 @@ impl Handover {
         place: &'a Place,
         references: &'a [BlockReference],
     ) -> Result<usize, Interrupted> {
-        let (replica, partition) = (&self.coordinator.replica, place.partition);
-        let (store, block) = (replica.block_store(), references[0].block);
+        let replica = &self.coordinator.replica;
+        let partition = place.partition;
+        let store = replica.block_store();
+        let block = references[0].block;
         let permit = replica.disk_permit().await;
         let stored = match store.state(block).await {
             Ok(state) => state.pieces,

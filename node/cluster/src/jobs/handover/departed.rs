@@ -74,7 +74,8 @@ async fn hand_over_departed<'a>(
     epoch: PartitionEpoch,
     fence: &'a Fence,
 ) -> Result<bool, CellsError> {
-    let (replica, pass) = (&coordinator.replica, Pass::new(coordinator));
+    let replica = &coordinator.replica;
+    let pass = Pass::new(coordinator);
     let Some(departed) = fence.removable_keys::<NodeRules>() else {
         return Ok(true);
     };

@@ -131,7 +131,8 @@ impl Handover {
     }
 
     async fn leave_epochs(&self) -> Result<(), Interrupted> {
-        let (coordinator, state) = (&*self.coordinator, &self.state);
+        let coordinator = &*self.coordinator;
+        let state = &self.state;
         let snapshot = coordinator.layouts().now();
         let mut reports = BTreeMap::new();
         let mut due = Vec::new();
@@ -178,7 +179,8 @@ impl Handover {
         let coordinator = &*self.coordinator;
         let mut result = Ok(());
         for epoch in epochs {
-            let (pass, attempt) = (Pass::new(coordinator), coordinator.attempt());
+            let pass = Pass::new(coordinator);
+            let attempt = coordinator.attempt();
             let outcome = if coordinator.replica.is_block_partition(epoch.partition) {
                 self.leave_blocks(&pass, epoch.partition).await
             } else {

@@ -21,7 +21,8 @@ impl Handover {
     /// Removes all rows and values but those that the owners or the operator may need.
     #[boxed]
     pub(super) async fn leave_rows<'a>(&'a self, pass: &'a Pass<'a>, epoch: PartitionEpoch) -> Result<(), Interrupted> {
-        let (replica, cells) = (&self.coordinator.replica, self.coordinator.replica.cells());
+        let replica = &self.coordinator.replica;
+        let cells = self.coordinator.replica.cells();
         let snapshot = self.coordinator.layouts().now();
         if !is_left(&snapshot, replica.block_store().cleared(), Removal::Epoch(epoch)) {
             return Err(Interrupted::ViewChanged);

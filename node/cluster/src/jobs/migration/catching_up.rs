@@ -90,7 +90,8 @@ impl PartitionSync<'_, SuspectLeaves> {
     }
 
     async fn latest_write_before(&self, start_us: u64) -> Option<u64> {
-        let (mut from, mut latest_us) = (None, 0);
+        let mut from = None;
+        let mut latest_us = 0;
         // A write that arrived after the start must not count.
         let limit_us = start_us.saturating_sub(self.margin_us());
         loop {

@@ -50,7 +50,8 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Runs the sync from a checkpoint, or else from the start.
     pub(super) async fn run(&self, from: Option<Checkpoint>) -> Result<S::Outcome, Interrupted> {
-        let (replica, partition) = (&self.coordinator.replica, self.place.partition);
+        let replica = &self.coordinator.replica;
+        let partition = self.place.partition;
         let is_blocks = replica.is_block_partition(partition);
         // No tombstone may be purged while older pulled values can still be copied.
         let _pull_guard = (!is_blocks).then(|| replica.active_pulls.begin(partition));

@@ -22,7 +22,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 impl<S: Scope> PartitionSync<'_, S> {
     /// Counts the local data of the partition, from which the status estimates how much is missing.
     pub(super) async fn measure(&self) {
-        let (replica, place) = (&self.coordinator.replica, &self.place);
+        let replica = &self.coordinator.replica;
+        let place = &self.place;
         let is_measured = || {
             let size = replica.repairs().copies.size_of(place.partition);
             size.is_some_and(|size| size.layout == place.view.hi)
@@ -40,9 +41,12 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Compares digests with the sources, and adopts their purge watermarks. Returns the leaves to pull, or `None` if
     /// the comparison fails or this node has no data yet.
     pub(super) async fn compare(&self) -> Result<Option<DigestComparison>, Interrupted> {
-        let (coordinator, place) = (self.coordinator, &self.place);
-        let (snapshot, me) = (coordinator.layouts().now(), coordinator.me());
-        let (knowledge, synced) = (&snapshot.peer.knowledge, snapshot.synced(place.partition, me));
+        let coordinator = self.coordinator;
+        let place = &self.place;
+        let snapshot = coordinator.layouts().now();
+        let me = coordinator.me();
+        let knowledge = &snapshot.peer.knowledge;
+        let synced = snapshot.synced(place.partition, me);
         if coordinator.replica.is_block_partition(place.partition)
             && !may_compare_digests::<NodeRules>(knowledge, me, place.partition, synced)
         {

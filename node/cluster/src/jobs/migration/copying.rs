@@ -65,7 +65,8 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Stores one row, or returns the stamp above which it must be settled instead.
     async fn copy(&self, key: &RowKey, accepted: &Accepted<Row>, is_full: bool) -> Result<Option<Stamp>, Interrupted> {
-        let (mut outcome, mut amount) = (self.store_locally(key, accepted).await?, Amount::row(key, accepted));
+        let mut outcome = self.store_locally(key, accepted).await?;
+        let mut amount = Amount::row(key, accepted);
         if matches!(outcome, CopyOutcome::NeedsBody) {
             if is_full {
                 return Err(Interrupted::Full);
@@ -121,7 +122,9 @@ impl<S: Scope> PartitionSync<'_, S> {
     }
 
     async fn request_body(&self, node: NodeId, key: &RowKey) -> SizedReply<Option<Accepted<Row>>> {
-        let (coordinator, place, timeout) = (self.coordinator, &self.place, self.step_timeout());
+        let coordinator = self.coordinator;
+        let place = &self.place;
+        let timeout = self.step_timeout();
         let fetched = if self.sources.pull_nodes().contains(&node) {
             coordinator.fetch_stored(place, node, key, timeout).await
         } else {

@@ -30,18 +30,21 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Runs [`Sync::entering`] until the partition is open, unless it already is. `timeout` limits the time
     /// without progress.
     pub(super) async fn open(&self, timeout: Duration) -> Result<(), Interrupted> {
-        let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
+        let replica = &self.coordinator.replica;
+        let context = self.place.sync_context();
         if replica.rows().has_opened(context)? {
             return Ok(());
         }
         let sync = Sync::entering(self.sources.clone(), gate_and_fence_keys());
         let mut protocol = recorded::sync(replica.recorder(), sync, Extent::Everything);
-        let (mut pass, mut page_rows) = (Pass::default(), FIRST_PAGE_ROWS);
+        let mut pass = Pass::default();
+        let mut page_rows = FIRST_PAGE_ROWS;
         let mut step = protocol.on(SyncInput::Start);
         loop {
             step = match step {
                 SyncStep::Pull { round, from } => {
-                    let (extent, limit) = (Extent::Everything, page_rows);
+                    let extent = Extent::Everything;
+                    let limit = page_rows;
                     pass = Pass::default();
                     self.pull_from_all(&mut pass, round, &Call::Pull { extent, from, limit }, timeout);
                     page_rows = page_rows.saturating_mul(PAGE_GROWTH).min(self.page_limit());
@@ -111,7 +114,8 @@ impl Migration {
     /// The partitions of rows that an active layout assigns to this node, and that have no purge watermark yet.
     fn entering(&self) -> Vec<Partition> {
         let snapshot = self.coordinator.layouts().now();
-        let (me, knowledge) = (snapshot.peer.me, &snapshot.peer.knowledge);
+        let me = snapshot.peer.me;
+        let knowledge = &snapshot.peer.knowledge;
         let partitions = knowledge.newest().into_iter().flat_map(|newest| newest.row_partitions());
         let is_entering = |partition: &Partition| {
             let view = knowledge.view(*partition);

@@ -34,13 +34,15 @@ struct UnfitSources(Mutex<BTreeMap<(Partition, NodeId), BlockName>>);
 impl<S: Scope> PartitionSync<'_, S> {
     /// Imports the items of a quorum of the sources. They are read one after another, so each item is transferred once.
     pub(super) async fn take_over_items(&self) -> Result<(), Interrupted> {
-        let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
+        let replica = &self.coordinator.replica;
+        let context = self.place.sync_context();
         let sets = self.sources.pulled_sets();
         if sets.verdict(|_| Vote::Open) == Verdict::Reached {
             return Ok(());
         }
         let id = replica.items().start_item_sync(context, sets.clone()).await?;
-        let (mut sources, mut lost) = (self.source_states(sets.members()), LostItems::new());
+        let mut sources = self.source_states(sets.members());
+        let mut lost = LostItems::new();
         while let Some((node, state)) = sources.next().await {
             self.check_view()?;
             let Some(state) = state else { continue };
@@ -60,7 +62,8 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Copies the values that the sources could not supply from any other replica, or stores them as lost.
     #[boxed]
     async fn rescue_values(&self, mut lost: LostItems) -> Result<(), Interrupted> {
-        let (coordinator, context) = (self.coordinator, self.place.sync_context());
+        let coordinator = self.coordinator;
+        let context = self.place.sync_context();
         let received = coordinator.replica.items().received_writes(context).await?;
         lost.retain(|_, values| {
             values.retain(|dot, _| !received.contains(*dot));
@@ -79,7 +82,8 @@ impl<S: Scope> PartitionSync<'_, S> {
         while let Some((node, state)) = states.next().await {
             rescue.vectors.extend(state.map(|state| (node, state.summary.vector().clone())));
         }
-        let (items, mut first_waiting) = (coordinator.replica.items(), None);
+        let items = coordinator.replica.items();
+        let mut first_waiting = None;
         for (key, values) in lost {
             let copies = coordinator.item_copies(&self.place, &key).await;
             self.check_view()?;
@@ -107,8 +111,10 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// Imports the items of each replica that has a write which this one is missing. Fails unless a quorum was
     /// compared.
     pub(super) async fn repair_items(&self) -> Result<(), Interrupted> {
-        let (coordinator, context) = (self.coordinator, self.place.sync_context());
-        let (replica, mut sources) = (&coordinator.replica, self.other_replicas().await?);
+        let coordinator = self.coordinator;
+        let context = self.place.sync_context();
+        let replica = &coordinator.replica;
+        let mut sources = self.other_replicas().await?;
         let needs_sync = replica.items().set_items_need_sync(context, false).await?;
         if !needs_sync {
             sources = self.with_missing_writes(sources).await;
@@ -153,11 +159,14 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// The states of the other replicas: those of a quorum, and any that follow soon after.
     async fn other_replicas(&self) -> Result<BTreeMap<NodeId, SourceState>, Interrupted> {
-        let (coordinator, sets) = (self.coordinator, &self.place.sets);
-        let (me, absent) = (coordinator.me(), coordinator.replica.unreachable(|_| true));
+        let coordinator = self.coordinator;
+        let sets = &self.place.sets;
+        let me = coordinator.me();
+        let absent = coordinator.replica.unreachable(|_| true);
         let mut others = sets.members();
         others.retain(|node| *node != me && !absent.contains(node));
-        let (mut pending, mut states) = (self.source_states(others), BTreeMap::new());
+        let mut pending = self.source_states(others);
+        let mut states = BTreeMap::new();
         let straggler_timeout = Duration::from_millis(coordinator.limits.straggler_timeout_ms);
         loop {
             let is_counted = |node| node == me || states.contains_key(&node);
@@ -203,7 +212,8 @@ impl<S: Scope> PartitionSync<'_, S> {
     ) -> Result<bool, Interrupted> {
         // The source also sends the values that do not fit, so an unchanged source is not read again.
         let unfit = self.coordinator.replica.private.get::<UnfitSources>();
-        let (source, digest) = ((self.place.partition, node), BlockName::of(&encode(&state)));
+        let source = (self.place.partition, node);
+        let digest = BlockName::of(&encode(&state));
         if self.is_repair_without_space() && unfit.0.lock().get(&source) == Some(&digest) {
             return Err(Interrupted::Full);
         }
@@ -221,9 +231,11 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Removes the values of this replica that the source has deleted.
     async fn import_deletions(&self, node: NodeId) -> Result<(), Interrupted> {
-        let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
+        let replica = &self.coordinator.replica;
+        let context = self.place.sync_context();
         let state = self.source_state(node).await.ok_or(Interrupted::NoQuorum)?;
-        let (items, mut next) = (replica.items(), Some(RowKey::new()));
+        let items = replica.items();
+        let mut next = Some(RowKey::new());
         while let Some(from) = next {
             let Some(snapshot) = items.snapshot_items(context, from).await?.starting_at_first_item() else {
                 break;
@@ -249,7 +261,8 @@ impl<S: Scope> PartitionSync<'_, S> {
         state: SourceState,
         lost: &mut LostItems,
     ) -> Result<bool, Interrupted> {
-        let (replica, context) = (&self.coordinator.replica, self.place.sync_context());
+        let replica = &self.coordinator.replica;
+        let context = self.place.sync_context();
         let mut step = replica.items().import_summary(context, (id, node), state).await?;
         loop {
             step = match step {

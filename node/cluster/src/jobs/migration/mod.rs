@@ -147,8 +147,8 @@ impl Migration {
     async fn keep_synced(&self) {
         let mut runner = Runner::new(&self.coordinator).woken_by(self.coordinator.layouts().changes());
         let limits = &self.coordinator.limits;
-        let (delay, idle) =
-            (Duration::from_millis(limits.sync_retry_delay_ms), Duration::from_millis(limits.repair_interval_ms));
+        let delay = Duration::from_millis(limits.sync_retry_delay_ms);
+        let idle = Duration::from_millis(limits.repair_interval_ms);
         loop {
             let remaining = self.sync_due().await;
             runner.after(if remaining == 0 { idle } else { delay }).await;
@@ -302,7 +302,8 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
 
     /// The announcement, if this node needs no data for the newest layout.
     fn skip(&self) -> Option<Announcement> {
-        let (partition, snapshot) = (self.place.partition, self.coordinator.layouts().now());
+        let partition = self.place.partition;
+        let snapshot = self.coordinator.layouts().now();
         let knowledge = &snapshot.peer.knowledge;
         if knowledge.view(partition) != self.place.view || !may_skip_sync::<NodeRules>(knowledge, partition) {
             return None;
@@ -335,7 +336,8 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
     /// retires as soon as a majority is synced, but its owners keep their data until this node is synced too. They
     /// are optional sources of blocks and inline bodies.
     fn retired_owners(&self) -> Vec<NodeId> {
-        let (coordinator, pulled) = (self.coordinator, self.sources.pull_nodes());
+        let coordinator = self.coordinator;
+        let pulled = self.sources.pull_nodes();
         let snapshot = coordinator.layouts().now();
         if !is_due(&snapshot, self.place.partition) {
             return Vec::new();
@@ -351,7 +353,8 @@ impl<'a, S: Scope> PartitionSync<'a, S> {
 
     /// Adds a copy to the progress reports.
     fn record_copy(&self, amount: Amount) {
-        let (repairs, partition) = (self.coordinator.replica.repairs(), self.place.partition);
+        let repairs = self.coordinator.replica.repairs();
+        let partition = self.place.partition;
         self.job.counter.add(amount);
         repairs.workers.copied(self.job.worker, partition, amount);
         repairs.copies.record_copy(partition, amount);

@@ -86,7 +86,8 @@ impl RateLimiter {
 impl NextSlots {
     /// Reserves the next slot for the duration `cost`.
     fn reserve(&mut self, copied: Amount, cost: Duration, now: Duration) -> Duration {
-        let (row, block) = (self.row.max(now), self.block.max(now));
+        let row = self.row.max(now);
+        let block = self.block.max(now);
         if copied.blocks > 0 {
             self.block = block + cost;
             return block;

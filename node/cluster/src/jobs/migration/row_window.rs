@@ -36,7 +36,8 @@ impl Default for RowWindow {
 impl<S: Scope> PartitionSync<'_, S> {
     /// Runs the requests for one row when the window has space.
     pub(super) async fn within_window<T>(&self, requests: impl Future<Output = T>, is_success: fn(&T) -> bool) -> T {
-        let (coordinator, window) = (self.coordinator, &self.job.rate_limiter.row_window);
+        let coordinator = self.coordinator;
+        let window = &self.job.rate_limiter.row_window;
         let slot = window.slots.acquire().await.expect("the semaphore is never closed");
         let started = coordinator.env.clock.monotonic();
         let result = requests.await;

@@ -310,7 +310,8 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Requests a page from every source. `timeout` limits the time without progress.
     pub(super) fn pull_from_all(&self, pass: &mut Pass, round: u32, pull: &Call, timeout: Duration) {
-        let (me, sources) = (self.coordinator.me(), self.sources.pull_nodes());
+        let me = self.coordinator.me();
+        let sources = self.sources.pull_nodes();
         let page_sizes = PageSizes::default();
         let pull = |&node: &NodeId| -> Boxed<'static, SourceReply> {
             let page_sizes = page_sizes.clone();

@@ -101,7 +101,8 @@ impl<S: Scope> PartitionSync<'_, S> {
             pass.obstacles.extend(full_peers.map(|node| (*node, Obstacle::Full)));
         }
         let mut protocol = recorded::sync(self.coordinator.replica.recorder(), sync, self.scope.extent());
-        let (mut retries, mut is_retry) = (Retries::new(self.coordinator.env.clock.monotonic()), false);
+        let mut retries = Retries::new(self.coordinator.env.clock.monotonic());
+        let mut is_retry = false;
         let mut stamp = Stamp::ZERO;
         let mut step = protocol.on(SyncInput::Start);
         loop {
@@ -141,7 +142,8 @@ impl<S: Scope> PartitionSync<'_, S> {
 
     /// Counts a settled row as progress if its value is new here, and applies the bandwidth limits.
     async fn finish_row(&self, key: &RowKey, before: Option<Accepted<Row>>, pass: &mut Pass) {
-        let (coordinator, nodes) = (self.coordinator, self.sources.settle_nodes());
+        let coordinator = self.coordinator;
+        let nodes = self.sources.settle_nodes();
         let Some(value) = self.local_value(key).await else {
             return;
         };
@@ -230,7 +232,9 @@ impl<S: Scope> PartitionSync<'_, S> {
         let (outstanding, replied) = mpsc::channel::<()>(1);
         let mut replied = awaits_sources.then_some(replied);
         for node in nodes {
-            let (key, gate, request) = (key.clone(), gate_of(key), request.clone());
+            let gate = gate_of(key);
+            let key = key.clone();
+            let request = request.clone();
             let call = Call::Row { key, gate, request };
             let pending = self.coordinator.call_member(place, node, Lane::Control, call);
             let pending = (self.coordinator.calls).transfer(node, Lane::Control, self.step_timeout(), pending);

@@ -51,7 +51,8 @@ impl<S: Scope> PartitionSync<'_, S> {
             return Err(Interrupted::NoQuorum);
         }
         let fence = coordinator.local_fence(self.place.partition, stored_key);
-        let (object, mut row) = (object_key_of(stored_key), stored_key.clone());
+        let object = object_key_of(stored_key);
+        let mut row = stored_key.clone();
         let bucket = loop {
             match router.route::<NodeRules>(shard, &object, fence.as_ref()) {
                 RepairRoute::InPartition => return Ok(Routed::Here(None)),

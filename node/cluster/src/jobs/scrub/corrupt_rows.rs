@@ -42,7 +42,8 @@ const NAMED_MAX: usize = 20;
 /// Repairs corrupt rows as they are found, forever. A row can stay corrupt for months, so a failed repair follows the rule
 /// for [retries](crate::inventory::retries).
 pub(super) async fn run(coordinator: &Coordinator) {
-    let (mut runner, mut unrepaired) = (Runner::new(coordinator), 0);
+    let mut runner = Runner::new(coordinator);
+    let mut unrepaired = 0;
     loop {
         if runner.has_failed() && count_if_all_corrupt(coordinator).await != Some(unrepaired) {
             runner.record(false);
@@ -62,7 +63,9 @@ pub(super) async fn run(coordinator: &Coordinator) {
 /// The number of listed rows, or `None` if one has been overwritten or removed. It reads only this node's copies.
 #[boxed]
 async fn count_if_all_corrupt(coordinator: &Coordinator) -> Option<u64> {
-    let (replica, mut count, mut after) = (&coordinator.replica, 0_u64, None::<Bytes>);
+    let replica = &coordinator.replica;
+    let mut count = 0_u64;
+    let mut after = None::<Bytes>;
     loop {
         let mut keys = replica.row_repair().corrupt_keys(after.as_deref(), PAGE_KEYS).ok()?;
         for key in &keys {
@@ -84,7 +87,9 @@ async fn count_if_all_corrupt(coordinator: &Coordinator) -> Option<u64> {
 /// Tries to repair every listed row once, and publishes those that are left. Returns their number.
 #[boxed]
 pub(super) async fn repair_all(coordinator: &Coordinator) -> u64 {
-    let (mut unrepaired, mut partitions, mut after) = (CorruptRows::default(), BTreeSet::new(), None);
+    let mut unrepaired = CorruptRows::default();
+    let mut partitions = BTreeSet::new();
+    let mut after = None;
     let mut lost = LostRows::new();
     let partition_of_key = |physical_key: &Bytes| {
         let is_item_row = physical_key.first().is_some_and(|table| ITEM_TABLES.contains(table));
@@ -196,7 +201,8 @@ async fn update_fence(coordinator: &Coordinator, place: &Place, key: &RowKey) {
     let Some(fence_key) = shard_of_row(key).map(Fence::key) else {
         return;
     };
-    let (me, absent) = (coordinator.me(), absent_nodes(coordinator));
+    let me = coordinator.me();
+    let absent = absent_nodes(coordinator);
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     let others = place.sets.members().into_iter();
     for node in others.filter(|node| *node != me && !absent.contains_key(node) && coordinator.is_connected(*node)) {
@@ -215,7 +221,8 @@ async fn restore_body(
     epoch: PartitionEpoch,
     key: &RowKey,
 ) -> Result<bool, CellsError> {
-    let (me, absent) = (coordinator.me(), absent_nodes(coordinator));
+    let me = coordinator.me();
+    let absent = absent_nodes(coordinator);
     let mut others = coordinator.nearest_first(place.sets.members());
     others.retain(|node| *node != me && coordinator.is_connected(*node));
     others.sort_by_key(|node| absent.contains_key(node));

@@ -25,7 +25,8 @@ use crate::replica::items::tables::{ITEM_TABLES, split_value_key};
 /// Audits all items of a partition and repairs them if possible. Returns whether any item was corrupt.
 #[boxed]
 pub(super) async fn audit(coordinator: &Coordinator, partition: Partition) -> Result<bool, ReplicaError> {
-    let (mut has_corruption, mut is_first) = (false, true);
+    let mut has_corruption = false;
+    let mut is_first = true;
     loop {
         let permit = coordinator.replica.disk_permit().await;
         let step = coordinator.replica.items().audit_items(context(coordinator, partition), is_first).await?;
@@ -73,7 +74,8 @@ async fn restore_values(coordinator: &Coordinator, partition: Partition, key: &R
     let Ok(siblings) = ItemClient::new(coordinator).read(key).await else {
         return Ok(false);
     };
-    let (items, values) = (coordinator.replica.items(), siblings.values().to_vec());
+    let items = coordinator.replica.items();
+    let values = siblings.values().to_vec();
     items.restore_values(context(coordinator, partition), key, values).await?;
     Ok(true)
 }
@@ -102,7 +104,8 @@ async fn restore_value(
 /// these values is offline.
 #[boxed]
 async fn rebuild_item(coordinator: &Coordinator, partition: Partition, key: &RowKey) -> Result<bool, ReplicaError> {
-    let (items, place) = (coordinator.replica.items(), coordinator.place_of(partition, Spread::Majorities));
+    let items = coordinator.replica.items();
+    let place = coordinator.place_of(partition, Spread::Majorities);
     let lost = items.unreadable_values(place.sync_context(), key).await?;
     if lost.is_empty() {
         return Ok(true);

@@ -46,7 +46,8 @@ pub(super) async fn resolve(
         return Ok(false);
     }
     let decide = |replies: &Replies, rule: &dyn Fn(Survey<'_, Row>) -> Option<Loss>| {
-        let (sets, remaining) = (&place.sets, &coordinator.remaining_members(&place));
+        let sets = &place.sets;
+        let remaining = &coordinator.remaining_members(&place);
         rule(Survey { sets, remaining, replies }).filter(|_| coordinator.changed_place(&place).is_none())
     };
     if let Some(head) = &head {
@@ -63,7 +64,8 @@ pub(super) async fn resolve(
     let may_revert = may_revert::<NodeRules>(row, is_forced);
     // The promise of a corrupt replica excludes only earlier microseconds, so the placeholder has an earlier stamp.
     let stamp = coordinator.stamp(above);
-    let (ballot, purpose) = (coordinator.stamp(stamp), Purpose::Settle);
+    let ballot = coordinator.stamp(stamp);
+    let purpose = Purpose::Settle;
     let value = placeholder(key, stamp, replica.dates().creation_us / 1000);
     let loss_of_head =
         |replies: &Replies| decide(replies, &|survey| survey.loss_of_head::<NodeRules>(value.is_some(), may_revert));

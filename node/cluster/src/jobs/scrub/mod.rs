@@ -245,7 +245,8 @@ impl Scrub {
 
     /// Verifies the rest of the commit log, and repairs its corrupt rows.
     async fn verify_log(&self, pass: &mut Pass) {
-        let (replica, mut verification) = (&self.coordinator.replica, Verification::default());
+        let replica = &self.coordinator.replica;
+        let mut verification = Verification::default();
         let env = &self.coordinator.env;
         verification.segment = pass.point.log_segment;
         let verified = loop {
@@ -274,7 +275,8 @@ impl Scrub {
     async fn verify_blocks(&self, pass: &mut Pass) -> Result<(), BlocksError> {
         let env = &self.coordinator.env;
         let block_store = self.coordinator.replica.block_store().clone();
-        let (mut walk, mut list_error) = (BlockWalk::after(pass.point.blocks), None);
+        let mut walk = BlockWalk::after(pass.point.blocks);
+        let mut list_error = None;
         while !walk.is_finished() {
             let (permit, page);
             permit = self.permit(pass.speed).await;
@@ -320,7 +322,8 @@ impl Scrub {
     /// Reports the progress, given the bytes of the commit log that remain. The size of the blocks is read again each
     /// time, because after a start it is known only for the partitions that have been compared.
     fn report_progress(&self, pass: &Pass, log_bytes: u64) {
-        let (sizes, partitions) = (self.repairs().copies.all_sizes(), self.coordinator.replica.partitions_of_blocks());
+        let sizes = self.repairs().copies.all_sizes();
+        let partitions = self.coordinator.replica.partitions_of_blocks();
         let counts = partitions.iter().filter_map(|partition| sizes.get(partition));
         let counted = counts.clone().fold(Amount::default(), |sum, count| sum.plus(count.amount));
         let blocks = counted.blocks.saturating_mul(partitions.len() as u64) / counts.count().max(1) as u64;
@@ -398,7 +401,8 @@ impl Scrub {
 
     /// Sleeps until the rate limit covers a read of `bytes` that began at the monotonic time `started`.
     async fn throttle(&self, speed: Speed, bytes: u64, started: Duration) {
-        let (clock, bytes_per_s) = (&self.coordinator.env.clock, self.coordinator.limits.scrub_bytes_per_s.max(1));
+        let clock = &self.coordinator.env.clock;
+        let bytes_per_s = self.coordinator.limits.scrub_bytes_per_s.max(1);
         let busy_time = Duration::from_micros(1_000_000_u64.saturating_mul(bytes) / bytes_per_s);
         let delay = (started + busy_time / self.coordinator.throttle.speedup()).saturating_sub(clock.monotonic());
         if speed == Speed::Throttled && !delay.is_zero() {

@@ -27,7 +27,8 @@ pub(super) async fn restore(
     block: BlockName,
     version: VersionId,
 ) -> Result<(), CellsError> {
-    let (place, block_store) = (coordinator.place_of(partition, Spread::Majorities), coordinator.replica.block_store());
+    let place = coordinator.place_of(partition, Spread::Majorities);
+    let block_store = coordinator.replica.block_store();
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
     let previous_version = VersionId(u128::from_be_bytes(version.0).saturating_sub(1).to_be_bytes());
     let mut replied = vec![coordinator.me()];

@@ -53,7 +53,8 @@ async fn collect_ranges(
     before_ms: u64,
     purged: &mut u64,
 ) -> Result<(), CollectError> {
-    let (replica, client) = (&coordinator.replica, &ItemClient::new(coordinator));
+    let replica = &coordinator.replica;
+    let client = &ItemClient::new(coordinator);
     let mut deleted = Vec::new();
     while let Some(Range { start, end }) = ranges.pop() {
         let context = coordinator.place_of(partition, Spread::Majorities).sync_context();

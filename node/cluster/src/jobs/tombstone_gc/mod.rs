@@ -158,7 +158,8 @@ impl TombstoneGc {
 
     /// Purges the old tombstones of a partition's rows and K2V items.
     async fn collect(&mut self, partition: Partition) -> Result<Progress, CellsError> {
-        let (coordinator, until_us) = (self.coordinator.clone(), self.until_us(partition));
+        let coordinator = self.coordinator.clone();
+        let until_us = self.until_us(partition);
         if let Err(error) = items::collect(&coordinator, partition, until_us / 1000, &mut self.counts.tombstones).await
         {
             tracing::debug!(?partition, %error, "cannot purge deleted K2V items; this will be retried");
@@ -174,7 +175,8 @@ impl TombstoneGc {
         if let Err(progress) = self.stalled.check(partition, &attempt) {
             return Ok(progress);
         }
-        let (attempted_before, purged_before) = (self.attempted_rows, self.counts.tombstones);
+        let attempted_before = self.attempted_rows;
+        let purged_before = self.counts.tombstones;
         let tracked = &coordinator.replica.cells().row_tombstones;
         let ranges = tracked.take_due(partition, until_us);
         let mut result = Ok(Progress::Finished);
@@ -210,12 +212,14 @@ impl TombstoneGc {
         ranges: &[Range<RowKey>],
     ) -> Result<Progress, CellsError> {
         let coordinator = self.coordinator.clone();
-        let (cells, max_bytes) = (coordinator.replica.cells(), coordinator.limits.scan_max_bytes);
+        let cells = coordinator.replica.cells();
+        let max_bytes = coordinator.limits.scan_max_bytes;
         let table_end = successor(table).expect("a table's tag is below 0xff");
         // Short ranges are combined into one page.
         let mut page = Vec::new();
         for range in ranges {
-            let (mut from, end) = (range.start.as_slice().max(table).to_vec(), (&range.end).min(&table_end));
+            let mut from = range.start.as_slice().max(table).to_vec();
+            let end = (&range.end).min(&table_end);
             while from < *end {
                 let permit = coordinator.replica.disk_permit().await;
                 let found = cells.scan_intact(epoch, &from, end, REQUEST_MAX_ROWS - page.len(), max_bytes)?;

@@ -43,9 +43,11 @@ enum Outcome {
 /// Runs forever.
 #[boxed]
 pub(super) async fn run(coordinator: &Coordinator) {
-    let (recovery, requests) = (&coordinator.recovery, &coordinator.replica.repairs().workers.usage_scan);
+    let recovery = &coordinator.recovery;
+    let requests = &coordinator.replica.repairs().workers.usage_scan;
     let mut changes = coordinator.layouts().changes();
-    let (mut runner, mut is_requested) = (Runner::new(coordinator), false);
+    let mut runner = Runner::new(coordinator);
+    let mut is_requested = false;
     loop {
         let is_due = is_requested || recovery.usage_scan().cleaned < recovery.now().forced;
         tokio::select! {
@@ -91,7 +93,8 @@ async fn restore_and_clean(coordinator: &Coordinator) -> Outcome {
     progress.begin(0);
     let mut damaged = partitions_awaiting_references(coordinator);
     damaged.retain(|partition| coordinator.replica.is_block_partition(*partition));
-    let (mut outcome, mut after) = (Outcome::Cleaned, None);
+    let mut outcome = Outcome::Cleaned;
+    let mut after = None;
     while outcome != Outcome::Failed {
         // A failing disk must not keep the references of the other blocks from being restored.
         let (files, next) = unreferenced_files(coordinator, after).await.unwrap_or_else(|error| {
@@ -161,7 +164,8 @@ async fn decide_files(
     if !may_remove_files::<NodeRules>(started.forced, coordinator.recovery.usage_scan().cleaned) {
         return if has_restored_all { Outcome::Cleaned } else { Outcome::Restored };
     }
-    let (store, mut removed) = (coordinator.replica.block_store(), 0_u64);
+    let store = coordinator.replica.block_store();
+    let mut removed = 0_u64;
     let is_proven = is_audited && has_restored_all && evidence.proves_unused::<NodeRules>();
     let mut outcome = Outcome::Cleaned;
     // A retained file needs no proof, because only an operator's command frees it.

@@ -89,7 +89,8 @@ impl<'a> Scan<'a> {
     }
 
     async fn relocation_counts(&self) -> BTreeMap<NodeId, RelocationCount> {
-        let (coordinator, place) = (self.coordinator, &self.coordinator.place(&Placement::System));
+        let coordinator = self.coordinator;
+        let place = &self.coordinator.place(&Placement::System);
         let query = |node| async move {
             let reply = coordinator.call_handover(node, place, HandoverRequest::Relocations, Bytes::new());
             Some((node, decode(&reply.await?).ok()?))
@@ -102,7 +103,8 @@ impl<'a> Scan<'a> {
     #[boxed]
     async fn scan_partition(&self, partition: Partition) -> (ReplicaSets, BTreeSet<NodeId>) {
         loop {
-            let (place, mut scanned) = (self.coordinator.place_of(partition, Spread::Majorities), BTreeSet::new());
+            let place = self.coordinator.place_of(partition, Spread::Majorities);
+            let mut scanned = BTreeSet::new();
             // The replicas have the same uses, so only the first one causes work.
             for node in self.coordinator.nearest_first(place.sets.members()) {
                 scanned.extend(self.scan_replica(&place, node).await.map(|()| node));
@@ -139,7 +141,8 @@ impl<'a> Scan<'a> {
     }
 
     async fn request_page(&self, place: &Place, node: NodeId, from: RowKey) -> Option<UsagePage> {
-        let (coordinator, mut delays_s) = (self.coordinator, RETRY_DELAYS_S.into_iter());
+        let coordinator = self.coordinator;
+        let mut delays_s = RETRY_DELAYS_S.into_iter();
         loop {
             let request = HandoverRequest::Usage(from.clone(), self.wanted.clone());
             if let Some(reply) = coordinator.call_handover(node, place, request, Bytes::new()).await {
@@ -158,7 +161,8 @@ impl<'a> Scan<'a> {
 
     /// Restores the reference for one use, if this node is missing it and could delete a file of the block.
     async fn check(&self, usage: &BlockUse, block: Block) -> Result<(), BlockStoreError> {
-        let (replica, store) = (&self.coordinator.replica, self.coordinator.replica.block_store());
+        let replica = &self.coordinator.replica;
+        let store = self.coordinator.replica.block_store();
         let search = (self.files).binary_search_by(|file| common_prefix(file).cmp(common_prefix(&block.name)));
         let was_unreferenced = search.is_ok();
         let permanent =

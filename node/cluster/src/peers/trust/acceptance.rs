@@ -205,7 +205,8 @@ impl PeerTrust {
     pub fn refuse(&self, peer: PeerId, missing: u64) {
         let is_duplicate = {
             let mut state = self.state();
-            let (was_accepted, opened_at) = (state.accepted_by.contains(&peer), state.opened_at);
+            let was_accepted = state.accepted_by.contains(&peer);
+            let opened_at = state.opened_at;
             let Some(explanation) = state.refusal.record_rejection(peer, missing, opened_at, was_accepted) else {
                 return;
             };

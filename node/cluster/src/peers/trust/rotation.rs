@@ -71,7 +71,8 @@ impl PeerTrust {
         let peers = self.state().others.clone();
         self.add_peers(peers);
         if self.peer_logs().is_persistent() {
-            let (logs, env) = (Arc::downgrade(&self.peer_logs), self.env.clone());
+            let logs = Arc::downgrade(&self.peer_logs);
+            let env = self.env.clone();
             self.env.spawner.spawn("remember", Box::pin(persist_periodically(logs, env, interval)));
         }
     }
@@ -150,10 +151,13 @@ pub fn idle_interval(interval: Duration, peers: usize) -> Duration {
 async fn greet_peer(trust: Weak<PeerTrust>, greeter: Greeter, peer: PeerId, position: u32, prompts: Arc<Prompts>) {
     let mut schedule = Schedule { interval: greeter.interval, position, failures: 0 };
     // The start of the last successful greeting.
-    let (mut greeted_at, mut is_prompted) = (Duration::ZERO, true);
+    let mut greeted_at = Duration::ZERO;
+    let mut is_prompted = true;
     while let (Some(trust), Some(network)) = (trust.upgrade(), greeter.network.upgrade()) {
-        let (clock, peers) = (trust.env.clock.clone(), trust.greeted.lock().len());
-        let (now, commits) = (clock.monotonic(), (greeter.commits)());
+        let clock = trust.env.clock.clone();
+        let peers = trust.greeted.lock().len();
+        let now = clock.monotonic();
+        let commits = (greeter.commits)();
         let is_active = trust.was_active_since(greeted_at, commits, greeter.interval);
         let is_accepted = |trust: &PeerTrust| trust.state().is_current_for(peer);
         let has_unreported_commits = commits > trust.state().last_report(peer).commits;

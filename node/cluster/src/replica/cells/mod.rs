@@ -192,9 +192,12 @@ impl Cells {
             Some(to) => physical(HEADS, epoch, to),
             None => end_of(&physical(HEADS, epoch, &[])),
         };
-        let (step, max_rows) = (limit.saturating_add(1), limit.saturating_add(V::UNCOUNTED_MAX_ROWS));
-        let (mut cells, mut written_at) = (Vec::new(), Position::default());
-        let (mut counted, mut bytes) = (0_usize, 0_usize);
+        let step = limit.saturating_add(1);
+        let max_rows = limit.saturating_add(V::UNCOUNTED_MAX_ROWS);
+        let mut cells = Vec::new();
+        let mut written_at = Position::default();
+        let mut counted = 0_usize;
+        let mut bytes = 0_usize;
         loop {
             let page = self.rows.scan(&start, &end, step)?;
             written_at = written_at.max(page.written_at);
@@ -223,7 +226,8 @@ impl Cells {
 
     /// The keys of at most `limit` rows of a range, including corrupt rows.
     pub fn keys(&self, epoch: PartitionEpoch, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<RowKey>, CellsError> {
-        let (from, to) = (physical(HEADS, epoch, from), physical(HEADS, epoch, to));
+        let from = physical(HEADS, epoch, from);
+        let to = physical(HEADS, epoch, to);
         let keys = self.rows.keys(&from, &to, limit)?.value;
         Ok(keys.iter().map(|key| key[PREFIX_BYTES..].to_vec()).collect())
     }

@@ -47,7 +47,8 @@ impl Cells {
         let end = to.map_or_else(|| end_of(&physical(HEADS, epoch, &[])), |to| physical(HEADS, epoch, to));
         let Versioned { value, mut written_at } = self.rows.keys(&start, &end, limit + 1)?;
         let mut keys = value.iter().map(|key| key[PREFIX_BYTES..].to_vec());
-        let (mut cells, mut bytes) = (Vec::new(), 0);
+        let mut cells = Vec::new();
+        let mut bytes = 0;
         while cells.len() < limit
             && bytes <= max_bytes
             && let Some(key) = keys.next()

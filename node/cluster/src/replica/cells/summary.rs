@@ -68,7 +68,9 @@ impl Listable for Row {
     }
 
     fn call(span: &Span) -> Call {
-        let (from, to, gate) = (span.from.clone(), span.to.clone(), span.gate.clone());
+        let from = span.from.clone();
+        let to = span.to.clone();
+        let gate = span.gate.clone();
         let limit = span.replica_limit();
         Call::Scan { from, to, limit, gate }
     }
@@ -112,7 +114,9 @@ impl Listable for Summary {
     }
 
     fn call(span: &Span) -> Call {
-        let (from, to, gate) = (span.from.clone(), span.to.clone(), span.gate.clone());
+        let from = span.from.clone();
+        let to = span.to.clone();
+        let gate = span.gate.clone();
         let limit = span.replica_limit();
         Call::Summarize { from, to, limit, gate }
     }

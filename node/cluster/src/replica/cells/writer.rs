@@ -252,7 +252,9 @@ impl<'a> Writer<'a> {
 
     /// Removes rows that have moved to another shard, without tombstones.
     pub(in crate::replica) fn remove(&mut self, epoch: PartitionEpoch, keys: &[RowKey]) -> Result<(), CellsError> {
-        let (mut removed, mut changes, absent) = (Vec::with_capacity(keys.len()), Batch::new(), Cell::default());
+        let mut removed = Vec::with_capacity(keys.len());
+        let mut changes = Batch::new();
+        let absent = Cell::default();
         for key in keys {
             let (before, has_body) = match self.cells.load(epoch, key, Fetch::Metadata) {
                 // The totals are discarded, so that a recount corrects the digests and counters.
@@ -332,7 +334,8 @@ impl<'a> Writer<'a> {
         me: NodeId,
         now_us: u64,
     ) -> Option<Versioned<RowSum>> {
-        let (totals, periods) = (self.state.totals.get_mut(&epoch)?, self.cells.periods);
+        let totals = self.state.totals.get_mut(&epoch)?;
+        let periods = self.cells.periods;
         if totals.has_merged_since(periods.compared_since(now_us)) {
             self.state.totals.remove(&epoch);
             return None;
@@ -350,7 +353,8 @@ impl<'a> Writer<'a> {
 
     /// Advances the scan that computes or verifies an epoch's totals by one step.
     pub fn advance_scan(&mut self, epoch: PartitionEpoch, now_us: u64) -> Result<ScanProgress, CellsError> {
-        let (cells, periods) = (self.cells, self.cells.periods);
+        let cells = self.cells;
+        let periods = self.cells.periods;
         // The last step cannot be repeated, so the counters that it needs are loaded first. It reports their errors.
         let _ = self.counters(epoch, &[]);
         cold::check()?;

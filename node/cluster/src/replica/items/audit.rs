@@ -167,7 +167,8 @@ impl ItemWriter<'_> {
     }
 
     fn audit_page(&mut self, found_damage: &mut bool) -> Result<AuditStep, CellsError> {
-        let (from, mut step) = (self.state.audit.next.clone(), AuditStep::default());
+        let from = self.state.audit.next.clone();
+        let mut step = AuditStep::default();
         let mut page = self.tables.page(&from, None, STEP_ITEMS)?.value;
         for (key, loaded) in &page.items {
             if loaded.is_corrupt || !loaded.rows.lost().is_empty() {
@@ -184,7 +185,8 @@ impl ItemWriter<'_> {
         }
         // Counting the page cannot be repeated, so the sums that it is compared with are read first.
         let next = page.next.as_deref();
-        let (partition_end, bucket_end) = (next.map(partition_prefix_of), next.map(bucket_prefix_of));
+        let partition_end = next.map(partition_prefix_of);
+        let bucket_end = next.map(bucket_prefix_of);
         let partition_sums = self.stored_sums(PARTITION_KEY_SUMS, partition_prefix_of(&from), partition_end)?;
         let bucket_sums = self.stored_sums(BUCKET_ITEM_SUMS, bucket_prefix_of(&from), bucket_end)?;
         cold::check()?;
@@ -248,7 +250,8 @@ impl ItemWriter<'_> {
         self.remove_from_vector(dots)?;
         let mut item = self.tables.item(key)?.value.item;
         item.entries.retain(|dot, _| !dots.contains(dot));
-        let (put, delete) = (BTreeMap::new(), dots.to_vec());
+        let put = BTreeMap::new();
+        let delete = dots.to_vec();
         let items = vec![(key.clone(), ItemChange { item, put, delete })];
         self.commit(&causal::Batch { items, ..Default::default() }, SpaceClass::Upkeep)
     }

@@ -126,12 +126,14 @@ pub(crate) struct ItemResponse {
 
 impl ItemResponse {
     pub(crate) fn served(call_reply: CallReply, reply: ItemReply) -> Self {
-        let (reply, fault) = (Some(reply), None);
+        let reply = Some(reply);
+        let fault = None;
         ItemResponse { is_corrupt: false, call_reply, reply, fault }
     }
 
     pub(crate) fn rejected((call_reply, body): ReplyWithBody) -> Self {
-        let (reply, fault) = (None, StorageFault::decode(&body));
+        let reply = None;
+        let fault = StorageFault::decode(&body);
         ItemResponse { is_corrupt: body == CORRUPT_ROW, call_reply, reply, fault }
     }
 

@@ -216,7 +216,9 @@ impl ItemReplica<'_> {
     fn read_item(&self, context: RequestContext, key: &[u8], request: &Request<Blob>) -> Result<Served, ReplicaError> {
         self.reading_items(context, |tables| {
             let Versioned { value, written_at } = tables.item(key)?;
-            let (me, item, values) = (self.replica.layouts.now().peer.me, value.item, BTreeMap::new());
+            let me = self.replica.layouts.now().peer.me;
+            let item = value.item;
+            let values = BTreeMap::new();
             let mut rows = ItemRows { item, values };
             tables.load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
             (self.tracer(tables.epoch)).record(|| ReplicaEvent::Read(key.to_vec(), rows.item.clone()));
@@ -233,7 +235,8 @@ impl ItemReplica<'_> {
         watch: Option<WatchId>,
     ) -> Result<Served, ReplicaError> {
         self.writing_items(context, |writer| {
-            let (me, gate) = (self.replica.layouts.now().peer.me, self.item_gate(writer.tables, bucket_in(key))?);
+            let me = self.replica.layouts.now().peer.me;
+            let gate = self.item_gate(writer.tables, bucket_in(key))?;
             let mut rows = writer.tables.rows_of(key)?;
             (writer.tables).load_values(key, &mut rows, |dot| request.needs_bytes(me, dot))?;
             cold::check()?;
@@ -279,7 +282,9 @@ impl ItemReplica<'_> {
     async fn cancel_unstored(&self, context: RequestContext, request: &Request<Blob>) -> Result<Served, ReplicaError> {
         self.replica.cells.ready().await?;
         self.update_items(context, |writer| {
-            let (key, rows, gate) = (NO_ITEM.to_vec(), ItemRows::<Blob>::default(), Gate::Open);
+            let key = NO_ITEM.to_vec();
+            let rows = ItemRows::<Blob>::default();
+            let gate = Gate::Open;
             let (response, batch) =
                 (writer.state.replica).serve::<_, NodeRules>(&key, &rows, gate, request, &ContentDigests::new());
             writer.record_rule(&writer.state.replica, &batch, || Rule::Serve {
@@ -298,7 +303,8 @@ impl ItemReplica<'_> {
 
     fn occupancy(&self, context: RequestContext, bucket: BucketId) -> Result<Served, ReplicaError> {
         self.reading_items(context, |tables| {
-            let (gate, sums) = (self.item_gate(tables, bucket)?, self.item_sums(tables.epoch, bucket)?);
+            let gate = self.item_gate(tables, bucket)?;
+            let sums = self.item_sums(tables.epoch, bucket)?;
             let reply = ItemReply::Occupancy(Occupancy {
                 gate: gate.value,
                 has_live_value: sums.value.totals.counts.entries != 0,

@@ -40,7 +40,8 @@ impl Snapshot {
     pub(crate) fn request(&self) -> PullRequest {
         let mut digests: Vec<u64> = self.page.items.values().filter_map(LoadedItem::digest).collect();
         digests.sort_unstable();
-        let (from, to) = (self.from.clone(), self.page.next.clone());
+        let from = self.from.clone();
+        let to = self.page.next.clone();
         PullRequest { from, to, digests }
     }
 
@@ -89,7 +90,8 @@ impl ItemReplica<'_> {
         context: RequestContext,
     ) -> Result<Option<Versioned<VersionVector>>, ReplicaError> {
         self.writing_items(context, |writer| {
-            let (value, written_at) = (writer.state.replica.vector().clone(), writer.state.written_at);
+            let value = writer.state.replica.vector().clone();
+            let written_at = writer.state.written_at;
             Ok((!writer.state.needs_sync).then_some(Versioned { value, written_at }))
         })
     }
@@ -163,7 +165,8 @@ impl ItemReplica<'_> {
         let for_content =
             if self.replica.is_syncing(context.partition) { SpaceClass::Migration } else { SpaceClass::New };
         self.update_items(context, |writer| {
-            let (mut own_items, mut next) = (BTreeMap::new(), Some(snapshot.from.clone()));
+            let mut own_items = BTreeMap::new();
+            let mut next = Some(snapshot.from.clone());
             while let Some(from) = next {
                 let mut loaded = writer.tables.page(&from, page.bound.as_deref(), PAGE_ITEMS)?.value;
                 own_items.append(&mut loaded.items);
@@ -307,7 +310,8 @@ fn export(
 ) -> Result<PulledItems, CellsError> {
     let LoadedPage { items, next } = tables.page(&request.from, request.to.as_deref(), limit)?.value;
     let mut page = SourcePage { rows: BTreeMap::new(), bound: next.or_else(|| request.to.clone()), generation: 0 };
-    let (mut omitted, mut bytes) = (Vec::new(), 0);
+    let mut omitted = Vec::new();
+    let mut bytes = 0;
     for (key, mut loaded) in items {
         if let Some(digest) = loaded.digest().filter(|digest| request.digests.binary_search(digest).is_ok()) {
             omitted.push(digest);

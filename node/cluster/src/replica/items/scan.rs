@@ -33,7 +33,8 @@ impl ItemReplica<'_> {
         limit: usize,
     ) -> Result<Served, ReplicaError> {
         let range = &request.range;
-        let (mut vector, mut vector_at) = (VersionVector::default(), Position::default());
+        let mut vector = VersionVector::default();
+        let mut vector_at = Position::default();
         if let Some(since) = &request.since {
             let from_log = self.writing_items(context, |writer| {
                 (vector, vector_at) = (writer.state.replica.vector().clone(), writer.state.written_at);
@@ -73,9 +74,11 @@ impl ItemReplica<'_> {
         rows: Versioned<Vec<(Bytes, Bytes)>>,
         next: Option<RowKey>,
     ) -> Result<Served, CellsError> {
-        let (range, since) = (&request.range, request.since.as_ref());
+        let range = &request.range;
+        let since = request.since.as_ref();
         let mut bound = next.map(|key| range.directed(&key));
-        let (mut items, mut bytes) = (Vec::<(Bytes, Vec<Value<Blob>>)>::new(), 0);
+        let mut items = Vec::<(Bytes, Vec<Value<Blob>>)>::new();
+        let mut bytes = 0;
         for (key, row) in rows.value {
             let item = decode::<StoredItem>(&row)?.item;
             let dots = item.entries.keys().copied();

@@ -56,7 +56,8 @@ impl Sums {
     }
 
     fn combine(self, other: Sums, operation: fn(u64, u64) -> u64) -> Self {
-        let (a, b) = (self.totals.counts, other.totals.counts);
+        let a = self.totals.counts;
+        let b = other.totals.counts;
         let counts = Counts {
             entries: operation(a.entries, b.entries),
             conflicts: operation(a.conflicts, b.conflicts),

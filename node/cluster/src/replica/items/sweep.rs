@@ -47,12 +47,14 @@ impl ItemReplica<'_> {
         before_ms: u64,
     ) -> Result<SweepPage, ReplicaError> {
         let find_candidates = |tables: Tables<'_>| -> Result<_, CellsError> {
-            let (mut page, mut with_early_dots) = (SweepPage::default(), Vec::new());
+            let mut page = SweepPage::default();
+            let mut with_early_dots = Vec::new();
             let LoadedPage { items, next } = tables.page(from, Some(to), STEP_ITEMS)?.value;
             page.next = next;
             let mut last_gate = None;
             for (key, loaded) in items {
-                let (bucket, item) = (bucket_in(&key), &loaded.rows.item);
+                let bucket = bucket_in(&key);
+                let item = &loaded.rows.item;
                 let gate = match last_gate {
                     Some((last, gate)) if last == bucket => gate,
                     Some(_) | None => self.item_gate(tables, bucket)?.value.gate,

@@ -83,7 +83,8 @@ impl Tables<'_> {
     }
 
     pub(super) fn run_key(self, run: &Run) -> Bytes {
-        let (by, number) = (run.by, run.first);
+        let by = run.by;
+        let number = run.first;
         self.key(ITEM_VECTORS, &dot_bytes(Dot { by, number }))
     }
 
@@ -228,7 +229,8 @@ impl Tables<'_> {
     ) -> Result<(), CellsError> {
         let mut scanned = Vec::new();
         if let (Some((first, _)), Some((last, _)), true) = (items.first(), items.last(), is_dense) {
-            let (start, end) = (self.key(ITEM_VALUES, first), end_of(&self.key(ITEM_VALUES, last)));
+            let start = self.key(ITEM_VALUES, first);
+            let end = end_of(&self.key(ITEM_VALUES, last));
             scanned = self.rows.scan(&start, &end, items.iter().map(|(_, values)| values.len()).sum())?.value;
         }
         let mut scanned = scanned.into_iter();
@@ -274,7 +276,8 @@ impl Tables<'_> {
     pub(super) fn replica(self) -> Result<Versioned<causal::Replica<RowKey>>, CellsError> {
         let (start, end) = self.bounds(ITEM_VECTORS, &[], None);
         let Versioned { value, written_at } = self.rows.scan(&start, &end, usize::MAX)?;
-        let (mut runs, mut generation) = (Vec::new(), 0);
+        let mut runs = Vec::new();
+        let mut generation = 0;
         for (key, row) in value {
             match (split_value_key(&key), decode(&row)) {
                 (Some((_, Dot { by, number: first })), Ok(last)) => runs.push(Run { by, first, last }),
@@ -300,7 +303,8 @@ fn dot_bytes(dot: Dot) -> [u8; DOT_BYTES] {
 pub(crate) fn split_value_key(physical_key: &[u8]) -> Option<(&[u8], Dot)> {
     let (key, dot) = physical_key.get(PREFIX_BYTES..)?.split_last_chunk::<DOT_BYTES>()?;
     let dot = u128::from_be_bytes(*dot);
-    let (by, number) = (Incarnation((dot >> 64) as u64), dot as u64);
+    let by = Incarnation((dot >> 64) as u64);
+    let number = dot as u64;
     Some((key, Dot { by, number }))
 }
 

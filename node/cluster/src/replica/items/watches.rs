@@ -180,7 +180,8 @@ impl Table {
 
     /// Fires the watches that are too old, or were registered under an older view.
     fn fire_stale(&mut self, session: u64, env: &Env, snapshot: &LayoutSnapshot) {
-        let (now, state) = (env.clock.monotonic(), self.session(session, env));
+        let now = env.clock.monotonic();
+        let state = self.session(session, env);
         if state.checked.1 == snapshot.written_at && now < state.checked.0 + EXPIRY_INTERVAL {
             return;
         }
@@ -216,7 +217,8 @@ impl ItemReplica<'_> {
 
     /// Waits until a watch of the session has fired, or the request's time is over.
     pub async fn listen(&self, listen: Listen) -> Fired {
-        let (watches, session) = (&self.replica.items.watches, listen.session);
+        let watches = &self.replica.items.watches;
+        let session = listen.session;
         let wakeup = {
             let mut table = watches.table();
             table.discard_idle_sessions(self.replica.env.clock.monotonic());
@@ -227,7 +229,8 @@ impl ItemReplica<'_> {
         let fired = || {
             let mut table = watches.table();
             let Session { nonce, fired, .. } = table.session(session, &self.replica.env);
-            let (nonce, watches) = (*nonce, fired.iter().copied().take(LISTED_MAX).collect());
+            let nonce = *nonce;
+            let watches = fired.iter().copied().take(LISTED_MAX).collect();
             Fired { nonce, watches }
         };
         let waiting = async {

@@ -83,7 +83,8 @@ impl ItemWriter<'_> {
 
     /// Does everything that a commit of this batch needs the disk for, and so can [miss](trellis_storage::cold).
     pub(super) fn stage(&self, batch: &causal::Batch<RowKey, Blob>) -> Result<StagedItems, CellsError> {
-        let (mut changes, mut deltas) = (Batch::new(), Vec::with_capacity(batch.items.len()));
+        let mut changes = Batch::new();
+        let mut deltas = Vec::with_capacity(batch.items.len());
         if !batch.is_empty() {
             changes.reserve(8);
             for (key, change) in &batch.items {
@@ -141,7 +142,8 @@ impl ItemWriter<'_> {
 
     /// Writes the vector and the generation again, from memory.
     pub(super) fn rewrite_vector(&mut self) -> Result<(), CellsError> {
-        let (replica, tables) = (&self.state.replica, self.tables);
+        let replica = &self.state.replica;
+        let tables = self.tables;
         let runs = replica.vector().runs().iter();
         let mut changes: Batch = runs.map(|run| put_run(tables, run)).collect();
         changes.push((tables.key(ITEM_VECTORS, &[]), Change::Put(encode(&replica.generation()))));
@@ -150,7 +152,8 @@ impl ItemWriter<'_> {
 
     /// Removes dots from the vector. This raises the generation, and so restarts the syncs to and from this replica.
     pub(super) fn remove_from_vector(&mut self, dots: &[Dot]) -> Result<(), CellsError> {
-        let (mut vector, generation) = (self.state.replica.vector().clone(), self.state.replica.generation() + 1);
+        let mut vector = self.state.replica.vector().clone();
+        let generation = self.state.replica.generation() + 1;
         dots.iter().for_each(|dot| vector.remove(*dot));
         let mut changes = BTreeMap::from([(self.tables.key(ITEM_VECTORS, &[]), Change::Put(encode(&generation)))]);
         for by in dots.iter().map(|dot| dot.by) {

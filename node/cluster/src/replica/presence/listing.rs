@@ -37,7 +37,8 @@ impl Digests<'_> {
         partition: Partition,
         references: u64,
     ) -> Result<Option<ListedPartition>, BlocksError> {
-        let (repairs, clock) = (self.replica.repairs(), &self.replica.env.clock);
+        let repairs = self.replica.repairs();
+        let clock = &self.replica.env.clock;
         if !self.can_list(references) {
             repairs.disk_scans.leave_listing(partition);
             return Ok(None);
@@ -45,7 +46,8 @@ impl Digests<'_> {
         let _wait = repairs.disk_scans.wait_for_listing();
         loop {
             let mut current = self.replica.scan_locks.listing.lock().await;
-            let (all, now) = (self.replica.partitions_of_blocks(), clock.monotonic());
+            let all = self.replica.partitions_of_blocks();
+            let now = clock.monotonic();
             let listing = match repairs.disk_scans.decide_listing(partition, &all, now) {
                 ListingDecision::Ready(listed) => return Ok(Some(listed)),
                 ListingDecision::Skip => return Ok(None),
@@ -103,7 +105,8 @@ impl Digests<'_> {
         let Some(listed) = progress.listed.as_mut().filter(|listed| listed.mean_bytes.is_none()) else {
             return Ok(());
         };
-        let (block_store, clock) = (self.replica.block_store(), &self.replica.env.clock);
+        let block_store = self.replica.block_store();
+        let clock = &self.replica.env.clock;
         let share = SAMPLES / self.replica.partitions_of_blocks().len().max(1);
         let count = share.min((references / REFERENCES_PER_SAMPLE) as usize).clamp(1, STEP_REFERENCES);
         let _lock = self.replica.scan_locks.step.lock().await;

@@ -83,7 +83,8 @@ impl RowReplica<'_> {
         call: AbridgedCall,
         reply: CallReply,
     ) -> ReplyWithBody {
-        let (AbridgedCall(call, abridgement), (mut reply, body)) = (call, incomplete::wrap(reply));
+        let AbridgedCall(call, abridgement) = call;
+        let (mut reply, body) = incomplete::wrap(reply);
         let mut omitted = self.replica.omit_dead_rows(match (abridgement, &mut reply) {
             (Abridgement::KnownRuns(known), CallReply::Pulled(page)) => {
                 let omitted = known_runs::omit(&mut page.rows, &known);
@@ -121,7 +122,8 @@ impl RowReplica<'_> {
         let Call::Scan { to, limit, .. } = call else {
             return None;
         };
-        let ((mut page, mut omitted), limit) = (first, self.replica.pull_limit(*limit));
+        let (mut page, mut omitted) = first;
+        let limit = self.replica.pull_limit(*limit);
         for _ in 0..EXTENSION_MAX_PAGES {
             let has_space = page.rows.len() < limit && omitted.count < EXTENSION_MAX_ROWS;
             let Some(from) = page.bound.clone().filter(|_| has_space) else {

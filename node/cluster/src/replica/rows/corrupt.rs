@@ -261,7 +261,8 @@ impl RowRepair<'_> {
     ) -> Result<(), CellsError> {
         let mut rows = self.replica.cells.lock(epoch.partition);
         if self.replica.versions().has_lost_head(epoch, key) {
-            let (promised, accepted) = (value.ballot, Some(value));
+            let promised = value.ballot;
+            let accepted = Some(value);
             let after = Cell { promised, accepted };
             let has_body = body_digest(&after).is_some();
             self.replica.record_replacement(epoch, key);

@@ -29,7 +29,9 @@ pub fn digests(own: &[PulledRow]) -> Vec<RunDigest> {
 /// Removes the runs with these digests from a source's page, and returns their numbers.
 pub fn omit(rows: &mut Vec<PulledRow>, known: &[RunDigest]) -> Vec<usize> {
     let numbers: BTreeMap<RunDigest, usize> = known.iter().copied().zip(0..).collect();
-    let (hashes, mut omitted, mut run_end) = (row_hashes(rows), Vec::new(), 0);
+    let hashes = row_hashes(rows);
+    let mut omitted = Vec::new();
+    let mut run_end = 0;
     for (index, row) in std::mem::take(rows).into_iter().enumerate() {
         if index < run_end {
             continue;

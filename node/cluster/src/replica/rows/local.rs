@@ -65,7 +65,8 @@ impl RowReplica<'_> {
 
     fn start_comparison_locked(&self, partition: Partition) -> Option<StartedComparison> {
         let mut rows = (!self.replica.is_block_partition(partition)).then(|| self.replica.cells.lock(partition))?;
-        let (epoch, started_ms) = (self.replica.epoch(partition)?, self.ledger_ms());
+        let epoch = self.replica.epoch(partition)?;
+        let started_ms = self.ledger_ms();
         let fences = self.replica.shards().fences(epoch).ok()?.into_iter();
         let fences = fences.map(|fence| (fence.shard, fence.version)).collect();
         let ledger = rows.state.ledgers.entry(epoch).or_default();

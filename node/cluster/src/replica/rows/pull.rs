@@ -51,7 +51,8 @@ impl RowReplica<'_> {
         };
         let epoch = self.replica.serve_read(admit).await?;
         let limit = self.replica.pull_limit(limit);
-        let (page_recorder, first) = (self.page_recorder(&context.partition.0.to_be_bytes()), from.clone());
+        let page_recorder = self.page_recorder(&context.partition.0.to_be_bytes());
+        let first = from.clone();
         let range = match extent {
             Extent::Everything => {
                 let max_bytes = self.replica.limits.scan_max_bytes;
@@ -76,7 +77,8 @@ impl RowReplica<'_> {
             && pulled.rows.iter().all(|(_, cell)| *cell != unsettled_row())
         {
             let page = Page { from: &first, limit, cells: &pulled.rows, bound: pulled.bound.as_ref() };
-            let (extent, watermark) = (*extent, pulled.watermark);
+            let extent = *extent;
+            let watermark = pulled.watermark;
             let step = page_recorder.read(admitted, fencing_input, &page, PageOf::Pull { extent, watermark });
             step.into_iter().for_each(|step| page_recorder.record(step));
         }
@@ -102,8 +104,10 @@ impl RowReplica<'_> {
         from: RowKey,
         limit: usize,
     ) -> Result<Versioned<Range>, ReplicaError> {
-        let (mut cells, mut bytes) = (Vec::new(), 0_usize);
-        let (mut bound, mut written_at) = (Some(from), Position::default());
+        let mut cells = Vec::new();
+        let mut bytes = 0_usize;
+        let mut bound = Some(from);
+        let mut written_at = Position::default();
         let deadline = self.replica.reply_deadline();
         'steps: for _ in 0..STEPS_MAX {
             let Some(from) = bound.take() else { break };

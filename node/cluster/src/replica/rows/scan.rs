@@ -98,7 +98,8 @@ impl RowReplica<'_> {
         gate_key: Option<&[u8]>,
     ) -> Result<CallReply, ReplicaError> {
         let page_recorder = self.page_recorder(from);
-        let (limit, max_bytes) = (self.replica.pull_limit(limit), self.replica.limits.scan_max_bytes);
+        let limit = self.replica.pull_limit(limit);
+        let max_bytes = self.replica.limits.scan_max_bytes;
         let read_page = |limit| {
             let (_, admitted) = self.replica.admit_for_row(context, from)?;
             let epoch = PartitionEpoch::of(&admitted);

@@ -101,7 +101,8 @@ impl RowReplica<'_> {
             },
         };
         let deadline = self.replica.env.clock.monotonic() + SCAN_MAX_TIME;
-        let (mut from, mut written_at) = (Bytes::from(range.from.clone()), gate.written_at);
+        let mut from = Bytes::from(range.from.clone());
+        let mut written_at = gate.written_at;
         let bound = loop {
             let read_batch = |limit| Ok(self.read_batch(epoch, request, &from, limit)?);
             let batch = self.replica.serve_page(BATCH_ROWS, read_batch).await?;
@@ -122,7 +123,8 @@ impl RowReplica<'_> {
         let check = || self.replica.versions().leave_range(context, epoch, range);
         self.replica.serve_read(check).await?;
         self.replica.durable(written_at).await?;
-        let (chunks, gate) = (scan.chunker.finish(bound), gate.value.gate);
+        let chunks = scan.chunker.finish(bound);
+        let gate = gate.value.gate;
         Ok(CallReply::Searched(Response { chunks, gate }))
     }
 
@@ -135,11 +137,13 @@ impl RowReplica<'_> {
         limit: usize,
     ) -> Result<Batch, CellsError> {
         let range = &request.range;
-        let (mut bound, mut written_at) = (None::<Bytes>, Position::default());
+        let mut bound = None::<Bytes>;
+        let mut written_at = Position::default();
         let mut read_table = |table: u8, key_prefix: &[u8]| {
             let row = |key: &[u8]| physical(table, epoch, &[key_prefix, key].concat());
             let end = request.end.clone().or_else(|| successor(&range.prefix));
-            let (end, skipped) = (end.map_or_else(|| end_of(&row(&[])), |end| row(&end)), row(&[]).len());
+            let end = end.map_or_else(|| end_of(&row(&[])), |end| row(&end));
+            let skipped = row(&[]).len();
             let mut page = self.replica.cells.rows.scan(&row(from), &end, limit + 1)?;
             page.value.iter_mut().for_each(|(key, _)| key.advance(skipped));
             let next = page.value.get(limit).map(|(key, _)| key.clone());
@@ -169,7 +173,8 @@ impl RowReplica<'_> {
 impl Scan {
     /// Adds the rows of a batch. Returns the key at which the scan stops, if it reaches a limit.
     fn add_batch(&mut self, batch: &Batch) -> Result<Option<RowKey>, DecodeError> {
-        let (mut marks, mut previous) = (batch.marks.iter().peekable(), None);
+        let mut marks = batch.marks.iter().peekable();
+        let mut previous = None;
         for (key, stored) in &batch.rows {
             if previous == Some(key) {
                 continue;
@@ -197,7 +202,8 @@ impl Scan {
 
     /// Accounts for the chunk that ends at `key`. Returns whether the scan has reached a limit, and has made progress.
     fn end_chunk(&mut self, key: &[u8]) -> bool {
-        let (chunk, total) = (std::mem::take(&mut self.chunk), &mut self.earlier);
+        let chunk = std::mem::take(&mut self.chunk);
+        let total = &mut self.earlier;
         total.rows += chunk.rows;
         total.matches += chunk.matches;
         total.bytes += chunk.bytes + 2 * key.len() + ENTRY_BYTES;

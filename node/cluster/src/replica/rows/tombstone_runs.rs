@@ -91,7 +91,8 @@ impl Writer<'_> {
         let mut later = cache.0.range::<RowKey, _>((Bound::Excluded(&from), Bound::Unbounded));
         let end = later.next().map_or(to, |(first, _)| first.min(to));
         let page = self.cells.scan(epoch, &from, Some(end), STEP_ROWS, usize::MAX)?;
-        let (mut tombstones, remaining) = (Tombstones::default(), limit - skipped.tombstones.count);
+        let mut tombstones = Tombstones::default();
+        let remaining = limit - skipped.tombstones.count;
         let cells = page.value.cells.into_iter();
         let mut values = cells.filter_map(|(key, cell)| Some((key, cell.accepted?)));
         let until = values.find_map(|(key, accepted)| (!tombstones.try_add(&key, &accepted, remaining)).then_some(key));

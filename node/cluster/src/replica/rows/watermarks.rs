@@ -105,7 +105,8 @@ impl RowReplica<'_> {
         if keys.len() > REQUEST_MAX_ROWS {
             return Ok(CallReply::Failed);
         }
-        let (mut stamps, mut position) = (Vec::with_capacity(keys.len()), Position::default());
+        let mut stamps = Vec::with_capacity(keys.len());
+        let mut position = Position::default();
         for chunk in keys.chunks(ROWS_UNDER_LOCK) {
             let Some(reported) = self.replica.serve_read(|| self.report_chunk(context, chunk)).await? else {
                 return Ok(CallReply::Failed);
@@ -131,7 +132,8 @@ impl RowReplica<'_> {
         let Some(purge_context) = self.purge_context(context) else {
             return Ok(None);
         };
-        let (mut value, mut written_at) = (Vec::with_capacity(keys.len()), Position::default());
+        let mut value = Vec::with_capacity(keys.len());
+        let mut written_at = Position::default();
         for key in keys {
             let cell = self.replica.cells().load(epoch, key, Fetch::Metadata)?;
             let is_allowed = self.replica.shards().allows_purge(context, epoch, key)?;
@@ -153,7 +155,8 @@ impl RowReplica<'_> {
         if tombstones.len() > REQUEST_MAX_ROWS {
             return Ok(CallReply::Failed);
         }
-        let (mut count, mut position) = (0, Position::default());
+        let mut count = 0;
+        let mut position = Position::default();
         for chunk in tombstones.chunks(ROWS_UNDER_LOCK) {
             let (purged, written_at) = self.replica.serve_read(|| self.purge_chunk(context, chunk)).await?;
             (count, position) = (count + purged, position.max(written_at));
@@ -205,7 +208,8 @@ impl RowReplica<'_> {
             return None;
         }
         let snapshot = self.replica.layouts().now();
-        let (me, knowledge) = (snapshot.peer.me, &snapshot.peer.knowledge);
+        let me = snapshot.peer.me;
+        let knowledge = &snapshot.peer.knowledge;
         let purge_context = PurgeContext {
             view: context.view,
             known_at: snapshot.written_at.0,

@@ -100,7 +100,8 @@ impl ShardReplica<'_> {
     ) -> Result<Versioned<Option<Fence>>, CellsError> {
         // The format is raised before the first fence is stored, so a node without shards needs no lookup.
         if self.replica.rows_format() < SINCE_SHARDS {
-            let (value, written_at) = (None, Position::default());
+            let value = None;
+            let written_at = Position::default();
             return Ok(Versioned { value, written_at });
         }
         let Versioned { value, written_at } = self.replica.cells.load(epoch, &Fence::key(shard), Fetch::Metadata)?;

@@ -86,7 +86,8 @@ impl ShardReplica<'_> {
         from: &[u8],
         to: &[u8],
     ) -> Result<Pulled<RowKey, Row>, ReplicaError> {
-        let (limit, max_bytes) = (self.replica.limits.scan_max_rows, self.replica.limits.scan_max_bytes);
+        let limit = self.replica.limits.scan_max_rows;
+        let max_bytes = self.replica.limits.scan_max_bytes;
         let read_page = |limit| {
             let range = self.replica.cells.scan(epoch, from, Some(to), limit, max_bytes)?;
             let watermark = self.replica.cells.watermark(epoch)?;
@@ -97,7 +98,8 @@ impl ShardReplica<'_> {
         };
         let (range, watermark) = self.replica.serve_page(limit, read_page).await?;
         self.replica.durable(range.written_at.max(watermark.written_at)).await?;
-        let (Range { cells: rows, bound }, watermark) = (range.value, watermark.value.unwrap_or_default());
+        let Range { cells: rows, bound } = range.value;
+        let watermark = watermark.value.unwrap_or_default();
         Ok(Pulled { rows, bound, watermark })
     }
 
@@ -131,7 +133,9 @@ impl ShardReplica<'_> {
         epoch: PartitionEpoch,
         keys: &[RowKey],
     ) -> Result<Vec<Option<Accepted<Row>>>, ReplicaError> {
-        let (mut rows, mut bytes, mut written_at) = (Vec::new(), 0, Position::default());
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut written_at = Position::default();
         for key in keys {
             let accepted = match self.replica.read(|| self.replica.cells.load(epoch, key, Fetch::Full)).await {
                 Err(error) if error.is_corrupt() => None,

@@ -183,7 +183,8 @@ impl Replica {
             target: request.location.target(),
             operation: request.operation,
         };
-        let (epoch, keys) = (epoch_under(&step_request.fencing), Keys::new(request.location, request.gate_key));
+        let epoch = epoch_under(&step_request.fencing);
+        let keys = Keys::new(request.location, request.gate_key);
         let mut stored = StoredKey::new(self, &snapshot, epoch, &keys, lock);
         let recorder = self.recorder().filter(|recorder| recorder.records_step(&keys.row(RowRef::Target)));
         let mut store = RecordingStore::new(&mut stored, recorder.is_some());
@@ -280,7 +281,8 @@ impl Replica {
 
     /// Whether the current row of a key agrees with its version rows. The caller holds the partition's lock.
     pub(super) fn key_agrees(&self, epoch: PartitionEpoch, key: &VersionedKey) -> Result<Versioned<bool>, CellsError> {
-        let (snapshot, keys) = (self.layouts.now(), Keys::new(Location::Key(key), None));
+        let snapshot = self.layouts.now();
+        let keys = Keys::new(Location::Key(key), None);
         let mut stored = StoredKey::new(self, &snapshot, epoch, &keys, Lock::HeldByCaller);
         let value = replica::key_agrees::<_, NodeRules>(&mut stored).map_err(|rejection| stored.error(&rejection))?;
         let written_at = stored.written_at;

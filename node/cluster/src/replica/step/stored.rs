@@ -228,7 +228,8 @@ impl Store for StoredKey<'_> {
             return Ok(None);
         }
         let to = self.keys.versioned().version(VersionId::Stamped(above)).key;
-        let (mut from, mut limit) = (self.first_row(below), SEARCH_ROWS[0]);
+        let mut from = self.first_row(below);
+        let mut limit = SEARCH_ROWS[0];
         let holds_version = |(_, cell): &(Stamp, Cell<Row>)| {
             (cell.accepted.as_ref()).is_some_and(|accepted| accepted.content.live().is_some())
         };
@@ -261,7 +262,9 @@ impl Store for StoredKey<'_> {
     }
 
     fn ceiling(&mut self, row: RowRef) -> Loaded<Stamp> {
-        let (epoch, key, now_us) = (self.epoch, self.keys.row(row), self.replica.env.clock.wall_us());
+        let epoch = self.epoch;
+        let key = self.keys.row(row);
+        let now_us = self.replica.env.clock.wall_us();
         let writer = self.writer().expect("a read does not request the ceiling");
         let ceiling = writer.ceiling_of(epoch, &key, now_us);
         ceiling.map_err(|error| unreadable(error, &mut self.failure))

@@ -41,7 +41,8 @@ impl VersionReplica<'_> {
         let Some((key, RowId::Version(id))) = VersionedKey::of_row(row, 0) else {
             return Ok(());
         };
-        let (mut writer, current) = (self.replica.cells.lock(epoch.partition), key.row(RowId::Current).key);
+        let mut writer = self.replica.cells.lock(epoch.partition);
+        let current = key.row(RowId::Current).key;
         if !self.has_lost_head(epoch, row) || self.has_lost_head(epoch, &current) {
             return Ok(());
         }

@@ -67,7 +67,8 @@ impl VersionReplica<'_> {
         if let Some(bound) = &bound {
             rows.split_off(bound);
         }
-        let (rows, gate) = (rows.into_iter().collect(), gate.value);
+        let rows = rows.into_iter().collect();
+        let gate = gate.value;
         let scanned = Scanned { rows, bound, gate };
         Ok(CurrentPage { scanned, disagreeing })
     }
@@ -90,7 +91,9 @@ impl VersionReplica<'_> {
         self.replica.durable(written_at.max(gate.written_at)).await?;
         let keys = value.keys.into_iter();
         let keys = keys.map(|(key, snapshot)| (key, map_snapshot(snapshot, |object| summarize(&object))));
-        let (keys, bound, gate) = (keys.collect(), value.bound, gate.value.gate);
+        let keys = keys.collect();
+        let bound = value.bound;
+        let gate = gate.value.gate;
         let page = VersionsPage { keys, bound };
         Ok(CallReply::Versions { page, gate })
     }
@@ -130,8 +133,10 @@ impl VersionReplica<'_> {
             self.scan_table::<Row>(epoch, range, BucketId::objects_from, None, limit)?,
         ];
 
-        let (mut keys, mut bounds) = (BTreeMap::<RowKey, KeyRows<Object>>::new(), Vec::new());
-        let (mut written_at, mut cut) = (Position::default(), None);
+        let mut keys = BTreeMap::<RowKey, KeyRows<Object>>::new();
+        let mut bounds = Vec::new();
+        let mut written_at = Position::default();
+        let mut cut = None;
         for table in tables {
             written_at = written_at.max(table.written_at);
             let last = table.value.cells.last().map(|(row, _)| decode(row)).transpose()?;
@@ -203,7 +208,8 @@ impl VersionReplica<'_> {
         /// The maximum number of marks in a page. Each marked key costs the coordinator several round trips.
         const MARKS_MAX: usize = 128;
         let mark = |key: &[u8]| physical(DISAGREEMENTS, epoch, &[&range.bucket.0[..], key].concat());
-        let (from, to) = (mark(&range.from), end_of(&mark(&range.prefix)));
+        let from = mark(&range.from);
+        let to = end_of(&mark(&range.prefix));
         let Versioned { value, written_at } = self.replica.cells.rows.scan(&from, &to, MARKS_MAX + 1)?;
         let object_key = |(mark, _): (bytes::Bytes, _)| mark[PREFIX_BYTES + range.bucket.0.len()..].to_vec();
         let mut keys: Vec<RowKey> = value.into_iter().map(object_key).collect();

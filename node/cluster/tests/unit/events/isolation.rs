@@ -25,7 +25,8 @@ impl Receiver {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let config = WebhookConfig::parse(&format!("{NAME}=http://{}/", listener.local_addr().unwrap())).unwrap();
         let (sender, accepted) = unbounded_channel();
-        let (failed, is_fixed) = (Arc::new(Semaphore::new(0)), Arc::new(AtomicBool::new(false)));
+        let failed = Arc::new(Semaphore::new(0));
+        let is_fixed = Arc::new(AtomicBool::new(false));
         let shared = (sender, failed.clone(), is_fixed.clone());
         let service = service_fn(move |request: Request<Incoming>| {
             let (sender, failed, is_fixed) = shared.clone();
@@ -155,7 +156,8 @@ async fn full_bucket_leaves_capacity_for_others_within_twice_the_limit() {
 
 #[tokio::test]
 async fn dropped_events_stay_dropped_after_a_restart() {
-    let (mut receiver, disk) = (Receiver::start(1_000).await, MemoryDisk::new());
+    let mut receiver = Receiver::start(1_000).await;
+    let disk = MemoryDisk::new();
     let queue = open(&disk, &receiver.config);
     for (time, (bucket, key)) in (0..).zip([("a", "bad"), ("a", "good"), ("b", "bad"), ("b", "bad")]) {
         change_in(&queue, bucket, key, time).await;
@@ -180,7 +182,8 @@ async fn dropped_events_stay_dropped_after_a_restart() {
 
 #[tokio::test]
 async fn events_queued_by_earlier_versions_are_delivered() {
-    let (mut receiver, disk) = (Receiver::start(1_000).await, MemoryDisk::new());
+    let mut receiver = Receiver::start(1_000).await;
+    let disk = MemoryDisk::new();
     let row = |position: &[u64], key: &str| {
         let position = position.iter().flat_map(|part| part.to_be_bytes());
         let value = format!(

@@ -84,9 +84,11 @@ fn start_senders(queues: &[Option<Arc<Queue>>]) {
 async fn serve(listener: TcpListener, rejections: usize, received: UnboundedSender<Received>) {
     let rejections = Arc::new(AtomicUsize::new(rejections));
     while let Ok((stream, _)) = listener.accept().await {
-        let (rejections, received) = (rejections.clone(), received.clone());
+        let rejections = rejections.clone();
+        let received = received.clone();
         let service = service_fn(move |request: Request<Incoming>| {
-            let (rejections, received) = (rejections.clone(), received.clone());
+            let rejections = rejections.clone();
+            let received = received.clone();
             async move {
                 let authorization = request.headers()[AUTHORIZATION].to_str().unwrap().to_owned();
                 let body = request.into_body().collect().await.unwrap().to_bytes();
@@ -161,7 +163,8 @@ async fn next(received: &mut UnboundedReceiver<Received>) -> (String, String) {
 #[tokio::test]
 async fn unavailable_webhook_later_receives_all_events_in_order() {
     const EVENTS: u64 = 60;
-    let (temp_dir, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
+    let temp_dir = tempfile::tempdir().unwrap();
+    let disk = MemoryDisk::new();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/events", listener.local_addr().unwrap());
     let webhook = webhook(url, temp_dir.path(), 1_000);
@@ -182,7 +185,8 @@ async fn unavailable_webhook_later_receives_all_events_in_order() {
     let (sender, mut received) = unbounded_channel();
     spawn(serve(listener, 3, sender));
     start_senders(&[Some(queue.clone())]);
-    let (mut last, mut count) = (BTreeMap::new(), 0);
+    let mut last = BTreeMap::new();
+    let mut count = 0;
     while count < EVENTS {
         let (key, sequencer) = next(&mut received).await;
         let previous = last.insert(key, sequencer.clone());
@@ -229,7 +233,8 @@ async fn changes_of_a_key_are_delivered_in_order_across_nodes() {
 
 #[tokio::test]
 async fn full_queue_discards_and_counts_new_events() {
-    let (temp_dir, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
+    let temp_dir = tempfile::tempdir().unwrap();
+    let disk = MemoryDisk::new();
     let queue = open(&disk, &webhook("http://127.0.0.1:1/".to_owned(), temp_dir.path(), 2));
     for time in 0..5 {
         record_change(&queue, "key", time).await;
@@ -240,7 +245,8 @@ async fn full_queue_discards_and_counts_new_events() {
 
 #[tokio::test]
 async fn change_without_an_outcome_stays_unresolved_across_a_restart() {
-    let (temp_dir, disk) = (tempfile::tempdir().unwrap(), MemoryDisk::new());
+    let temp_dir = tempfile::tempdir().unwrap();
+    let disk = MemoryDisk::new();
     let webhook = webhook("http://127.0.0.1:1/".to_owned(), temp_dir.path(), 10);
     let recipient = || vec![Recipient { target: NAME.to_owned(), rule: "rule".to_owned() }];
     let queue = open(&disk, &webhook);

@@ -23,8 +23,8 @@ fn gossip(from: &AddressBook, to: &mut AddressBook) {
 
 #[test]
 fn moved_node_supersedes_its_old_entry_even_without_its_file() {
-    let (mut book1, book2) =
-        (book(1, StoredContacts::default(), &["one:1"]), book(2, StoredContacts::default(), &["two:2"]));
+    let mut book1 = book(1, StoredContacts::default(), &["one:1"]);
+    let book2 = book(2, StoredContacts::default(), &["two:2"]);
     gossip(&book2, &mut book1);
     assert_eq!(book1.known_peers()[&name(2).key].1, ["two:2", "two:1"], "advertised addresses precede configured ones");
     let unmoved = book(2, book2.to_stored(), &["two:2"]);
@@ -45,8 +45,8 @@ fn moved_node_supersedes_its_old_entry_even_without_its_file() {
 #[test]
 fn duplicate_node_is_detected_but_moved_node_is_not() {
     let mut peer = book(2, StoredContacts::default(), &["two:1"]);
-    let (mut book1, mut copy) =
-        (book(1, StoredContacts::default(), &["one:1"]), book(1, StoredContacts::default(), &["elsewhere:1"]));
+    let mut book1 = book(1, StoredContacts::default(), &["one:1"]);
+    let mut copy = book(1, StoredContacts::default(), &["elsewhere:1"]);
     gossip(&book1, &mut peer);
     gossip(&peer, &mut copy);
     gossip(&copy, &mut peer);
@@ -117,11 +117,9 @@ fn own_and_malformed_addresses_are_rejected() {
 #[test]
 fn unneeded_absent_node_expires_despite_gossip() {
     let mut book1 = book(1, StoredContacts::default(), &["one:1"]);
-    let (book2, book3, book4) = (
-        book(2, StoredContacts::default(), &["two:1"]),
-        book(3, StoredContacts::default(), &["three:1"]),
-        book(4, StoredContacts::default(), &["four:1"]),
-    );
+    let book2 = book(2, StoredContacts::default(), &["two:1"]);
+    let book3 = book(3, StoredContacts::default(), &["three:1"]);
+    let book4 = book(4, StoredContacts::default(), &["four:1"]);
     [&book2, &book3, &book4].iter().for_each(|other| gossip(other, &mut book1));
     book1.introduce(hint(4, "four:2")).unwrap();
     let listed_nodes =
@@ -149,8 +147,8 @@ fn unneeded_absent_node_expires_despite_gossip() {
 #[test]
 fn forgotten_node_stays_forgotten_until_it_runs_again() {
     let mut book1 = book(1, StoredContacts::default(), &["one:1"]);
-    let (mut book2, book3) =
-        (book(2, StoredContacts::default(), &["two:1"]), book(3, StoredContacts::default(), &["three:1"]));
+    let mut book2 = book(2, StoredContacts::default(), &["two:1"]);
+    let book3 = book(3, StoredContacts::default(), &["three:1"]);
     let mut lagging = book(4, StoredContacts::default(), &["four:1"]);
     for other in [&book2, &book3] {
         gossip(other, &mut book1);

@@ -102,7 +102,8 @@ impl Host for Announcer {
     }
 
     fn announcement(&self) -> Option<Bytes> {
-        let (contact, initial_layout) = (self.membership.own_contact(), self.invitations.initial_layout()?);
+        let contact = self.membership.own_contact();
+        let initial_layout = self.invitations.initial_layout()?;
         let announcement = Announcement {
             id: contact.name,
             addresses: contact.addresses,

@@ -118,7 +118,8 @@ fn members_of_two_clusters_are_not_joined() {
 
 #[test]
 fn members_may_differ_in_the_addresses_of_their_layout() {
-    let (own, mut moved) = (new_node(0, 1), created_layout(0));
+    let own = new_node(0, 1);
+    let mut moved = created_layout(0);
     moved.nodes[1].address = "elsewhere:3901".to_owned();
     let replies = [Ok(own.clone()), Ok(member(1, &created_layout(0))), Ok(member(2, &moved))];
     assert!(matches!(decide(&own, &peers(), &replies), Decision::Adopt { members, .. } if members.len() == 2));

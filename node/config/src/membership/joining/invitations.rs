@@ -113,7 +113,8 @@ impl Invitations {
             return Err("the node ID in the request does not match the key of the connection".to_owned());
         }
         let secret = trellis_s3api::object::unhex::<16>(&secret).unwrap_or_default();
-        let (digest, now_ms) = (digest(&secret), self.now_ms());
+        let digest = digest(&secret);
+        let now_ms = self.now_ms();
         let initial_layout =
             self.initial_layout().ok_or_else(|| "the inviting node is still starting; retry in a moment".to_owned())?;
         let mut issued = self.issued.lock();
@@ -136,7 +137,8 @@ impl Invitations {
         invitation.left -= u32::from(is_new);
         invitation.newcomers.retain(|earlier| earlier.id != newcomer.id);
         invitation.newcomers.push(newcomer.clone());
-        let (newcomers, left) = (invitation.newcomers.clone(), invitation.left);
+        let newcomers = invitation.newcomers.clone();
+        let left = invitation.left;
         self.write(&issued).map_err(|error| {
             tracing::warn!(%error, "failed to record the use of an invitation");
             "the inviting node failed to record the new node; see its log for the cause".to_owned()

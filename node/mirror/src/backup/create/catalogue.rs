@@ -106,7 +106,8 @@ impl<L: Listing> Window<L> {
 
     /// Removes the first complete records, of about this size.
     fn take(&mut self, bytes: usize) -> Vec<L::Record> {
-        let (mut records, rest) = (Vec::new(), self.new_bytes.saturating_sub(bytes));
+        let mut records = Vec::new();
+        let rest = self.new_bytes.saturating_sub(bytes);
         while self.new_bytes > rest
             && let Some((_, group)) = self.new.pop_first()
         {
@@ -176,7 +177,8 @@ impl<'a> Catalogue<'a> {
     /// Merges the next range of the base with all listed positions before the following one. Returns whether one follows.
     async fn merge_range<L: Listing>(&mut self, window: &mut Window<L>) -> Result<bool> {
         let backup = self.backup;
-        let (session, table) = (&backup.session, (window.bucket.clone(), L::Record::KIND.to_owned()));
+        let session = &backup.session;
+        let table = (window.bucket.clone(), L::Record::KIND.to_owned());
         if window.new_bytes >= RANGE_BYTES / 4 {
             self.flush(window, usize::MAX).await?;
         }
@@ -184,7 +186,8 @@ impl<'a> Catalogue<'a> {
         let range = remaining.front().cloned().unwrap_or_default();
         let end = remaining.get(1).map(|next| next[0].label.first.clone());
         let (base_count, base_bytes) = totals(&range);
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         let exceeds_base = |group: &[L::Record]| {
             count += group.len() as u64;
             bytes += group.iter().map(Record::size).sum::<u64>();
@@ -233,13 +236,16 @@ impl<'a> Catalogue<'a> {
     /// Completes listed groups concurrently, and writes the checkpoints that become due.
     async fn complete<L: Listing>(&mut self, window: &mut Window<L>, batch: Vec<Vec<L::Record>>) -> Result<()> {
         let backup = self.backup;
-        let (session, env) = (&backup.session, &backup.session.env);
-        let (mut waiting, mut running) = (batch.into_iter(), stream::FuturesUnordered::new());
+        let session = &backup.session;
+        let env = &backup.session.env;
+        let mut waiting = batch.into_iter();
+        let mut running = stream::FuturesUnordered::new();
         loop {
             while running.len() < session.options.concurrency as usize
                 && let Some(listed) = waiting.next()
             {
-                let (position, count) = (listed[0].position(), listed.len() as u64);
+                let position = listed[0].position();
+                let count = listed.len() as u64;
                 let base = window.old.get(&position).cloned().unwrap_or_default();
                 running.push(
                     window
@@ -280,7 +286,9 @@ impl<'a> Catalogue<'a> {
     /// Writes records as one range.
     async fn write<R: Record>(&self, bucket: &str, records: &[R]) -> Result<Vec<Segment>> {
         let digest = listing_digest(records.iter()).unwrap_or_default();
-        let (mut segments, mut start, mut bytes) = (Vec::new(), 0, 0);
+        let mut segments = Vec::new();
+        let mut start = 0;
+        let mut bytes = 0;
         for (index, record) in records.iter().enumerate() {
             bytes += json_bytes(std::slice::from_ref(record));
             if bytes < SEGMENT_BYTES && index + 1 < records.len() {

@@ -56,8 +56,10 @@ impl Backup {
     }
 
     async fn write_snapshot(&self, source: &Source) -> Result<Summary> {
-        let (session, profile) = (&self.session, &source.profile);
-        let (s3, k2v) = (Client::s3(session, profile)?, Client::k2v(session, profile)?);
+        let session = &self.session;
+        let profile = &source.profile;
+        let s3 = Client::s3(session, profile)?;
+        let k2v = Client::k2v(session, profile)?;
         let names = session.unless_stopped(self.select_buckets(source, &s3)).await?;
         if let Some((client, bucket)) = k2v.as_ref().zip(names.first()) {
             session.unless_stopped(items::check_endpoint(client, bucket)).await?;
@@ -213,7 +215,8 @@ impl Backup {
         if bucket.is_minio() && listing.count > 0 {
             session.lose(Loss::UnlistedKeys, name, None, "a snapshot contains only the listed keys".to_owned());
         }
-        let (has_items, may_have_k2v) = (bucket.has_items, bucket.may_have_k2v());
+        let has_items = bucket.has_items;
+        let may_have_k2v = bucket.may_have_k2v();
 
         session.start_phase(name, Phase::Objects, listing.count);
         let run = catalogue.run.clone();

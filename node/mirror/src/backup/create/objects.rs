@@ -140,7 +140,8 @@ impl Reader {
         let key = versions[0].key.clone();
         let mut known = KnownVersions::default();
         known.extend(base);
-        let (mut index, mut changes) = (0, 0);
+        let mut index = 0;
+        let mut changes = 0;
         while let Some(listed) = versions.get(index) {
             let previous = known.find(listed, &self.bodies, &self.bucket, &self.run).await;
             let is_new = previous.as_ref().is_none_or(|previous| previous.etag.is_none());
@@ -185,7 +186,8 @@ impl Reader {
             session.count(|counts| counts.unchanged += 1);
             return Ok(unchanged);
         }
-        let (mut retry, mut is_first_mismatch) = (0, true);
+        let mut retry = 0;
+        let mut is_first_mismatch = true;
         let stored = loop {
             if listed.etag.is_none() {
                 break listed.clone();
@@ -216,7 +218,9 @@ impl Reader {
         previous: Option<&StoredVersion>,
         is_strict: bool,
     ) -> Result<StoredVersion> {
-        let (bucket, entry, mut stored) = (&self.bucket, listed.entry(), listed.clone());
+        let bucket = &self.bucket;
+        let entry = listed.entry();
+        let mut stored = listed.clone();
         let version = Version { key: &listed.key, entry: &entry };
         let (method, bytes) = if previous.is_some() { (Method::HEAD, 0) } else { (Method::GET, listed.size) };
         let _permit = self.session.stream_permit(bytes).await;
@@ -271,7 +275,8 @@ impl Reader {
         writer: &mut BodyWriter,
         mut verifier: Option<Verifier>,
     ) -> Result<bool> {
-        let (mut offset, mut retry) = (0, 0);
+        let mut offset = 0;
+        let mut retry = 0;
         while offset < version.entry.size {
             let remaining = usize::try_from(version.entry.size - offset).unwrap_or(usize::MAX);
             let mut error = match download.chunk(remaining).await {

@@ -94,7 +94,8 @@ async fn on_thread<T: Send + 'static>(
     name: &str,
     work: impl FnOnce(&Directory, &str) -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let (directory, name) = (Arc::clone(directory), name.to_owned());
+    let directory = Arc::clone(directory);
+    let name = name.to_owned();
     let result = tokio::task::spawn_blocking(move || work(&directory, &name)).await;
     result.map_err(|cause| Error::Other(format!("an access to the repository was interrupted: {cause}")))?
 }
@@ -119,7 +120,8 @@ impl Destination {
                 prefix: format!("{prefix}/").trim_start_matches('/').to_owned(),
             })),
         };
-        let (session, address) = (Arc::clone(session), Arc::new(address.clone()));
+        let session = Arc::clone(session);
+        let address = Arc::new(address.clone());
         Ok(Destination { session, address, backend })
     }
 

@@ -121,7 +121,8 @@ impl Directory {
 
     pub(super) fn put(&self, name: &str, content: &[u8]) -> Result<()> {
         self.require_presence()?;
-        let (path, temporary) = (self.root.join(name), self.root.join(format!("{name}{TEMPORARY}")));
+        let path = self.root.join(name);
+        let temporary = self.root.join(format!("{name}{TEMPORARY}"));
         let write = || -> io::Result<()> {
             let root = fs::metadata(&self.root)?;
             let owner = Owner { user: Some(root.uid()), group: Some(root.gid()) };
@@ -190,7 +191,8 @@ impl Directory {
 
     pub(super) fn delete(&self, name: &str) -> Result<()> {
         self.require_presence()?;
-        let (path, error) = (self.root.join(name), |cause: io::Error| self.error("delete", name, &cause));
+        let path = self.root.join(name);
+        let error = |cause: io::Error| self.error("delete", name, &cause);
         if_found(fs::remove_file(&path)).map_err(error)?;
         if name.starts_with(RECORDS) {
             // A power failure must not bring back a snapshot whose files have been deleted.

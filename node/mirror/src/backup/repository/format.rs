@@ -166,7 +166,8 @@ pub(super) fn encode<T: Serialize>(values: &[T]) -> Result<Vec<u8>> {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(compressed: &[u8]) -> Option<Vec<T>> {
-    let (decoder, mut lines) = (zstd::Decoder::with_buffer(compressed).ok()?, Vec::new());
+    let decoder = zstd::Decoder::with_buffer(compressed).ok()?;
+    let mut lines = Vec::new();
     let size = decoder.take(DECOMPRESSED_MAX_BYTES as u64).read_to_end(&mut lines).ok()?;
     parse_lines(&lines).filter(|_| size < DECOMPRESSED_MAX_BYTES)
 }

@@ -13,7 +13,8 @@ use crate::backup::entry::{Details, Record, StoredItem, StoredVersion, header_ma
 /// Passes bytes to every parser, and panics if one misbehaves. Documents are also parsed without their encryption and
 /// compression, which would reject nearly every mutation.
 pub fn fuzz(data: &[u8]) {
-    let (text, key) = (String::from_utf8_lossy(data), Key([7; 32]));
+    let text = String::from_utf8_lossy(data);
+    let key = Key([7; 32]);
     let _ = (Key::parse(&text), FileId::from_name(&text), parse_record(&text), parse_temporary(&text));
     let _ = (parse_lines::<Header>(data), decode::<Snapshot>(data));
     if let Ok(address) = Address::parse(&text) {

@@ -48,7 +48,8 @@ impl Inventory {
     /// The runs after the newest snapshot that have segments but neither a record nor an ending. No prune leaves this
     /// state, so their snapshots were lost. The records and the endings must have been listed after the files.
     fn lost_runs(&self, records: &Records, endings: &Endings) -> BTreeSet<RunId> {
-        let (mut runs, newest) = (self.runs(), records.snapshots().pop());
+        let mut runs = self.runs();
+        let newest = records.snapshots().pop();
         runs.retain(|run| Some(*run) > newest && records.select(|other, _| other == *run).is_empty());
         runs.retain(|run| !endings.contains(*run));
         runs

@@ -83,11 +83,13 @@ impl Key {
 
     /// Encrypts a file in place.
     pub(super) fn encrypt(&self, env: &Env, name: &str, mut data: Vec<u8>) -> Bytes {
-        let (cipher, length) = (self.cipher(name), data.len());
+        let cipher = self.cipher(name);
+        let length = data.len();
         data.reserve_exact(stored_bytes(length) - length);
         data.resize(stored_bytes(length), 0);
         for index in (0..=length / CHUNK_BYTES).rev() {
-            let (source, target) = (index * CHUNK_BYTES, index * STORED_CHUNK_BYTES);
+            let source = index * CHUNK_BYTES;
+            let target = index * STORED_CHUNK_BYTES;
             let size = CHUNK_BYTES.min(length - source);
             data.copy_within(source..source + size, target + NONCE_LEN);
             let (nonce, rest) = data[target..target + size + OVERHEAD_BYTES].split_at_mut(NONCE_LEN);
@@ -102,12 +104,14 @@ impl Key {
 
     /// Decrypts consecutive chunks, of which the first has the index `first`. A corrupt chunk is `None`.
     pub(super) fn decrypt_chunks(&self, name: &str, first: usize, stored: Bytes) -> Vec<Option<Bytes>> {
-        let (cipher, mut stored) = (self.cipher(name), BytesMut::from(stored));
+        let cipher = self.cipher(name);
+        let mut stored = BytesMut::from(stored);
         let count = stored.len().div_ceil(STORED_CHUNK_BYTES);
         let decrypt = |index: usize| {
             let mut chunk = stored.split_to(stored.len().min(STORED_CHUNK_BYTES));
             let (nonce, rest) = chunk.split_first_chunk_mut::<NONCE_LEN>()?;
-            let (nonce, aad) = (Nonce::assume_unique_for_key(*nonce), Aad::from((index as u64).to_be_bytes()));
+            let nonce = Nonce::assume_unique_for_key(*nonce);
+            let aad = Aad::from((index as u64).to_be_bytes());
             let size = cipher.open_in_place(nonce, aad, rest).ok()?.len();
             Some(chunk.freeze().slice(NONCE_LEN..NONCE_LEN + size))
         };

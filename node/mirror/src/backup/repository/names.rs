@@ -53,7 +53,8 @@ impl RunId {
 
 impl FileId {
     fn parse(run: &str, number: &str) -> Option<FileId> {
-        let (run, number) = (RunId::parse(run)?, number.parse().ok()?);
+        let run = RunId::parse(run)?;
+        let number = number.parse().ok()?;
         Some(FileId { run, number })
     }
 

@@ -25,7 +25,8 @@ pub struct InitReport {
 impl Repository {
     /// Creates a repository, and its key unless the file exists. In an existing repository, it only replaces a damaged header.
     pub async fn init(destination: Destination, key_file: &Path) -> Result<InitReport> {
-        let (address, env) = (&destination.address, &destination.session.env);
+        let address = &destination.address;
+        let env = &destination.session.env;
         let key = key_file.exists().then(|| Key::read(key_file)).transpose()?;
         destination.create().await?;
         if destination.contains(key_file) {

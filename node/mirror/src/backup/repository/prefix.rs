@@ -158,7 +158,8 @@ impl Prefix {
     pub(super) async fn list(&self, area: &str) -> Result<Vec<(String, u64)>> {
         let call = Call::new("ListObjectsV2", Method::GET, &self.bucket).query("list-type", "2");
         let call = call.query("prefix", &format!("{}{area}/", self.prefix));
-        let (mut files, mut token) = (Vec::new(), None::<String>);
+        let mut files = Vec::new();
+        let mut token = None::<String>;
         loop {
             let reply = self.send(call.clone().optional("continuation-token", token.as_deref())).await;
             let reply = reply.map_err(|error| self.explain(error))?;

@@ -89,10 +89,12 @@ pub(crate) struct BodyReader {
 
 /// The ranges of packs that hold a range of a body.
 pub(super) fn locate(extents: &[Extent], range: Range<u64>) -> VecDeque<(FileId, Range<usize>)> {
-    let (mut ranges, mut position) = (VecDeque::new(), 0);
+    let mut ranges = VecDeque::new();
+    let mut position = 0;
     for extent in extents {
         let in_pack = |offset: u64| extent.1 as usize + offset.saturating_sub(position).min(extent.length()) as usize;
-        let (start, end) = (in_pack(range.start), in_pack(range.end));
+        let start = in_pack(range.start);
+        let end = in_pack(range.end);
         ranges.extend((start < end).then_some((extent.0, start..end)));
         position += extent.length();
     }
@@ -120,7 +122,9 @@ impl Repository {
     }
 
     fn fetch(&self, pack: FileId, chunks: Range<usize>) -> Fetch {
-        let (destination, key, name) = (self.destination.clone(), self.key.clone(), pack.name(PACKS));
+        let destination = self.destination.clone();
+        let key = self.key.clone();
+        let name = pack.name(PACKS);
         let range = (chunks.start * STORED_CHUNK_BYTES) as u64..(chunks.end * STORED_CHUNK_BYTES) as u64;
         Box::pin(async move {
             let stored = destination.get(&name, Some(range)).await;
@@ -179,7 +183,8 @@ impl BodyReader {
         };
         let chunks = result.map_err(Error::Other)?.map_err(Error::Corrupt)?;
         let slice = |index: usize| {
-            let (chunk, offset) = (chunks.get(index - span.start)?.as_ref()?, index * CHUNK_BYTES);
+            let chunk = chunks.get(index - span.start)?.as_ref()?;
+            let offset = index * CHUNK_BYTES;
             let end = CHUNK_BYTES.min(range.end - offset);
             (end <= chunk.len()).then(|| chunk.slice(range.start.saturating_sub(offset)..end))
         };

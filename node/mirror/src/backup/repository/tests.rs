@@ -64,7 +64,8 @@ async fn start(repository: &Repository) -> Run {
 }
 
 async fn back_up(repository: &Repository, sizes: &[usize]) -> Vec<Segment> {
-    let (run, mut segments) = (start(repository).await, Vec::new());
+    let run = start(repository).await;
+    let mut segments = Vec::new();
     for size in sizes {
         segments.push(store(&run, *size).await);
     }
@@ -74,7 +75,8 @@ async fn back_up(repository: &Repository, sizes: &[usize]) -> Vec<Segment> {
 
 async fn load(repository: &Repository, segment: &Segment, range: std::ops::Range<usize>) -> Result<Vec<u8>> {
     let extents: Vec<Extent> = repository.entries(segment).await?;
-    let (mut reader, mut body) = (repository.body(&extents, range.start as u64..range.end as u64), Vec::new());
+    let mut reader = repository.body(&extents, range.start as u64..range.end as u64);
+    let mut body = Vec::new();
     while let Some(chunk) = reader.chunk().await? {
         body.extend_from_slice(&chunk);
     }
@@ -99,7 +101,8 @@ fn assert_fails<T>(result: Result<T>, text: &str) {
 
 #[test]
 fn key_file_is_read_as_users_save_it() {
-    let (directory, digits) = (tempfile::tempdir().unwrap(), "ab".repeat(32));
+    let directory = tempfile::tempdir().unwrap();
+    let digits = "ab".repeat(32);
     let read = |bytes: &[u8]| {
         fs::write(directory.path().join("key"), bytes).unwrap();
         Key::read(&directory.path().join("key")).map(|key| key.0)
@@ -118,7 +121,8 @@ fn key_file_is_read_as_users_save_it() {
 
 #[tokio::test]
 async fn renamed_truncated_or_reordered_file_is_rejected() {
-    let (key, plaintext) = (Key([1; 32]), content(2 * CHUNK_BYTES));
+    let key = Key([1; 32]);
+    let plaintext = content(2 * CHUNK_BYTES);
     let stored = key.encrypt(&Env::real(), "a", plaintext.clone());
     assert_eq!(key.decrypt("a", stored.clone()).unwrap().concat(), plaintext);
     assert!(key.decrypt("b", stored.clone()).is_none());

@@ -107,7 +107,9 @@ impl Repository {
         };
         let mut candidates: Vec<_> = records.snapshots().into_iter().map(|run| (run, Kind::Snapshot)).collect();
         candidates.extend(records.checkpoint());
-        let (mut bases, mut used, mut start) = (Bases::default(), Vec::new(), Snapshot::default());
+        let mut bases = Bases::default();
+        let mut used = Vec::new();
+        let mut start = Snapshot::default();
         while let Some(record) = candidates.pop().filter(|_| bases.snapshot.is_none()) {
             match self.listed_record(record).await? {
                 None => return Ok(None),

@@ -86,7 +86,8 @@ struct Paths {
 impl Paths {
     fn assign(&mut self, name: &str, is_directory: bool) -> String {
         self.files.retain(|file| name.starts_with(file.as_str()));
-        let (mut components, mut start) = (Vec::new(), 0);
+        let mut components = Vec::new();
+        let mut start = 0;
         for component in name.split('/') {
             let end = start + component.len();
             let is_taken = self.files.iter().any(|file| file.len() == end);
@@ -138,7 +139,9 @@ impl File {
     }
 
     async fn write(&self) -> Result<()> {
-        let (session, version, path) = (&self.context.session, &self.version, self.root.join(&self.path));
+        let session = &self.context.session;
+        let version = &self.version;
+        let path = self.root.join(&self.path);
         if !session.options.overwrite
             && let Ok(existing) = path.symlink_metadata()
         {

@@ -338,7 +338,8 @@ impl Policy {
         written: &BTreeSet<String>,
         confirmed: Option<&BTreeMap<String, String>>,
     ) {
-        let (bucket, session) = (&destination.name, &destination.client.session);
+        let bucket = &destination.name;
+        let session = &destination.client.session;
         for (id, name) in self.key_names.by_id() {
             if written.contains(&id) && confirmed.is_none_or(|names| !names.contains_key(&id)) {
                 session.note(&format!(

@@ -223,8 +223,12 @@ impl Target {
 
     /// Mirrors a key. If some of its content turns out to be damaged, repeats that without this content.
     async fn write_key(self: Arc<Self>, mut versions: Vec<StoredVersion>) -> Result<()> {
-        let (job, context, bucket) = (&self.job, &self.view.context, &self.job.source.name);
-        let (key, mut uncounted, mut is_absent) = (versions[0].key.clone(), versions.len(), self.was_empty);
+        let job = &self.job;
+        let context = &self.view.context;
+        let bucket = &self.job.source.name;
+        let key = versions[0].key.clone();
+        let mut uncounted = versions.len();
+        let mut is_absent = self.was_empty;
         versions.retain(|version| context.check_stored(bucket, version));
         for version in &mut versions {
             self.keep_owner_grant(version);

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn only_blocks_that_are_not_used_are_evicted() {
-        let (cache, name) = (ChecksumCache::default(), |number: usize| BlockName::of(&number.to_le_bytes()));
+        let cache = ChecksumCache::default();
+        let name = |number: usize| BlockName::of(&number.to_le_bytes());
         for number in 0..3 * GENERATION_BYTES / 256 {
             cache.insert(name(number), &[0; 256]);
             assert!(number % 1000 != 0 || cache.get(name(0)).is_some());

@@ -210,7 +210,8 @@ mod tests {
         ) {
             let home = tempfile::tempdir().unwrap();
             let packing = if is_packed { Packing::Zstd { level: 1 } } else { Packing::Uncompressed };
-            let (dir, data) = (open(&home, packing), numbers(bytes));
+            let dir = open(&home, packing);
+            let data = numbers(bytes);
             let block = Block::from_data(data.clone());
             dir.put(&block).unwrap();
             if !has_checksums {
@@ -232,7 +233,8 @@ mod tests {
     #[test]
     fn range_read_fails_only_if_its_chunks_are_corrupt() {
         let home = tempfile::tempdir().unwrap();
-        let (dir, data) = (open(&home, Packing::Uncompressed), numbers(1 << 20));
+        let dir = open(&home, Packing::Uncompressed);
+        let data = numbers(1 << 20);
         let block = Block::from_data(data.clone());
         dir.put(&block).unwrap();
         let path = dir.path(block.name(), Form::Raw);

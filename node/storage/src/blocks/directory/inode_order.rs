@@ -111,7 +111,9 @@ impl InodeOrder {
         if self.listed_leaves == 0 {
             self.last = self.last.filter(|last| !is_renumbered(dir, *last));
         }
-        let (end, mut count, mut result) = (LEAF_COUNT.min(self.listed_leaves + STEP_LEAVES), 0, Ok(()));
+        let end = LEAF_COUNT.min(self.listed_leaves + STEP_LEAVES);
+        let mut count = 0;
+        let mut result = Ok(());
         while self.listed_leaves < end && count < STEP_ENTRIES {
             let leaf = self.listed_leaves;
             self.listed_leaves += 1;

@@ -124,7 +124,8 @@ impl BlockDir {
 
     /// Unreadable files are omitted. The checksum then differs, so they are retried after the next scrub.
     fn count_leaf(&self, leaf: usize, is_cancelled: &dyn Fn() -> bool) -> Option<Counter> {
-        let (path, mut counter) = (self.leaf_at(leaf), Counter::default());
+        let path = self.leaf_at(leaf);
+        let mut counter = Counter::default();
         let mut files = self.files.list_inodes(&path).unwrap_or_default();
         files.sort_unstable_by_key(|(_, inode)| *inode);
         for (file, _) in files {

@@ -69,7 +69,8 @@ impl ClusterStore {
     /// Makes the cluster enter the data format of roles and sessions, so that no binary that ignores them can open its data.
     #[boxed]
     pub async fn enter_identity_format(&self) -> Result<(), StoreError> {
-        let (has_format, (kind, name)) = (&self.access_keys.resolver.has_format, FORMAT_MARKER);
+        let has_format = &self.access_keys.resolver.has_format;
+        let (kind, name) = FORMAT_MARKER;
         if !has_format.load(Ordering::Relaxed) && entries::get(&self.coordinator, kind, name).await?.is_none() {
             entries::swap(&self.coordinator, kind, name, None, Some(identity_text(&[]))).await?;
         }
@@ -106,7 +107,8 @@ impl ClusterStore {
     #[boxed]
     pub async fn delete_policy(&self, name: &str) -> Result<(), IdentityError> {
         self.require_entry(POLICIES, name).await?;
-        let (mut keys, mut groups) = (self.all_attachments().await?, self.groups().await?);
+        let mut keys = self.all_attachments().await?;
+        let mut groups = self.groups().await?;
         keys.retain(|(_, attachments)| attachments.policies.contains(name));
         groups.retain(|(_, group)| group.policies.contains(name));
         let keys = keys.iter().map(|(id, _)| format!("--key {id}"));
@@ -152,7 +154,8 @@ impl ClusterStore {
             let group = change(current.clone())?;
             self.require_added(POLICIES, &current.unwrap_or_default().policies, &group.policies).await?;
             let json = serde_json::to_vec(&group).expect("all of its keys are strings");
-            let (expected_op, text) = (stored.map(|entry| entry.written_by), Some(Blob::from(&json[..])));
+            let expected_op = stored.map(|entry| entry.written_by);
+            let text = Some(Blob::from(&json[..]));
             let result = entries::swap(&self.coordinator, GROUPS, name, expected_op, text).await;
             self.access_keys.evict_policies();
             if result? {

@@ -40,7 +40,8 @@ impl ClusterStore {
         let catalogue =
             Catalogue::from([(POLICIES, BTreeMap::from_iter(policies)), (GROUPS, BTreeMap::from_iter(groups))]);
         let by_id: BTreeMap<&String, &KeyRow> = rows.iter().map(|row| (&row.key.id, row)).collect();
-        let (resolver, mut identities) = (&self.access_keys.resolver, BTreeMap::new());
+        let resolver = &self.access_keys.resolver;
+        let mut identities = BTreeMap::new();
         for row in &rows {
             let parent = row.provenance.parent.as_ref().and_then(|id| by_id.get(id).copied());
             let source = parent.unwrap_or(row).attachments.inherits_from.as_ref();
@@ -141,7 +142,8 @@ impl Resolver {
         self: &'a Arc<Self>,
         groups: &'a [String],
     ) -> Result<Vec<Attached>, StoreError> {
-        let (mut policies, mut lookups) = (Vec::new(), Vec::new());
+        let mut policies = Vec::new();
+        let mut lookups = Vec::new();
         for name in groups {
             self.groups.prefetch(name);
         }
@@ -150,7 +152,8 @@ impl Resolver {
                 Lookup::Fresh(cached) => policies.extend_from_slice(&cached),
                 Lookup::NeedsRefresh(cached) => {
                     policies.extend_from_slice(&cached);
-                    let (this, name) = (Arc::clone(self), name.clone());
+                    let this = Arc::clone(self);
+                    let name = name.clone();
                     let refresh = async move { this.look_up_group(&name).await.map(drop) };
                     self.coordinator.spawn_refresh("group-renewal", refresh);
                 }
@@ -188,7 +191,9 @@ impl Resolver {
         groups: &[String],
         catalogue: Option<&Catalogue>,
     ) -> Result<Vec<Attached>, StoreError> {
-        let (mut names, mut policies, mut origins) = (names, Vec::new(), BTreeMap::new());
+        let mut names = names;
+        let mut policies = Vec::new();
+        let mut origins = BTreeMap::new();
         let texts = self.read_entries(GROUPS, groups, catalogue).await?;
         for (name, text) in groups.iter().zip(texts) {
             match text.and_then(|text| serde_json::from_slice::<Group>(&text).ok()) {

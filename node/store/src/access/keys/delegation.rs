@@ -223,7 +223,8 @@ impl AccessKeys {
             let mut effective = Some(row.clone()).filter(|row| !row.is_unreadable())?;
             let mut source = row.attachments.inherits_from.as_deref();
             if let Some(Delegation { parent, bucket }) = row.delegation() {
-                let (parent, owner) = (by_id.get(parent.as_str()).copied(), owners.get(&bucket));
+                let parent = by_id.get(parent.as_str()).copied();
+                let owner = owners.get(&bucket);
                 effective = effective.with_parent_limits(parent, owner.copied())?;
                 source = parent?.attachments.inherits_from.as_deref();
             }

@@ -50,7 +50,8 @@ impl AccessKeys {
         let has_entries =
             self.wrapping.keychain().generation() > 0 || self.coordinator.replica.rows_format() >= SINCE_ENTRIES;
         if has_entries || row.is_operator {
-            let (name, empty) = (self.wrapping.digest(generation, &secret), Blob::from(&[][..]));
+            let name = self.wrapping.digest(generation, &secret);
+            let empty = Blob::from(&[][..]);
             entries::swap(&self.coordinator, RETIRED_SECRETS, &name, None, Some(empty)).await?;
         }
         Ok(())

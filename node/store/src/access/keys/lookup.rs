@@ -49,7 +49,8 @@ impl AccessKeys {
         match self.credentials.get(key).await {
             Lookup::Fresh(cached) => Ok(Some(cached)),
             Lookup::NeedsRefresh(cached) => {
-                let (this, key) = (self.clone(), key.clone());
+                let this = self.clone();
+                let key = key.clone();
                 self.coordinator.spawn_refresh("key-renewal", async move { this.look_up_key(&key).await.map(drop) });
                 Ok(Some(cached))
             }
@@ -73,7 +74,9 @@ impl AccessKeys {
         };
         let has_policies = !effective.attachments.is_empty() || ancestors.iter().any(|row| !row.attachments.is_empty());
         let identity = Arc::new(self.resolver.identity(&effective, &ancestors).await?);
-        let (delegation, expires_ms, rate) = (effective.delegation(), effective.expires_ms, effective.rate);
+        let delegation = effective.delegation();
+        let expires_ms = effective.expires_ms;
+        let rate = effective.rate;
         let namespace = effective.provenance.namespace().map(|bucket| BucketId(bucket.id));
         let row = effective.key;
         let Some(secret) = self.wrapping.unwrap(&row.id, &row.wrapped_secret) else {

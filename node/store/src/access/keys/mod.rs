@@ -216,7 +216,8 @@ impl AccessKeys {
     }
 
     fn new_row(&self, name: &str, key: (&NewKey, u32), rights: KeyRights, provenance: Provenance) -> KeyRow {
-        let (random, (NewKey { id, secret }, generation)) = (&*self.coordinator.env.random, key);
+        let random = &*self.coordinator.env.random;
+        let (NewKey { id, secret }, generation) = key;
         let key = rows::AccessKey {
             id: id.as_str().to_owned(),
             name: name.to_owned(),
@@ -301,7 +302,8 @@ impl AccessKeys {
         let previous = row.clone();
         change(&mut row);
         if let Some(delegation) = row.delegation().filter(|_| row.exceeds_child()) {
-            let (id, parent) = (id.to_owned(), delegation.parent.0);
+            let id = id.to_owned();
+            let parent = delegation.parent.0;
             return Err(KeyError::HasParent { id, parent });
         }
         if row.key.wrapped_secret != previous.key.wrapped_secret {
@@ -378,7 +380,9 @@ pub(crate) fn stored_rights(creates_buckets: bool) -> rows::KeyRights {
 }
 
 pub(crate) fn summary(row: KeyRow) -> KeySummary {
-    let (ends_ms, key, provenance) = (row.configured_expiry(), row.key, row.provenance);
+    let ends_ms = row.configured_expiry();
+    let key = row.key;
+    let provenance = row.provenance;
     let bucket = provenance.bucket.as_ref();
     let namespace = provenance.namespace();
     KeySummary {

@@ -115,7 +115,8 @@ pub(crate) fn read_body(
         let bytes = Some(slice_inline(inline, &range)).filter(|bytes| !bytes.is_empty());
         return Box::pin(stream::iter(bytes.map(Ok)));
     }
-    let (start, length) = (range.start, range.end - range.start);
+    let start = range.start;
+    let length = range.end - range.start;
     let segments = assign_positions(segments(coordinator.clone(), reads, body, range), Stream::Whole, start);
     read_segments(coordinator, reads, segments, length, key)
 }
@@ -140,7 +141,9 @@ fn read_segments(
     key: Option<BodyKey>,
 ) -> ByteStream {
     let window = Window::reserve(&coordinator, reads, length);
-    let (range_bytes, is_reserved, concurrency) = (window.range_bytes, window.is_reserved(), window.concurrency);
+    let range_bytes = window.range_bytes;
+    let is_reserved = window.is_reserved();
+    let concurrency = window.concurrency;
     let range_count = length.div_ceil(range_bytes as u64);
     let (segments, chunk_bytes) = match range_count {
         0 | 1 => (segments, CHUNK_BYTES),
@@ -150,12 +153,15 @@ fn read_segments(
         .map_ok(move |segment| stream::iter(segment.split(range_bytes, is_reserved).map(Ok::<_, StoreError>)))
         .try_flatten()
         .map({
-            let (coordinator, download, mut position) = (coordinator.clone(), Download::default(), 0);
+            let coordinator = coordinator.clone();
+            let download = Download::default();
+            let mut position = 0;
             // The stream owns the window's memory until it is dropped.
             move |segment: Result<Segment, StoreError>| {
                 position += 1;
                 let space = window.space_for(segment.as_ref().map_or(0, |segment| segment.data.length()));
-                let (coordinator, order) = (coordinator.clone(), (download.clone(), position));
+                let coordinator = coordinator.clone();
+                let order = (download.clone(), position);
                 async move {
                     let space = space.await;
                     Ok::<_, StoreError>((fetch(coordinator, reads, segment, order).await?, space))
@@ -179,7 +185,8 @@ fn load_metadata_ahead(coordinator: Arc<Coordinator>, segments: Segments) -> Seg
             SegmentData::BlockRange(block, _) => Some(block.name),
             SegmentData::Inline(_) => None,
         });
-        let (coordinator, names) = (coordinator.clone(), names.collect());
+        let coordinator = coordinator.clone();
+        let names = names.collect();
         async move {
             coordinator.load_block_metadata(names).await;
             stream::iter(batch)
@@ -254,7 +261,8 @@ fn emit_chunks(
     yields: bool,
 ) -> impl futures_util::Stream<Item = Result<Bytes, StoreError>> {
     stream::try_unfold((fetched, yields), move |(mut fetched, yields)| {
-        let (coordinator, key) = (coordinator.clone(), key.clone());
+        let coordinator = coordinator.clone();
+        let key = key.clone();
         async move {
             if yields && !fetched.source.is_empty() {
                 yield_now().await;
@@ -414,7 +422,8 @@ async fn load_part(coordinator: &Coordinator, reads: PageReads, part: PartRef) -
     let Some(part) = row.as_ref().and_then(Row::part) else {
         return Err(StoreError::Internal("a part of the multipart object is missing".to_owned()));
     };
-    let (mut body, stream) = (part.body.clone(), Stream::Part(part.version.0));
+    let mut body = part.body.clone();
+    let stream = Stream::Part(part.version.0);
     if let Some(address) = address {
         Box::pin(verify_inline(coordinator, &address, &mut body)).await;
     }

@@ -163,7 +163,8 @@ pub(crate) async fn write_pages(
 ) -> Result<(), StoreError> {
     let writes = (0_u32..).zip(pages).map(|(number, entries)| async move {
         let target = Target::of(Address::manifest(manifest, number));
-        let (needed_by, entries) = (needed_by.clone(), entries.clone());
+        let needed_by = needed_by.clone();
+        let entries = entries.clone();
         let content = Content::Value(Row::Page(Page { needed_by, listed: entries }));
         coordinator.write_row(&target, coordinator.fresh_op(), content, u64::MAX).await
     });

@@ -285,7 +285,8 @@ impl Committer {
         hold: Option<&Hold<'_>>,
     ) -> Result<Decision, ClusterError> {
         let content = write.content.clone();
-        let (coordinator, swap) = (&self.coordinator, Swap { guard, content });
+        let coordinator = &self.coordinator;
+        let swap = Swap { guard, content };
         let swap_result = match hold {
             Some(hold) => coordinator.swap_row_holding(&write.target, write.op, swap, hold),
             None => coordinator.swap_row(&write.target, write.op, swap, until_us),

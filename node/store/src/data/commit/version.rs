@@ -73,7 +73,8 @@ impl Committer {
         default: DefaultRetention,
         is_reserved: bool,
     ) -> Option<Retention> {
-        let (coordinator, current) = (&self.coordinator, target.key.row(RowId::Current));
+        let coordinator = &self.coordinator;
+        let current = target.key.row(RowId::Current);
         let needs_clock = is_reserved || coordinator.deadline_extension_us(&current).await > 0;
         needs_clock.then(|| default.starting_at(Stamp::new(coordinator.latest_us(), 0)))
     }
@@ -108,7 +109,8 @@ impl Committer {
             if state.is_suspended() && must_check_null_lock::<NodeRules>(was_rolled_back()) {
                 state = self.verify_suspension(bucket, key, state).await?;
             }
-            let (target, is_null) = (target(bucket, key, state), state.is_suspended());
+            let target = target(bucket, key, state);
+            let is_null = state.is_suspended();
             // A reserved stamp can be used for only one attempt, and not for a null version, which has no ID.
             if is_reserved && (is_null || attempt > 0) {
                 return Err(StoreError::OutcomeUnknown);
@@ -135,7 +137,8 @@ impl Committer {
                         None => SessionToken::Quorum,
                     };
                     let id = if is_null { VersionId::Null } else { VersionId::Stamped(stamp) };
-                    let (version, row) = (Some(id), None);
+                    let version = Some(id);
+                    let row = None;
                     return Ok((CommitResult::Done { version, row, token }, Some(stamp)));
                 }
                 Ok(KeyOutcome::PreconditionFailed(current)) => {

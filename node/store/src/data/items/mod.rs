@@ -185,7 +185,8 @@ impl Items {
         limit: usize,
         needs_deleted: bool,
     ) -> Result<RangePage<Item>, StoreError> {
-        let (client, mut page) = (self.client(), ItemPage::default());
+        let client = self.client();
+        let mut page = ItemPage::default();
         if self.buckets.may_have_items(bucket).await? {
             page = self.check_read(bucket, &client, client.read_page(&range, limit, needs_deleted).await).await?;
         }
@@ -199,7 +200,8 @@ impl Items {
         range: ItemRange,
         limit: usize,
     ) -> Result<RangePage<PartitionCounts>, StoreError> {
-        let (client, mut page) = (self.client(), ItemPage::default());
+        let client = self.client();
+        let mut page = ItemPage::default();
         if self.buckets.may_have_items(bucket).await? {
             page = self.check_read(bucket, &client, client.read_index(&range, limit).await).await?;
         }

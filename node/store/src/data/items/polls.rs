@@ -74,7 +74,8 @@ pub(super) async fn poll_range<'a>(
 fn page_of(items: &Arc<Items>, bucket: &BucketInfo, changes: ChangedItems) -> Result<ChangesPage, StoreError> {
     let end = match changes.end {
         ChangesEnd::Next(cursor) => {
-            let (items, bucket) = (Arc::clone(items), bucket.clone());
+            let items = Arc::clone(items);
+            let bucket = bucket.clone();
             PageEnd::Next(Box::new(NextPage { items, bucket, cursor }))
         }
         ChangesEnd::Marker(marker) => PageEnd::Marker(marker.encode()),

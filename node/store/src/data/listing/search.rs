@@ -57,7 +57,8 @@ impl Objects {
 
 impl Searcher<'_> {
     async fn run(&self) -> Result<SearchPage, StoreError> {
-        let (Search { prefix, limit, .. }, buckets) = (self.search, &self.objects.buckets);
+        let Search { prefix, limit, .. } = self.search;
+        let buckets = &self.objects.buckets;
         let mut from = prefix.max(&self.search.from).clone().into_bytes();
         let mut versioning = buckets.versioning(self.bucket).await?.map(|state| state.gate);
         let mut page = SearchPage::default();
@@ -161,8 +162,10 @@ impl Searcher<'_> {
         from: RowKey,
         end: Option<&RowKey>,
     ) -> Result<KeyPage<Option<Hit>>, ClusterError> {
-        let (coordinator, index) = (&self.objects.coordinator, BucketIndex::of(self.bucket));
-        let (prefix, limit) = (&self.search.prefix, coordinator.limits.scan_max_rows);
+        let coordinator = &self.objects.coordinator;
+        let index = BucketIndex::of(self.bucket);
+        let prefix = &self.search.prefix;
+        let limit = coordinator.limits.scan_max_rows;
         if let Some(gate) = versioning {
             return coordinator.list_current_heads(&index.keys(gate, prefix, from, limit)).await;
         }
@@ -193,7 +196,8 @@ impl Searcher<'_> {
 
 impl Matches {
     fn starting_at(from: RowKey, gate: Gate) -> Matches {
-        let (objects, next) = (Vec::new(), Some(from));
+        let objects = Vec::new();
+        let next = Some(from);
         Matches { objects, next, gate }
     }
 

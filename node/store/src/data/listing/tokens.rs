@@ -74,7 +74,8 @@ impl Objects {
     async fn annotation_writes(&self, index: BucketIndex) -> Option<BTreeMap<RowKey, Vec<OpId>>> {
         let limit = self.coordinator.limits.scan_max_rows.min(ANNOTATIONS_MAX_ROWS);
         let mut span = Span { gate: None, ..index.span(index.all_annotations(), limit) };
-        let (mut writes, mut rows) = (BTreeMap::<RowKey, Vec<OpId>>::new(), 0);
+        let mut writes = BTreeMap::<RowKey, Vec<OpId>>::new();
+        let mut rows = 0;
         while rows < ANNOTATIONS_MAX_ROWS {
             let page = self.coordinator.list_rows(&span, ReplyFilter::All).await.ok()?.page;
             rows += page.rows.len().max(1);

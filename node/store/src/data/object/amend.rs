@@ -35,7 +35,8 @@ impl Objects {
         (change, clause): (ObjectChange, Clause),
         trigger: Trigger<'a>,
     ) -> Result<Option<FoundVersion>, StoreError> {
-        let (ObjectRef { bucket, key, .. }, op) = (object_ref, self.coordinator.fresh_op());
+        let ObjectRef { bucket, key, .. } = object_ref;
+        let op = self.coordinator.fresh_op();
         let event = self.notifier.record_version(bucket, key, id, op, change.amend(object), trigger).await?;
         let command = KeyCommand::Amend(id, change);
         let (outcome, stamp) = self.versions.run_with_clause(bucket, key, command, clause).await?;
@@ -87,7 +88,8 @@ impl Objects {
         // The permit keeps a lock from being placed while the version's encryption key is being deleted.
         let content = Content::Value(Row::Object(located.object.clone()));
         let permit = self.encryption_keys.permit(|| located.row(object_ref), &content, u64::MAX).await?;
-        let (op, trigger) = (self.coordinator.fresh_op(), ChangeCause::of_lock(change).by(origin));
+        let op = self.coordinator.fresh_op();
+        let trigger = ChangeCause::of_lock(change).by(origin);
         let event = self.notifier.record_version(bucket, key, id, op, Some(located.object), trigger).await?;
         let until_us = permit.until_us;
         let options = || KeyOptions { until_us, ..KeyOptions::default() };

@@ -119,7 +119,8 @@ impl Objects {
         name: &'a AnnotationName,
         fetch: Fetch,
     ) -> Result<Option<Object>, StoreError> {
-        let (target, deadline) = (rows.target(name), self.retry_deadline());
+        let target = rows.target(name);
+        let deadline = self.retry_deadline();
         loop {
             let row = self.annotation_row(&target, fetch).await?;
             let Some(row) = row.filter(|row| text_in(row).is_some()) else {
@@ -147,7 +148,8 @@ impl Objects {
         let Some(row) = self.annotation_row(target, fetch).await?.filter(|row| row.op == op) else {
             return Ok(());
         };
-        let (guard, content) = (guard::<NodeRules>(Some(op)), row.content);
+        let guard = guard::<NodeRules>(Some(op));
+        let content = row.content;
         let seal_op = protection.label(self.coordinator.fresh_op());
         // The value refers to the same blocks as the one that it replaces, so their references need no deadline.
         match self.coordinator.swap_row(target, seal_op, Swap { guard, content }, u64::MAX).await {
@@ -166,7 +168,8 @@ impl Objects {
         content: &'a Content<Row>,
         until_us: u64,
     ) -> Result<Option<Stamp>, StoreError> {
-        let (target, deadline) = (change.rows.target(change.name), self.retry_deadline());
+        let target = change.rows.target(change.name);
+        let deadline = self.retry_deadline();
         let limit = Duration::from_millis(self.coordinator.limits.request_deadline_ms);
         let row_lock = self.annotation_locks.lock(&target.address.key);
         let _row_lock = (self.coordinator.env.timeout(limit, row_lock).await).map_err(|_| StoreError::SlowDown)?;
@@ -181,7 +184,8 @@ impl Objects {
             let op = change.rows.protection.label(self.coordinator.fresh_op());
             let checked_swap = async {
                 Box::pin(self.check_change(change, replaced_op)).await?;
-                let (guard, content) = (guard::<NodeRules>(replaced_op), content.clone());
+                let guard = guard::<NodeRules>(replaced_op);
+                let content = content.clone();
                 Ok::<_, ChangeError>(Swap { guard, content })
             };
             let started = self.coordinator.stamp(Stamp::ZERO);
@@ -261,7 +265,8 @@ impl Objects {
         } else {
             vec![change.rows.protection]
         };
-        let (now_ms, skew_ms) = (self.coordinator.due_ms(), self.coordinator.limits.clock_skew_max_ms);
+        let now_ms = self.coordinator.due_ms();
+        let skew_ms = self.coordinator.limits.clock_skew_max_ms;
         for protection in protections {
             match protection.check_replacement::<NodeRules>(replaced_op, now_ms, skew_ms, change.bypass) {
                 Verdict::Allow => {}

@@ -83,8 +83,10 @@ impl Objects {
         bypass: Bypass,
     ) -> Result<ObjectInfo, StoreError> {
         self.coordinator.record_client_operation();
-        let (ObjectRef { bucket, key, .. }, located) = (object_ref, self.locate(object_ref, Fetch::Metadata).await?);
-        let (object, version) = (&located.object, located.version);
+        let ObjectRef { bucket, key, .. } = object_ref;
+        let located = self.locate(object_ref, Fetch::Metadata).await?;
+        let object = &located.object;
+        let version = located.version;
         put.object.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
         let change = AnnotationChange::new(object_ref, &located, &put.name, stored_bypass(bypass));
         let parent = AnnotatedVersion {
@@ -96,7 +98,8 @@ impl Objects {
             change: Some(&change),
         };
         let (metadata, text) = seal(&*self.encryption_keys, &attributes::to_metadata(&object.headers), text).await?;
-        let (op, id) = (self.coordinator.fresh_op(), version.map(|(id, _)| id));
+        let op = self.coordinator.fresh_op();
+        let id = version.map(|(id, _)| id);
         let event = self
             .notifier
             .record_change(bucket, (key, id), op, Some(object), ChangeCause::PutAnnotation.by(origin))
@@ -275,7 +278,8 @@ impl Objects {
         bypass: Bypass,
     ) -> Result<(), StoreError> {
         self.coordinator.record_client_operation();
-        let (ObjectRef { bucket, key, .. }, located) = (object_ref, self.locate(object_ref, Fetch::Metadata).await?);
+        let ObjectRef { bucket, key, .. } = object_ref;
+        let located = self.locate(object_ref, Fetch::Metadata).await?;
         let object = &located.object;
         condition.holds(Some(&self.envelopes.etags.decrypt(&object.etag)))?;
         let change = AnnotationChange::new(object_ref, &located, name, stored_bypass(bypass));
@@ -283,7 +287,8 @@ impl Objects {
         if current_row.as_ref().and_then(text_in).is_none() {
             return Ok(());
         }
-        let (op, id) = (self.coordinator.fresh_op(), located.version.map(|(id, _)| id));
+        let op = self.coordinator.fresh_op();
+        let id = located.version.map(|(id, _)| id);
         let event = self
             .notifier
             .record_change(bucket, (key, id), op, Some(object), ChangeCause::DeleteAnnotation.by(origin))

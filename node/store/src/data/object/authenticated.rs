@@ -49,7 +49,9 @@ impl AuthenticatedBody {
     }
 
     fn decrypt(&self, range: Range<u64>) -> ByteStream {
-        let (coordinator, id, size) = (self.coordinator.clone(), self.stream, self.size);
+        let coordinator = self.coordinator.clone();
+        let id = self.stream;
+        let size = self.size;
         let (ciphertext, ranges) = if self.envelope.has_parts() {
             let (parts, ranges): (Vec<_>, Vec<_>) = self.envelope.parts_in(range).into_iter().unzip();
             let ciphertext = parts.into_iter().zip(ranges.iter().map(StreamRange::stored));

@@ -57,7 +57,8 @@ impl Objects {
         key: &ObjectKey,
         request: DeleteObject,
     ) -> Result<Deletion, StoreError> {
-        let (id, condition) = (request.version.as_ref().map(stored_id).transpose()?, &request.condition);
+        let id = request.version.as_ref().map(stored_id).transpose()?;
+        let condition = &request.condition;
         let op = conditional_op(&self.coordinator, origin, bucket, key, condition, "");
         let mut is_versioned = self.buckets.versioning(bucket).await?.is_some();
         let mut token = SessionToken::Quorum;
@@ -182,7 +183,8 @@ impl Objects {
         if deletion.trigger.cause.is_from_client() {
             self.coordinator.record_client_operation();
         }
-        let (id, op) = (deletion.id, self.coordinator.fresh_op());
+        let id = deletion.id;
+        let op = self.coordinator.fresh_op();
         let is_plain_request = deletion.trigger.cause.is_from_client() && deletion.condition.is_none();
         let command = match deletion.condition {
             Some(condition) => KeyCommand::DeleteVersionIf(id, deletion.bypass, condition),

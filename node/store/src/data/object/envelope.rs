@@ -96,7 +96,8 @@ impl Envelope {
     /// The parts that overlap `range`, each with its share of the range. Empty if the object has no parts.
     pub(super) fn parts_in(&self, range: Range<u64>) -> Vec<(PartRef, StreamRange)> {
         let part_range = |(part, range): (&PartRef, Range<u64>)| {
-            let (id, size) = (part_stream(part.op, part.number), part.size);
+            let id = part_stream(part.op, part.number);
+            let size = part.size;
             (part.clone(), StreamRange { id, size, range })
         };
         let sized_parts = self.parts.iter().map(|part| (part.size, part));

@@ -73,7 +73,8 @@ impl FoundVersion {
     }
 
     pub(super) fn unversioned(object: Object) -> FoundVersion {
-        let (version, revision) = (None, 0);
+        let version = None;
+        let revision = 0;
         FoundVersion { object, version, revision }
     }
 
@@ -83,7 +84,8 @@ impl FoundVersion {
         found: Option<Version<Object>>,
     ) -> Result<FoundVersion, StoreError> {
         let found = found.ok_or_else(|| object_ref.missing())?;
-        let (version, revision) = (Some((found.id, found.lock)), found.revision);
+        let version = Some((found.id, found.lock));
+        let revision = found.revision;
         match found.body {
             Body::Object(object) => Ok(FoundVersion { object, version, revision }),
             Body::DeleteMarker => Err(delete_marker(&found)),
@@ -92,7 +94,8 @@ impl FoundVersion {
 
     /// The state that protects the version's annotations.
     pub(super) fn protection(&self) -> Protection {
-        let (lock, revision) = (self.version.map(|(_, lock)| lock).unwrap_or_default(), self.revision);
+        let lock = self.version.map(|(_, lock)| lock).unwrap_or_default();
+        let revision = self.revision;
         Protection { lock, revision }
     }
 

@@ -184,8 +184,8 @@ impl Objects {
         found_version: FoundVersion,
         parts: PartList,
     ) -> Result<OpenObject, StoreError> {
-        let (annotations, FoundVersion { object, version, .. }) =
-            (AnnotationRows::of(object_ref, &found_version), found_version);
+        let annotations = AnnotationRows::of(object_ref, &found_version);
+        let FoundVersion { object, version, .. } = found_version;
         let parts = parts.load(&self.coordinator, &object).await?;
         let mut reader = self.open_row(&object_ref.envelope_row(), object, parts, annotations);
         reader.info = with_version(reader.info, version);

@@ -123,7 +123,8 @@ impl Objects {
     }
 
     async fn observe(&self, object_ref: ObjectRef<'_>, fetch: Fetch, guarantee: Guarantee) -> Observed<FoundVersion> {
-        let (index, buckets) = (BucketIndex::of(object_ref.bucket), &self.buckets);
+        let index = BucketIndex::of(object_ref.bucket);
+        let buckets = &self.buckets;
         let bucket =
             async { Ok((buckets.settings_of(object_ref.bucket).await?, buckets.versioning(object_ref.bucket).await?)) };
         let (settings, target) = match bucket.await {
@@ -138,7 +139,8 @@ impl Objects {
         }
         let has_no_quorum =
             |observed: &Observed<FoundVersion>| matches!(observed.result, Err(StoreError::Unavailable(_)));
-        let (quorum, offline) = (self.read_quorum(read), self.read_local(read, Connectivity::Offline));
+        let quorum = self.read_quorum(read);
+        let offline = self.read_local(read, Connectivity::Offline);
         Box::pin(self.coordinator.or_offline(&target.address, quorum, has_no_quorum, offline)).await
     }
 

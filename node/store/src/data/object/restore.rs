@@ -30,8 +30,8 @@ impl Objects {
     ) -> Result<ObjectInfo, StoreError> {
         let ObjectRef { bucket, key, .. } = source;
         let found_version = self.locate(source, Fetch::Full).await?;
-        let (rows, FoundVersion { mut object, version, .. }) =
-            (AnnotationRows::of(source, &found_version), found_version);
+        let rows = AnnotationRows::of(source, &found_version);
+        let FoundVersion { mut object, version, .. } = found_version;
         let parts = parts_of(&self.coordinator, PageReads::Quorum, &object).await?;
         let Some((id, _)) = version else {
             // Without versioning, the only version is the current one.

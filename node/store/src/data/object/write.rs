@@ -95,7 +95,8 @@ impl Objects {
         key: &ObjectKey,
         size: Option<u64>,
     ) -> Result<BlockOwner, StoreError> {
-        let (index, version) = (BucketIndex::of(bucket), self.coordinator.fresh_version());
+        let index = BucketIndex::of(bucket);
+        let version = self.coordinator.fresh_version();
         let row = match self.buckets.versioning(bucket).await? {
             Some(_) => index.versioned(key).attempt_log(version),
             None => index.object(key).address,
@@ -115,7 +116,8 @@ impl Objects {
         body: Incoming,
     ) -> Result<Written, StoreError> {
         self.quotas.reject_over_quota(bucket, key, body.declared_size()).await?;
-        let (size, limits) = (body.declared_size(), &self.coordinator.limits);
+        let size = body.declared_size();
+        let limits = &self.coordinator.limits;
         let mut owner = self.owner_of_new(bucket, key, size).await?;
         // An inline body is written without a deadline.
         if size.is_none_or(|bytes| bytes > limits.inline_max_bytes as u64 || bytes >= limits.block_bytes as u64) {
@@ -267,7 +269,8 @@ impl Objects {
             // The condition holds for the current object, so it failed on an intermediate one.
             Ok(()) => StoreError::PreconditionFailed,
         };
-        let (info, owner) = (self.envelopes.describe(&object, &[]), &destination.owner);
+        let info = self.envelopes.describe(&object, &[]);
+        let owner = &destination.owner;
         let is_referenced = destination.is_referenced(&object);
         // If the key has annotations, or the row is that of an earlier attempt, listings show another token. The caller
         // then takes the version for changed, which is safe.

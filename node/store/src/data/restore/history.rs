@@ -122,7 +122,8 @@ async fn current_version(
 ) -> Result<Option<ListedVersion>, StoreError> {
     let mut from = VersionBound::Key(Bound::Included(key.to_owned()));
     loop {
-        let (prefix, limit) = (prefix.to_owned(), 1);
+        let prefix = prefix.to_owned();
+        let limit = 1;
         let page = store.objects.scan_readable_versions(bucket, VersionScan::new(prefix, from, limit)).await?;
         match (page.entries.into_iter().next(), page.resume) {
             (None, Some(VersionBound::After(next, id))) if next == key => from = VersionBound::After(next, id),

@@ -136,7 +136,8 @@ struct Outcome {
 
 impl Restore<'_> {
     async fn page(&self, from: VersionBound, limit: usize) -> Result<RestorePage, StoreError> {
-        let (prefix, restore_time) = (&self.request.prefix, Timestamp::from_ms(self.request.to_ms));
+        let prefix = &self.request.prefix;
+        let restore_time = Timestamp::from_ms(self.request.to_ms);
         let mut ambiguous = Vec::new();
         let listing = history::scan(self.store, self.bucket, prefix, from, restore_time, limit, &mut ambiguous).await?;
         ambiguity::condense(&mut ambiguous);
@@ -290,7 +291,8 @@ impl Restore<'_> {
         info.metadata.internal.remove(VERSION_ID);
         Lock::take_from(&mut info.metadata);
 
-        let (mut annotations, mut after) = (Vec::new(), None);
+        let mut annotations = Vec::new();
+        let mut after = None;
         loop {
             let scan = AnnotationScan { prefix: String::new(), after, limit: ANNOTATIONS_MAX };
             let page = self.store.list_annotations(version, scan).await?;

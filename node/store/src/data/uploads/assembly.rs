@@ -42,7 +42,8 @@ impl Uploads {
         stored_parts: &BTreeMap<u16, Vec<StoredPart>>,
         Request { completion, customer, .. }: Request<'_>,
     ) -> Result<(Object, Vec<Manifest>), StoreError> {
-        let (info, metadata) = (upload_info(key, upload), attributes::to_metadata(&upload.row.headers));
+        let info = upload_info(key, upload);
+        let metadata = attributes::to_metadata(&upload.row.headers);
         check_completion(&metadata, info.checksum.is_some(), completion)?;
         let body_key = open_upload(&*self.encryption_keys, &metadata, customer).await?;
         let attribute_key = body_key.as_ref().and_then(BodyKey::attribute_key);

@@ -175,7 +175,8 @@ impl Uploads {
         id: RowUploadId,
         request: Request<'_>,
     ) -> Result<Plan, ClaimError> {
-        let (target, op) = (BucketIndex::of(bucket).upload(key, id), self.coordinator.fresh_op());
+        let target = BucketIndex::of(bucket).upload(key, id);
+        let op = self.coordinator.fresh_op();
         let (plan_sender, plan_receiver) = oneshot::channel();
         let prepare_swap = async {
             let plan = Arc::new(Box::pin(self.plan(bucket, key, id, request)).await?);
@@ -333,7 +334,8 @@ impl Uploads {
         loop {
             match self.write_and_record(origin, bucket, key, &plan, condition).await {
                 Ok((version, token)) => {
-                    let (object, pages) = (plan.completion.object, plan.pages);
+                    let object = plan.completion.object;
+                    let pages = plan.pages;
                     return Ok(CompletedObject { object, pages, version, token });
                 }
                 // No replica has ever held the object, so it can be written under a later stamp, as by a PUT. After
@@ -364,7 +366,8 @@ impl Uploads {
         plan: &Plan,
         condition: &WriteCondition,
     ) -> Result<(Option<VersionId>, SessionToken), CompletionError> {
-        let (upload, completion) = (&plan.upload, &plan.completion);
+        let upload = &plan.upload;
+        let completion = &plan.completion;
         let mut written = (None, SessionToken::Quorum);
         let write_object = async {
             let result = if upload.row.is_versioned() {
@@ -401,7 +404,8 @@ impl Uploads {
         self.mark_if_versioned(bucket, &mut plan.upload).await?;
         let renewal = self.claim_stamp((bucket, key), &mut plan.upload, Some(lost_attempt));
         (plan.completion.stamp, plan.completion.until) = renewal.await;
-        let (op, state) = (self.coordinator.fresh_op(), UploadState::Completing(plan.completion.clone()));
+        let op = self.coordinator.fresh_op();
+        let state = UploadState::Completing(plan.completion.clone());
         let new_op = self.change_state(&plan.upload, op, state.clone()).await?;
         plan.upload.op = new_op.ok_or(StoreError::SlowDown)?;
         plan.upload.row.state = state;
@@ -416,7 +420,8 @@ impl Uploads {
         completion: &Completion,
         condition: &WriteCondition,
     ) -> Result<CommitResult, StoreError> {
-        let (stamp, until_us) = (completion.stamp, completion.until);
+        let stamp = completion.stamp;
+        let until_us = completion.until;
         let commit = Commit {
             bucket,
             key,
@@ -440,7 +445,8 @@ impl Uploads {
         key: &ObjectKey,
         completion: Completion,
     ) -> Result<CompletedObject, StoreError> {
-        let (op, object_id) = (completion.op, completion.object.version);
+        let op = completion.op;
+        let object_id = completion.object.version;
         let repeated = |version| CompletedObject {
             object: completion.object,
             pages: Vec::new(),

@@ -226,7 +226,8 @@ impl Uploads {
     /// Ensures that an interrupted completion has either taken effect or never will. Fails with
     /// [`StoreError::SlowDown`] before its deadline, because it may still be in progress.
     pub(crate) async fn fence_completion(&self, upload: &StoredUpload) -> Result<FenceOutcome, StoreError> {
-        let (version, until) = (VersionId(upload.id.0), upload.row.deadline());
+        let version = VersionId(upload.id.0);
+        let until = upload.row.deadline();
         let skew_us = self.coordinator.limits.clock_skew_max_ms.saturating_mul(1000);
         // A deadline far in the future is not waited for. Fencing early is safe; it can only make the completion fail.
         if self.coordinator.due_us() <= until.saturating_add(skew_us) && !self.coordinator.is_far_ahead(until) {

@@ -64,7 +64,8 @@ impl Uploads {
         let id = parse_upload_id(&part.upload).ok_or(StoreError::NoSuchUpload)?;
         let (upload, predecessors) = self.start_part(bucket, part, id, body.declared_size()).await?;
         prepare_part(&upload_info(&part.key, &upload), &mut body)?;
-        let (op, version) = (self.coordinator.fresh_op(), self.coordinator.fresh_version());
+        let op = self.coordinator.fresh_op();
+        let version = self.coordinator.fresh_version();
         let metadata = attributes::to_metadata(&upload.row.headers);
         encrypt_part(&*self.encryption_keys, &metadata, version.0, &mut body).await?;
         let stream = part_stream(op, part.number);
@@ -187,7 +188,8 @@ impl Uploads {
         bucket: &BucketInfo,
         part: &PartTarget,
     ) -> Result<PartInfo, StoreError> {
-        let (shared_range, size) = (source.plaintext_range(range.clone()), range.end - range.start);
+        let shared_range = source.plaintext_range(range.clone());
+        let size = range.end - range.start;
         let body = Incoming::from_stream(source.bytes(range), size);
         self.store_part(bucket, part, body, shared_range).await
     }
@@ -200,7 +202,8 @@ impl Uploads {
         if periods.is_none_or(|periods| !periods.needs_renewal::<NodeRules>(now_us, upload.written_us)) {
             return Ok(());
         }
-        let (op, swap) = (self.coordinator.fresh_op(), upload.swap_to_state(upload.row.state.clone()));
+        let op = self.coordinator.fresh_op();
+        let swap = upload.swap_to_state(upload.row.state.clone());
         // A rewrite is rare, so its future is boxed to keep the futures of other part uploads small.
         let rewrite = Box::pin(self.coordinator.swap_row(&upload.target, op, swap, u64::MAX));
         match rewrite.await {

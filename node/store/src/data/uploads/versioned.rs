@@ -53,7 +53,8 @@ impl Uploads {
         let (earlier, _) = try_join(self.earlier_attempts(bucket, key, object), read_current).await?;
         let log = match earlier {
             EarlierAttempts::Stored(id) => {
-                let (version, row) = (Some(id), None);
+                let version = Some(id);
+                let row = None;
                 return Ok(CommitResult::Done { version, row, token: SessionToken::Quorum });
             }
             EarlierAttempts::Void(log) => log,

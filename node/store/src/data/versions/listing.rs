@@ -37,7 +37,8 @@ impl Versions {
         scan: &Scan,
         etags: &EtagKeys,
     ) -> Result<ObjectPage, StoreError> {
-        let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
+        let gate = self.state(bucket).await?.gate;
+        let limit = scan.limit.max(1);
         let mut range = BucketIndex::of(bucket).keys(gate, &scan.prefix, first_key(&scan.from), first_page_rows(limit));
         let mut can_skip = true;
         let page = loop {
@@ -87,7 +88,8 @@ impl Versions {
     ) -> Result<RevisionPage, StoreError> {
         let (from, mut below) = self.start_of(bucket, scan).await?;
         let start = position(&from, below);
-        let (gate, limit) = (self.state(bucket).await?.gate, scan.limit.max(1));
+        let gate = self.state(bucket).await?.gate;
+        let limit = scan.limit.max(1);
         let mut range = BucketIndex::of(bucket).keys(gate, &scan.prefix, from, first_page_rows(limit));
         let page = loop {
             let page = self.coordinator.list_versions(&range, below, on_corruption).await;
@@ -121,7 +123,8 @@ impl Versions {
                 None => VersionBound::Key(Bound::Included(text(key)?)),
             })
         });
-        let (mut entries, mut last_stamp) = (Vec::new(), Stamp::ZERO);
+        let mut entries = Vec::new();
+        let mut last_stamp = Stamp::ZERO;
         for (key, history) in page.keys {
             let Some(key) = text(key).and_then(|key| ObjectKey::parse(key).ok()) else {
                 continue;
@@ -202,7 +205,8 @@ fn end_of(page: &KeyPage<Listed<Summary>>) -> Option<Position> {
 }
 
 fn empty_page<T, P>() -> Page<T, P> {
-    let (entries, resume) = (Vec::new(), None);
+    let entries = Vec::new();
+    let resume = None;
     Page { entries, resume }
 }
 

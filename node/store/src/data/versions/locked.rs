@@ -31,7 +31,9 @@ pub struct LockedVersion {
 
 impl fmt::Display for LockedVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (bucket, key, id) = (&self.bucket, &self.key, client_id(self.id));
+        let bucket = &self.bucket;
+        let key = &self.key;
+        let id = client_id(self.id);
         write!(f, "version {id} of object {key:?} in bucket {bucket} ")?;
         let Some(retention) = self.lock.retention.filter(|_| !self.lock.legal_hold) else {
             return f.write_str("has a legal hold; remove it with `aws s3api put-object-legal-hold` and retry");
@@ -80,7 +82,8 @@ impl Versions {
         bucket: &BucketInfo,
         encryption_key: &str,
     ) -> Result<Option<LockedVersion>, StoreError> {
-        let (now_ms, skew_ms) = (self.coordinator.due_ms(), self.coordinator.limits.clock_skew_max_ms);
+        let now_ms = self.coordinator.due_ms();
+        let skew_ms = self.coordinator.limits.clock_skew_max_ms;
         let uses_key = |object: &Object| deletable_key(&object.headers).as_deref() == Some(encryption_key);
         let mut rows = VersionRows::of(&self.coordinator, bucket);
         while let Some(page) = rows.next_page().await? {
@@ -89,7 +92,9 @@ impl Versions {
                     && version.body.object().is_some_and(uses_key)
                     && (version.is_live() || self.is_activated(bucket, &key, &version).await?)
                 {
-                    let (bucket, id, lock) = (bucket.name.to_string(), version.id, version.lock);
+                    let bucket = bucket.name.to_string();
+                    let id = version.id;
+                    let lock = version.lock;
                     return Ok(Some(LockedVersion { bucket, key, id, lock }));
                 }
             }

@@ -161,7 +161,8 @@ impl Versions {
     ) -> Result<Vec<Version<Object>>, StoreError> {
         let limits = &self.coordinator.limits;
         let earliest_us = modified_ms.saturating_sub(limits.clock_skew_max_ms).saturating_mul(1000);
-        let (mut versions, mut window) = (Vec::new(), Window::newest(WINDOW_ROWS));
+        let mut versions = Vec::new();
+        let mut window = Window::newest(WINDOW_ROWS);
         loop {
             let KeyOutcome::Listed(listing) = self.run(bucket, key, KeyCommand::List(window)).await? else {
                 return Err(unexpected());
@@ -239,7 +240,8 @@ impl Versions {
 }
 
 pub(crate) fn target(bucket: &BucketInfo, key: &ObjectKey, state: VersionedBucket) -> KeyTarget {
-    let (key, gate) = (BucketIndex::of(bucket).versioned(key), state.gate);
+    let key = BucketIndex::of(bucket).versioned(key);
+    let gate = state.gate;
     KeyTarget { key, gate }
 }
 

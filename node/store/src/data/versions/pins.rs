@@ -58,7 +58,8 @@ impl Versions {
     ) -> Result<(KeyOutcome, Stamp), StoreError> {
         let clock = &self.coordinator.env.clock;
         let deadline = clock.monotonic() + Duration::from_millis(self.coordinator.limits.request_deadline_ms);
-        let (mut deletion, mut has_lost_race) = (VersionDeletion::new::<NodeRules>(), false);
+        let mut deletion = VersionDeletion::new::<NodeRules>();
+        let mut has_lost_race = false;
         while !has_lost_race || clock.monotonic() < deadline {
             has_lost_race = match deletion.step() {
                 DeletionStep::Delete(clause) => {

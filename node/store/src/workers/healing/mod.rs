@@ -92,7 +92,8 @@ impl Healer {
 
     /// Like [`Self::progress`], but first tries to read the settings if they are older than `max_age`.
     pub async fn recent_progress(&self, max_age: Duration) -> HealingProgress {
-        let (env, read_at) = (&self.coordinator.env, self.state().read_at);
+        let env = &self.coordinator.env;
+        let read_at = self.state().read_at;
         if read_at.is_none_or(|read_at| env.clock.monotonic().saturating_sub(read_at) >= max_age) {
             // After a timeout, the last known settings apply.
             let _ = env.timeout(REPORT_TIMEOUT, self.refresh()).await;

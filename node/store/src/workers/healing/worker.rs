@@ -70,9 +70,11 @@ impl Healer {
     }
 
     async fn evaluate_repeatedly(&self) {
-        let (mut previous, mut evaluated_at) = (None, Duration::ZERO);
+        let mut previous = None;
+        let mut evaluated_at = Duration::ZERO;
         loop {
-            let (situation, now) = (self.situation(), self.coordinator.env.clock.monotonic());
+            let situation = self.situation();
+            let now = self.coordinator.env.clock.monotonic();
             let was_queried = self.coordinator.replica.repairs().healing.take_queried();
             let is_enabled_elsewhere = was_queried && situation.policy.and_then(|policy| policy.after_s).is_none();
             let is_due = now.saturating_sub(evaluated_at) + TICK / 2 >= self.interval();
@@ -88,7 +90,8 @@ impl Healer {
     }
 
     fn situation(&self) -> Situation {
-        let (snapshot, connected) = (self.coordinator.layouts().now(), connected_members(&self.coordinator.replica));
+        let snapshot = self.coordinator.layouts().now();
+        let connected = connected_members(&self.coordinator.replica);
         let is_changing = |member: &&Member| RoleChange::of(member, connected.contains(&member.id)).is_some();
         let changing = snapshot.members().filter(is_changing);
         Situation {
@@ -113,7 +116,8 @@ impl Healer {
     }
 
     fn revoked_members(&self) -> BTreeSet<NodeId> {
-        let (snapshot, keychain) = (self.coordinator.layouts().now(), self.keychain.state());
+        let snapshot = self.coordinator.layouts().now();
+        let keychain = self.keychain.state();
         let members = snapshot.members();
         let revoked = members.filter(|member| keychain.history().revoked().contains(&member.key));
         revoked.map(|member| member.id).collect()
@@ -121,7 +125,8 @@ impl Healer {
 
     /// Evaluates the decision. A proposal is confirmed after a random delay, with new evidence and new counts.
     async fn evaluate(&self) {
-        let (env, decision) = (&self.coordinator.env, self.decide().await);
+        let env = &self.coordinator.env;
+        let decision = self.decide().await;
         let is_uncounted = (decision.pending.iter()).any(|pending| pending.blocker == Some(Blocker::Uncounted));
         if !self.is_storage_node() || decision.proposal.is_none() && !is_uncounted {
             return;

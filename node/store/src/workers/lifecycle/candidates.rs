@@ -62,8 +62,10 @@ pub(super) async fn scan(
     rules: &Rules,
     cursor: Cursor,
 ) -> Result<Step, StoreError> {
-    let (replica, layouts) = (&coordinator.replica, coordinator.layouts().now());
-    let (index, newest) = (BucketIndex::from_id(shard), layouts.newest_layout());
+    let replica = &coordinator.replica;
+    let layouts = coordinator.layouts().now();
+    let index = BucketIndex::from_id(shard);
+    let newest = layouts.newest_layout();
     let Some(epoch) = newest.and_then(|layout| replica.epoch(index.placement().partition(layout))) else {
         return Ok((Vec::new(), None));
     };
@@ -74,7 +76,8 @@ pub(super) async fn scan(
         return Ok((Vec::new(), None));
     }
     let scan_rows = |table: RowKey, from: &RowKey, next: fn(RowKey) -> Cursor| {
-        let (end, max_bytes) = (successor(&table), coordinator.limits.scan_max_bytes);
+        let end = successor(&table);
+        let max_bytes = coordinator.limits.scan_max_bytes;
         let range = replica.cells().scan(epoch, from, end.as_deref(), STEP_ROWS, max_bytes);
         let range = range.map_err(internal_error)?.value;
         let due_rows = range.cells.iter();

@@ -142,7 +142,8 @@ impl LifecycleWorker {
             let Some((scan, result)) = slices.next().await else {
                 return;
             };
-            let (bucket, changes) = (scan.bucket.name.as_str(), scan.changes);
+            let bucket = scan.bucket.name.as_str();
+            let changes = scan.changes;
             match result {
                 Ok(true) => {
                     schedule.queue.push_back(scan);

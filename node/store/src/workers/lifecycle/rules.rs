@@ -76,7 +76,8 @@ impl Policy for KeyRules<'_> {
                 Position::Noncurrent { since: Timestamp::from_ms(since_ms), newer_noncurrent }
             }
         };
-        let (rules, created) = (self.rules, Timestamp::from_ms(created_ms(version)));
+        let rules = self.rules;
+        let created = Timestamp::from_ms(created_ms(version));
         let is_deletable = version.lock.permits_deletion(rules.now.ms(), Bypass::None);
         let action = rules.action(self.key, created, version.body.object(), position);
         if is_deletable || !matches!(action, Some(Action::DeleteVersion)) {

@@ -129,7 +129,8 @@ impl LifecycleWorker {
 
     /// Determines the ranges to scan: none if the previous scan is still valid.
     async fn start(&self, scan: &mut BucketScan, rules: &Rules, shards: Vec<LocalShard>) -> Result<(), StoreError> {
-        let (day, last_commit) = (rules.now.ms() / self.day_ms.max(1), self.coordinator.replica.last_commit());
+        let day = rules.now.ms() / self.day_ms.max(1);
+        let last_commit = self.coordinator.replica.last_commit();
         if let Some(empty) = scan.empty.as_mut().filter(|empty| empty.day == day)
             && (empty.steps >= STEPS_PER_SKIPPED_ROUND || (last_commit.is_some() && last_commit == empty.last_commit))
         {
@@ -165,7 +166,8 @@ impl LifecycleWorker {
         let Some(mut range) = scan.ranges.pop_front() else {
             return Ok(());
         };
-        let (until, mut next) = (self.now() + SLICE_TIME, Some(range.cursor.clone()));
+        let until = self.now() + SLICE_TIME;
+        let mut next = Some(range.cursor.clone());
         while let Some(cursor) = next.take_if(|_| scan.batch.len() < BATCH_CANDIDATES && self.now() < until) {
             let permit = self.coordinator.replica.disk_permit().await;
             let found;
@@ -199,7 +201,9 @@ impl LifecycleWorker {
 
     /// Applies the rules to candidates of the batch concurrently. After an error, the actions in flight still finish.
     async fn apply_batch(&self, scan: &mut BucketScan, rules: &Rules) -> Result<(), StoreError> {
-        let (until, mut result, mut actions) = (self.now() + SLICE_TIME, Ok(()), FuturesUnordered::new());
+        let until = self.now() + SLICE_TIME;
+        let mut result = Ok(());
+        let mut actions = FuturesUnordered::new();
         loop {
             while actions.len() < scan.window
                 && result.is_ok()

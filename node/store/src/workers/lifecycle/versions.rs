@@ -32,8 +32,10 @@ impl LifecycleWorker {
         bucket: &BucketInfo,
         key: &ObjectKey,
     ) -> Result<u64, StoreError> {
-        let (mut scan, mut changes) = (KeyScan::new(u32::try_from(STEP_ROWS).unwrap_or(u32::MAX)), 0);
-        let (versions, mut is_first_change) = (&self.objects.versions, true);
+        let mut scan = KeyScan::new(u32::try_from(STEP_ROWS).unwrap_or(u32::MAX));
+        let mut changes = 0;
+        let versions = &self.objects.versions;
+        let mut is_first_change = true;
         loop {
             match scan.step::<NodeRules>() {
                 Step::List(_) if changes >= KEY_CHANGES_MAX => return Ok(changes),
@@ -77,7 +79,8 @@ impl LifecycleWorker {
         change: Change<Action>,
     ) -> Result<u64, StoreError> {
         let Change { version, action, condition: mut if_unchanged, clause } = change;
-        let (id, object) = (version.id, version.body.object());
+        let id = version.id;
+        let object = version.body.object();
         let result = match action {
             Action::Expire => {
                 let commit = Commit {
@@ -103,7 +106,8 @@ impl LifecycleWorker {
             Action::Transition(class) => {
                 let header = (STORAGE_CLASS.to_owned(), Some(class.to_owned()));
                 if_unchanged.headers.extend([header]);
-                let (object_ref, object) = (ObjectRef { bucket, key, id: Some(id) }, object.ok_or_else(unexpected)?);
+                let object_ref = ObjectRef { bucket, key, id: Some(id) };
+                let object = object.ok_or_else(unexpected)?;
                 let amendment = self.objects.amend(
                     object_ref,
                     (id, object),

@@ -81,7 +81,8 @@ impl Reconciler {
     /// Returns when no object in this node's partitions has lost data. Until then, the status lists those that have.
     #[boxed]
     pub(super) async fn audit(&self) {
-        let (coordinator, repairs) = (&*self.coordinator, self.coordinator.replica.repairs());
+        let coordinator = &*self.coordinator;
+        let repairs = self.coordinator.replica.repairs();
         let partitions = coordinator.replica.partitions_of_rows();
         repairs.recovery.begin(RecoveryStage::Audit, partitions.len());
         // This comes first, because the transition to the new layout moves the block references to other nodes.
@@ -124,7 +125,8 @@ impl Reconciler {
 
     /// Returns when this node has all rows of the partition, or is no longer one of its replicas.
     async fn until_synced(&self, partition: Partition) {
-        let (coordinator, mut changes) = (&*self.coordinator, self.coordinator.layouts().changes());
+        let coordinator = &*self.coordinator;
+        let mut changes = self.coordinator.layouts().changes();
         let is_syncing = || {
             let synced_version = coordinator.layouts().synced(partition, coordinator.me());
             let is_local = coordinator.replica.partitions_of_rows().contains(&partition);
@@ -155,9 +157,11 @@ impl Reconciler {
     #[boxed]
     async fn audit_partition(&self, partition: Partition) -> Result<Findings, String> {
         let coordinator = &*self.coordinator;
-        let (mut findings, mut buckets_with_locks) = (Findings::default(), BTreeSet::<BucketId>::new());
+        let mut findings = Findings::default();
+        let mut buckets_with_locks = BTreeSet::<BucketId>::new();
         for table in TABLES {
-            let (mut next, end) = (Some(table.to_vec()), successor(table).unwrap_or_default());
+            let mut next = Some(table.to_vec());
+            let end = successor(table).unwrap_or_default();
             while let Some(from) = next {
                 let rows = coordinator.replica.rows();
                 let page = match rows.scan_local(partition, &from, &end, PAGE_ROWS) {

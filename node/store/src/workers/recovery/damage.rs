@@ -14,7 +14,8 @@ use crate::common::support::system_table;
 /// Records the damage of the forced layouts that have no record yet. The buckets must have been reconciled.
 #[boxed]
 pub(super) async fn record_damage(coordinator: &Coordinator) -> Result<(), StoreError> {
-    let (losses, layouts) = (coordinator.recovery.losses(), coordinator.layouts().now());
+    let losses = coordinator.recovery.losses();
+    let layouts = coordinator.layouts().now();
     let recorded_layout = losses.recorded_layout();
     let rows = system_table(coordinator, b"b").await?;
     let mut damage = Vec::new();
@@ -51,7 +52,8 @@ fn damaged_keys(layout: &Layout, forced: &Forced, map: &ShardMap) -> Vec<Damaged
     let may_hide_shards = map.version() > 0 && is_damaged(layout, forced, Placement::System);
     let mut ranges: Vec<DamagedKeys> = Vec::new();
     for (index, shard) in map.shards().iter().enumerate() {
-        let (placement, keys) = (Placement::Index(shard.id, 0), map.span(index));
+        let placement = Placement::Index(shard.id, 0);
+        let keys = map.span(index);
         if !may_hide_shards && !is_damaged(layout, forced, placement) {
             continue;
         }

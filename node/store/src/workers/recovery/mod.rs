@@ -80,7 +80,8 @@ impl Reconciler {
     /// Returns when another forced layout, or an operator's request, has started a new run.
     async fn until_superseded(&self, run: RecoveryRun) {
         let recovery = &self.coordinator.recovery;
-        let (mut layouts, mut requests) = (self.coordinator.layouts().changes(), recovery.changes());
+        let mut layouts = self.coordinator.layouts().changes();
+        let mut requests = recovery.changes();
         while recovery.run() == run {
             tokio::select! {
                 biased;
@@ -128,7 +129,8 @@ impl Reconciler {
     /// Reconciles all buckets. A bucket that fails does not keep the others from being reconciled.
     #[boxed]
     async fn reconcile_buckets(&self) -> Result<(), String> {
-        let (coordinator, progress) = (&*self.coordinator, &self.coordinator.replica.repairs().recovery);
+        let coordinator = &*self.coordinator;
+        let progress = &self.coordinator.replica.repairs().recovery;
         let may_be_rolled_back = coordinator.recovery.is_metadata_suspect();
         let survey = if may_be_rolled_back {
             Survey::read(coordinator).await.map_err(|error| error.to_string())?
@@ -139,7 +141,8 @@ impl Reconciler {
         let ids = self.bucket_ids(&survey).await;
         let ids = ids.map_err(|error| format!("cannot list the buckets: {error}"))?;
         progress.begin(RecoveryStage::Buckets, ids.len());
-        let (survey, mut result) = (&survey, Ok(()));
+        let survey = &survey;
+        let mut result = Ok(());
         let reconcile =
             |id: BucketId| async move { (id, self.buckets.reconcile(id, survey, may_be_rolled_back).await) };
         let mut attempts = stream::iter(ids).map(reconcile).buffer_unordered(CONCURRENT_BUCKETS);

@@ -156,7 +156,8 @@ impl Sharding {
 
     /// Starts to move the shard at `index` into the next one.
     async fn start_merge(&self, map: &ShardMap, index: usize, bytes: u64) -> Result<ShardMap, ShardError> {
-        let (source, destination) = (&map.shards()[index], map.shards()[index + 1].id);
+        let source = &map.shards()[index];
+        let destination = map.shards()[index + 1].id;
         let usage = self.coordinator.usage_of_shards(&[source.id, destination]).await;
         let usage_of = |shard| usage.get(&shard).copied().unwrap_or_default();
         let start = Change::Start {

@@ -40,7 +40,8 @@ impl Sharding {
         };
         progress.begin(moving.bytes.div_ceil(1 << 20));
         while let Some(moving) = map.current_move().cloned() {
-            let (bucket, from) = (hex(&map.bucket().0), String::from_utf8_lossy(&moving.keys.from));
+            let bucket = hex(&map.bucket().0);
+            let from = String::from_utf8_lossy(&moving.keys.from);
             tracing::info!(bucket, ?from, stage = ?moving.stage, bytes = moving.bytes, "moving a range between shards");
             if moving.stage == Stage::Abandoned {
                 outcome = Outcome::Abandoned;
@@ -73,7 +74,8 @@ impl Sharding {
     /// Runs the steps of the current stage, and returns the change that ends it.
     async fn run_stage(&self, map: &ShardMap, moving: &Move) -> Result<Change, ClusterError> {
         let client = ShardClient::new(&self.coordinator, map);
-        let (mut watermark, mut range_usage) = (Stamp::ZERO, Usage::default());
+        let mut watermark = Stamp::ZERO;
+        let mut range_usage = Usage::default();
         for step in moving.stage.steps::<NodeRules>() {
             let result = match step {
                 MoverStep::FenceDestination => client.fence(moving.destination).await.map(drop),
@@ -111,7 +113,8 @@ impl Sharding {
 
     /// Copies the rows of the range while only the source serves it, and reports the progress in MiB.
     async fn precopy(&self, client: ShardClient<'_>, moving: &Move) -> Result<(), ClusterError> {
-        let (job, copied_bytes) = (self.coordinator.progress(Job::Sharding), AtomicU64::new(0));
+        let job = self.coordinator.progress(Job::Sharding);
+        let copied_bytes = AtomicU64::new(0);
         let progress = |amount: Amount| {
             job.add(amount);
             let before = copied_bytes.fetch_add(amount.bytes, Ordering::Relaxed);

@@ -84,11 +84,13 @@ pub fn least_loaded(layout: &Layout, shards: &[ShardLoad], random: u64) -> Parti
 /// The smallest shard that can join its successor without unbalancing a node.
 fn merge(balance: &Balance<'_>, shards: &[ShardLoad], min_bytes: u64, limit: impl Fn(usize) -> f64) -> Option<Plan> {
     let is_eligible = |index: &usize| {
-        let (source, destination) = (&shards[*index], &shards[index + 1]);
+        let source = &shards[*index];
+        let destination = &shards[index + 1];
         let is_small = source.bytes < min_bytes / 2 && !source.is_new && !destination.is_new;
         let mut changes = balance.changes(source.partition, destination.partition);
         let is_harmless = changes.all(|(node, sign)| {
-            let (before, after) = (balance.excess[node], balance.excess[node] + sign * source.bytes as f64);
+            let before = balance.excess[node];
+            let after = balance.excess[node] + sign * source.bytes as f64;
             after.abs() <= before.abs().max(limit(node) * 0.75)
         });
         (is_small || shards.len() > CROWDED_SHARDS) && is_harmless
@@ -139,8 +141,10 @@ impl<'a> Balance<'a> {
 
     /// The nodes that lose (-1) or gain (+1) the rows that move between two partitions.
     fn changes(&self, from: Partition, to: Partition) -> impl Iterator<Item = (usize, f64)> + use<'a> {
-        let (from, to) = (self.replicas(from), self.replicas(to));
-        let (source, destination) = (from.clone(), to.clone());
+        let from = self.replicas(from);
+        let to = self.replicas(to);
+        let source = from.clone();
+        let destination = to.clone();
         let losing = from.filter(move |node| !destination.clone().any(|replica| replica == *node));
         let gaining = to.filter(move |node| !source.clone().any(|replica| replica == *node));
         losing.map(|node| (node, -1.0)).chain(gaining.map(|node| (node, 1.0)))

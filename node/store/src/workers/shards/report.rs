@@ -168,7 +168,8 @@ impl Sharding {
     /// The moves of buckets whose rows have just been read.
     #[boxed]
     pub async fn moves(&self, buckets: &[BucketInfo]) -> Vec<BucketMove> {
-        let (mut moving, mut moves) = (Vec::new(), Vec::new());
+        let mut moving = Vec::new();
+        let mut moves = Vec::new();
         for bucket in buckets {
             let map = self.coordinator.shard_maps.get(bucket_id(bucket));
             if let Some(map) = map.filter(|map| map.current_move().is_some()) {
@@ -241,7 +242,8 @@ impl Sharding {
 
     /// Whether this node has lost contact with too many of a partition's replicas for a majority.
     fn lacks_quorum(&self, layout: &Layout, partition: Partition) -> bool {
-        let (replicas, contact) = (layout.replicas(partition), &self.coordinator.replica.repairs().contact);
+        let replicas = layout.replicas(partition);
+        let contact = &self.coordinator.replica.repairs().contact;
         contact.unreachable(|node| replicas.contains(&node)).len() * 2 >= replicas.len()
     }
 }

@@ -111,8 +111,8 @@ impl Sharding {
             }
             let layout = self.layout()?;
             let loads = self.measure(&layout, &map, history).await?;
-            let (min_bytes, random) =
-                (self.coordinator.limits.shard_min_imbalance_bytes, self.coordinator.env.random_u64());
+            let min_bytes = self.coordinator.limits.shard_min_imbalance_bytes;
+            let random = self.coordinator.env.random_u64();
             let Some(plan) = plan::next_move(&layout, &loads, min_bytes, random).filter(|_| !is_tail) else {
                 break;
             };
@@ -140,7 +140,9 @@ impl Sharding {
         history: &mut History,
     ) -> Result<Vec<ShardLoad>, ShardError> {
         let sizes = ShardClient::new(&self.coordinator, map).sizes().await?;
-        let (mut loads, now, interval) = (loads(layout, map, &sizes), self.now(), self.interval());
+        let mut loads = loads(layout, map, &sizes);
+        let now = self.now();
+        let interval = self.interval();
         let elapsed = now.saturating_sub(history.measured_at).max(interval / 2);
         let scale = (interval * HORIZON_INTERVALS).div_duration_f64(elapsed);
         let new_for_ms = self.coordinator.limits.shard_interval_ms.saturating_mul(NEW_FOR_INTERVALS);
@@ -172,7 +174,8 @@ impl Sharding {
             Plan::Move { index, partition, permille } => (index, partition, permille),
         };
         let bytes = |permille: u16| (u128::from(loads[index].bytes) * u128::from(permille) / 1000) as u64;
-        let (is_growing, is_entire_shard) = (loads[index].growth >= bytes(permille).max(1), permille == 1000);
+        let is_growing = loads[index].growth >= bytes(permille).max(1);
+        let is_entire_shard = permille == 1000;
         let cut = if is_growing || !is_entire_shard {
             ShardClient::new(&self.coordinator, map).cut(index, permille).await?
         } else {
@@ -198,7 +201,8 @@ impl Sharding {
         let size = ShardClient::new(&self.coordinator, map).size(moving.destination).await;
         // After the first stage, only clients change the destination's size.
         let size = size.ok().filter(|_| moving.stage == Stage::Copying);
-        let (progress, now) = ((map.version(), size), self.now());
+        let progress = (map.version(), size);
+        let now = self.now();
         match history.progress {
             Some((last, since)) if last == progress => now.saturating_sub(since) >= self.interval() * STALLED_INTERVALS,
             Some(_) | None => {

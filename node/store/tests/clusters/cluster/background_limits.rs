@@ -34,7 +34,8 @@ impl Cluster {
     }
 
     async fn set_limits(&self, node: usize, limits: &BandwidthLimits) {
-        let (store, (kind, name)) = (&self.nodes[node].store, LIMITS_ENTRY);
+        let store = &self.nodes[node].store;
+        let (kind, name) = LIMITS_ENTRY;
         let expected_op = store.entry(kind, name).await.unwrap().map(|entry| entry.written_by);
         let text = Blob::from(&serde_json::to_vec(limits).unwrap()[..]);
         assert!(store.change_entry(kind, name, expected_op, Some(text)).await.unwrap());
@@ -62,7 +63,8 @@ impl Cluster {
             let elapsed = simulation.now() - started;
             assert!(elapsed < 300 * SECOND, "the transfer does not finish");
             for (from, sent_before) in senders.iter().zip(&sent_before) {
-                let (sent, allowed) = (self.total_sent_by(*from) - sent_before, elapsed.as_secs() * SLOW_BYTES_PER_S);
+                let sent = self.total_sent_by(*from) - sent_before;
+                let allowed = elapsed.as_secs() * SLOW_BYTES_PER_S;
                 assert!(sent < allowed * 105 / 100 + BURST_BYTES, "{from} sent {sent} in {elapsed:?}");
             }
         }
@@ -95,7 +97,8 @@ fn sender_of_large_blocks_exceeds_its_limit_by_at_most_two_blocks() {
         let started = simulation.now();
         while !cluster.has_migrated() {
             simulation.sleep(SECOND).await;
-            let (elapsed, sent) = (simulation.now() - started, cluster.total_sent_by(0));
+            let elapsed = simulation.now() - started;
+            let sent = cluster.total_sent_by(0);
             assert!(elapsed < min_transfer_time(32 * MIB, 1) * 5 / 4, "only {sent} were sent");
             let allowed = elapsed.as_secs() * SLOW_BYTES_PER_S + 8 * MIB as u64;
             assert!(sent < allowed, "{sent} in {elapsed:?}");
@@ -112,7 +115,8 @@ fn repair_under_a_limit_uses_all_senders_and_reports_its_remaining_time() {
         cluster.put(0, "large", &distinct_body(1, 48 * MIB)).await.unwrap();
         simulation.sleep(15 * SECOND).await;
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
-        let (started, coordinator) = (simulation.now(), &cluster.nodes[2].coordinator);
+        let started = simulation.now();
+        let coordinator = &cluster.nodes[2].coordinator;
         let has_blocks = |blocks| coordinator.replica.repairs().repaired.total().blocks >= blocks;
         cluster.run_limited(&simulation, &[0, 1], || has_blocks(20)).await;
 

@@ -65,7 +65,8 @@ impl Cluster {
 
     /// Runs a listing of all partitions on a node, with the smallest windows.
     pub(super) async fn list_blocks(&self, node: usize) -> BTreeMap<Partition, ListedPartition> {
-        let (store, env) = (self.nodes[node].coordinator.replica.block_store(), self.nodes[node].process.env());
+        let store = self.nodes[node].coordinator.replica.block_store();
+        let env = self.nodes[node].process.env();
         let partitions = Vec::from_iter(self.world.layout.block_partitions());
         let mut listing = Listing::new(&partitions, 1, Duration::ZERO);
         loop {
@@ -120,7 +121,8 @@ fn listing_counts_each_reference_once_and_reports_exactly_the_leaves_of_absent_f
 fn comparison_and_scrub_find_a_lost_file_without_looking_up_every_block() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::with_many_blocks(&simulation, 2).await;
-        let (disk, replica) = (&cluster.nodes[0].durable.blocks, &cluster.nodes[0].coordinator.replica);
+        let disk = &cluster.nodes[0].durable.blocks;
+        let replica = &cluster.nodes[0].coordinator.replica;
         let lost = *disk.names().last().unwrap();
         let total_bytes = disk.used_bytes();
         disk.set_seek_time(SEEK_TIME);

@@ -30,7 +30,8 @@ fn block_size_depends_on_links_and_settings() {
     ];
     for (number, (setup, expected_mib)) in cases.into_iter().enumerate() {
         Simulation::run(1, move |simulation| async move {
-            let (cluster, body) = (Cluster::start(&simulation, 2, 2).await, distinct_body(1, 4 * MIB + 1));
+            let cluster = Cluster::start(&simulation, 2, 2).await;
+            let body = distinct_body(1, 4 * MIB + 1);
             setup(&cluster);
             let mib = cluster.stored_block_mib(&simulation, "large", &body).await;
             assert_eq!(mib, Some(expected_mib), "case {number}");

@@ -65,7 +65,9 @@ fn a_conditional_delete_does_not_succeed_on_a_failed_put_in_a_deleted_bucket() {
         simulation.sleep(Duration::from_secs(5)).await;
 
         let exists = WriteCondition { if_match: Some(EtagSet::Any), ..WriteCondition::none() };
-        let (store, origin, key) = (&cluster.nodes[1].store, origin(), key("object"));
+        let store = &cluster.nodes[1].store;
+        let origin = origin();
+        let key = key("object");
         let deleted =
             store.delete_object(&origin, &cluster.bucket, &key, DeleteObject::current(exists)).await.map(drop);
         assert_eq!(deleted, Err(StoreError::NoSuchBucket));
@@ -74,7 +76,8 @@ fn a_conditional_delete_does_not_succeed_on_a_failed_put_in_a_deleted_bucket() {
 
 #[test]
 fn put_that_was_listed_never_fails_with_no_such_bucket() {
-    let (mut rejections, mut unknown_but_listed) = (0, 0);
+    let mut rejections = 0;
+    let mut unknown_but_listed = 0;
     for seed in 0..100 {
         let (put, listed_keys) = race(seed);
         let was_listed = listed_keys.iter().any(|name| name == "raced");

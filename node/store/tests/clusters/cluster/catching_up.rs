@@ -13,7 +13,8 @@ const MISSED: u64 = 600;
 
 async fn put_all(cluster: &Cluster, prefix: &str, count: u64) {
     let put = |number| async move {
-        let (name, body) = (format!("{prefix}/{number:06}"), Bytes::from_static(b"body"));
+        let name = format!("{prefix}/{number:06}");
+        let body = Bytes::from_static(b"body");
         cluster.put(0, &name, &body).await.unwrap();
     };
     stream::iter(0..count).for_each_concurrent(64, put).await;
@@ -33,7 +34,8 @@ fn catch_up(unchanged: u64, peers: usize) -> (Duration, u64) {
             let delay = Duration::from_millis(15);
             (cluster.world.network).set_distance(cluster.peer_id(peer), cluster.peer_id(RETURNING), delay);
         }
-        let (before, deadline) = (cluster.exchanged_bytes(RETURNING), simulation.now() + Duration::from_secs(120));
+        let before = cluster.exchanged_bytes(RETURNING);
+        let deadline = simulation.now() + Duration::from_secs(120);
         cluster.restart(RETURNING, cluster.nodes[RETURNING].durable.rows.clone());
         let reach = async |rows: u64| {
             while cluster.replica_report(RETURNING).repaired.rows < rows {
@@ -42,7 +44,8 @@ fn catch_up(unchanged: u64, peers: usize) -> (Duration, u64) {
             }
             simulation.now()
         };
-        let (first, last) = (reach(1).await, reach(MISSED).await);
+        let first = reach(1).await;
+        let last = reach(MISSED).await;
         (last - first, cluster.exchanged_bytes(RETURNING) - before)
     })
 }

@@ -83,7 +83,8 @@ impl Cluster {
     }
 
     async fn configure(&self, setting: Setting, document: Option<String>) {
-        let (origin, change) = (origin(), SettingsChange::from([(setting, document)]));
+        let origin = origin();
+        let change = SettingsChange::from([(setting, document)]);
         let request = self.nodes[0].store.change_settings(&origin, &self.bucket, change);
         request.await.unwrap();
     }
@@ -101,8 +102,11 @@ impl Cluster {
         self.configure(Setting::Versioning, Versioning::Enabled.document()).await;
         self.configure(Setting::ObjectLock, Some(ObjectLock::default().document())).await;
         self.put(0, name, &SMALL).await.unwrap();
-        let (node, origin, key) = (&self.nodes[0], origin(), key(name));
-        let (mode, until) = (Mode::Compliance, Timestamp::from_ms(node.coordinator.creation_us() / 1000 + 3_600_000));
+        let node = &self.nodes[0];
+        let origin = origin();
+        let key = key(name);
+        let mode = Mode::Compliance;
+        let until = Timestamp::from_ms(node.coordinator.creation_us() / 1000 + 3_600_000);
         let change = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
         node.store.change_lock(&origin, ObjectAddress::current(&self.bucket, &key), change).await.unwrap();
         let version = VersionId::from_metadata(
@@ -118,16 +122,20 @@ impl Cluster {
     }
 
     async fn initiate_upload(&self, name: &str) -> UploadId {
-        let (store, new_upload) = (&self.nodes[0].store, NewUpload::default());
+        let store = &self.nodes[0].store;
+        let new_upload = NewUpload::default();
         store.create_upload(&origin(), &self.bucket, &key(name), new_upload).await.unwrap()
     }
 
     /// Completes an upload with one part.
     async fn finish_upload(&self, name: &str, upload: UploadId, body: &Bytes) {
-        let (store, origin, number) = (&self.nodes[0].store, origin(), 1);
+        let store = &self.nodes[0].store;
+        let origin = origin();
+        let number = 1;
         let target = PartTarget { key: key(name), upload, number };
         let part = store.put_part(&origin, &self.bucket, &target, Body::from_bytes(body.clone()));
-        let (etag, checksum) = (part.await.unwrap().etag, None);
+        let etag = part.await.unwrap().etag;
+        let checksum = None;
         let completion = Completion { parts: vec![NamedPart { number, etag, checksum }], ..Completion::default() };
         let condition = WriteCondition::none();
         let request = store.complete_upload(
@@ -277,7 +285,8 @@ fn versioned_key_with_a_future_ballot_is_writable() {
 fn default_retention_does_not_start_at_a_ballot_from_the_future() {
     Simulation::run(12, |simulation| async move {
         let mut cluster = start(&simulation, 1).await;
-        let (mode, period) = (Mode::Compliance, Period::Days(1));
+        let mode = Mode::Compliance;
+        let period = Period::Days(1);
         let default_retention = Some(DefaultRetention { mode, period });
         let lock = ObjectLock { default_retention }.document();
         cluster.configure(Setting::Versioning, Versioning::Enabled.document()).await;
@@ -347,7 +356,10 @@ fn a_write_that_waits_for_a_confirmed_clock_is_not_dated_by_a_wrong_peer() {
         simulation.sleep(Duration::from_millis(300)).await;
         assert!(!cluster.clock_trust(0).allows_writes());
 
-        let (store, bucket, origin, key) = (cluster.nodes[0].store.clone(), cluster.bucket.clone(), origin(), key("a"));
+        let store = cluster.nodes[0].store.clone();
+        let bucket = cluster.bucket.clone();
+        let origin = origin();
+        let key = key("a");
         let put = store.put_object(&origin, &bucket, &key, PutObject::default(), Body::from_bytes(SMALL));
         let confirm = async {
             simulation.sleep(Duration::from_millis(300)).await;

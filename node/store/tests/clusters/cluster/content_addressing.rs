@@ -32,7 +32,8 @@ fn earlier_versions_can_parse_the_settings_of_other_buckets_only() {
 fn repeated_invocation_cannot_hide_or_add_content_addressing() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let (first, second) = (&cluster.nodes[0].store, &cluster.nodes[1].store);
+        let first = &cluster.nodes[0].store;
+        let second = &cluster.nodes[1].store;
         let origin = Origin { invocation: Some("repeated".to_owned()), ..origin() };
         let [blobs, plain] = ["blobs", "plain"].map(|name| BucketName::parse(name).unwrap());
         let request = first.create_bucket(&origin, &blobs, Some(DELETABLE));
@@ -51,7 +52,8 @@ fn repeated_invocation_cannot_hide_or_add_content_addressing() {
 fn salvage_keeps_content_addressing_when_settings_are_lost() {
     Simulation::run(3, |simulation| async move {
         let mut cluster = Cluster::start(&simulation, 1, 1).await;
-        let (origin, name) = (origin(), BucketName::parse("blobs").unwrap());
+        let origin = origin();
+        let name = BucketName::parse("blobs").unwrap();
         let request = cluster.nodes[0].store.create_bucket(&origin, &name, Some(DELETABLE));
         let bucket = request.await.unwrap();
         simulation.sleep(Duration::from_secs(1)).await;

@@ -75,7 +75,8 @@ fn the_collector_does_not_preempt_a_conditional_write() {
 fn conditional_write_succeeds_if_only_the_collector_intervened() {
     Simulation::run(45, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let (client, collector) = (&cluster.nodes[0].coordinator, &cluster.nodes[1].coordinator);
+        let client = &cluster.nodes[0].coordinator;
+        let collector = &cluster.nodes[1].coordinator;
         cluster.put(0, "object", &Bytes::from_static(b"old")).await.unwrap();
         let target = Target::of(Address::object(BucketId(cluster.bucket.id.0), 1, b"object"));
         let prepare_swap = async {
@@ -98,7 +99,8 @@ fn listing_of_versions_supersedes_the_promise_of_an_overtaken_null_version() {
     for has_null_version in [false, true] {
         Simulation::run(46, move |simulation| async move {
             let cluster = Cluster::three_nodes(&simulation).await;
-            let (coordinator, body) = (&cluster.nodes[0].coordinator, Bytes::from_static(b"content"));
+            let coordinator = &cluster.nodes[0].coordinator;
+            let body = Bytes::from_static(b"content");
             if has_null_version {
                 cluster.put(0, "object", &body).await.unwrap();
             }

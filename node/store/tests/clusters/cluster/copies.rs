@@ -48,7 +48,9 @@ impl Cluster {
     }
 
     pub(super) async fn copy_through(&self, node: usize, from: &str, to: &str) -> ObjectInfo {
-        let (store, origin, to) = (&self.nodes[node].store, origin(), key(to));
+        let store = &self.nodes[node].store;
+        let origin = origin();
+        let to = key(to);
         let source = open(store, &self.bucket, from).await.unwrap();
         let copy = CopyObject::default();
         store.copy_object(&origin, source, &self.bucket, &to, copy).await.unwrap().info
@@ -56,11 +58,16 @@ impl Cluster {
 
     /// Creates a multipart object whose parts `store_part` stores.
     pub(super) async fn assemble(&self, name: &str, parts: u16, store_part: impl AsyncFn(PartTarget) -> PartInfo) {
-        let (store, origin, key) = (&self.nodes[0].store, origin(), key(name));
+        let store = &self.nodes[0].store;
+        let origin = origin();
+        let key = key(name);
         let upload = store.create_upload(&origin, &self.bucket, &key, NewUpload::default());
-        let (upload, mut completion) = (upload.await.unwrap(), Completion::default());
+        let upload = upload.await.unwrap();
+        let mut completion = Completion::default();
         for number in 1..=parts {
-            let (key, upload, checksum) = (key.clone(), upload.clone(), None);
+            let key = key.clone();
+            let upload = upload.clone();
+            let checksum = None;
             let etag = store_part(PartTarget { key, upload, number }).await.etag;
             completion.parts.push(NamedPart { number, etag, checksum });
         }
@@ -86,7 +93,8 @@ impl Cluster {
 #[test]
 fn copy_of_a_paged_object_sends_no_data_and_outlives_its_source() {
     Simulation::run(1, |simulation| async move {
-        let (cluster, body) = (Cluster::with_small_blocks(&simulation).await, content(70 * BLOCK_BYTES));
+        let cluster = Cluster::with_small_blocks(&simulation).await;
+        let body = content(70 * BLOCK_BYTES);
         cluster.put(0, "source", &body).await.unwrap();
         let copy = async { drop(cluster.copy_through(0, "source", "copy").await) };
         let sent = cluster.bytes_sent_during(&simulation, copy).await;
@@ -99,8 +107,10 @@ fn copy_of_a_paged_object_sends_no_data_and_outlives_its_source() {
 #[test]
 fn copies_of_unaligned_parts_send_only_partial_blocks_and_outlive_their_source() {
     Simulation::run(2, |simulation| async move {
-        let (cluster, body) = (Cluster::with_small_blocks(&simulation).await, content(60 * BLOCK_BYTES));
-        let (store, bucket) = (&cluster.nodes[0].store, &cluster.bucket);
+        let cluster = Cluster::with_small_blocks(&simulation).await;
+        let body = content(60 * BLOCK_BYTES);
+        let store = &cluster.nodes[0].store;
+        let bucket = &cluster.bucket;
         // The last part is inline.
         let bounds = [0, 25 * BLOCK_BYTES + 1_000, body.len() - 100, body.len()];
         let put_part = async |target: PartTarget| {
@@ -137,7 +147,8 @@ fn copies_of_unaligned_parts_send_only_partial_blocks_and_outlive_their_source()
 #[test]
 fn copy_stores_a_block_again_if_only_a_minority_has_it() {
     Simulation::run(3, |simulation| async move {
-        let (cluster, body) = (Cluster::with_small_blocks(&simulation).await, content(3 * BLOCK_BYTES));
+        let cluster = Cluster::with_small_blocks(&simulation).await;
+        let body = content(3 * BLOCK_BYTES);
         cluster.put(0, "source", &body).await.unwrap();
         simulation.sleep(SECOND).await;
         for node in &cluster.nodes[..2] {

@@ -45,7 +45,8 @@ fn large() -> Bytes {
 }
 
 fn item_key() -> ItemKey {
-    let (partition, sort) = ("p".to_owned(), "s".to_owned());
+    let partition = "p".to_owned();
+    let sort = "s".to_owned();
     ItemKey { partition, sort }
 }
 
@@ -65,7 +66,9 @@ impl Cluster {
     /// nodes than replicas.
     async fn with_every_kind(simulation: &Simulation, nodes: u8) -> Self {
         let cluster = Cluster::with_short_deadlines(simulation, nodes).await;
-        let (store, bucket, origin) = (&cluster.nodes[0].store, &cluster.bucket, &origin());
+        let store = &cluster.nodes[0].store;
+        let bucket = &cluster.bucket;
+        let origin = &origin();
         cluster.delete(0, "purged").await.unwrap();
         cluster.put(0, "legacy", &SMALL).await.unwrap();
         cluster.enable_versioning().await;
@@ -73,7 +76,8 @@ impl Cluster {
         cluster.put(0, "large", &large()).await.unwrap();
 
         let annotation = PutAnnotation { name: AnnotationName::parse("note").unwrap(), object: WriteCondition::none() };
-        let (small, parts) = (key("small"), key("parts"));
+        let small = key("small");
+        let parts = key("parts");
         let request = store.put_annotation(
             origin,
             ObjectAddress::current(bucket, &small),
@@ -104,14 +108,16 @@ impl Cluster {
     }
 
     async fn insert_item(&self, key: ItemKey) {
-        let (token, value) = (None, Some(SMALL));
+        let token = None;
+        let value = Some(SMALL);
         let writes = vec![ItemWrite { key, token, value }];
         self.nodes[0].store.write_items(&self.bucket, writes).await.unwrap();
     }
 
     /// The problems that remain after rows of this kind were corrupt.
     async fn remaining_problems(&self, kind: &str) -> Option<String> {
-        let (corrupt, read) = (self.corrupt_rows(0), self.read_everything().await);
+        let corrupt = self.corrupt_rows(0);
+        let read = self.read_everything().await;
         (!corrupt.is_empty() || read.is_err()).then(|| format!("{kind}: {corrupt:?}, {read:?}"))
     }
 

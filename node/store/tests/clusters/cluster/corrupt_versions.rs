@@ -90,7 +90,9 @@ impl Cluster {
     }
 
     pub(super) async fn put_version(&self, name: &str, body: &Bytes) -> VersionId {
-        let (origin, key, body) = (origin(), key(name), Body::from_bytes(body.clone()));
+        let origin = origin();
+        let key = key(name);
+        let body = Body::from_bytes(body.clone());
         let store = &self.nodes[0].store;
         let put = store.put_object(&origin, &self.bucket, &key, PutObject::default(), body);
         VersionId::from_metadata(&put.await.unwrap().info.metadata).unwrap_or_else(VersionId::null)
@@ -220,7 +222,9 @@ fn salvage_rebuilds_current_rows_and_keeps_object_lock_when_settings_are_lost() 
         for byte in [1, 2] {
             cluster.put(0, "a", &body(byte)).await.unwrap();
         }
-        let (origin, name, hold) = (origin(), key("a"), LockChange::LegalHold(true));
+        let origin = origin();
+        let name = key("a");
+        let hold = LockChange::LegalHold(true);
         let request = cluster.nodes[0].store.change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), hold);
         request.await.unwrap();
         cluster.put(0, "b", &body(3)).await.unwrap();
@@ -259,7 +263,9 @@ fn a_single_node_lists_and_deletes_a_version_whose_body_is_lost() {
             assert!(!cluster.corrupt_rows(0).is_empty());
 
             // The lock is part of the metadata, and still applies.
-            let (store, origin, name) = (&cluster.nodes[0].store, origin(), key("a"));
+            let store = &cluster.nodes[0].store;
+            let origin = origin();
+            let name = key("a");
             let hold = |is_on| {
                 store.change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), LockChange::LegalHold(is_on))
             };
@@ -297,7 +303,9 @@ impl Cluster {
     }
 
     pub(super) async fn set_legal_hold(&self, name: &str, is_on: bool) {
-        let (origin, key, change) = (origin(), key(name), LockChange::LegalHold(is_on));
+        let origin = origin();
+        let key = key(name);
+        let change = LockChange::LegalHold(is_on);
         let request = self.nodes[0].store.change_lock(&origin, ObjectAddress::current(&self.bucket, &key), change);
         request.await.unwrap();
     }
@@ -335,7 +343,8 @@ fn only_an_operator_discards_a_version_whose_lock_is_lost() {
             };
             assert!(message.contains("trellis repair discard"), "{message}");
         }
-        let (store, name) = (&cluster.nodes[0].store, key("a"));
+        let store = &cluster.nodes[0].store;
+        let name = key("a");
         assert_eq!(store.discard_version(&cluster.bucket, &name, &intact).await, Ok(false));
         assert_eq!(store.discard_version(&cluster.bucket, &name, &lost).await, Ok(true));
         assert_eq!(cluster.get(0, "a").await, Ok(body(2)));
@@ -381,7 +390,9 @@ fn a_locked_annotation_is_listed_although_its_text_is_lost_and_the_disk_is_full(
         let cluster = Cluster::start(&simulation, 1, 1).await;
         cluster.enable_object_lock().await;
         cluster.put_version("a", &body(1)).await;
-        let (store, origin, object) = (&cluster.nodes[0].store, origin(), key("a"));
+        let store = &cluster.nodes[0].store;
+        let origin = origin();
+        let object = key("a");
         let put = PutAnnotation { name: AnnotationName::parse("note").unwrap(), object: WriteCondition::none() };
         let request = store.put_annotation(
             &origin,

@@ -36,7 +36,8 @@ impl Cluster {
 
     /// Replaces a row's metadata with the placeholder that log compaction leaves for a corrupt value.
     fn corrupt_metadata(&self, node: usize, name: &str) {
-        let (address, coordinator) = (self.address(name), &self.nodes[node].coordinator);
+        let address = self.address(name);
+        let coordinator = &self.nodes[node].coordinator;
         let epoch = coordinator.replica.epoch(coordinator.place(&address.placement).partition);
         let key = physical(HEADS, epoch.unwrap(), &address.key);
         let marker = Change::Put(Bytes::from_static(CORRUPT_VALUE));
@@ -45,7 +46,8 @@ impl Cluster {
 
     /// The reply of one replica, or `None` if it abstains.
     async fn reply(&self, node: usize, name: &str, request: Request<Row>) -> Option<Reply<Row>> {
-        let (Address { placement, key }, coordinator) = (self.address(name), &self.nodes[node].coordinator);
+        let Address { placement, key } = self.address(name);
+        let coordinator = &self.nodes[node].coordinator;
         let call = Call::Row { key, gate: None, request };
         let envelope = coordinator.place(&placement).envelope(call);
         let (response, _) = coordinator.replica.serve_call(envelope, Payload::Nothing).await;
@@ -196,7 +198,8 @@ fn a_single_node_names_corrupt_objects_until_they_are_overwritten_or_deleted() {
         cluster.put_if(0, "body-1", &body(6), exists()).await.unwrap();
         assert!(cluster.put_if(0, "head-1", &body(6), exists()).await.is_err());
         for part in ["body", "head"] {
-            let (overwritten, deleted) = (format!("{part}-1"), format!("{part}-2"));
+            let overwritten = format!("{part}-1");
+            let deleted = format!("{part}-2");
             cluster.put(0, &overwritten, &body(7)).await.unwrap();
             cluster.delete(0, &deleted).await.unwrap();
             assert_eq!(cluster.get(0, &overwritten).await.unwrap(), body(7));

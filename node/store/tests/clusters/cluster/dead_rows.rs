@@ -56,8 +56,11 @@ impl Cluster {
     }
 
     async fn add_row(&self, table: Table, number: usize, is_live: bool) {
-        let (store, bucket, sort) = (&self.nodes[0].store, &self.bucket, name(number));
-        let (origin, key) = (origin(), key(&sort));
+        let store = &self.nodes[0].store;
+        let bucket = &self.bucket;
+        let sort = name(number);
+        let origin = origin();
+        let key = key(&sort);
         match table {
             Table::Objects | Table::Current | Table::Versions if is_live => {
                 self.put(0, &sort, &Bytes::new()).await.unwrap()
@@ -89,8 +92,11 @@ impl Cluster {
 
     /// The keys in the first page of a listing.
     async fn first_page_keys(&self, node: usize, table: Table) -> Vec<String> {
-        let (store, bucket) = (&self.nodes[node].store, &self.bucket);
-        let (prefix, from, limit) = (String::new(), Bound::Unbounded, 1000);
+        let store = &self.nodes[node].store;
+        let bucket = &self.bucket;
+        let prefix = String::new();
+        let from = Bound::Unbounded;
+        let limit = 1000;
         match table {
             Table::Objects | Table::Current => {
                 let page = store.scan(bucket, Scan { prefix, from, limit, until: None }).await.unwrap();
@@ -164,7 +170,8 @@ fn bucket_deletion_finds_an_object_behind_tombstones_without_transferring_them()
         for (number, expected) in LIVE.into_iter().zip([Err(StoreError::BucketNotEmpty), Ok(())]) {
             cluster.delete(0, &name(number)).await.unwrap();
             simulation.sleep(SETTLE_TIME).await;
-            let (store, before) = (&cluster.nodes[GATEWAY].store, cluster.exchanged_bytes(GATEWAY));
+            let store = &cluster.nodes[GATEWAY].store;
+            let before = cluster.exchanged_bytes(GATEWAY);
             assert_eq!(store.delete_bucket(&origin(), &cluster.bucket).await, expected);
             let bytes = cluster.exchanged_bytes(GATEWAY) - before;
             assert!(bytes < 20_000, "{bytes} bytes");

@@ -60,7 +60,8 @@ impl Cluster {
         is_done: impl Fn() -> bool,
     ) -> DiskUse {
         let disk = &self.nodes[node].durable.blocks;
-        let (started, busy_before) = (simulation.now(), disk.busy_time());
+        let started = simulation.now();
+        let busy_before = disk.busy_time();
         while !is_done() {
             assert!(simulation.now() - started < 20 * MINUTE, "the work does not finish");
             if clients == Clients::Active {
@@ -140,7 +141,8 @@ mod extended {
     fn slow_check_for_missing_blocks_rests_across_a_restart_but_notices_an_emptied_disk() {
         Simulation::run(3, |simulation| async move {
             let mut cluster = Cluster::with_blocks(&simulation, 3, 3, Limits::default()).await;
-            let (disk, seek_time) = (cluster.nodes[0].durable.blocks.clone(), SECOND * 3 / 10);
+            let disk = cluster.nodes[0].durable.blocks.clone();
+            let seek_time = SECOND * 3 / 10;
             let pass = seek_time * u32::from(BLOCKS);
             disk.set_seek_time(seek_time);
             simulation.sleep(8 * MINUTE).await;

@@ -40,7 +40,8 @@ impl Cluster {
 fn every_object_that_survives_a_crash_has_its_event() {
     const SEEDS: u64 = 6;
     const OBJECTS: usize = 12;
-    let (mut total_stored, mut total_notified) = (0, 0);
+    let mut total_stored = 0;
+    let mut total_notified = 0;
     for seed in 0..SEEDS {
         let (stored, notified) = Simulation::run(seed, |simulation| async move {
             let mut cluster = Cluster::three_nodes(&simulation).await;
@@ -48,7 +49,9 @@ fn every_object_that_survives_a_crash_has_its_event() {
             let (store, _) = cluster.store_with_webhook(0);
             store.change_settings(&origin(), &cluster.bucket, change).await.unwrap();
             for number in 0..OBJECTS {
-                let (store, bucket, name) = (store.clone(), cluster.bucket.clone(), key(&format!("object {number}")));
+                let store = store.clone();
+                let bucket = cluster.bucket.clone();
+                let name = key(&format!("object {number}"));
                 let put = async move {
                     let body = Body::from_bytes(Bytes::from(vec![7; 5 + number]));
                     let _ = store.put_object(&origin(), &bucket, &name, PutObject::default(), body).await;

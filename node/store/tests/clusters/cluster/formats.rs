@@ -29,7 +29,8 @@ fn the_row_of_a_versioned_bucket_raises_the_format_at_the_next_start() {
 fn disabling_compatibility_mode_returns_only_when_no_node_has_it_cached() {
     Simulation::run(5, |simulation| async move {
         let cluster = Cluster::start(&simulation, 3, 3).await;
-        let (store, other) = (&cluster.nodes[0].store, &cluster.nodes[1].store);
+        let store = &cluster.nodes[0].store;
+        let other = &cluster.nodes[1].store;
         for mode in ["minio", "off"] {
             let change = SettingsChange::from([(Setting::Tagging, Some(format!("trellis-compatibility={mode}")))]);
             store.change_settings(&origin(), &cluster.bucket, change).await.unwrap();

@@ -41,7 +41,8 @@ fn idle_nodes_send_few_requests_and_keep_local_reads_fresh() {
         // For each of two peers: 12 status messages, 10 comparisons of all rows, 16 partitions of blocks, and gossip.
         let requests = cluster.requests_per_minute(&simulation).await;
         assert!(requests <= 2 * 40, "{requests}");
-        let (name, mode) = (Target::of(Address::name("bucket")), Mode::Offline { max_stale_ms: 7_000 });
+        let name = Target::of(Address::name("bucket"));
+        let mode = Mode::Offline { max_stale_ms: 7_000 };
         for node in &cluster.nodes {
             let read = node.coordinator.read_local(&name, Fetch::Metadata, (mode, mode), Replicas::Nearest);
             assert!(read.await.is_some());

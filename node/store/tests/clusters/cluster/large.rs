@@ -43,8 +43,8 @@ fn periodic_request_rates(nodes: u8) -> [u64; 2] {
 
 #[test]
 fn periodic_request_rate_of_a_node_does_not_grow_with_the_cluster() {
-    let ([smaller_idle, smaller_busy], [larger_idle, larger_busy]) =
-        (periodic_request_rates(21), periodic_request_rates(41));
+    let [smaller_idle, smaller_busy] = periodic_request_rates(21);
+    let [larger_idle, larger_busy] = periodic_request_rates(41);
     assert!(smaller_idle <= 2 && larger_idle <= 2, "{smaller_idle} and {larger_idle} requests per second");
     // Ten status messages, and some digest comparisons.
     assert!((9..=14).contains(&smaller_busy), "{smaller_busy} requests per second");
@@ -54,7 +54,8 @@ fn periodic_request_rate_of_a_node_does_not_grow_with_the_cluster() {
 #[test]
 fn layout_and_announcements_reach_every_node_of_a_large_cluster() {
     Simulation::run(2, |simulation| async move {
-        let (cluster, body) = (start(&simulation, 13).await, Bytes::from_static(b"body"));
+        let cluster = start(&simulation, 13).await;
+        let body = Bytes::from_static(b"body");
         cluster.put(0, "object", &body).await.unwrap();
         cluster.elect_owners(0, &[2, 7, 13]).await;
         cluster.await_transition(&simulation, 0).await;
@@ -76,8 +77,8 @@ fn outage_in_a_large_cluster_affects_only_the_partitions_shared_with_the_node() 
         let layout = cluster.world.layout.clone();
         let holds_first = |node: &super::Node| layout.holds(node.member.id, Partition(0));
         let failed_index = cluster.nodes.iter().position(holds_first).unwrap();
-        let (failed, others) =
-            (cluster.nodes[failed_index].member.id, || (0..13).filter(|other| *other != failed_index));
+        let failed = cluster.nodes[failed_index].member.id;
+        let others = || (0..13).filter(|other| *other != failed_index);
         simulation.sleep(19 * SECOND).await;
         let crashed_at = simulation.now();
         cluster.nodes[failed_index].process.crash();

@@ -96,7 +96,8 @@ async fn with_split(simulation: &Simulation, stages: usize) -> Cluster {
 /// Does what `trellis layout force` does if only rows hold up the replacement of node 1 by node 3.
 async fn force_without_second_node(simulation: &Simulation, cluster: &Cluster) {
     let coordinator = &cluster.nodes[0].coordinator;
-    let (mut next, layouts) = (cluster.forced_layout(0, 2, &[1], &[1, 3, 4]), coordinator.layouts().now());
+    let mut next = cluster.forced_layout(0, 2, &[1], &[1, 3, 4]);
+    let layouts = coordinator.layouts().now();
     next.forced = (next.forced).map(|forced| forced.with_stalled_transitions(&layouts.peer.knowledge));
     trellis_cluster::force(coordinator, &next).await.unwrap();
     cluster.await_transition(simulation, 0).await;

@@ -31,7 +31,9 @@ fn body(filled_with: u8) -> Bytes {
 impl Cluster {
     /// Initiates a multipart upload, and uploads one part.
     async fn upload(&self, name: &str, number: u16, part: Bytes) -> (UploadId, NamedPart) {
-        let (store, origin, new) = (&self.nodes[0].store, origin(), NewUpload::default());
+        let store = &self.nodes[0].store;
+        let origin = origin();
+        let new = NewUpload::default();
         let upload = store.create_upload(&origin, &self.bucket, &key(name), new).await.unwrap();
         let target = PartTarget { key: key(name), upload: upload.clone(), number };
         let put = store.put_part(&origin, &self.bucket, &target, Body::from_bytes(part));
@@ -58,7 +60,9 @@ fn report_identifies_objects_copies_and_uploads_with_lost_blocks() {
         cluster.copy_through(0, unusual_key, "twin").await;
         let (film, part) = cluster.upload("film", 3, body(2)).await;
         let completion = Completion { parts: vec![part], ..Completion::default() };
-        let (store, origin, name) = (&cluster.nodes[0].store, origin(), key("film"));
+        let store = &cluster.nodes[0].store;
+        let origin = origin();
+        let name = key("film");
         let condition = WriteCondition::none();
         let request =
             store.complete_upload(&origin, &cluster.bucket, &name, CompleteUpload::new(&film, completion, condition));
@@ -265,14 +269,17 @@ fn slow_rebuild_is_a_problem_but_an_ordinary_restart_is_not() {
 fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
     Simulation::run(43, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let (store, origin, bucket) = (&cluster.nodes[0].store, origin(), &cluster.bucket);
+        let store = &cluster.nodes[0].store;
+        let origin = origin();
+        let bucket = &cluster.bucket;
         cluster.put(0, "legacy", &body(1)).await.unwrap();
         cluster.enable_object_lock().await;
         let delete = async |name: &str, version| {
             let request = DeleteObject { version: Some(version), ..DeleteObject::default() };
             store.delete_object(&origin, bucket, &key(name), request).await.unwrap();
         };
-        let (legacy, null_id) = (key("legacy"), VersionId::null());
+        let legacy = key("legacy");
+        let null_id = VersionId::null();
         let null = ObjectAddress::by_id(bucket, &legacy, &null_id);
         let call = store.restore_version(&origin, null, WriteCondition::none());
         call.await.unwrap();
@@ -282,7 +289,8 @@ fn versions_with_lost_blocks_are_reported_until_no_version_shares_the_blocks() {
         }
         let (film, part) = cluster.upload("film", 3, body(3)).await;
         let completion = Completion { parts: vec![part], ..Completion::default() };
-        let (name, condition) = (key("film"), WriteCondition::none());
+        let name = key("film");
+        let condition = WriteCondition::none();
         let call = store.complete_upload(&origin, bucket, &name, CompleteUpload::new(&film, completion, condition));
         call.await.unwrap();
         simulation.sleep(REPAIR_ROUND).await;

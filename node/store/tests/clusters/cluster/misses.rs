@@ -38,7 +38,8 @@ fn full_replica_is_reported_immediately_and_by_all_nodes_until_it_is_repaired() 
             cluster.nodes[2].durable.blocks.set_full(full);
             cluster.nodes[2].durable.rows.set_full(full);
         };
-        let (small, large) = (Bytes::from_static(b"small"), Bytes::from(vec![7; INLINE_MAX_BYTES + 1]));
+        let small = Bytes::from_static(b"small");
+        let large = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         set_full(true);
         cluster.put(0, "seen", &small).await.unwrap();
         for (name, body) in [("small", &small), ("large", &large)] {
@@ -74,7 +75,8 @@ fn briefly_unreachable_replica_repairs_missed_writes_promptly() {
     Simulation::run(42, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
         simulation.sleep(REPAIR_ROUND).await;
-        let (first_peer, third_peer) = (PeerId([1; 32]), PeerId([3; 32]));
+        let first_peer = PeerId([1; 32]);
+        let third_peer = PeerId([3; 32]);
         cluster.world.network.cut(first_peer, third_peer);
         let body = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "missed", &body).await.unwrap();

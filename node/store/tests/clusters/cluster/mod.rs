@@ -146,7 +146,8 @@ impl Service for CountingService {
     fn serve(&self, from: PeerId, message: Message) -> Boxed<'static, Message> {
         let call = decode::<Envelope>(&message.head).map(|envelope| envelope.call);
         let is_pull = matches!(call, Ok(Call::Pull { .. } | Call::PullReferences { .. }));
-        let (pending, pulled) = (self.service.serve(from, message), self.pulled.clone());
+        let pending = self.service.serve(from, message);
+        let pulled = self.pulled.clone();
         Box::pin(async move {
             let response = pending.await;
             pulled.replies.fetch_add(1, Ordering::Relaxed);
@@ -302,7 +303,9 @@ impl Cluster {
     async fn put_if(&self, node: usize, name: &str, body: &Bytes, condition: WriteCondition) -> Result<(), StoreError> {
         let put = PutObject { condition, ..PutObject::default() };
         let body = Body::from_bytes(body.clone());
-        let (store, origin, key) = (&self.nodes[node].store, origin(), key(name));
+        let store = &self.nodes[node].store;
+        let origin = origin();
+        let key = key(name);
         let put = store.put_object(&origin, &self.bucket, &key, put, body);
         put.await.map(|_| ())
     }
@@ -312,7 +315,9 @@ impl Cluster {
     }
 
     async fn delete(&self, node: usize, name: &str) -> Result<(), StoreError> {
-        let (store, origin, key) = (&self.nodes[node].store, origin(), key(name));
+        let store = &self.nodes[node].store;
+        let origin = origin();
+        let key = key(name);
         let request = store.delete_object(&origin, &self.bucket, &key, DeleteObject::default());
         request.await.map(drop)
     }
@@ -368,7 +373,8 @@ fn full_disks_reject_new_data_but_allow_reads_and_deletes() {
                 node.durable.blocks.set_full(full);
             }
         };
-        let (small, large) = (Bytes::from_static(b"small"), Bytes::from(vec![7; INLINE_MAX_BYTES + 1]));
+        let small = Bytes::from_static(b"small");
+        let large = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "small", &small).await.unwrap();
         cluster.put(0, "large", &large).await.unwrap();
         set_full(&cluster.nodes[..1], true);
@@ -412,7 +418,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 fn node_on_an_older_copy_of_its_disk_serves_no_requests() {
     Simulation::run(3, |simulation| async move {
         let mut cluster = Cluster::three_nodes(&simulation).await;
-        let (old, new) = (Bytes::from_static(b"old"), Bytes::from_static(b"new"));
+        let old = Bytes::from_static(b"old");
+        let new = Bytes::from_static(b"new");
         cluster.put(0, "object", &old).await.unwrap();
         simulation.sleep(SETTLE_TIME).await;
         let copy = cluster.nodes[0].durable.rows.copy();

@@ -101,7 +101,8 @@ fn counts_match_a_listing_after_versioning_changes_restarts_and_moves() {
         cluster.assert_counts_match_listing(&simulation, "after a split").await;
 
         let before = cluster.object_counts().await.unwrap();
-        let (partition, sort) = ("partition".to_owned(), "sort".to_owned());
+        let partition = "partition".to_owned();
+        let sort = "sort".to_owned();
         let write = ItemWrite { key: ItemKey { partition, sort }, token: None, value: Some(BODY) };
         store.write_items(&cluster.bucket, vec![write]).await.unwrap();
         simulation.sleep(SETTLE_TIME).await;

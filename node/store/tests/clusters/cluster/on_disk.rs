@@ -217,7 +217,8 @@ fn versioned(layout: &Layout) -> Vec<(String, Vec<u8>)> {
         ("gate-suspended", Row::Gate(Gate::Suspended)),
         ("gate-closed-versioned", Row::Gate(Gate::ClosedVersioned)),
     ];
-    let (bucket, key) = (BUCKET, b"k\0ey".to_vec());
+    let bucket = BUCKET;
+    let key = b"k\0ey".to_vec();
     let key = VersionedKey { bucket, shard: 0, key };
     let partition = key.placement().partition(layout).0;
     let addresses =
@@ -234,7 +235,8 @@ fn items(layout: &Layout) -> Vec<(String, Vec<u8>)> {
     let item = Item { entries: [(dot(3), entry.clone())].into(), early: [dot(1)].into() };
     let stored = StoredItem { item, contents: vec![9] };
     let value: StoredValue = (entry, Some(Blob::from(&b"value"[..])));
-    let (key, gate) = (item_key(BUCKET, "p\0k", "sort"), Address::item_gate(BUCKET, 63));
+    let key = item_key(BUCKET, "p\0k", "sort");
+    let gate = Address::item_gate(BUCKET, 63);
     let partition = |placement: Placement| placement.partition(layout).0;
     vec![
         ("row item".to_owned(), encode(&stored).to_vec()),

@@ -57,7 +57,8 @@ impl Cluster {
     /// the caches warm.
     async fn expect_reads(&self, simulation: &Simulation, key: &AccessKey, expected: bool) {
         const STEPS: u32 = 8;
-        let (clock, period_ms) = (&self.nodes[0].coordinator.env.clock, self.world.limits.metadata_cache_ttl_ms);
+        let clock = &self.nodes[0].coordinator.env.clock;
+        let period_ms = self.world.limits.metadata_cache_ttl_ms;
         let period = Duration::from_millis(period_ms);
         let deadline = clock.monotonic_with_suspend() + period;
         assert_eq!(may_read(&self.nodes[0].store, key).await, expected);
@@ -118,7 +119,8 @@ fn every_change_applies_on_all_nodes_within_one_cache_period() {
 fn missing_or_unreadable_policy_denies_the_owner_and_its_children() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let (bucket, store) = (cluster.create_photos_and_policies().await, &cluster.nodes[0].store);
+        let bucket = cluster.create_photos_and_policies().await;
+        let store = &cluster.nodes[0].store;
         let child = create_child(store, &bucket).await;
         let result = attach(store, &bucket.owner, "typo").await;
         assert!(matches!(result, Err(IdentityError::NotFound(_))), "{result:?}");
@@ -172,7 +174,8 @@ fn sole_survivor_of_a_forced_layout_keeps_a_deny_and_its_format() {
         for node in &cluster.nodes {
             node.durable.rows.set_format(3);
         }
-        let (bucket, store) = (cluster.create_photos_and_policies().await, &cluster.nodes[0].store);
+        let bucket = cluster.create_photos_and_policies().await;
+        let store = &cluster.nodes[0].store;
         let keys = [bucket.owner.clone(), create_child(store, &bucket).await];
         attach(&cluster.nodes[1].store, &bucket.owner, "deny").await.unwrap();
         simulation.sleep(SETTLE_TIME).await;

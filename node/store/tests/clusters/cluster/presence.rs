@@ -101,7 +101,8 @@ fn estimated_size_scales_with_the_number_of_references() {
 
 /// The scans of 256 partitions, which take 7 seconds each and stay valid for a day.
 fn scanned_partitions() -> (DiskScans, Vec<Partition>) {
-    let (scans, all) = (DiskScans::default(), Vec::from_iter((0..256).map(Partition)));
+    let scans = DiskScans::default();
+    let all = Vec::from_iter((0..256).map(Partition));
     for partition in &all {
         let from = 7 * u64::from(partition.0);
         scan_partition(&scans, *partition, from, from + 7);

@@ -36,7 +36,8 @@ impl Cluster {
     }
 
     async fn insert_any_item(&self, node: usize) -> Result<(), StoreError> {
-        let (partition, sort) = ("partition".to_owned(), "sort".to_owned());
+        let partition = "partition".to_owned();
+        let sort = "sort".to_owned();
         let write = ItemWrite { key: ItemKey { partition, sort }, token: None, value: Some(SMALL) };
         self.nodes[node].store.write_items(&self.bucket, vec![write]).await
     }
@@ -56,7 +57,8 @@ fn assert_names_cause<T>(result: Result<T, impl Display>) {
 fn every_write_through_every_node_names_the_cause_until_the_disks_are_writable() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
-        let (large, name) = (Bytes::from(vec![7; INLINE_MAX_BYTES + 1]), BucketName::parse("new").unwrap());
+        let large = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
+        let name = BucketName::parse("new").unwrap();
         cluster.put(0, "old", &SMALL).await.unwrap();
         cluster.insert_any_item(0).await.unwrap();
         cluster.remount_read_only(&simulation, 3).await;
@@ -120,7 +122,8 @@ fn write_reports_the_fault_of_read_only_disks() {
         let cluster = Cluster::three_nodes(&simulation).await;
         cluster.remount_read_only(&simulation, 3).await;
         let target = Target::of(Address::object(BucketId(cluster.bucket.id.0), 1, b"key"));
-        let (coordinator, op) = (&cluster.nodes[0].coordinator, OpId([1; 16]));
+        let coordinator = &cluster.nodes[0].coordinator;
+        let op = OpId([1; 16]);
         let result = coordinator.write_row(&target, op, Content::Tombstone, u64::MAX).await;
         assert_eq!(result, Err(ClusterError::Unwritable(StorageFault::ReadOnly)));
     });

@@ -92,7 +92,8 @@ fn disconnected_node_is_outdated_until_its_next_comparison() {
         simulation.sleep(REPAIR_ROUND).await;
         let outdated = |node: usize| cluster.replica_report(node).outdated.len();
         assert!((0..3).all(|node| is_in_sync(&cluster.replica_report(node)) && outdated(node) == 0));
-        let (second_peer, third_peer) = (PeerId([2; 32]), PeerId([3; 32]));
+        let second_peer = PeerId([2; 32]);
+        let third_peer = PeerId([3; 32]);
         cluster.world.network.cut(second_peer, third_peer);
         cluster.world.network.cut(third_peer, second_peer);
         simulation.sleep(Duration::from_secs(5)).await;

@@ -38,7 +38,8 @@ impl Cluster {
     pub(super) fn pulled_totals(&self) -> (u64, u64) {
         let pulled = self.nodes.iter().map(|node| &node.pulled);
         let load = |pulled: &super::PullCounts| {
-            let (rows, references) = (&pulled.rows, &pulled.references);
+            let rows = &pulled.rows;
+            let references = &pulled.references;
             (rows.load(Ordering::Relaxed), references.load(Ordering::Relaxed))
         };
         pulled.map(|pulled| load(pulled)).fold((0, 0), |sum, counts| (sum.0 + counts.0, sum.1 + counts.1))
@@ -72,7 +73,8 @@ pub(crate) fn is_in_sync(replica_report: &ReplicaReport) -> bool {
 fn offline_node_receives_missed_writes_without_client_reads() {
     Simulation::run(21, |simulation| async move {
         let mut cluster = Cluster::three_nodes(&simulation).await;
-        let (small, large) = (Bytes::from_static(b"small"), Bytes::from(vec![7; INLINE_MAX_BYTES + 1]));
+        let small = Bytes::from_static(b"small");
+        let large = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "before", &large).await.unwrap();
         cluster.nodes[2].process.crash();
         for number in 0..20 {
@@ -257,7 +259,8 @@ fn scrub_detects_rows_that_are_missing_from_disk_but_not_from_the_tree() {
         }
         simulation.sleep(REPAIR_ROUND).await;
         let stored_rows = cluster.object_rows(1);
-        let (lost, repaired) = (&stored_rows[123], cluster.replica_report(1).repaired.rows);
+        let lost = &stored_rows[123];
+        let repaired = cluster.replica_report(1).repaired.rows;
         let head = physical(HEADS, lost.epoch, &lost.key);
         assert!(cluster.nodes[1].durable.rows.lose(&head));
         cluster.compare_everywhere();
@@ -320,7 +323,8 @@ fn repair_of_lost_references_and_blocks_pulls_only_the_differing_leaves() {
 fn pull_of_some_leaves_returns_only_their_rows_in_pages() {
     Simulation::run(27, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let (replica, partition) = (&cluster.nodes[0].coordinator.replica, Partition(3));
+        let replica = &cluster.nodes[0].coordinator.replica;
+        let partition = Partition(3);
         let epoch = replica.epoch(partition).unwrap();
         let tombstone = |time| Cell {
             promised: Stamp::new(time, 1),
@@ -335,7 +339,9 @@ fn pull_of_some_leaves_returns_only_their_rows_in_pages() {
         }
         for (leaves, limit, pages) in [(1, 100, 3), (512, 1_000, 5), (512, 7, 600)] {
             let extent = Extent::Leaves(Leaf::all().take(leaves).collect());
-            let (mut pulled_keys, mut from, mut requests) = (Vec::new(), None, 0);
+            let mut pulled_keys = Vec::new();
+            let mut from = None;
+            let mut requests = 0;
             loop {
                 let call = Call::Pull { extent, from, limit };
                 let CallReply::Pulled(page) = cluster.call_locally(0, partition, call).await else {
@@ -363,7 +369,8 @@ fn leaves_are_returned_only_for_a_root_that_was_sent() {
         let tree = cluster.digest_tree(0, partition).await;
         let leaves = |partition, root| cluster.call_locally(0, partition, Call::Leaves(root));
         let reply = cluster.call_locally(0, partition, Call::Digest(DigestScope::ALL_ROWS)).await;
-        let (root, watermark) = (tree.root(), Stamp::ZERO);
+        let root = tree.root();
+        let watermark = Stamp::ZERO;
         assert_eq!(reply, CallReply::Digest { root, watermark });
         let other = Partition((partition.0 + 1) % 16);
         assert_eq!(leaves(other, tree.root()).await, CallReply::Leaves(None));

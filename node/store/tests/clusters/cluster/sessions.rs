@@ -112,7 +112,8 @@ impl Sessions {
     }
 
     async fn revoke(&self, store: &ClusterStore, revocation: Revocation) {
-        let (key, role) = (self.key.id.as_str(), self.role.as_str());
+        let key = self.key.id.as_str();
+        let role = self.role.as_str();
         match revocation {
             Revocation::RotateKey => _ = store.access_keys.rotate_key(key).await.unwrap(),
             Revocation::DisableKey => store.disable_key(key, Authority::Operator).await.unwrap(),
@@ -160,7 +161,8 @@ fn no_node_accepts_a_session_one_cache_period_after_its_revocation() {
 fn isolated_node_serves_sessions_for_one_cache_period_and_then_reports_an_outage() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let (sessions, store) = (Sessions::create(&cluster.nodes[0].store, "role").await, &cluster.nodes[2].store);
+        let sessions = Sessions::create(&cluster.nodes[0].store, "role").await;
+        let store = &cluster.nodes[2].store;
         assert_eq!(sessions.validity(store).await, [true; 3]);
         for other in &cluster.nodes[..2] {
             let [from, to] = [&cluster.nodes[2], other].map(|node| PeerId(node.member.key));

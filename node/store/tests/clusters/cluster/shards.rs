@@ -70,7 +70,8 @@ impl Cluster {
 
     /// Asserts that all three replicas of a shard have rows or tombstones for exactly these keys.
     fn assert_shard_has(&self, shard: ShardId, names: &[&str]) {
-        let (from, to) = (RowKey::new(), None);
+        let from = RowKey::new();
+        let to = None;
         let (from, to) = row_range(b'o', shard, &KeySpan { from, to });
         let replicas = self.shard_replicas(shard);
         assert_eq!(replicas.len(), 3);

@@ -52,7 +52,8 @@ impl<'a> SentTo<'a> {
     }
 
     fn per_node(&self) -> [u64; 3] {
-        let (network, to) = (&self.cluster.world.network, self.cluster.peer_id(self.to));
+        let network = &self.cluster.world.network;
+        let to = self.cluster.peer_id(self.to);
         [0, 1, 2].map(|from| network.sent_bytes(self.cluster.peer_id(from), to) - self.before[from])
     }
 
@@ -73,7 +74,8 @@ impl Cluster {
 
     /// Three replicas with one object of this size, and a fourth node without a role.
     async fn with_large_object(simulation: &Simulation, bytes: usize) -> (Self, Bytes) {
-        let (cluster, body) = (Cluster::start(simulation, 4, 3).await, distinct_body(1, bytes));
+        let cluster = Cluster::start(simulation, 4, 3).await;
+        let body = distinct_body(1, bytes);
         cluster.put(0, "large", &body).await.unwrap();
         simulation.sleep(2 * SECOND).await;
         (cluster, body)
@@ -135,7 +137,8 @@ fn download_uses_all_uplinks_and_fetches_each_block_once() {
     Simulation::run(1, |simulation| async move {
         let (cluster, body) = Cluster::with_large_object(&simulation, 12 * MIB).await;
         cluster.slow_down_uplinks();
-        let (sent, started) = (SentTo::start(&cluster, FOURTH), simulation.now());
+        let sent = SentTo::start(&cluster, FOURTH);
+        let started = simulation.now();
         assert!(cluster.get(FOURTH, "large").await.unwrap() == body);
         let elapsed = simulation.now() - started;
         assert!(elapsed < min_transfer_time(body.len(), 3) * 3 / 2, "{elapsed:?}");
@@ -168,7 +171,8 @@ fn concurrent_downloads_take_turns() {
         let sent = SentTo::start(&cluster, FOURTH);
         // The longest pause, which must stay below the read timeout of S3 clients.
         let download = async || {
-            let (mut last, mut longest) = (simulation.now(), Duration::ZERO);
+            let mut last = simulation.now();
+            let mut longest = Duration::ZERO;
             let mut chunks = cluster.open_large_object().await;
             while chunks.try_next().await.unwrap().is_some() {
                 longest = longest.max(simulation.now() - last);
@@ -317,7 +321,8 @@ fn reads_of_inline_bodies_and_large_items_outlast_the_request_deadline() {
         cluster.put_inline_objects("", 64).await;
         let item = ItemKey { partition: "p".to_owned(), sort: "k".to_owned() };
         for tag in 0..2 {
-            let (key, value) = (item.clone(), Some(distinct_body(tag, MIB)));
+            let key = item.clone();
+            let value = Some(distinct_body(tag, MIB));
             let write = ItemWrite { key, token: None, value };
             let store = &cluster.nodes[0].store;
             store.write_items(&cluster.bucket, vec![write]).await.unwrap();

@@ -54,7 +54,8 @@ impl Cluster {
 fn replica_and_gateway_send_one_copy_and_use_most_of_their_uplink() {
     for uploader in [0, 3] {
         Simulation::run(1, |simulation| async move {
-            let (cluster, body) = (Cluster::on_slow_links(&simulation, 4).await, distinct_body(1, 16 * MIB));
+            let cluster = Cluster::on_slow_links(&simulation, 4).await;
+            let body = distinct_body(1, 16 * MIB);
             let elapsed = cluster.timed_put(&simulation, uploader, "large", &body).await;
             assert!(elapsed < min_transfer_time(body.len(), 1) * 4 / 3, "{elapsed:?} at {uploader}");
             simulation.sleep(DRAIN_TIME).await;
@@ -97,7 +98,8 @@ fn inline_objects_that_queue_beyond_the_request_deadline_succeed() {
 #[test]
 fn abandoned_upload_stops_using_the_link() {
     Simulation::run(4, |simulation| async move {
-        let (cluster, body) = (Cluster::on_slow_links(&simulation, 3).await, distinct_body(1, 8 * MIB));
+        let cluster = Cluster::on_slow_links(&simulation, 3).await;
+        let body = distinct_body(1, 8 * MIB);
         let env = cluster.nodes[0].process.env();
         env.timeout(3 * SECOND, cluster.put(0, "large", &body)).await.unwrap_err();
         let before = cluster.total_sent(0);
@@ -110,9 +112,11 @@ fn abandoned_upload_stops_using_the_link() {
 #[test]
 fn upload_continues_when_a_source_falls_silent_and_fails_promptly_without_a_majority() {
     Simulation::run(5, |simulation| async move {
-        let (cluster, body) = (Cluster::on_slow_links(&simulation, 3).await, distinct_body(1, 8 * MIB));
+        let cluster = Cluster::on_slow_links(&simulation, 3).await;
+        let body = distinct_body(1, 8 * MIB);
         let cut_later = |peer| {
-            let (cluster, simulation) = (&cluster, &simulation);
+            let cluster = &cluster;
+            let simulation = &simulation;
             async move {
                 simulation.sleep(2 * SECOND).await;
                 cluster.cut_both_ways(0, peer);
@@ -121,7 +125,8 @@ fn upload_continues_when_a_source_falls_silent_and_fails_promptly_without_a_majo
         let (elapsed, ()) = join(cluster.timed_put(&simulation, 0, "large", &body), cut_later(1)).await;
         assert!(elapsed < min_transfer_time(body.len(), 1) + 5 * SECOND, "{elapsed:?}");
 
-        let (started, body) = (simulation.now(), distinct_body(2, 8 * MIB));
+        let started = simulation.now();
+        let body = distinct_body(2, 8 * MIB);
         let (result, ()) = join(cluster.put(0, "other", &body), cut_later(2)).await;
         let elapsed = simulation.now() - started;
         assert!(result.is_err() && elapsed < 16 * SECOND, "{result:?} after {elapsed:?}");
@@ -131,7 +136,8 @@ fn upload_continues_when_a_source_falls_silent_and_fails_promptly_without_a_majo
 #[test]
 fn replicas_that_cannot_reach_each_other_get_their_copies_from_the_uploader() {
     Simulation::run(6, |simulation| async move {
-        let (cluster, body) = (Cluster::on_slow_links(&simulation, 3).await, distinct_body(1, 4 * MIB));
+        let cluster = Cluster::on_slow_links(&simulation, 3).await;
+        let body = distinct_body(1, 4 * MIB);
         cluster.cut_both_ways(1, 2);
         cluster.put(0, "large", &body).await.unwrap();
         simulation.sleep(DRAIN_TIME).await;
@@ -142,7 +148,8 @@ fn replicas_that_cannot_reach_each_other_get_their_copies_from_the_uploader() {
 #[test]
 fn replica_that_the_uploader_cannot_reach_is_notified_by_another_one() {
     Simulation::run(8, |simulation| async move {
-        let (cluster, body) = (Cluster::three_nodes(&simulation).await, distinct_body(1, MIB));
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let body = distinct_body(1, MIB);
         cluster.cut_both_ways(0, 2);
         // The test ends before the next scheduled repair.
         simulation.sleep(20 * SECOND).await;
@@ -155,7 +162,8 @@ fn replica_that_the_uploader_cannot_reach_is_notified_by_another_one() {
 #[test]
 fn repeated_upload_is_sent_again_unless_deduplication_is_enabled() {
     Simulation::run(9, |simulation| async move {
-        let (cluster, body) = (Cluster::on_slow_links(&simulation, 3).await, distinct_body(1, 3 * MIB));
+        let cluster = Cluster::on_slow_links(&simulation, 3).await;
+        let body = distinct_body(1, 3 * MIB);
         for (deduplicates, is_sent) in [(true, true), (true, false), (false, true)] {
             cluster.nodes[0].coordinator.uplink.set_deduplicates(deduplicates);
             let before = cluster.total_sent(0);

@@ -99,7 +99,8 @@ fn new_connections_do_not_reject_a_current_node() {
         let cluster = Cluster::three_nodes(&simulation).await;
         cluster.nodes[ABSENT].process.crash();
         for round in 0..RESTARTS {
-            let (node, peer) = (&cluster.nodes[round % 2], &cluster.nodes[1 - round % 2]);
+            let node = &cluster.nodes[round % 2];
+            let peer = &cluster.nodes[1 - round % 2];
             node.trust.connected(PeerId(peer.member.key));
             cluster.put(RESTORED, "object", &NEW).await.unwrap();
         }

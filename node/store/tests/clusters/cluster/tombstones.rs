@@ -44,7 +44,8 @@ impl Cluster {
     /// The node's object rows and tombstones, with their inline bodies.
     pub(crate) fn object_rows(&self, node: usize) -> Vec<StoredRow> {
         let cells = self.nodes[node].coordinator.replica.cells();
-        let (mut rows_found, mut from) = (Vec::new(), Some((0, 0)));
+        let mut rows_found = Vec::new();
+        let mut from = Some((0, 0));
         while let Some((partition, entered)) = from {
             let first_epoch = PartitionEpoch { partition: Partition(partition), entered: LayoutVersion(entered) };
             let Some(epoch) = cells.next_epoch(first_epoch).unwrap() else {
@@ -387,7 +388,8 @@ fn a_comparison_during_a_purge_restores_no_tombstones_and_does_not_reset_stalene
         }
         // The replicas now accept a purge, but do not start one yet.
         simulation.sleep(AGE * 2 / 3).await;
-        let (tombstones, coordinator) = (cluster.object_rows(2), &cluster.nodes[2].coordinator);
+        let tombstones = cluster.object_rows(2);
+        let coordinator = &cluster.nodes[2].coordinator;
         // Replica 2 purges ahead of the others, and compares the partition as often as it can.
         for StoredRow { epoch, key, cell } in &tombstones {
             let place = coordinator.place_of(epoch.partition, Spread::Majorities);

@@ -43,7 +43,8 @@ fn usage_is_exact_after_each_write_and_after_crashes() {
             cluster.delete(0, "never there").await.unwrap();
             assert_eq!(cluster.usage(1).await, exact(1, 7, 0));
             let store = cluster.nodes[0].store.clone();
-            let (origin, name) = (origin(), key("parts"));
+            let origin = origin();
+            let name = key("parts");
             let upload = store.create_upload(&origin, &cluster.bucket, &name, NewUpload::default());
             let upload = upload.await.unwrap();
             assert_eq!(cluster.usage(1).await, exact(1, 7, 1));

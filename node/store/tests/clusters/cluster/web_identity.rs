@@ -156,7 +156,8 @@ fn each_failed_check_gets_the_error_of_aws() {
 fn rotated_key_is_fetched_at_once_but_forged_tokens_cause_one_fetch_a_minute() {
     Simulation::run(2, |simulation| async move {
         let fixture = Fixture::start(&simulation, 1).await;
-        let (node, withdrawn) = (&fixture.nodes[0], fixture.token(json!({})));
+        let node = &fixture.nodes[0];
+        let withdrawn = fixture.token(json!({}));
         fixture.take_fetches();
         fixture.provider.state().issuer.rotate();
         let token = fixture.token(json!({}));
@@ -297,7 +298,8 @@ fn missing_quorum_is_an_outage_and_not_an_invalid_token() {
 fn session_of_an_older_node_gets_its_user_and_ends_if_its_group_is_unmapped() {
     Simulation::run(9, |simulation| async move {
         let fixture = Fixture::start(&simulation, 1).await;
-        let (node, store) = (&fixture.nodes[0], fixture.nodes[0].store());
+        let node = &fixture.nodes[0];
+        let store = fixture.nodes[0].store();
         let source = Source::Provider {
             name: "sso".to_owned(),
             id: node.provider("sso").await.unwrap().id.clone(),

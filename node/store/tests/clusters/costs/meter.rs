@@ -115,7 +115,8 @@ impl<S: Service> Service for Metered<Arc<S>> {
     fn serve(&self, from: PeerId, mut message: Message) -> Boxed<'static, Message> {
         let length = message.head.iter().position(|byte| *byte == b'\n').unwrap();
         let account = String::from_utf8(message.head.split_to(length + 1)[..length].to_vec()).unwrap();
-        let (meter, service) = (self.meter.clone(), self.inner.clone());
+        let meter = self.meter.clone();
+        let service = self.inner.clone();
         Box::pin(charged_to(account, async move {
             meter.charge_message(&message);
             let reply = service.serve(from, message).await;

@@ -80,7 +80,9 @@ fn read_loads_the_parts_of_an_object_only_on_request() {
     const PARTS: u16 = 450;
     Simulation::run(2, |simulation| async move {
         let mut cluster = Cluster::start(simulation);
-        let (store, origin, name) = (&cluster.stores[0], origin(), key("parts"));
+        let store = &cluster.stores[0];
+        let origin = origin();
+        let name = key("parts");
         let bucket = &create_bucket(store, "objects").await;
         put(store, bucket, "plain").await;
         let upload = store.create_upload(&origin, bucket, &name, NewUpload::default()).await;

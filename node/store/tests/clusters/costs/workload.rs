@@ -92,7 +92,8 @@ impl Cluster {
     }
 
     fn start_node(&mut self, me: &Member) {
-        let (process, meter) = (self.simulation.node("site"), &self.meter);
+        let process = self.simulation.node("site");
+        let meter = &self.meter;
         let mut env = process.env();
         env.spawner = meter.wrap(env.spawner.clone());
         let latency = Duration::from_millis(1);
@@ -138,7 +139,8 @@ impl Cluster {
 
     /// Deleted keys sort before live ones, so that the first page of a listing has to pass them.
     async fn fill(&self, size: Size) -> Buckets {
-        let (store, origin) = (&self.stores[0], origin());
+        let store = &self.stores[0];
+        let origin = origin();
         let plain = create_bucket(store, "plain").await;
         let versioned = create_bucket(store, "versioned").await;
         let drained = create_bucket(store, "drained").await;

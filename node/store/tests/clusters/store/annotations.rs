@@ -15,7 +15,8 @@ use crate::fixtures::key;
 impl Cluster {
     pub(super) async fn annotate(&self, object_name: &str, name: &str, text: &[u8]) -> Result<(), StoreError> {
         let put = PutAnnotation { name: AnnotationName::parse(name).unwrap(), object: WriteCondition::none() };
-        let (object_name, text) = (key(object_name), Body::from_bytes(text.to_vec()));
+        let object_name = key(object_name);
+        let text = Body::from_bytes(text.to_vec());
         let put = self.stores[0].put_annotation(
             &self.origin,
             ObjectAddress::current(&self.bucket, &object_name),
@@ -47,7 +48,9 @@ impl Cluster {
 fn space_of_replaced_or_orphaned_annotations_is_reclaimed() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let (old, new, copied) = (bytes(1, 2), bytes(2, 2), bytes(3, 1));
+        let old = bytes(1, 2);
+        let new = bytes(2, 2);
+        let copied = bytes(3, 1);
         for name in ["a", "b"] {
             cluster.put(name, b"x").await.unwrap();
         }

@@ -72,7 +72,9 @@ impl Cluster {
 
     /// Overwrites `hot` through a node until `is_done`. Returns the numbers of successful and of failed writes.
     async fn keep_writing(&self, node: usize, condition: WriteCondition, is_done: &Cell<bool>) -> (u32, u32) {
-        let (mut successes, mut failures, key) = (0, 0, key("hot"));
+        let mut successes = 0;
+        let mut failures = 0;
+        let key = key("hot");
         while !is_done.get() {
             let put = PutObject { condition: condition.clone(), ..PutObject::default() };
             let body = Body::from_bytes(format!("{node} {successes} {failures}").into_bytes());
@@ -112,11 +114,13 @@ impl Cluster {
         let key = BucketIndex::of(&self.bucket).versioned(&key(name));
         let first_us = self.stores[0].coordinator.stamp(Stamp::ZERO).time;
         for store in &self.stores {
-            let (replica, place) = (&store.coordinator.replica, store.coordinator.place(&key.placement()));
+            let replica = &store.coordinator.replica;
+            let place = store.coordinator.place(&key.placement());
             let epoch = replica.epoch(place.partition).unwrap();
             for ballot in (1..=count).map(|number| Stamp::new(first_us, number)) {
                 let accepted = Some(Accepted::anonymous(ballot, Content::Tombstone));
-                let (row, promised) = (key.version(version::VersionId::Stamped(ballot)).key, ballot);
+                let row = key.version(version::VersionId::Stamped(ballot)).key;
+                let promised = ballot;
                 replica.cells.ready().await.unwrap();
                 let tombstone = Register { promised, accepted };
                 let mut writer = replica.cells.lock(place.partition);
@@ -189,7 +193,9 @@ fn tag_changes_at_all_sites_take_turns_with_conditional_writes_of_a_null_version
         let cluster = &Cluster::with_versioning(simulation, Versioning::Suspended).await;
         cluster.put("hot", b"first").await.unwrap();
         cluster.move_apart(ROUND_TRIP);
-        let (origin, bucket, key) = (&cluster.origin, &cluster.bucket, &key("hot"));
+        let origin = &cluster.origin;
+        let bucket = &cluster.bucket;
+        let key = &key("hot");
         let clients = (0..6).map(|client| async move {
             let store = &cluster.stores[client % 3];
             for number in 0..20 {
@@ -212,7 +218,8 @@ fn tag_changes_at_all_sites_take_turns_with_conditional_writes_of_a_null_version
 fn write_outlasts_the_hold_of_a_failed_reader() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::with_versioning(simulation, Versioning::Unversioned).await;
-        let (coordinator, row) = (&cluster.stores[1].coordinator, BucketIndex::of(&cluster.bucket).object(&key("hot")));
+        let coordinator = &cluster.stores[1].coordinator;
+        let row = BucketIndex::of(&cluster.bucket).object(&key("hot"));
         let hold = trellis_cluster::Hold::new(coordinator);
         hold.place();
         coordinator.read_row_holding(&row, Fetch::Metadata, &hold).await.unwrap();
@@ -228,7 +235,9 @@ fn versions_are_listed_through_every_node_after_concurrent_writes() {
     Simulation::run(1, |simulation| async move {
         let cluster = &Cluster::with_versioning(simulation, Versioning::Enabled).await;
         cluster.move_apart(ROUND_TRIP);
-        let (origin, bucket, key) = (&cluster.origin, &cluster.bucket, &key("hot"));
+        let origin = &cluster.origin;
+        let bucket = &cluster.bucket;
+        let key = &key("hot");
         let puts = stream::iter(0..300).map(|number: usize| {
             let body = Body::from_bytes(number.to_string().into_bytes());
             cluster.stores[number % 3].put_object(origin, bucket, key, PutObject::default(), body)
@@ -320,7 +329,8 @@ fn conditional_put_succeeds_through_a_replica_that_missed_the_current_version() 
                 condition: WriteCondition { if_match: Some(EtagSet::Any), ..WriteCondition::none() },
                 ..PutObject::default()
             };
-            let (key, body) = (key("key"), Body::from_bytes(b"last".to_vec()));
+            let key = key("key");
+            let body = Body::from_bytes(b"last".to_vec());
             let request = cluster.stores[2].put_object(&cluster.origin, &cluster.bucket, &key, put, body);
             cluster.within(20, &format!("PUT, {versioning:?}"), request).await;
             assert_eq!(cluster.get("key").await.unwrap(), b"last");

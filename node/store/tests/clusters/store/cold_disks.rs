@@ -72,13 +72,16 @@ fn no_request_for_versions_blocks_its_thread() {
 fn no_search_or_request_for_items_blocks_its_thread() {
     Simulation::run(1, |simulation| async move {
         let (stores, _) = strict_nodes(&simulation);
-        let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
+        let store = &stores[0];
+        let origin = origin();
+        let name = BucketName::parse("bucket").unwrap();
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let item_key = |number: usize| ItemKey { partition: "inbox".to_owned(), sort: format!("{number:02}") };
         for number in 0..40 {
             let write = ItemWrite { key: item_key(number), token: None, value: Some(Bytes::from(vec![7; 1000])) };
             store.write_items(&bucket, vec![write]).await.unwrap();
-            let (key, body) = (key(&format!("{number:02}")), Body::from_bytes(vec![1]));
+            let key = key(&format!("{number:02}"));
+            let body = Body::from_bytes(vec![1]);
             store.put_object(&origin, &bucket, &key, tagged("moon"), body).await.unwrap();
         }
         assert!(store.read_item(&bucket, &item_key(0)).await.unwrap().is_some());
@@ -155,7 +158,8 @@ fn writes_that_overloaded_disks_reject_do_not_enlarge_markers() {
         // The requests must not wait for the row of their bucket.
         let limits = Limits { metadata_cache_ttl_ms: 600_000, ..Limits::default() };
         let cluster = Cluster::start_with(simulation, limits).await;
-        let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
+        let store = &cluster.stores[0];
+        let bucket = &cluster.bucket;
         let item_key = ItemKey { partition: "inbox".to_owned(), sort: "wide".to_owned() };
         let insert = |number: u8| {
             let write = ItemWrite { key: item_key.clone(), token: None, value: Some(vec![number].into()) };
@@ -195,14 +199,17 @@ fn a_slow_disk_shortens_the_pages_of_a_listing() {
         let names: Vec<String> = (0..150).map(|number| format!("{number:03}")).collect();
         for name in &names {
             // The small index of a simulated disk leaves such rows in the log.
-            let (key, mut put, body) = (key(name), tagged("moon"), Body::from_bytes(vec![1]));
+            let key = key(name);
+            let mut put = tagged("moon");
+            let body = Body::from_bytes(vec![1]);
             put.metadata.internal.extend([("padding".to_owned(), "x".repeat(600))]);
             let request = cluster.stores[0].put_object(&cluster.origin, &cluster.bucket, &key, put, body);
             request.await.unwrap();
         }
         cluster.sleep(Duration::from_secs(1)).await;
         cool(&cluster.rows, Duration::from_millis(50), false);
-        let (mut listed, mut from) = (Vec::new(), Some(Bound::Unbounded));
+        let mut listed = Vec::new();
+        let mut from = Some(Bound::Unbounded);
         while let Some(start) = from {
             let scan = Scan { prefix: String::new(), from: start, limit: 1000, until: None };
             let page = cluster.stores[0].scan(&cluster.bucket, scan).await.unwrap();

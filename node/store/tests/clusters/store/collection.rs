@@ -98,7 +98,8 @@ impl Cluster {
     pub(super) fn restart(&mut self, node_index: usize) {
         self.nodes[node_index] = self.nodes[node_index].restart();
         self.rows[node_index].crash();
-        let (node, member) = (&self.nodes[node_index], &self.members[node_index]);
+        let node = &self.nodes[node_index];
+        let member = &self.members[node_index];
         let disks = (&self.rows[node_index], &self.blocks[node_index]);
         self.stores[node_index] = boot(&self.network, node, &self.limits, &self.layout, member, disks);
     }
@@ -175,7 +176,8 @@ fn boot(
     member: &Member,
     disks: (&MemoryDisk, &MemoryBlockDisk),
 ) -> ClusterStore {
-    let (env, store) = (node.env(), start(network, node, limits, layout, member, disks));
+    let env = node.env();
+    let store = start(network, node, limits, layout, member, disks);
     let collector = Collector::new(store.coordinator.clone());
     env.spawner.spawn("collector", Box::pin(collector.run(drop)));
     env.spawner.spawn("upload-expiry", Box::pin(store.clone().run_upload_expiry()));
@@ -201,7 +203,9 @@ pub(crate) fn block_hashes(bytes: &[u8]) -> BTreeSet<BlockName> {
 fn only_blocks_of_overwritten_or_deleted_objects_are_collected() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let (old, new, deleted) = (bytes(1, 3), bytes(2, 3), bytes(3, 2));
+        let old = bytes(1, 3);
+        let new = bytes(2, 3);
+        let deleted = bytes(3, 2);
         cluster.put("a", &old).await.unwrap();
         cluster.put("a", &new).await.unwrap();
         cluster.put("shared", &[&old[..BLOCK_BYTES], &new[..BLOCK_BYTES]].concat()).await.unwrap();
@@ -234,7 +238,8 @@ fn blocks_are_not_collected_before_the_deadline_and_grace_period() {
 fn node_that_missed_a_delete_collects_its_blocks_after_a_restart() {
     Simulation::run(3, |simulation| async move {
         let mut cluster = Cluster::start(simulation).await;
-        let (old, new) = (bytes(1, 3), bytes(2, 1));
+        let old = bytes(1, 3);
+        let new = bytes(2, 1);
         cluster.put("a", &old).await.unwrap();
         cluster.put("b", &new).await.unwrap();
         cluster.sleep(Duration::from_secs(5)).await;
@@ -367,7 +372,9 @@ fn block_that_is_uploaded_again_during_collection_is_kept() {
 fn parts_are_kept_until_their_upload_is_aborted_or_their_object_is_replaced() {
     Simulation::run(6, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let (first_part, second_part, aborted_part) = (bytes(1, 80), bytes(2, 2), bytes(3, 2));
+        let first_part = bytes(1, 80);
+        let second_part = bytes(2, 2);
+        let aborted_part = bytes(3, 2);
         let upload = cluster.start_upload("a").await;
         let parts = [
             cluster.upload_part("a", &upload, 1, &first_part).await,
@@ -378,7 +385,8 @@ fn parts_are_kept_until_their_upload_is_aborted_or_their_object_is_replaced() {
         cluster.sleep(COLLECTION_TIME).await;
         assert_eq!(cluster.stored_blocks(&[0]).len(), 84, "open uploads keep their parts");
         cluster.complete("a", &upload, &parts).await;
-        let (origin, bucket) = (&cluster.origin, &cluster.bucket);
+        let origin = &cluster.origin;
+        let bucket = &cluster.bucket;
         let abort = cluster.stores[0].abort_upload(origin, bucket, &key("a"), &aborted).await;
         abort.unwrap();
         cluster.sleep(COLLECTION_TIME).await;
@@ -400,7 +408,8 @@ fn crash_during_collection(seeds: Range<u64>) {
     for seed in seeds {
         Simulation::run(seed, |simulation| async move {
             let mut cluster = Cluster::start(simulation.clone()).await;
-            let (old, new) = (bytes(1, 3), bytes(2, 2));
+            let old = bytes(1, 3);
+            let new = bytes(2, 2);
             cluster.put("a", &old).await.unwrap();
             cluster.put("b", &new).await.unwrap();
             cluster.put("a", &new).await.unwrap();

@@ -35,7 +35,8 @@ fn unreadable_body() -> Body {
 fn write_with_a_failing_condition_is_rejected_before_its_body_is_read() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start_with(simulation, Limits::default()).await;
-        let (create, body) = (WriteCondition::create(), Bytes::from(vec![7; BODY_BYTES]));
+        let create = WriteCondition::create();
+        let body = Bytes::from(vec![7; BODY_BYTES]);
         let other = WriteCondition::replace(Etag::parse("0123456789abcdef0123456789abcdef"));
         let missing = cluster.put_if("first", &other, unreadable_body()).await;
         assert_eq!(missing, Err(StoreError::NoSuchKey));

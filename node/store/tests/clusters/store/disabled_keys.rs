@@ -72,7 +72,8 @@ fn other_changes_neither_enable_a_key_nor_are_lost_while_it_is_disabled() {
     Simulation::run(1, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
         let stores = three_nodes(&simulation, &network);
-        let (store, key) = (&stores[0], stores[0].create_key("backups", true).await.unwrap().id);
+        let store = &stores[0];
+        let key = stores[0].create_key("backups", true).await.unwrap().id;
         let id = key.as_str();
         let first_expiry = store.access_keys.set_expiry(id, Some(3600)).await.unwrap().ends_ms;
         for other in [1, 2] {

@@ -150,7 +150,8 @@ impl Cluster {
 
     /// Replaces a row on every replica, as someone with access to the disks could.
     async fn overwrite(&self, address: &Address, row: Row) {
-        let (store, target) = (&self.stores[2], Target::of(address.clone()));
+        let store = &self.stores[2];
+        let target = Target::of(address.clone());
         let request = store.coordinator.write_row(&target, store.coordinator.fresh_op(), Content::Value(row), u64::MAX);
         request.await.unwrap();
     }
@@ -209,7 +210,8 @@ fn an_altered_truncated_or_moved_object_is_rejected() {
             cluster.put_with_customer_key("a", &bytes(size, 1)).await;
             cluster.put_with_customer_key("b", &bytes(size, 2)).await;
             let address = cluster.address("a");
-            let (original, other) = (cluster.row(&address).await, cluster.row(&cluster.address("b")).await);
+            let original = cluster.row(&address).await;
+            let other = cluster.row(&cluster.address("b")).await;
             let mut altered = [(); 4].map(|()| original.clone());
             let [emptied, exchanged, flipped, stripped] = altered.each_mut().map(|row| row.object_mut().unwrap());
             emptied.size = 0;
@@ -257,7 +259,8 @@ impl Service for AlteringService {
 fn a_chunk_that_fails_authentication_is_read_from_another_replica() {
     Simulation::run(30, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let (small, large) = (bytes(100, 1), bytes(150_000, 2));
+        let small = bytes(100, 1);
+        let large = bytes(150_000, 2);
         cluster.put_with_customer_key("inline", &small).await;
         cluster.put_with_customer_key("blocks", &large).await;
         let upload = cluster.start_sealed_upload("parts", Scheme::Gcm, None).await;
@@ -361,7 +364,8 @@ fn multipart_checksums_need_the_customer_key_in_both_schemes() {
                 cluster.sealed_part("a", &upload, 2, &content[1]).await,
             ];
             for customer_key in [Some(customer()), None] {
-                let (store, name) = (&cluster.stores[1], key("a"));
+                let store = &cluster.stores[1];
+                let name = key("a");
                 let request = store.list_parts(&cluster.bucket, &name, &upload, 0, 10, customer_key.as_ref());
                 let entries = request.await.unwrap().parts;
                 assert_eq!(entries[1].etag, parts[1].etag);

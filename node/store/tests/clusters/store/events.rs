@@ -48,13 +48,16 @@ fn each_change_to_an_object_has_its_event_type() {
         let queue = open(&coordinator.env, coordinator.replica.cells().rows.clone(), &[webhook]).unwrap();
         let store = ClusterStore::new(coordinator.clone(), SecretWrapping::new(&[7; 32]), Some(queue.clone()));
         let store = store.with_lifecycle_day(DAY_MS);
-        let (origin, name) = (origin(), BucketName::parse("bucket").unwrap());
+        let origin = origin();
+        let name = BucketName::parse("bucket").unwrap();
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let settings = [(Setting::Notification, NOTIFICATION), (Setting::Lifecycle, LIFECYCLE)];
         let settings = SettingsChange::from(settings.map(|(setting, text)| (setting, Some(text.to_owned()))));
         store.change_settings(&origin, &bucket, settings).await.unwrap();
 
-        let (a, form, body) = (key("a"), key("form"), || Body::from_bytes(vec![7; 5]));
+        let a = key("a");
+        let form = key("form");
+        let body = || Body::from_bytes(vec![7; 5]);
         store.put_object(&origin, &bucket, &a, PutObject::default(), body()).await.unwrap();
         store
             .put_object(&origin, &bucket, &form, PutObject { is_form: true, ..PutObject::default() }, body())
@@ -113,7 +116,9 @@ fn lifecycle_and_upload_expiry_are_listed_from_the_start_and_report_their_runs()
     Simulation::run(1, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
         let stores = three_nodes(&simulation, &network);
-        let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
+        let store = &stores[0];
+        let origin = origin();
+        let name = BucketName::parse("bucket").unwrap();
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         store.create_upload(&origin, &bucket, &key("a"), NewUpload::default()).await.unwrap();
         let rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration></Rule>";

@@ -56,7 +56,8 @@ fn time_until_writable(method: WriteMethod, age: Duration) -> (Duration, Option<
             cluster.delete(name).await.unwrap();
         }
         let mut waited = Duration::ZERO;
-        let (coordinator, mut predicted_us) = (&cluster.stores[0].coordinator, None);
+        let coordinator = &cluster.stores[0].coordinator;
+        let mut predicted_us = None;
         while cluster.put("new", &new).await.is_err() {
             cluster.sleep(RETRY_INTERVAL).await;
             waited += RETRY_INTERVAL;

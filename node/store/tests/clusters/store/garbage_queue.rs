@@ -140,7 +140,8 @@ fn waiting_space_is_reported_with_its_reason() {
     Simulation::run(5, |simulation| async move {
         let limits = Limits { gc_grace_ms: 30_000, ..limits() };
         let mut cluster = Cluster::start_with(simulation, limits).await;
-        let (shared, size) = (bytes(1, 1), bytes(1, 2).len() as u64);
+        let shared = bytes(1, 1);
+        let size = bytes(1, 2).len() as u64;
         let waiting = |cluster: &Cluster| {
             let reasons = [WaitReason::UploadTimeout, WaitReason::Quorum, WaitReason::Grace];
             reasons.map(|reason| cluster.stores[0].coordinator.replica.repairs().reclaimable.waiting_for(reason))

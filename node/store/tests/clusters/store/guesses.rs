@@ -67,7 +67,8 @@ fn copy_has_the_annotations_of_the_current_version() {
 fn part_of_an_aborted_upload_is_rejected_and_collected() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let (origin, bucket) = (&cluster.origin, &cluster.bucket);
+        let origin = &cluster.origin;
+        let bucket = &cluster.bucket;
         let target = PartTarget { key: key("a"), upload: cluster.start_upload("a").await, number: 1 };
         let abort = cluster.stores[0].abort_upload(origin, bucket, &target.key, &target.upload);
         cluster.while_stale_node_is_cut_off(async { abort.await.unwrap() }).await;

@@ -26,7 +26,8 @@ impl Cluster {
     async fn try_to_complete(&self, node: usize, upload: &UploadId, part: &PartInfo) -> Result<(), StoreError> {
         let named_part = NamedPart { number: part.number, etag: part.etag.clone(), checksum: None };
         let completion = Completion { parts: vec![named_part], ..Completion::default() };
-        let (key, condition) = (key("a"), WriteCondition::none());
+        let key = key("a");
+        let condition = WriteCondition::none();
         let request = self.stores[node].complete_upload(
             &self.origin,
             &self.bucket,
@@ -78,11 +79,13 @@ fn parts_are_collected_when_their_bucket_is_deleted() {
 
 #[test]
 fn exactly_one_of_a_completion_and_a_bucket_deletion_succeeds() {
-    let (mut completed, mut deleted) = (0, 0);
+    let mut completed = 0;
+    let mut deleted = 0;
     for seed in 0..30 {
         let exists = Simulation::run(seed, |simulation| async move {
             let cluster = Cluster::start(simulation.clone()).await;
-            let (upload, content) = (cluster.start_upload("a").await, bytes(1, 2));
+            let upload = cluster.start_upload("a").await;
+            let content = bytes(1, 2);
             let part = cluster.upload_part("a", &upload, 1, &content).await;
             let [completion_delay, deletion_delay] =
                 [0, 1].map(|_| simulation.draw_duration(Duration::from_millis(20)));
@@ -129,7 +132,8 @@ pub(super) fn default_upload_limits() -> Limits {
 fn upload_is_aborted_after_a_week_without_writes() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
-        let (idle_upload, active_upload) = (cluster.start_upload("a").await, cluster.start_upload("a").await);
+        let idle_upload = cluster.start_upload("a").await;
+        let active_upload = cluster.start_upload("a").await;
         cluster.upload_part("a", &idle_upload, 1, &bytes(1, 2)).await;
         for _ in 0..13 {
             cluster.sleep(DAY / 2).await;
@@ -154,7 +158,8 @@ fn upload_is_not_aborted_while_a_part_is_in_flight() {
         let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
         let upload = cluster.start_upload("a").await;
         cluster.sleep(7 * DAY - HOUR).await;
-        let (content, clock) = (bytes(1, 12), cluster.nodes[0].env().clock);
+        let content = bytes(1, 12);
+        let clock = cluster.nodes[0].env().clock;
         let size = content.len();
         let chunks = content.chunks(size / 12).map(Bytes::copy_from_slice).collect::<Vec<_>>();
         let slow_stream = stream::unfold((chunks.into_iter(), clock), |(mut chunks, clock)| async move {

@@ -45,7 +45,8 @@ fn office_key_method() -> Method {
 impl Cluster {
     async fn put_with_office_key(&self, condition: WriteCondition) -> Result<(), StoreError> {
         let (metadata, body_key) = self.seal(Scheme::Gcm, office_key_method()).await;
-        let (put, body) = (PutObject { metadata, condition, ..PutObject::default() }, Body::from_bytes("new"));
+        let put = PutObject { metadata, condition, ..PutObject::default() };
+        let body = Body::from_bytes("new");
         let body = body.encrypted(Some(&body_key));
         let result = self.stores[0].put_object(&self.origin, &self.bucket, &key("a"), put, body).await;
         result.map(drop)
@@ -53,7 +54,8 @@ impl Cluster {
 
     /// The ETag of the object and the number of its annotations.
     async fn visible_state(&self) -> (Etag, usize) {
-        let (store, name) = (&self.stores[1], key("a"));
+        let store = &self.stores[1];
+        let name = key("a");
         let annotations =
             store.list_annotations(ObjectAddress::current(&self.bucket, &name), AnnotationScan::first(10));
         let count = annotations.await.unwrap().entries.len();
@@ -66,8 +68,10 @@ impl Cluster {
 fn pause_writer(write: Write, polls: usize) -> Outcome {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
-        let (store, name) = (&cluster.stores[0], key("a"));
-        let (origin, bucket) = (&cluster.origin, &cluster.bucket);
+        let store = &cluster.stores[0];
+        let name = key("a");
+        let origin = &cluster.origin;
+        let bucket = &cluster.bucket;
         store.encryption_keys.create("office").await.unwrap();
         match write {
             Write::Annotate => cluster.put_with_office_key(WriteCondition::none()).await.unwrap(),

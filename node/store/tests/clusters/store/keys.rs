@@ -152,11 +152,13 @@ fn rotated_secret_does_not_return_through_a_concurrent_import_or_a_node_that_was
 fn child_key_follows_every_restriction_of_its_parent_on_all_nodes() {
     Simulation::run(1, |simulation| async move {
         let stores = three_nodes(&simulation, &SimulatedNetwork::new(&simulation, Faults::none()));
-        let (store, name) = (&stores[0], BucketName::parse("photos").unwrap());
+        let store = &stores[0];
+        let name = BucketName::parse("photos").unwrap();
         let parent = store.create_key("parent", true).await.unwrap().id;
         let origin = Origin::new(parent.clone());
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
-        let (rights, provenance) = (KeyRights::default(), Provenance::child(parent.as_str(), &bucket));
+        let rights = KeyRights::default();
+        let provenance = Provenance::child(parent.as_str(), &bucket);
         let child = store.access_keys.create_key("child", rights, provenance).await.unwrap().id;
         // The rate limit of the child, or `None` if the child is rejected. The node that made a change applies it
         // immediately.

@@ -53,7 +53,8 @@ fn due_objects_and_uploads_expire_and_an_overwrite_resets_the_age() {
                  </AbortIncompleteMultipartUpload></Rule>"
             )))
             .await;
-        let (old, surviving) = (bytes(1, 2), bytes(2, 2));
+        let old = bytes(1, 2);
+        let surviving = bytes(2, 2);
         for (name, content) in [("logs/old", &old), ("logs/new", &surviving), ("else", &surviving)] {
             cluster.put(name, content).await.unwrap();
         }
@@ -88,7 +89,8 @@ async fn expiring_bucket(store: &ClusterStore, name: &str, versioning: Versionin
 
 async fn put_keys(store: &ClusterStore, bucket: &BucketInfo, names: impl IntoIterator<Item = impl ToString>) {
     let put = async |name: String| {
-        let (key, body) = (key(&name), Body::from_bytes(vec![7]));
+        let key = key(&name);
+        let body = Body::from_bytes(vec![7]);
         store.put_object(&origin(), bucket, &key, PutObject::default(), body).await.unwrap();
     };
     stream::iter(names).for_each_concurrent(64, |name| put(name.to_string())).await;
@@ -118,7 +120,8 @@ fn backlogs_yield_to_clients_and_to_other_buckets_and_stop_when_their_rules_are_
     Simulation::run(4, |simulation| async move {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
         let stores = three_nodes_on(&simulation, &network, &Limits::default(), large_disk);
-        let (store, mut backlogs) = (&stores[0], Vec::new());
+        let store = &stores[0];
+        let mut backlogs = Vec::new();
         for number in 0..5 {
             backlogs.push(expiring_bucket(store, &format!("logs-{number}"), Versioning::Unversioned, &[""]).await);
             put_keys(store, &backlogs[number], 0..400).await;
@@ -150,7 +153,8 @@ fn rules_apply_to_each_of_several_nested_and_separate_prefixes() {
             let network = SimulatedNetwork::new(&simulation, Faults::none());
             let stores = three_nodes_on(&simulation, &network, &Limits::default(), large_disk);
             let bucket = expiring_bucket(&stores[0], "logs", versioning, &["d", "b/a", "b/"]).await;
-            let (due, kept) = (["b/", "b/a1", "b/z", "d", "dz"], ["a", "b", "c", "e"]);
+            let due = ["b/", "b/a1", "b/z", "d", "dz"];
+            let kept = ["a", "b", "c", "e"];
             put_keys(&stores[0], &bucket, due.iter().chain(&kept)).await;
             start_workers(&simulation, &network, &stores, HOUR).await;
             simulation.sleep(60 * SECOND).await;

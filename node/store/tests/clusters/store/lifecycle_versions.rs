@@ -59,9 +59,11 @@ async fn set_rule(store: &ClusterStore, bucket: &BucketInfo, actions: &str) {
 }
 
 async fn versions(store: &ClusterStore, bucket: &BucketInfo) -> Vec<ListedVersion> {
-    let (mut entries, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+    let mut entries = Vec::new();
+    let mut next = Some(VersionBound::Key(Bound::Unbounded));
     while let Some(from) = next {
-        let (prefix, limit) = (String::new(), 1000);
+        let prefix = String::new();
+        let limit = 1000;
         let page = store.scan_versions(bucket, VersionScan::new(prefix, from, limit));
         let page = page.await.unwrap();
         entries.extend(page.entries);
@@ -77,7 +79,9 @@ async fn sizes(store: &ClusterStore, bucket: &BucketInfo) -> Vec<Option<u64>> {
 }
 
 async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str, size: usize) {
-    let (origin, key, body) = (origin(), key(name), Body::from_bytes(vec![7; size]));
+    let origin = origin();
+    let key = key(name);
+    let body = Body::from_bytes(vec![7; size]);
     let put = store.put_object(&origin, bucket, &key, PutObject::default(), body);
     put.await.unwrap();
 }
@@ -122,8 +126,10 @@ fn concurrent_workers_create_one_delete_marker() {
 fn versions_and_then_the_marker_expire_and_their_space_is_reclaimed() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start_with(simulation, default_upload_limits()).await;
-        let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
-        let (unversioned, newer) = (bytes(1, 1), bytes(2, 2));
+        let store = &cluster.stores[0];
+        let bucket = &cluster.bucket;
+        let unversioned = bytes(1, 1);
+        let newer = bytes(2, 2);
         cluster.put("a", &unversioned).await.unwrap();
         change_setting(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
         set_rule(store, bucket, EXPIRE_NONCURRENT).await;
@@ -148,7 +154,8 @@ fn newest_noncurrent_versions_are_retained_when_a_key_spans_pages() {
     Simulation::run(2, |simulation| async move {
         let limits = Limits { scan_max_rows: 2, ..default_upload_limits() };
         let cluster = Cluster::start_with(simulation, limits).await;
-        let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
+        let store = &cluster.stores[0];
+        let bucket = &cluster.bucket;
         put(store, bucket, "b", 1).await;
         change_setting(store, bucket, Setting::Versioning, Versioning::Enabled.document()).await;
         for (name, size) in [("a", 20), ("c", 30)].into_iter().chain((2..=9).map(|size| ("b", size))) {
@@ -171,7 +178,9 @@ fn newest_noncurrent_versions_are_retained_when_a_key_spans_pages() {
 fn delete_markers_do_not_displace_retained_versions() {
     Simulation::run(4, |simulation| async move {
         let (_network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
-        let (store, origin, name) = (&stores[0], origin(), key("a"));
+        let store = &stores[0];
+        let origin = origin();
+        let name = key("a");
         for size in 1..=3 {
             put(store, &bucket, "a", size).await;
         }
@@ -191,7 +200,9 @@ fn delete_markers_do_not_displace_retained_versions() {
 fn locked_versions_are_skipped_without_writes_until_their_locks_end() {
     Simulation::run(3, |simulation| async move {
         let (_network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
-        let (store, origin, name) = (&stores[0], origin(), key("a"));
+        let store = &stores[0];
+        let origin = origin();
+        let name = key("a");
         enable_object_lock(store, &bucket).await;
         let until = Timestamp::from_ms(store.coordinator.now_ms() + 5 * SHORT_DAY.as_millis() as u64);
         let mode = Mode::Governance;
@@ -246,7 +257,9 @@ fn recovered_object_is_not_expired_by_a_slow_worker() {
     let recoveries = (0..DELAYS).take_while(|&delay| {
         Simulation::run(7, |simulation| async move {
             let (network, stores, bucket) = three_nodes_with_versioning(&simulation).await;
-            let (client, origin, name) = (&stores[1], origin(), key("a"));
+            let client = &stores[1];
+            let origin = origin();
+            let name = key("a");
             put(client, &bucket, "a", 1).await;
             let marker = client.delete_object(&origin, &bucket, &name, DeleteObject::default()).await;
             set_rule(client, &bucket, EXPIRE_NONCURRENT).await;
@@ -275,7 +288,8 @@ fn recovered_object_is_not_expired_by_a_slow_worker() {
 fn transitions_change_only_the_storage_class() {
     Simulation::run(5, |simulation| async move {
         let (_network, stores, versioned) = three_nodes_with_versioning(&simulation).await;
-        let (store, name) = (&stores[0], BucketName::parse("plain").unwrap());
+        let store = &stores[0];
+        let name = BucketName::parse("plain").unwrap();
         let plain = store.create_bucket(&origin(), &name, None).await.unwrap();
         let noncurrent = "<NoncurrentVersionTransition><NoncurrentDays>1</NoncurrentDays>\
             <StorageClass>STANDARD_IA</StorageClass></NoncurrentVersionTransition>";

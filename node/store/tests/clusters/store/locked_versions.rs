@@ -34,7 +34,8 @@ async fn put_encrypted(cluster: &Cluster, encryption_key: &str) -> Result<(), St
     let method = Method::Named { id: encryption_key.to_owned(), bucket_key: false, context: None };
     let (metadata, body_key) = cluster.seal(Scheme::Gcm, method).await;
     let put = PutObject { metadata, ..PutObject::default() };
-    let (name, body) = (key("a"), Body::from_bytes("text").encrypted(Some(&body_key)));
+    let name = key("a");
+    let body = Body::from_bytes("text").encrypted(Some(&body_key));
     let request = cluster.stores[0].put_object(&cluster.origin, &cluster.bucket, &name, put, body);
     request.await.map(drop)
 }
@@ -136,7 +137,9 @@ fn a_bucket_that_cannot_be_scanned_fails_the_scan() {
 fn a_noncurrent_version_keeps_its_bucket_and_its_public_acl_is_found() {
     Simulation::run(5, |simulation| async move {
         let cluster = start(simulation).await;
-        let (store, origin, bucket) = (&cluster.stores[0], &cluster.origin, &cluster.bucket);
+        let store = &cluster.stores[0];
+        let origin = &cluster.origin;
+        let bucket = &cluster.bucket;
         assert_eq!(store.buckets.find_public_object(bucket).await, Ok(PublicObjects::None));
         let public = InternalMetadataChange::from([("x-amz-acl".to_owned(), Some("public-read".to_owned()))]);
         store.change_internal_metadata(origin, ObjectAddress::current(bucket, &key("a")), public).await.unwrap();

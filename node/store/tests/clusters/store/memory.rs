@@ -32,7 +32,8 @@ fn blocks_read_ahead(memory_blocks: usize) -> usize {
         let layout = initial(vec![member(1)], 1, 16).unwrap();
         let disks = (&MemoryDisk::new(), &MemoryBlockDisk::new());
         let store = start(&network, &simulation.node("one"), &limits, &layout, &member(1), disks);
-        let (origin, name) = (origin(), BucketName::parse("large").unwrap());
+        let origin = origin();
+        let name = BucketName::parse("large").unwrap();
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
 
         let times = Arc::new(Mutex::new(Vec::new()));
@@ -42,7 +43,8 @@ fn blocks_read_ahead(memory_blocks: usize) -> usize {
             Ok(Bytes::from(vec![number; BLOCK_BYTES]))
         });
         let size = u64::from(BLOCKS) * BLOCK_BYTES as u64;
-        let (key, body) = (key("large"), Body::from_stream(Box::pin(blocks), size));
+        let key = key("large");
+        let body = Body::from_stream(Box::pin(blocks), size);
         let request = store.put_object(&origin, &bucket, &key, PutObject::default(), body);
         assert_eq!(request.await.unwrap().info.size, size);
 

@@ -125,7 +125,8 @@ fn pages_list_exactly_the_buckets_of_the_caller() {
         let [many, few, none] = ["many", "few", "none"].map(|id| AccessKey(id.to_owned()));
         for number in 0..150 {
             let caller = if [0, 149].contains(&number) { &few } else { &many }.clone();
-            let (origin, bucket_name) = (Origin::new(caller), name(format!("b{number:03}")));
+            let origin = Origin::new(caller);
+            let bucket_name = name(format!("b{number:03}"));
             let bucket = store.create_bucket(&origin, &bucket_name, None).await.unwrap();
             if number % 50 == 1 {
                 store.buckets.add_alias(&bucket, &name(format!("{bucket_name}-alias"))).await.unwrap();

@@ -19,7 +19,8 @@ use crate::fixtures::{key, origin};
 
 async fn put(store: &ClusterStore, bucket: &BucketInfo, name: &str, bytes: usize) -> Result<(), StoreError> {
     let body = Body::from_bytes(Bytes::from(vec![7; bytes]));
-    let (origin, key) = (origin(), key(name));
+    let origin = origin();
+    let key = key(name);
     let put = store.put_object(&origin, bucket, &key, PutObject::default(), body);
     put.await.map(drop)
 }
@@ -36,9 +37,11 @@ fn bytes_quota(bytes: u64) -> Quota {
 }
 
 async fn create_upload(store: &ClusterStore, bucket: &BucketInfo, name: &str) -> PartTarget {
-    let (origin, key) = (origin(), key(name));
+    let origin = origin();
+    let key = key(name);
     let upload = store.create_upload(&origin, bucket, &key, NewUpload::default()).await;
-    let (upload, number) = (upload.unwrap(), 1);
+    let upload = upload.unwrap();
+    let number = 1;
     PartTarget { key, upload, number }
 }
 
@@ -59,8 +62,8 @@ fn parts_of_all_uploads_count_until_their_upload_is_aborted() {
             let store = &stores[0];
             let bucket = bucket_with(store, bytes_quota(5 * PART as u64)).await;
             put(store, &bucket, "object", PART).await.unwrap();
-            let (first, second) =
-                (create_upload(store, &bucket, "one").await, create_upload(store, &bucket, "other").await);
+            let first = create_upload(store, &bucket, "one").await;
+            let second = create_upload(store, &bucket, "other").await;
             assert!(put_part(store, &bucket, &first, 1, PART).await);
             let results = join_all((1..=8).map(|number| put_part(store, &bucket, &second, number, PART))).await;
             assert_eq!(results.iter().filter(|stored| **stored).count(), 3, "{results:?}");
@@ -123,7 +126,8 @@ fn multipart_upload_is_checked_against_the_quota_on_completion() {
         let network = SimulatedNetwork::new(&simulation, Faults::none());
         let store = three_nodes(&simulation, &network).remove(0);
         let bucket = bucket_with(&store, Quota::default()).await;
-        let (origin, name) = (origin(), key("parts"));
+        let origin = origin();
+        let name = key("parts");
         let upload = store.create_upload(&origin, &bucket, &name, NewUpload::default());
         let upload = upload.await.unwrap();
         let mut parts: Vec<PartInfo> = Vec::new();
@@ -137,7 +141,11 @@ fn multipart_upload_is_checked_against_the_quota_on_completion() {
             let to_named_part =
                 |part: &PartInfo| NamedPart { number: part.number, etag: part.etag.clone(), checksum: None };
             let completion = Completion { parts: parts.iter().map(to_named_part).collect(), ..Completion::default() };
-            let (store, bucket, upload, origin, name) = (&store, &bucket, &upload, &origin, &name);
+            let store = &store;
+            let bucket = &bucket;
+            let upload = &upload;
+            let origin = &origin;
+            let name = &name;
             async move {
                 let condition = WriteCondition::none();
                 let request =

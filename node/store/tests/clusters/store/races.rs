@@ -17,7 +17,8 @@ const ROUNDS: usize = 40;
 
 impl Cluster {
     async fn set_header(&self, node: usize, name: &str, value: &str) {
-        let (key, change) = (key("object"), InternalMetadataChange::from([(name.to_owned(), Some(value.to_owned()))]));
+        let key = key("object");
+        let change = InternalMetadataChange::from([(name.to_owned(), Some(value.to_owned()))]);
         let request = self.stores[node].change_internal_metadata(
             &self.origin,
             ObjectAddress::current(&self.bucket, &key),

@@ -61,7 +61,9 @@ impl Cluster {
     }
 
     async fn write_in_session(&self, node: usize, name: &str, content: &[u8]) -> SessionToken {
-        let (store, key, body) = (&self.stores[node], key(name), Body::from_bytes(content.to_vec()));
+        let store = &self.stores[node];
+        let key = key(name);
+        let body = Body::from_bytes(content.to_vec());
         let bucket = store.bucket(&self.bucket.name).await.unwrap();
         let put = store.put_object(&self.origin, &bucket, &key, PutObject::default(), body);
         put.await.unwrap().token
@@ -166,7 +168,8 @@ fn a_site_without_a_quorum_serves_until_its_limits() {
     Simulation::run(4, |simulation| async move {
         let consistency = Consistency { offline_s: 300, ..bounded() };
         let cluster = Cluster::with_local_reads(simulation, consistency).await;
-        let (content, upload) = (bytes(1, 3), cluster.start_upload("parts").await);
+        let content = bytes(1, 3);
+        let upload = cluster.start_upload("parts").await;
         let part = cluster.upload_part("parts", &upload, 1, &content).await;
         cluster.complete("parts", &upload, &[part]).await;
         cluster.sleep(SETTLE_TIME).await;
@@ -195,7 +198,8 @@ fn site_without_a_quorum_applies_the_policies_in_its_own_replica() {
     Simulation::run(5, |simulation| async move {
         let consistency = Consistency { offline_signed: true, ..bounded() };
         let cluster = Cluster::with_local_reads(simulation, consistency).await;
-        let (store, site) = (&cluster.stores[0], &cluster.stores[SITE]);
+        let store = &cluster.stores[0];
+        let site = &cluster.stores[SITE];
         let key = store.create_key("anna", false).await.unwrap().id;
         let denial = r#"{"Statement": {"Effect": "Deny", "Action": "s3:*", "Resource": "*"}}"#;
         store.put_policy("deny", denial).await.unwrap();

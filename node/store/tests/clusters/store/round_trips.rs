@@ -95,13 +95,15 @@ impl Client {
     }
 
     async fn upload(&self, name: &str) -> (UploadId, CompletionBody) {
-        let (store, key) = (self.store(), key(name));
+        let store = self.store();
+        let key = key(name);
         let new = NewUpload::default();
         let upload = store.create_upload(&self.origin, &self.bucket, &key, new).await;
         let upload = upload.unwrap();
         let mut request = CompletionBody::default();
         for number in 1..=2 {
-            let (key, upload) = (key.clone(), upload.clone());
+            let key = key.clone();
+            let upload = upload.clone();
             let target = PartTarget { key, upload, number };
             let body = Body::from_bytes(bytes(usize::try_from(PART_MIN_BYTES).unwrap()));
             let part = store.put_part(&self.origin, &self.bucket, &target, body).await;
@@ -118,7 +120,8 @@ impl Client {
         condition: WriteCondition,
     ) -> Result<(), StoreError> {
         let request = request.clone();
-        let (store, key) = (self.store(), key(name));
+        let store = self.store();
+        let key = key(name);
         store
             .complete_upload(&self.origin, &self.bucket, &key, CompleteUpload::new(upload, request, condition))
             .await
@@ -138,7 +141,8 @@ fn basic_operations_take_the_minimum_number_of_round_trips() {
         let created = client.put("created", 1_000, if_absent()).await;
         assert_eq!((small, large, created), (1, 2, 2), "PUT: small, large, conditional");
 
-        let (small, large) = (client.get("small").await, client.get("large").await);
+        let small = client.get("small").await;
+        let large = client.get("large").await;
         assert_eq!((small, large), ((1, 1_000), (1, 1_000_000)), "GET: small, large");
 
         let scan = Scan::first_page("", 1_000);
@@ -168,7 +172,8 @@ fn listing_skips_many_pages_of_tombstones_in_three_round_trips() {
 fn list_after_tombstones(deleted: u32, key_bytes: usize, round_trips: u128) {
     with_client(5, |client| async move {
         let delete = async |number: u32| {
-            let (name, condition) = (key(&format!("{number:0key_bytes$}")), WriteCondition::none());
+            let name = key(&format!("{number:0key_bytes$}"));
+            let condition = WriteCondition::none();
             let store = client.store();
             store.delete_object(&client.origin, &client.bucket, &name, DeleteObject::current(condition)).await.unwrap();
         };
@@ -191,7 +196,9 @@ fn listing_skips_tombstones_after_a_short_page() {
         let faults = Faults { delay_min: ROUND_TRIP / 2, jitter_max: Duration::ZERO, ..Faults::none() };
         let limits = Limits { scan_max_bytes: 1 << 10, ..Limits::default() };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
-        let (store, origin, name) = (&stores[0], origin(), BucketName::parse("far-away").unwrap());
+        let store = &stores[0];
+        let origin = origin();
+        let name = BucketName::parse("far-away").unwrap();
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let keys: Vec<_> = (0..300).map(|number| key(&format!("{number:0100}"))).collect();
         join_all((keys.iter()).map(|key| store.delete_object(&origin, &bucket, key, DeleteObject::default()))).await;
@@ -273,7 +280,8 @@ async fn leave_claim(client: &Client, upload: &UploadId, request: &CompletionBod
     let store = client.store();
     let id = parse_upload_id(upload).unwrap();
     let stored_upload = store.uploads.stored_upload(&client.bucket, &key("film"), id).await.unwrap();
-    let (stamp, manifest) = (store.coordinator.stamp(Stamp::ZERO), store.coordinator.fresh_version());
+    let stamp = store.coordinator.stamp(Stamp::ZERO);
+    let manifest = store.coordinator.fresh_version();
     let object = Object {
         version: manifest,
         modified_ms: 0,
@@ -301,10 +309,13 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
         let faults = Faults { delay_min: ROUND_TRIP / 2, jitter_max: Duration::ZERO, ..Faults::none() };
         let limits = Limits { metadata_cache_ttl_ms: 600_000, ..Limits::default() };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
-        let (origin, name) = (origin(), BucketName::parse("far-away").unwrap());
+        let origin = origin();
+        let name = BucketName::parse("far-away").unwrap();
         let bucket = stores[0].create_bucket(&origin, &name, None).await.unwrap();
         let client = Client { simulation, stores, origin, bucket };
-        let (store, origin, bucket) = (client.store(), &client.origin, &client.bucket);
+        let store = client.store();
+        let origin = &client.origin;
+        let bucket = &client.bucket;
         client.put("legacy", 10, WriteCondition::none()).await;
         let enable = [(Setting::Versioning, Versioning::Enabled.document())].into();
         store.change_settings(origin, bucket, enable).await.unwrap();
@@ -315,15 +326,19 @@ fn versioning_adds_no_round_trip_to_reads_and_small_writes() {
         assert_eq!([client.get("a").await, client.get("legacy").await], [(1, 11), (1, 10)]);
         assert_eq!(client.put("large", 100_000, WriteCondition::none()).await, 2);
         assert_eq!(client.put("new", 10, WriteCondition::create()).await, 3);
-        let (key, marker) = (key("a"), DeleteObject::default());
+        let key = key("a");
+        let marker = DeleteObject::default();
         let (cost, marker) = client.count_round_trips(store.delete_object(origin, bucket, &key, marker)).await;
         assert_eq!(cost, 1);
 
-        let (prefix, from, limit) = (String::new(), Bound::Unbounded, 100);
+        let prefix = String::new();
+        let from = Bound::Unbounded;
+        let limit = 100;
         let (cost, objects) =
             client.count_round_trips(store.scan(bucket, Scan { prefix, from, limit, until: None })).await;
         assert_eq!((cost, objects.entries.len()), (1, 3));
-        let (prefix, from) = (String::new(), VersionBound::Key(Bound::Unbounded));
+        let prefix = String::new();
+        let from = VersionBound::Key(Bound::Unbounded);
         let (cost, versions) =
             client.count_round_trips(store.scan_versions(bucket, VersionScan::new(prefix, from, limit))).await;
         assert_eq!((cost, versions.entries.len()), (1, 6));

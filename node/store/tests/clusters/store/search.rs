@@ -34,7 +34,8 @@ pub(super) fn tagged(project: &str) -> PutObject {
 impl Cluster {
     /// The keys of the project `moon`, searched in pages of `limit`.
     pub(super) async fn search_keys(&self, node: usize, prefix: &str, limit: usize) -> Vec<String> {
-        let (mut keys, mut next) = (Vec::new(), Some(String::new()));
+        let mut keys = Vec::new();
+        let mut next = Some(String::new());
         while let Some(from) = next {
             let search =
                 Search { prefix: prefix.to_owned(), from, limit, filter: Some(Filter::parse(MOON_FILTER).unwrap()) };
@@ -55,13 +56,15 @@ impl Cluster {
     }
 
     async fn put_tagged(&self, name: &str, project: &str) -> Result<(), StoreError> {
-        let (key, body) = (key(name), Body::from_bytes(vec![1]));
+        let key = key(name);
+        let body = Body::from_bytes(vec![1]);
         let put = self.stores[0].put_object(&self.origin, &self.bucket, &key, tagged(project), body);
         put.await.map(drop)
     }
 
     async fn retag(&self, name: &str, project: &str) {
-        let (key, tag) = (key(name), Some(format!("project={project}")));
+        let key = key(name);
+        let tag = Some(format!("project={project}"));
         let change = InternalMetadataChange::from([(tags::HEADER.to_owned(), tag)]);
         let request =
             self.stores[0].change_internal_metadata(&self.origin, ObjectAddress::current(&self.bucket, &key), change);
@@ -116,10 +119,13 @@ fn a_failed_write_on_one_replica_does_not_hide_an_object_from_only_one_search() 
             cluster.put_tagged("key", "moon").await.unwrap();
             let [first, second] = [0, 1].map(|node| PeerId(cluster.members[node].key));
             // The second node offers its write to the first one, and does not store it without a reply.
-            let (store, origin, bucket) = (&cluster.stores[1], &cluster.origin, &cluster.bucket);
+            let store = &cluster.stores[1];
+            let origin = &cluster.origin;
+            let bucket = &cluster.bucket;
             store.settings(bucket).await.unwrap();
             cluster.network.cut(first, second);
-            let (key, body) = (key("key"), Body::from_bytes(vec![1]));
+            let key = key("key");
+            let body = Body::from_bytes(vec![1]);
             let failed = if is_delete {
                 store.delete_object(origin, bucket, &key, DeleteObject::default()).await.map(drop)
             } else {

@@ -34,7 +34,8 @@ impl Cluster {
 
     /// Starts the workers that follow a forced layout.
     fn start_recovery(&self, node: usize) {
-        let (spawner, store) = (self.nodes[node].env().spawner, &self.stores[node]);
+        let spawner = self.nodes[node].env().spawner;
+        let store = &self.stores[node];
         let migration = Migration::new(store.coordinator.clone(), Arc::new(store.clone()));
         spawner.spawn("migration", Box::pin(migration.run()));
         spawner.spawn("gossip", Box::pin(gossip_layouts(store.coordinator.clone())));

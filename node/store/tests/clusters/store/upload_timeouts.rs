@@ -49,7 +49,9 @@ impl Cluster {
             Ok(tail)
         });
         let body = Body::from_stream(Box::pin(stream_of([head]).chain(tail)), data.len() as u64);
-        let (store, origin, bucket) = (&self.stores[0], &self.origin, &self.bucket);
+        let store = &self.stores[0];
+        let origin = &self.origin;
+        let bucket = &self.bucket;
         let started = self.simulation.now();
         let result = match kind {
             Kind::Object | Kind::Version => {

@@ -27,7 +27,9 @@ fn listing_has_a_latest_version_if_one_is_created_during_a_skip() {
         let faults = Faults { delay_min: ONE_WAY, jitter_max: Duration::ZERO, ..Faults::none() };
         let limits = Limits { scan_max_rows: PAGE_ROWS, ..Limits::default() };
         let stores = three_nodes_with(&simulation, &SimulatedNetwork::new(&simulation, faults), &limits);
-        let (store, origin, name) = (&stores[0], origin(), BucketName::parse("bucket").unwrap());
+        let store = &stores[0];
+        let origin = origin();
+        let name = BucketName::parse("bucket").unwrap();
         let bucket = store.create_bucket(&origin, &name, None).await.unwrap();
         let enable = [(Setting::Versioning, Versioning::Enabled.document())].into();
         store.change_settings(&origin, &bucket, enable).await.unwrap();
@@ -47,7 +49,8 @@ fn listing_has_a_latest_version_if_one_is_created_during_a_skip() {
                 let by_id = DeleteObject { version: marker.unwrap().version, ..DeleteObject::default() };
                 store.delete_object(&origin, &bucket, &key, by_id).await.unwrap();
             }
-            let (from, limit) = (VersionBound::Key(Bound::Unbounded), 100);
+            let from = VersionBound::Key(Bound::Unbounded);
+            let limit = 100;
             let listing = store.scan_versions(&bucket, VersionScan::new(prefix, from, limit));
             let writer = async {
                 simulation.sleep(ONE_WAY / 2 + ONE_WAY * delay).await;

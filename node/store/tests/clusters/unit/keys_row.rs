@@ -32,7 +32,8 @@ proptest! {
     fn row_with_policies_or_of_a_role_round_trips_and_is_no_key_for_older_versions(
         (key, attachments, is_role) in any_value::<(AccessKey, Attachments, bool)>(),
     ) {
-        let (is_plain, role) = (attachments.is_empty() && !is_role, is_role.then(|| serde_json::json!({"a": 1})));
+        let is_plain = attachments.is_empty() && !is_role;
+        let role = is_role.then(|| serde_json::json!({"a": 1}));
         let row = KeyRow { attachments, role, ..KeyRow::new(key, true, Provenance::default()) };
         let encoded = row.clone().write();
         prop_assert_eq!(KeyRow::read(&encoded), Some(row));

@@ -48,7 +48,8 @@ fn converge(layout: &Layout, shards: &mut Vec<ShardLoad>) -> u64 {
 fn every_node_ends_near_its_share_by_capacity() {
     let clusters: [&[u64]; 4] = [&[1; 4], &[1; 6], &[1, 1, 1, 3, 3, 3, 2, 2, 2], &[1; 24]];
     for capacities in clusters {
-        let (layout, total) = (layout(capacities), 8192 * MIB);
+        let layout = layout(capacities);
+        let total = 8192 * MIB;
         let mut shards = vec![shard(7, total)];
         let moved = converge(&layout, &mut shards);
         let balance = Balance::new(&layout, &shards, |shard| shard.bytes);
@@ -78,7 +79,8 @@ fn nothing_moves_while_appends_fill_the_emptier_nodes() {
 
 #[test]
 fn small_shards_are_merged_unless_they_are_new() {
-    let (layout, mut shards) = (layout(&[1; 6]), [shard(0, MIB), shard(1, 0), shard(2, MIB)]);
+    let layout = layout(&[1; 6]);
+    let mut shards = [shard(0, MIB), shard(1, 0), shard(2, MIB)];
     assert_eq!(next_move(&layout, &shards, 16 * MIB, 0), Some(Plan::Merge { index: 1 }));
     shards[1].is_new = true;
     assert_eq!(next_move(&layout, &shards, 16 * MIB, 0), None);

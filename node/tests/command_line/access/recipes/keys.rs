@@ -22,7 +22,9 @@ fn sharing() {
                 recipe.run_all();
             }),
             ("Share a bucket with another key", |recipe| {
-                let (owner, anna, other) = (recipe.node.owner.clone(), recipe.key("anna"), recipe.key("backups"));
+                let owner = recipe.node.owner.clone();
+                let anna = recipe.key("anna");
+                let other = recipe.key("backups");
                 recipe.node.run("bucket create photos --owner owner");
                 for (allowed, denied, request) in [
                     (&anna, &other, "GET /photos"),
@@ -56,7 +58,8 @@ fn sharing() {
                 recipe.separates(&recipe.key("anna"), &Anonymous, READ);
             }),
             ("Make individual objects public", |recipe| {
-                let (owner, public) = (recipe.node.owner.clone(), [("x-amz-acl", "public-read")]);
+                let owner = recipe.node.owner.clone();
+                let public = [("x-amz-acl", "public-read")];
                 assert_eq!(recipe.node.s3.send_with(&owner, WRITE, &public, "").status, 403);
                 put_block(recipe);
                 recipe.node.as_owner(WRITE, &public, "");
@@ -121,7 +124,8 @@ fn bucket_policies() {
                 for (method, body) in [("PUT", document.as_str()), ("GET", ""), ("DELETE", "")] {
                     recipe.take(&format!("aws s3api {}-bucket-policy --bucket photos", method.to_lowercase()));
                     let send = |caller: &Caller| recipe.node.s3.send(caller, &format!("{method} /photos?policy"), body);
-                    let (denied, allowed) = (send(&recipe.key("anna")), send(&recipe.node.owner));
+                    let denied = send(&recipe.key("anna"));
+                    let allowed = send(&recipe.node.owner);
                     recipe.compare(&allowed, &denied);
                 }
             }),
@@ -131,7 +135,8 @@ fn bucket_policies() {
 }
 
 fn bucket_policy_examples(recipe: &mut Recipe) {
-    let (owner, [anna, ben]) = (recipe.node.owner.clone(), ["anna", "ben"].map(|name| recipe.create_key(name)));
+    let owner = recipe.node.owner.clone();
+    let [anna, ben] = ["anna", "ben"].map(|name| recipe.create_key(name));
     assert_eq!(recipe.blocks.len(), 3);
     recipe.node.as_owner("PUT /photos?policy", &[], &recipe.block("json", 0));
     for request in ["PUT /photos/public/a", WRITE, READ] {
@@ -163,7 +168,8 @@ fn key_policies() {
                 recipe.node.run("bucket create home --owner owner");
                 recipe.save("home.json", &recipe.block("json", 0));
                 recipe.run_all();
-                let (anna, ben) = (recipe.key("anna"), recipe.create_key("ben"));
+                let anna = recipe.key("anna");
+                let ben = recipe.create_key("ben");
                 recipe.node.run("group add staff ben");
                 for method in ["DELETE", "PUT", "GET"] {
                     recipe.separates(&anna, &ben, &format!("{method} /{NOTES}"));
@@ -198,7 +204,9 @@ fn access_keys() {
                 recipe.separates(&recipe.key("backups"), &recipe.key("anna"), "PUT /first");
             }),
             ("Change a key's permissions", |recipe| {
-                let (owner, backups, anna) = (recipe.node.owner.clone(), recipe.key("backups"), recipe.key("anna"));
+                let owner = recipe.node.owner.clone();
+                let backups = recipe.key("backups");
+                let anna = recipe.key("anna");
                 recipe.run(1);
                 recipe.separates(&owner, &backups, "PUT /second");
                 recipe.run(1);
@@ -237,8 +245,10 @@ fn temporary_credentials() {
         &[("Get credentials", |recipe| {
             recipe.take("export AWS_ENDPOINT_URL=");
             let command = recipe.take("aws sts assume-role --role-arn");
-            let (role, policy) = (command.split(' ').nth(4).unwrap(), command.split('\'').nth(1).unwrap());
-            let (owner, parameters) = (recipe.node.owner.clone(), [("RoleArn", role), ("Policy", policy)]);
+            let role = command.split(' ').nth(4).unwrap();
+            let policy = command.split('\'').nth(1).unwrap();
+            let owner = recipe.node.owner.clone();
+            let parameters = [("RoleArn", role), ("Policy", policy)];
             let keys = [owner.clone(), recipe.create_key("ben")];
             let [session, other] =
                 keys.map(|key| session_of(&recipe.node.call("sts", &key, "AssumeRole", &parameters)));

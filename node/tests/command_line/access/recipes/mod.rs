@@ -56,7 +56,8 @@ fn check_page(page: &str, checks: &[Check], unrelated: &[&str]) {
 /// The code blocks by heading. Those before the first heading have the empty one.
 fn sections(page: &str) -> BTreeMap<String, Blocks> {
     let mut sections: BTreeMap<String, Blocks> = BTreeMap::new();
-    let (mut lines, mut heading) = (page.lines().map(str::trim), "");
+    let mut lines = page.lines().map(str::trim);
+    let mut heading = "";
     while let Some(line) = lines.next() {
         if line.starts_with("##") {
             heading = line.trim_start_matches(['#', ' ']);
@@ -73,7 +74,8 @@ fn sections(page: &str) -> BTreeMap<String, Blocks> {
 /// The shell commands, without comments and `sudo`. A command continues after a backslash, and within single quotes.
 fn commands(blocks: &Blocks) -> VecDeque<String> {
     let scripts = blocks.iter().filter(|(language, _)| language == "sh");
-    let (mut commands, mut command) = (VecDeque::new(), String::new());
+    let mut commands = VecDeque::new();
+    let mut command = String::new();
     for line in scripts.flat_map(|(_, script)| script.lines()).filter(|line| !line.starts_with('#')) {
         let line = line.split(" #").next().unwrap().trim();
         let line = line.strip_prefix("sudo ").unwrap_or(line);

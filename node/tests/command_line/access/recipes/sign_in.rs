@@ -106,7 +106,8 @@ fn roles() {
             }),
             ("Trust policies", |recipe| {
                 let url = "https://auth.example.org/realms/home";
-                let (issuer, trust) = (Issuer::new(url), recipe.block("json", 0));
+                let issuer = Issuer::new(url);
+                let trust = recipe.block("json", 0);
                 let keys = recipe.node.input_file("keys.json", &issuer.key_set().to_string());
                 recipe.node.run(&format!("provider add home --issuer {url} --audience trellis --keys-file {keys}"));
                 for (network, expected) in [("192.168.1.0", [403, 403]), ("127.0.0.0", [200, 403])] {

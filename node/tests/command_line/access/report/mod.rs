@@ -104,7 +104,8 @@ fn deny_has_a_warning_only_if_it_cannot_match() {
 #[test]
 fn quota_warns_about_writers_that_create_buckets_and_is_shown_to_grantees() {
     let node = Node::start();
-    let (friend, quota) = (node.key("friend --no-buckets"), "bucket quota photos --bytes 5MB");
+    let friend = node.key("friend --no-buckets");
+    let quota = "bucket quota photos --bytes 5MB";
     let storage = || {
         let me: Value = serde_json::from_str(&node.admin.send(&friend, "GET /v1/me", "").body).unwrap();
         json!([me["storage"][0]["usage"]["bytes"], me["storage"][0]["quota"]["bytes"]])

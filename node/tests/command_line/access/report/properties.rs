@@ -46,7 +46,8 @@ impl Fixture {
     fn start() -> Fixture {
         let node = Node::start();
         node.allow_public_acls("photos");
-        let (operator, anna) = (node.key("operator --operator"), node.key("anna"));
+        let operator = node.key("operator --operator");
+        let anna = node.key("anna");
         for name in POLICIES {
             set_policy(&node, name, &policy("Allow", "s3:GetObject", "unrelated/*"));
         }
@@ -184,7 +185,8 @@ fn bounds(report: &BucketAccess, name: &str, role: Option<&str>, probe: &Probe) 
 fn compare_report_with_requests(seeds: Range<u64>) {
     let fixture = Fixture::start();
     let node = &fixture.node;
-    let (laptop, child) = (node.key("laptop"), node.bucket_key(&node.owner, "app"));
+    let laptop = node.key("laptop");
+    let child = node.bucket_key(&node.owner, "app");
     node.run("key inherit laptop --from anna");
     node.run("role create job --trust-key anna --policy role");
     let job = session_of(&node.call("sts", &fixture.anna, "AssumeRole", &[("RoleArn", "arn:aws:iam:::role/job")]));
@@ -201,7 +203,8 @@ fn compare_report_with_requests(seeds: Range<u64>) {
         (&fixture.users[0], "people", None, json!({ "jwt:sub": "one", "jwt:groups": "other\nstaff" })),
         (&fixture.users[1], "people", None, json!({ "jwt:sub": "two" })),
     ];
-    let (mut exact, mut total) = (0, 0);
+    let mut exact = 0;
+    let mut total = 0;
     for seed in seeds {
         println!("seed {seed}");
         let mut rng = Rng::with_seed(seed);
@@ -234,7 +237,8 @@ fn compare_report_with_requests(seeds: Range<u64>) {
 
 fn compare_users_of_one_role(seeds: Range<u64>) {
     let fixture = Fixture::start();
-    let (node, mut outcomes) = (&fixture.node, BTreeSet::new());
+    let node = &fixture.node;
+    let mut outcomes = BTreeSet::new();
     let role_id = node.json("role show people")["id"].as_str().unwrap().to_owned();
     let allow = |action: &str, folder: &str| json!({ "Effect": "Allow", "Action": action, "Resource": format!("arn:aws:s3:::photos/{folder}/*") });
     let variables =
@@ -242,7 +246,8 @@ fn compare_users_of_one_role(seeds: Range<u64>) {
     for seed in seeds {
         let mut rng = Rng::with_seed(seed);
         let (variable, stem) = rng.choice(&variables).unwrap();
-        let (mut of_role, mut of_bucket) = (vec![allow("s3:*", "shared")], vec![allow("s3:PutObject", "inbox")]);
+        let mut of_role = vec![allow("s3:*", "shared")];
+        let mut of_bucket = vec![allow("s3:PutObject", "inbox")];
         let home = if *variable == "jwt:sub" || rng.bool() { &mut of_role } else { &mut of_bucket };
         home.push(allow("s3:*", &format!("${{{variable}}}")));
         for statement in &mut of_bucket {
@@ -258,7 +263,8 @@ fn compare_users_of_one_role(seeds: Range<u64>) {
         let rule = format!("<Rule><ObjectOwnership>{ownership}</ObjectOwnership></Rule>");
         node.as_owner("PUT /photos?ownershipControls", &[], &format!("<OwnershipControls>{rule}</OwnershipControls>"));
 
-        let (homes, session_id) = (["one", "two"].map(|subject| format!("{stem}{subject}")), format!("{role_id}:job"));
+        let homes = ["one", "two"].map(|subject| format!("{stem}{subject}"));
+        let session_id = format!("{role_id}:job");
         let writer = rng.usize(..2);
         for folder in ["shared", "staff", "inbox", "people", &role_id, &session_id, &homes[0], &homes[1]] {
             let is_given = |user: usize| {
@@ -267,8 +273,8 @@ fn compare_users_of_one_role(seeds: Range<u64>) {
                     || folder == homes[user]
                     || (folder == "staff" && user == 0)
             };
-            let (object, case) =
-                (format!("/photos/{folder}/{seed}"), format!("seed {seed}: {variable}, {grant}, {ownership}"));
+            let object = format!("/photos/{folder}/{seed}");
+            let case = format!("seed {seed}: {variable}, {grant}, {ownership}");
             let writes = fixture.is_allowed(&fixture.users[writer], &format!("PUT {object}"));
             assert_eq!(writes, is_given(writer) || folder == "inbox", "{case}: PUT {object}");
             if !writes {

@@ -59,7 +59,8 @@ impl Session {
 }
 
 fn sessions(node: &Node) -> Vec<Session> {
-    let (reader, operator) = (node.key("reader --no-buckets"), node.key("operator --operator"));
+    let reader = node.key("reader --no-buckets");
+    let operator = node.key("operator --operator");
     let child = node.bucket_key(&node.owner, "child");
     node.run("bucket allow photos --key reader --read");
     // The permissions of the calling key, which owns the bucket, must not carry over to the roles.
@@ -96,14 +97,17 @@ fn sessions(node: &Node) -> Vec<Session> {
 #[test]
 fn each_session_can_use_exactly_the_routes_that_its_parent_and_its_policy_allow() {
     let node = Node::start();
-    let (sessions, k2v) = (sessions(&node), node.k2v());
+    let sessions = sessions(&node);
+    let k2v = node.k2v();
     // This object keeps DeleteBucket from succeeding, and is the source of copies.
     node.as_owner("PUT /photos/source", &[], "content");
     let mut mismatches = Vec::new();
     let mut check = |name: &str, session: &Session, is_allowed: bool, response: Response| {
         let is_token_error = response.status == 401 || response.body.contains("InvalidToken");
         if is_denied(&response) == is_allowed || is_token_error || response.status == 500 {
-            let (parent, policy, Response { status, body, .. }) = (session.parent, session.policy, response);
+            let parent = session.parent;
+            let policy = session.policy;
+            let Response { status, body, .. } = response;
             mismatches.push(format!("{name} as {parent:?} with {policy:?}: {status} {body}"));
         }
     };

@@ -65,7 +65,8 @@ fn assert_cannot_escalate(node: &Node, session: &Caller, parent_name: &str, cont
 #[test]
 fn session_neither_exceeds_its_parent_nor_creates_a_credential() {
     let node = Node::start();
-    let (reader, operator) = (node.key("reader"), node.key("operator --operator"));
+    let reader = node.key("reader");
+    let operator = node.key("operator --operator");
     let child = node.bucket_key(&node.owner, "child");
     node.run("bucket create others --owner operator");
     node.run("bucket allow photos --key reader --read");

@@ -79,7 +79,8 @@ impl MockProvider {
 }
 
 fn serve(stream: &TcpStream, script: &Mutex<Script>) {
-    let (mut reader, mut request) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut request = String::new();
     while reader.read_line(&mut request).unwrap() > "\r\n".len() {}
     let length = request.lines().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = reader.take(length.map_or(0, |length| length.parse().unwrap()));
@@ -88,7 +89,8 @@ fn serve(stream: &TcpStream, script: &Mutex<Script>) {
     let mut script = script.lock();
     script.requests.insert(path.clone(), request);
     if let Some((status, body)) = script.responses.get(&path) {
-        let (mut stream, length) = (stream, body.len());
+        let mut stream = stream;
+        let length = body.len();
         let response = format!("HTTP/1.1 {status} -\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}");
         // The node disconnects from a response that is too large.
         let _ = stream.write_all(response.as_bytes());

@@ -138,7 +138,8 @@ fn open_roles(fixture: &Fixture) -> Vec<Value> {
 #[test]
 fn no_change_opens_an_operator_role_or_a_mapped_role_to_all_users() {
     let fixture = Fixture::start();
-    let (node, everyone) = (&fixture.node, trust_policy(&fixture.node, "*"));
+    let node = &fixture.node;
+    let everyone = trust_policy(&fixture.node, "*");
     node.run("role create all --trust-provider sso");
     node.run("role create admins --trust-provider sso --claim groups=it --operator");
     node.run("role create accounting --trust-provider sso --claim groups=finance");
@@ -191,7 +192,8 @@ fn no_change_opens_an_operator_role_or_a_mapped_role_to_all_users() {
 #[test]
 fn restored_open_roles_are_a_problem_until_they_are_restricted() {
     let fixture = Fixture::start();
-    let (node, everyone) = (&fixture.node, trust_policy(&fixture.node, "*"));
+    let node = &fixture.node;
+    let everyone = trust_policy(&fixture.node, "*");
     let apply = node.apply_command(&format!(
         "[[provider]]\nname = 'sso'\nissuer = '{}'\nroles = [['finance', 'accounting']]\n\
          [[role]]\nname = 'accounting'\ntrust_policy = '{everyone}'\n\
@@ -213,7 +215,8 @@ fn restored_open_roles_are_a_problem_until_they_are_restricted() {
 #[test]
 fn userinfo_lifts_a_deny_only_for_a_kept_claim() {
     let fixture = Fixture::start();
-    let (node, provider) = (&fixture.node, &fixture.provider);
+    let node = &fixture.node;
+    let provider = &fixture.provider;
     let arn = node.json("provider show sso")["arn"].as_str().unwrap().to_owned();
     let team = format!("{}:team", arn.split_once('/').unwrap().1);
     let trust = json!({ "Statement": [

@@ -60,7 +60,9 @@ fn response_does_not_time_out_while_bytes_are_transferred() {
 #[test]
 fn eviction_prefers_idle_connections_then_the_longest_silence() {
     let (fresh, at) = connection();
-    let (mut idle, mut busy, mut evicted) = (State::new(at(0)), State::new(at(0)), State::new(at(0)));
+    let mut idle = State::new(at(0));
+    let mut busy = State::new(at(0));
+    let mut evicted = State::new(at(0));
     assert_eq!(fresh.eviction_priority(at(0)), None);
     idle.record_received(at(50));
     busy.open(Version::HTTP_11);

@@ -205,7 +205,8 @@ fn read_pem(path: &Path) -> Result<String, UnusableCertificate> {
     let sections = text.matches("-----BEGIN ").count();
     // DER starts with the tag of an ASN.1 sequence.
     if sections == 0 && bytes.starts_with(&[0x30]) && str::from_utf8(&bytes).is_err() {
-        let (path, problem) = (path.to_owned(), BINARY);
+        let path = path.to_owned();
+        let problem = BINARY;
         return Err(UnusableCertificate::Format { path, problem });
     }
     // The parser skips a section without a BEGIN line, which would drop a certificate from the chain.

@@ -180,7 +180,8 @@ impl Certificates {
 
     fn replace_keys(&self, state: &mut WatchState) {
         state.loaded.clone_from(&state.last_polled);
-        let (result, mut reports) = (read_all(&self.shared.files), self.shared.reports.lock());
+        let result = read_all(&self.shared.files);
+        let mut reports = self.shared.reports.lock();
         match result {
             Ok(keys) => {
                 self.shared.keys.set(keys);

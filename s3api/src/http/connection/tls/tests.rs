@@ -76,7 +76,8 @@ fn handshake_of_a_current_client_takes_one_round_trip() {
 #[test]
 fn errors_for_unusable_files_state_the_cause_and_remedy() {
     let directory = tempfile::tempdir().unwrap();
-    let (good, other) = (pair(&["a.example"]), pair(&["b.example"]));
+    let good = pair(&["a.example"]);
+    let other = pair(&["b.example"]);
     let files = write(directory.path(), &good);
     assert!(Certificates::load(vec![files.clone()]).is_ok());
     let chain = format!("{}{}", other.0, good.0);
@@ -102,7 +103,8 @@ fn errors_for_unusable_files_state_the_cause_and_remedy() {
 #[test]
 fn complete_chain_is_read_despite_encoding_and_line_breaks() {
     let directory = tempfile::tempdir().unwrap();
-    let ((server, key), (authority, _)) = (pair(&["a.example"]), pair(&["authority.example"]));
+    let (server, key) = pair(&["a.example"]);
+    let (authority, _) = pair(&["authority.example"]);
     let chain = format!("{server}{authority}");
     let files = write(directory.path(), &(chain.clone(), key.clone()));
     let expected = files.read().unwrap().cert;
@@ -190,7 +192,8 @@ fn renewed_certificates_are_used_once_both_files_are_replaced() {
 fn files_are_read_again_when_their_permissions_change() {
     let directory = tempfile::tempdir().unwrap();
     let files = write(directory.path(), &pair(&["a.example"]));
-    let (before, other) = (files.fingerprint(), directory.path().join("other"));
+    let before = files.fingerprint();
+    let other = directory.path().join("other");
     let change_time = |path: &Path| {
         let metadata = fs::metadata(path).unwrap();
         (metadata.ctime(), metadata.ctime_nsec())

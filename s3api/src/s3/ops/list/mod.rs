@@ -24,7 +24,8 @@ use entries::ListingPage;
 
 pub(crate) async fn list_objects_v1(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
-    let (query, encoding) = (parse_query(&request.query, request.query.text("marker"))?, encoding(&request.query)?);
+    let query = parse_query(&request.query, request.query.text("marker"))?;
+    let encoding = encoding(&request.query)?;
     let limit = query.limit;
     let listing = list_objects_until(&*server.store, &bucket, query, page_timer()).await?;
     let next = listing.entries.last().filter(|_| listing.truncated && request.query.text("delimiter").is_some());
@@ -49,7 +50,8 @@ pub(crate) async fn list_objects_v2(server: &ServerState, request: &S3Request) -
     let token = request.query.text("continuation-token").filter(|_| !is_search);
     let resume = token.map(decode_token).transpose()?;
     let start = resume.as_deref().or(request.query.text("start-after"));
-    let (query, encoding) = (parse_query(&request.query, start)?, encoding(&request.query)?);
+    let query = parse_query(&request.query, start)?;
+    let encoding = encoding(&request.query)?;
     let limit = query.limit;
     let (listing, next) = if let Some(filter) = filter {
         Box::pin(search::page(server, request, &bucket, filter, limit)).await?
@@ -84,8 +86,10 @@ pub(crate) async fn list_objects_v2(server: &ServerState, request: &S3Request) -
 
 pub(crate) async fn versions(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
-    let (key_marker, version_marker) = (request.query.text("key-marker"), request.query.text("version-id-marker"));
-    let (mut query, encoding) = (parse_query(&request.query, key_marker)?, encoding(&request.query)?);
+    let key_marker = request.query.text("key-marker");
+    let version_marker = request.query.text("version-id-marker");
+    let mut query = parse_query(&request.query, key_marker)?;
+    let encoding = encoding(&request.query)?;
     if let Some(version) = version_marker {
         let text = "A version-id marker cannot be specified without a key marker.";
         let key = key_marker.ok_or_else(|| S3Error::argument("version-id-marker", version, text))?;

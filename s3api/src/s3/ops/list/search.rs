@@ -98,7 +98,8 @@ async fn filter_locally(
     mut search: Search,
     filter: &Filter,
 ) -> Result<SearchPage, StoreError> {
-    let (limit, deadline) = (std::mem::replace(&mut search.limit, PAGE_MAX_ENTRIES), now() + FILTER_TIME);
+    let limit = std::mem::replace(&mut search.limit, PAGE_MAX_ENTRIES);
+    let deadline = now() + FILTER_TIME;
     let mut objects = Vec::new();
     loop {
         let page = server.store.search(bucket, search.clone()).await?;
@@ -123,7 +124,8 @@ async fn filter_locally(
 
 fn matches_readable(request: &S3Request, bucket: &BucketInfo, filter: &Filter, object: &FoundObject) -> bool {
     // Each object gets its own evaluation budget, as it would in a request for that object.
-    let (authorizer, info) = (Authorizer::for_authorized(request, bucket), placeholder_object(object.metadata.clone()));
+    let authorizer = Authorizer::for_authorized(request, bucket);
+    let info = placeholder_object(object.metadata.clone());
     let may_read = |group| filter.uses(group) && authorizer.may_read(action(group), &object.listed.key, &info);
     let [metadata, tags] = GROUPS.map(may_read);
     filter.matches_visible(object, &|group| match group {

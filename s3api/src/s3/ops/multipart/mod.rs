@@ -32,7 +32,8 @@ const COMPLETION_BYTES_PER_PART: usize = 1 << 10;
 
 pub(crate) async fn create(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
-    let (key, origin) = (request.object_key()?, request.initiator()?);
+    let key = request.object_key()?;
+    let origin = request.initiator()?;
     content_addressing::check_multipart(&request.context.settings())?;
     let checksum = requested_checksum(&request)?;
     let mut new_upload = NewUpload { metadata: metadata::parse(&request.headers)?, checksum };
@@ -88,7 +89,8 @@ pub(crate) fn upload_id(request: &S3Request) -> UploadId {
 
 pub(crate) async fn part(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
-    let (origin, target) = (request.origin()?, target(&request)?);
+    let origin = request.origin()?;
+    let target = target(&request)?;
     let customer_key = encryption::customer_key(server, &request, "")?;
     let body = request.body.into_sized_body(&request.headers).await?.with_customer_key(customer_key);
     let part = server.store.put_part(&origin, &bucket, &target, body).await?;
@@ -102,7 +104,9 @@ pub(crate) async fn part(server: &ServerState, request: S3Request) -> Result<S3R
 
 pub(crate) async fn complete(server: &ServerState, request: S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Write).await?;
-    let (key, origin, upload) = (request.object_key()?, request.origin()?, upload_id(&request));
+    let key = request.object_key()?;
+    let origin = request.origin()?;
+    let upload = upload_id(&request);
     let condition = headers::write_condition(&request.headers)?;
     let checksum = object_checksum(&request)?;
     let kind = headers::checksum_kind(&request.headers)?;

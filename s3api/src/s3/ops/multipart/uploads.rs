@@ -78,7 +78,9 @@ fn write_upload(writer: &mut Writer, upload: &UploadInfo, encoding: KeyEncoding,
 
 pub(crate) async fn parts(server: &ServerState, request: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = request.authorize(server, Action::Read).await?;
-    let (key, upload, encoding) = (request.object_key()?, upload_id(request), encoding(&request.query)?);
+    let key = request.object_key()?;
+    let upload = upload_id(request);
+    let encoding = encoding(&request.query)?;
     let max_parts = limit(&request.query, "max-parts")?;
     let marker = request.query.number("part-number-marker", i32::MAX.unsigned_abs())?.unwrap_or(0);
     let after = u16::try_from(marker).unwrap_or(PART_NUMBER_MAX);

@@ -105,7 +105,8 @@ pub(super) fn with_warning(
     if warnings.is_empty() {
         return response;
     }
-    let (bucket, details) = (bucket.name.as_str(), warnings.join("; "));
+    let bucket = bucket.name.as_str();
+    let details = warnings.join("; ");
     warn!(bucket, details, "the bucket policy protects less than it appears to");
     response.header(WARNING, WARNING_TEXT)
 }

@@ -96,13 +96,15 @@ fn differences_between_aws_and_minio_are_reported_or_converted() {
     let world = World::new();
     let objects_only = [statement("Allow", "*", "bucket/*")];
     assert!(warnings(&objects_only).contains("unlike on MinIO"));
-    let (text, list) = (document(&objects_only), ("ListBucket", "bucket"));
+    let text = document(&objects_only);
+    let list = ("ListBucket", "bucket");
     assert!(!world.allows(&with_document(&text), list));
     assert!(world.allows(&with_document(&from_minio(&text).unwrap()), list));
 
     let denials = [statement("Allow", "*", "*"), statement("Deny", "ListBucket GetObject", "bucket/*")];
     assert!(warnings(&denials).contains("but not s3:GetObjectVersion"));
-    let (text, version) = (document(&denials), ("GetObjectVersion", "bucket/a"));
+    let text = document(&denials);
+    let version = ("GetObjectVersion", "bucket/a");
     assert!(!world.allows(&with_document(&text), list));
     assert!(world.allows(&with_document(&text), version));
     let converted = from_minio(&text).unwrap();
@@ -142,7 +144,8 @@ fn claim_selects_one_folder_and_a_deny_on_it_restricts_only_that_person() {
 #[test]
 fn denial_of_another_service_applies_to_its_actions() {
     let assumes = |statement: Value| {
-        let (identity, role) = (with_policies(GUEST, &[statement]), "arn:aws:iam:::role/ci");
+        let identity = with_policies(GUEST, &[statement]);
+        let role = "arn:aws:iam:::role/ci";
         authorize_service(Some(&identity), "sts:AssumeRole", role, true, &Context::default()).is_ok()
     };
     let deny = |action: &str, resource: &str| json!({"Effect": "Deny", "Action": action, "Resource": resource});

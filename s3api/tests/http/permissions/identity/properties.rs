@@ -57,7 +57,8 @@ impl World {
     /// A world in which the guest has this grant, and the bucket's policy has these statements for everyone.
     pub(super) fn with_rules(grant: Access, mut statements: Vec<Value>) -> World {
         let world = World::new();
-        let (store, bucket) = (&world.store, &world.bucket);
+        let store = &world.store;
+        let bucket = &world.bucket;
         store.grant(&bucket.name, &AccessKey(GUEST.to_owned()), grant).unwrap();
         for statement in &mut statements {
             statement["Principal"] = json!("*");
@@ -69,7 +70,8 @@ impl World {
     }
 
     pub(super) fn allows(&self, identity: &Identity, (action, resource): (&str, &str)) -> bool {
-        let (key, context) = (AccessKey(identity.id.clone()), Context::default());
+        let key = AccessKey(identity.id.clone());
+        let context = Context::default();
         self.store.set_identity(&key, identity.clone());
         let explanation = self.runtime.block_on(explain(&self.store, &key, None, action, resource, &context));
         explanation.unwrap().is_allowed
@@ -127,7 +129,8 @@ proptest! {
             ..Session::default()
         });
         let parent = with_policies(key, &[own.clone(), mapped].concat());
-        let (unrestricted, alone) = (World::new(), session_policy.map(|policy| with_policies(GUEST, &policy)));
+        let unrestricted = World::new();
+        let alone = session_policy.map(|policy| with_policies(GUEST, &policy));
         for request in REQUESTS.into_iter().filter(|request| world.allows(&session, *request)) {
             prop_assert!(world.allows(&parent, request), "{request:?} exceeds the parent");
             // All sessions of a role share its buckets, so only its own policies can allow creating one.
@@ -154,7 +157,8 @@ proptest! {
         let child = Identity { inherits: false, limit: None, ..heir.clone() };
         let with_grant = World::with_rules(Access::ReadWrite, Vec::new());
         for request in REQUESTS {
-            let (parent_is_allowed, heir_is_allowed) = (world.allows(&parent, request), world.allows(&heir, request));
+            let parent_is_allowed = world.allows(&parent, request);
+            let heir_is_allowed = world.allows(&heir, request);
             prop_assert!(parent_is_allowed == heir_is_allowed || (limit.is_some() && parent_is_allowed), "{request:?}");
             prop_assert!(!with_grant.allows(&child, request) || with_grant.allows(&parent, request), "{request:?}");
             prop_assert!(!world.allows(&child, request) || request.0 == "ListAllMyBuckets", "{request:?}");

@@ -32,7 +32,8 @@ fn outside(effect: &str, action: &str, resource: &str) -> Value {
 #[test]
 fn variables_open_only_the_folders_of_the_user() {
     let home = vec![statement("Allow", "GetObject", "bucket/${aws:username}/* bucket/${aws:userid}/*")];
-    let (own_id, session_id) = (format!("{GUEST}:sso:anna"), format!("{GUEST}:job"));
+    let own_id = format!("{GUEST}:sso:anna");
+    let session_id = format!("{GUEST}:job");
     for (in_role, in_bucket) in [(home.clone(), Vec::new()), (Vec::new(), home)] {
         let world = World::with_rules(Access::None, in_bucket);
         for (folder, expected) in [
@@ -56,7 +57,8 @@ fn variables_open_only_the_folders_of_the_user() {
 fn statement_that_excludes_the_role_excludes_its_users() {
     let allow = statement("Allow", "GetObject", "bucket/*");
     let deny_if = |condition| when(statement("Deny", "GetObject", "bucket/*"), condition);
-    let (sessions, shared) = (format!("{GUEST}:*"), format!("bucket/{GUEST}/a"));
+    let sessions = format!("{GUEST}:*");
+    let shared = format!("bucket/{GUEST}/a");
     for (denial, resource) in [
         (statement("Deny", "GetObject", "bucket/${aws:username}/*"), shared.as_str()),
         (statement("Deny", "GetObject", "bucket/${aws:userid}/*"), shared.as_str()),
@@ -65,7 +67,8 @@ fn statement_that_excludes_the_role_excludes_its_users() {
         (deny_if(json!({"StringNotLike": {"aws:username": "sso:*"}})), "bucket/a"),
         (deny_if(json!({"StringNotLike": {"aws:userid": sessions}})), "bucket/a"),
     ] {
-        let (statements, request) = (vec![allow.clone(), denial], ("GetObject", resource));
+        let statements = vec![allow.clone(), denial];
+        let request = ("GetObject", resource);
         for caller in [role(&statements), user("anna", &statements)] {
             assert!(!World::new().allows(&caller, request) && caller.is_restricted(), "{statements:?}");
         }

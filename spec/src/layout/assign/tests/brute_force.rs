@@ -26,7 +26,9 @@ fn zones(requirements: &Requirements, set: &[NodeId]) -> usize {
 
 /// The sets that are allowed for a partition, or `None` if it has no legal set and cannot stay unchanged either.
 pub(super) fn allowed_sets(instance: &Instance, partition: u16) -> Option<Vec<Set>> {
-    let (requirements, history, key) = (&instance.requirements, &instance.history, Partition(partition));
+    let requirements = &instance.requirements;
+    let history = &instance.history;
+    let key = Partition(partition);
     let ids: Set = capacity(requirements).keys().copied().collect();
     let required_zones = match requirements.redundancy {
         ZoneRedundancy::AtLeast(zones) => usize::from(zones),

@@ -125,7 +125,8 @@ fn node_shares_partitions_with_all_nodes_of_other_zones() {
 
 #[test]
 fn price_on_a_node_with_free_capacity_is_rejected() {
-    let (before, grown) = (requirements(three_nodes()), requirements(three_nodes_and(storage(4, "c", TIB))));
+    let before = requirements(three_nodes());
+    let grown = requirements(three_nodes_and(storage(4, "c", TIB)));
     let (first, _) = solve(&[], &History::default(), &before);
     let (mut forged, _) = solve(&[], &history_of(&first), &grown);
     // The forged placement moves everything from node 3 to node 4. Its proof sets a price on node 3, so that staying

@@ -104,7 +104,8 @@ fn nothing_is_waiting_only_if_all_owners_have_counted_under_the_same_settings() 
 
 #[test]
 fn owners_that_missed_a_change_through_a_gateway_have_not_counted() {
-    let (mut layout, gateway) = (coded(Code::TwoOne), NodeId(4));
+    let mut layout = coded(Code::TwoOne);
+    let gateway = NodeId(4);
     layout.members.push(Member { id: gateway, role: Role::Gateway, ..Member::storage([4; 32], [4; 16], "zone-4", 0) });
     let is_counted = |gateway_hash| {
         let report = |node| ConversionReport {

@@ -114,7 +114,8 @@ impl<S: Scope> PartitionSync<'_, S> {
     /// The data that this node needs for a reference, given the pieces that it has and whether it `refers` to the block
     /// for that version. Returns `None` if the version turns out to be dead.
     async fn needed(&self, reference: &BlockReference, pieces: Pieces, refers: bool) -> Option<Share> {
-        let (coordinator, snapshot) = (self.coordinator, self.coordinator.layouts().now());
+        let coordinator = self.coordinator;
+        let snapshot = self.coordinator.layouts().now();
         let layout = snapshot.peer.knowledge.layout(self.place.view.hi);
         let share = layout.and_then(|layout| layout.share(coordinator.me(), self.place.partition));
         let Some(share @ Share::Fragment(_)) = share else {

@@ -155,7 +155,8 @@ impl<'a, S: Scope> Listing<'a, S> {
             let is_due = from != Position::End && source.references.len() < PREFETCH_REFERENCES;
             if is_due && source.state == SourceState::Idle {
                 source.state = SourceState::Requested;
-                let (sync, node) = (self.sync, *node);
+                let sync = self.sync;
+                let node = *node;
                 (self.requests).push(Box::pin(async move { (node, sync.pull_page(node, from).await) }));
             }
         }

@@ -108,7 +108,8 @@ impl<'a, S: Scope> Search<'a, S> {
         optional: &[NodeId],
         is_likely: impl Fn(NodeId) -> bool,
     ) -> Result<Fetched, Interrupted> {
-        let (sync, name) = (self.sync, self.reference.block);
+        let sync = self.sync;
+        let name = self.reference.block;
         let coordinator = sync.coordinator;
         let ranked = coordinator.rank_sources([sources, optional].concat(), is_likely);
         let request = |node| coordinator.request_data(&sync.place, node, Call::FetchBlock(name));
@@ -140,9 +141,11 @@ impl<'a, S: Scope> Search<'a, S> {
 
     /// Reconstructs the block from the fragments of current and former owners, of which `reported` have reported data.
     async fn rebuild(&mut self, reported: usize) -> Result<Fetched, Interrupted> {
-        let (sync, name) = (self.sync, self.reference.block);
+        let sync = self.sync;
+        let name = self.reference.block;
         // An owner with a failing disk also reports data, so the reports count only until a block has been missed.
-        let (copies, partition) = (&sync.coordinator.replica.repairs().copies, sync.place.partition);
+        let copies = &sync.coordinator.replica.repairs().copies;
+        let partition = sync.place.partition;
         let has_missed = copies.lost().contains_key(&partition) || copies.unavailable().contains_key(&partition);
         let reported = if has_missed { 0 } else { reported };
         match sync.coordinator.rebuild_if_possible(&sync.place, name, reported).await {
@@ -162,7 +165,8 @@ impl<'a, S: Scope> Search<'a, S> {
     /// Stores the reference with the needed part of its block. Returns the size of that part, or `None` if the data of
     /// another source should be tried.
     async fn store(&self, mut block: Block) -> Result<Option<u64>, Interrupted> {
-        let (coordinator, reference) = (self.sync.coordinator, self.reference);
+        let coordinator = self.sync.coordinator;
+        let reference = self.reference;
         let block_bytes = block.data().len() as u64;
         if let Share::Fragment(piece) = self.needed {
             match coordinator.hash_block(block.into_data(), Urgency::Now).await {

@@ -126,7 +126,8 @@ impl TokenCache {
 
     /// Adds a token. If the cache is full, it evicts the successors of the new key, which are random entries.
     pub(super) fn insert(&self, token: Arc<OpenedToken>) {
-        let (mut entries, key) = (self.lock(), token.session.key.clone());
+        let mut entries = self.lock();
+        let key = token.session.key.clone();
         entries.remove(&key);
         while entries.weight_bytes + token.weight_bytes() > WEIGHT_MAX_BYTES {
             let mut successors = entries.tokens.range(&key..).chain(&entries.tokens);

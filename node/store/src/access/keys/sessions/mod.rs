@@ -138,13 +138,15 @@ impl ClusterStore {
         session.expires_ms = self.expiry_ms(&session, duration_s).await?;
         let mut random = [0; 16];
         self.coordinator.env.random.fill(&mut random);
-        let (key, generation) = (temporary_key(random), self.keychain().generation());
+        let key = temporary_key(random);
+        let generation = self.keychain().generation();
         let keys = SessionKeys {
             cluster_key: &self.access_keys.wrapping.generations()[generation as usize].sessions,
             parent_secret: &parent_secret,
             key: &key,
         };
-        let (secret, token) = (keys.secret(), keys.seal(generation, &session));
+        let secret = keys.secret();
+        let token = keys.seal(generation, &session);
         if token.len() > TOKEN_MAX_BYTES {
             return Err(IssueError::TooLarge { bytes: token.len() });
         }

@@ -43,7 +43,8 @@ const PHRASES: [&str; 32] = [
 ];
 
 pub(super) fn pack(text: &str) -> Vec<u8> {
-    let (mut packed, mut rest) = (Vec::new(), text.as_bytes());
+    let mut packed = Vec::new();
+    let mut rest = text.as_bytes();
     while let Some((first, tail)) = rest.split_first() {
         let strip = |(index, phrase): (u8, &str)| Some((index, rest.strip_prefix(phrase.as_bytes())?));
         match (0..).zip(PHRASES).find_map(strip) {
@@ -62,7 +63,8 @@ pub(super) fn pack(text: &str) -> Vec<u8> {
 
 /// Reverses [`pack`]; `None` if the input is malformed.
 pub(super) fn unpack(packed: &[u8]) -> Option<String> {
-    let (mut text, mut bytes) = (Vec::new(), packed.iter().copied());
+    let mut text = Vec::new();
+    let mut bytes = packed.iter().copied();
     while let Some(byte) = bytes.next() {
         match byte {
             MARKER => text.extend(PHRASES.get(usize::from(bytes.next()?))?.bytes()),

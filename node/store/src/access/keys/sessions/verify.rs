@@ -96,7 +96,8 @@ impl ClusterStore {
     ) -> Result<Arc<OpenedToken>, SessionError> {
         let parent = self.session_parent(&token.parent).await?;
         let parent_secret = parent.ok_or(Rejection::NoParent)?.credential.secret;
-        let (generation, generations) = (token.generation, self.access_keys.wrapping.generations());
+        let generation = token.generation;
+        let generations = self.access_keys.wrapping.generations();
         let Some(derived_keys) = generations.get(generation as usize) else {
             // During a rotation, another node can switch to the next secret first.
             return Err(if generation as usize == generations.len() {
@@ -106,7 +107,8 @@ impl ClusterStore {
             });
         };
         let keys = SessionKeys { cluster_key: &derived_keys.sessions, parent_secret: &parent_secret, key };
-        let (session, secret) = (keys.open(token)?, keys.secret());
+        let session = keys.open(token)?;
+        let secret = keys.secret();
         let token = Arc::new(OpenedToken::new(text, generation, (parent_secret, secret), session)?);
         self.sessions.tokens.insert(Arc::clone(&token));
         Ok(token)
@@ -149,7 +151,8 @@ impl ClusterStore {
         match self.sessions.providers.get(name).await {
             Lookup::Fresh(provider) => Some(provider),
             Lookup::NeedsRefresh(provider) => {
-                let (this, name) = (self.clone(), name.clone());
+                let this = self.clone();
+                let name = name.clone();
                 let refresh = async move { this.look_up_provider(&name).await.map(drop) };
                 self.coordinator.spawn_refresh("provider-renewal", refresh);
                 Some(provider)
@@ -160,7 +163,8 @@ impl ClusterStore {
 
     #[boxed]
     async fn look_up_provider<'a>(&'a self, name: &'a str) -> Result<Option<Arc<ProviderEntry>>, StoreError> {
-        let (providers, name) = (&self.sessions.providers, name.to_owned());
+        let providers = &self.sessions.providers;
+        let name = name.to_owned();
         let (entry, reading) = providers.read(entries::get(&self.coordinator, PROVIDERS, &name)).await?;
         let provider = entry.and_then(|entry| serde_json::from_slice::<ProviderEntry>(&entry.text).ok()).map(Arc::new);
         match &provider {

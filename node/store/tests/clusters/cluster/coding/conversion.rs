@@ -14,8 +14,10 @@ use crate::fixtures::origin;
 #[test]
 fn multipart_object_is_converted_without_sending_data_and_returns_to_copies() {
     Simulation::run(1, |simulation| async move {
-        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await, content(1));
-        let (store, origin) = (&cluster.nodes[3].store, origin());
+        let cluster = Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await;
+        let body = content(1);
+        let store = &cluster.nodes[3].store;
+        let origin = origin();
         let upload =
             async |part| store.put_part(&origin, &cluster.bucket, &part, Body::from_bytes(body.clone())).await.unwrap();
         cluster.assemble("object", 1, upload).await;
@@ -65,12 +67,14 @@ fn reference_from_a_bucket_with_copies_keeps_a_block_whole_until_it_is_dropped()
 #[test]
 fn conversion_pauses_without_an_owner_and_resumes_after_restarts() {
     Simulation::run(4, |simulation| async move {
-        let (mut cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await, content(1));
+        let mut cluster = Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await;
+        let body = content(1);
         cluster.nodes[2].process.crash();
         cluster.set_coded(true).await;
         cluster.put(0, "object", &body).await.unwrap();
         simulation.sleep(60 * SECOND).await;
-        let (report, offline) = (cluster.conversion(0), cluster.nodes[2].member.id);
+        let report = cluster.conversion(0);
+        let offline = cluster.nodes[2].member.id;
         assert_eq!((report.waiting_blocks, report.paused), (3, Some(ConversionPause::Offline(offline))));
         assert!(report.waiting_bytes.abs_diff(body.len() as u64) < 3);
         for node in 0..3 {
@@ -90,11 +94,13 @@ fn node_reports_no_backlog_only_after_its_return_to_copies() {
         cluster.set_coded(false).await;
         cluster.restart(2, cluster.nodes[2].durable.rows.clone());
         let blocks: Vec<_> = body.chunks(limits().block_bytes).map(BlockName::of).collect();
-        let (mut unfinished, started) = (vec![0, 1, 2], simulation.now());
+        let mut unfinished = vec![0, 1, 2];
+        let started = simulation.now();
         while !unfinished.is_empty() {
             assert!(simulation.now() - started < 200 * SECOND, "{unfinished:?}");
             unfinished.retain(|node| {
-                let (report, files) = (cluster.conversion(*node), cluster.nodes[*node].durable.blocks.names());
+                let report = cluster.conversion(*node);
+                let files = cluster.nodes[*node].durable.blocks.names();
                 assert_ne!(report.counted_for, coded_hash);
                 let is_finished = report.counted_for.is_some() && report.waiting_blocks == 0;
                 assert!(!is_finished || blocks.iter().all(|block| files.contains(block)));
@@ -120,7 +126,8 @@ fn bucket_is_formerly_coded_only_after_a_switch_back_to_copies() {
 #[test]
 fn full_disks_convert_with_their_reserve_and_keep_fragments_if_copies_do_not_fit() {
     Simulation::run(5, |simulation| async move {
-        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await, content(1));
+        let cluster = Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await;
+        let body = content(1);
         cluster.put(0, "object", &body).await.unwrap();
         cluster.await_files(&simulation, &body, false).await;
         cluster.nodes.iter().for_each(|node| node.durable.blocks.set_capacity(0));
@@ -149,15 +156,16 @@ fn code_and_nodes_change_together_and_the_code_can_be_removed() {
 fn upload_to_six_sites_uses_most_of_a_slow_uplink_and_a_download_uses_the_local_fragment() {
     Simulation::run(5, |simulation| async move {
         let limits = Limits { block_bytes: MIB, ..Limits::default() };
-        let (cluster, body) =
-            (Cluster::with_code(&simulation, Code::FourTwo, 0, limits).await, distinct_body(1, 24 * MIB));
+        let cluster = Cluster::with_code(&simulation, Code::FourTwo, 0, limits).await;
+        let body = distinct_body(1, 24 * MIB);
         cluster.set_coded(true).await;
         // The comparisons that follow the layout change finish first.
         simulation.sleep(20 * SECOND).await;
         cluster.slow_down_uplinks();
         let started = simulation.now();
         cluster.put(0, "object", &body).await.unwrap();
-        let (elapsed, least) = (simulation.now() - started, min_transfer_time(body.len(), 1));
+        let elapsed = simulation.now() - started;
+        let least = min_transfer_time(body.len(), 1);
         assert!(elapsed < least * 4 / 3, "{elapsed:?} instead of {least:?}");
         cluster.await_files(&simulation, &body, true).await;
         let download = async { assert!(cluster.get(0, "object").await.unwrap() == body) };
@@ -169,7 +177,8 @@ fn upload_to_six_sites_uses_most_of_a_slow_uplink_and_a_download_uses_the_local_
 #[test]
 fn upload_to_pairs_of_nodes_enters_each_zone_once_and_bypasses_a_hung_neighbour() {
     Simulation::run(8, |simulation| async move {
-        let (cluster, body) = (Cluster::start(&simulation, 6, 6).await, distinct_body(1, 8 * MIB));
+        let cluster = Cluster::start(&simulation, 6, 6).await;
+        let body = distinct_body(1, 8 * MIB);
         let layout = cluster.layout_on(&[0, 1, 2, 3, 4, 5], |requirements| {
             for (node, member) in requirements.members.iter_mut().enumerate() {
                 member.zone = format!("site-{}", node / 2);

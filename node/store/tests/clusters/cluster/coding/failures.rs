@@ -74,7 +74,8 @@ fn corrupt_and_missing_fragments_are_bypassed_and_rebuilt() {
 #[test]
 fn last_intact_copy_is_not_trimmed() {
     Simulation::run(3, |simulation| async move {
-        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await, content(1));
+        let cluster = Cluster::with_code(&simulation, Code::TwoOne, 0, limits()).await;
+        let body = content(1);
         cluster.put(0, "object", &body).await.unwrap();
         cluster.await_files(&simulation, &body, false).await;
         for disk in cluster.nodes[1..].iter().map(|node| &node.durable.blocks) {
@@ -90,7 +91,8 @@ fn last_intact_copy_is_not_trimmed() {
 #[test]
 fn one_copy_suffices_for_a_block_that_has_not_been_converted() {
     Simulation::run(4, |simulation| async move {
-        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await, content(1));
+        let cluster = Cluster::with_code(&simulation, Code::TwoOne, 1, limits()).await;
+        let body = content(1);
         cluster.set_coded(true).await;
         cluster.nodes[2].durable.blocks.set_full(true);
         cluster.put(0, "object", &body).await.unwrap();
@@ -134,7 +136,8 @@ fn former_owner_keeps_only_the_fragments_of_lost_blocks_until_they_are_restored_
     for is_restored in [true, false] {
         Simulation::run(8, move |simulation| async move {
             let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoOne, 1).await;
-            let (coordinator, block) = (&cluster.nodes[0].coordinator, BlockName::of(&body[..BLOCK_BYTES]));
+            let coordinator = &cluster.nodes[0].coordinator;
+            let block = BlockName::of(&body[..BLOCK_BYTES]);
             let disks = [0, 1, 2].map(|node| &cluster.nodes[node].durable.blocks);
             let is_fragment = |name: &BlockName| common_prefix(name) == common_prefix(&block);
             let names = disks.map(|disk| disk.names().into_iter().find(is_fragment).unwrap());
@@ -178,7 +181,8 @@ fn short_ranges_wait_for_the_memory_to_reconstruct_their_blocks() {
         simulation.sleep(5 * SECOND).await;
 
         // Each read holds its local fragment while it waits for the other one.
-        let (reader, slow_disk) = (owners[1], &owners[2].durable.blocks);
+        let reader = owners[1];
+        let slow_disk = &owners[2].durable.blocks;
         reader.durable.blocks.set_seek_time(ACCESS_TIME);
         slow_disk.set_seek_time(2 * SECOND);
         let reads = join_all((0..READS).map(|offset| reader.coordinator.fetch_within(block, offset..offset + 1)));
@@ -199,7 +203,8 @@ fn short_ranges_wait_for_the_memory_to_reconstruct_their_blocks() {
 fn synced_owners_repair_their_fragments_while_an_offline_owner_stalls_a_transition() {
     Simulation::run(6, |simulation| async move {
         let (cluster, body) = Cluster::with_coded_object(&simulation, Code::TwoTwo, 0).await;
-        let (coordinator, disk) = (&cluster.nodes[0].coordinator, &cluster.nodes[0].durable.blocks);
+        let coordinator = &cluster.nodes[0].coordinator;
+        let disk = &cluster.nodes[0].durable.blocks;
         cluster.nodes[3].process.crash();
         let layout = cluster.layout_on(&[0, 1, 2, 3], |requirements| requirements.set_code(Some(Code::TwoTwo)));
         elect(coordinator, layout).await.unwrap();
@@ -220,7 +225,8 @@ fn too_few_fragments_delay_a_replacement_only_while_a_row_uses_them() {
         // The version cannot be proven dead during the test.
         let mut limits = limits();
         limits.upload_timeout_max_s = 86_400;
-        let (cluster, body) = (Cluster::with_code(&simulation, Code::TwoOne, 1, limits).await, content(1));
+        let cluster = Cluster::with_code(&simulation, Code::TwoOne, 1, limits).await;
+        let body = content(1);
         cluster.set_coded(true).await;
         cluster.put(0, "object", &body).await.unwrap();
         cluster.await_files(&simulation, &body, true).await;

@@ -50,7 +50,8 @@ impl Cluster {
 
     /// A cluster whose coded bucket has a converted `object`.
     async fn with_coded_object(simulation: &Simulation, code: Code, gateways: u8) -> (Self, Bytes) {
-        let (cluster, body) = (Cluster::with_code(simulation, code, gateways, limits()).await, content(1));
+        let cluster = Cluster::with_code(simulation, code, gateways, limits()).await;
+        let body = content(1);
         cluster.set_coded(true).await;
         cluster.put(0, "object", &body).await.unwrap();
         cluster.await_files(simulation, &body, true).await;
@@ -115,7 +116,8 @@ impl Cluster {
     /// Waits until every running owner has exactly the files that it needs for `body`, and reports no further work.
     async fn await_files(&self, simulation: &Simulation, body: &Bytes, is_coded: bool) {
         let knowledge = self.nodes[self.running()].coordinator.layouts().knowledge();
-        let (layout, started) = (knowledge.newest().unwrap(), simulation.now());
+        let layout = knowledge.newest().unwrap();
+        let started = simulation.now();
         let blocks: Vec<BlockName> = body.chunks(self.world.limits.block_bytes).map(BlockName::of).collect();
         for (index, node) in self.nodes.iter().enumerate() {
             if !node.process.is_up() || layout.member(node.member.id).is_none() {
@@ -132,7 +134,8 @@ impl Cluster {
             let mut expected: Vec<BlockName> = blocks.iter().filter_map(file).collect();
             expected.sort();
             loop {
-                let (files, report) = (node.durable.blocks.names(), self.conversion(index));
+                let files = node.durable.blocks.names();
+                let report = self.conversion(index);
                 if files == expected && (report.waiting_blocks, report.paused) == (0, None) {
                     break;
                 }

@@ -24,7 +24,8 @@ impl Cluster {
 #[test]
 fn witness_receives_no_data_while_both_sites_respond() {
     Simulation::run(1, |simulation| async move {
-        let (cluster, body) = (Cluster::with_witness(&simulation).await, content(1));
+        let cluster = Cluster::with_witness(&simulation).await;
+        let body = content(1);
         let upload = async { cluster.put(0, "object", &body).await.unwrap() };
         let sent = cluster.bytes_sent_during(&simulation, upload).await;
         assert!(sent < body.len() * 5 / 4, "{sent}");
@@ -38,7 +39,8 @@ fn witness_receives_no_data_while_both_sites_respond() {
 fn writes_are_on_two_machines_while_any_one_is_off_and_the_witness_empties_afterwards() {
     for off in 0..3 {
         Simulation::run(2, move |simulation| async move {
-            let (mut cluster, body) = (Cluster::with_witness(&simulation).await, content(1));
+            let mut cluster = Cluster::with_witness(&simulation).await;
+            let body = content(1);
             cluster.nodes[off].process.crash();
             cluster.put((off + 1) % 3, "object", &body).await.unwrap();
             assert!(off == 2 || cluster.conversion(2).waiting_blocks == 3);
@@ -56,7 +58,8 @@ fn writes_are_on_two_machines_while_any_one_is_off_and_the_witness_empties_after
 #[test]
 fn full_witness_rejects_uploads_only_while_a_site_is_off() {
     Simulation::run(3, |simulation| async move {
-        let (cluster, body) = (Cluster::with_witness(&simulation).await, content(1));
+        let cluster = Cluster::with_witness(&simulation).await;
+        let body = content(1);
         cluster.nodes[2].durable.blocks.set_full(true);
         cluster.put(0, "object", &body).await.unwrap();
         cluster.nodes[1].process.crash();
@@ -68,7 +71,8 @@ fn full_witness_rejects_uploads_only_while_a_site_is_off() {
 #[test]
 fn dead_site_is_replaced_and_a_witness_can_become_a_storage_node() {
     Simulation::run(4, |simulation| async move {
-        let (cluster, body) = (Cluster::with_witness(&simulation).await, content(1));
+        let cluster = Cluster::with_witness(&simulation).await;
+        let body = content(1);
         cluster.nodes[0].process.crash();
         cluster.put(1, "object", &body).await.unwrap();
         for owners in [[1, 3, 2], [2, 3, 1]] {
@@ -83,7 +87,8 @@ fn dead_site_is_replaced_and_a_witness_can_become_a_storage_node() {
 fn former_owner_that_returns_as_the_witness_deletes_its_uncollected_copies_and_fragments() {
     for is_coded in [false, true] {
         Simulation::run(6, move |simulation| async move {
-            let (cluster, body) = (Cluster::start_with_limits(&simulation, 4, 3, limits()).await, content(1));
+            let cluster = Cluster::start_with_limits(&simulation, 4, 3, limits()).await;
+            let body = content(1);
             cluster.put(0, "object", &body).await.unwrap();
             if is_coded {
                 cluster.change_code(&simulation, &[0, 1, 2], Some(Code::TwoOne)).await;

@@ -24,7 +24,8 @@ impl Cluster {
     }
 
     fn has_value(&self, node: usize, sort: &str) -> bool {
-        let (rows, value) = (self.physical_rows(node, ITEM_VALUES), format!("value of {sort}"));
+        let rows = self.physical_rows(node, ITEM_VALUES);
+        let value = format!("value of {sort}");
         rows.iter().any(|(_, row)| row.ends_with(value.as_bytes()))
     }
 
@@ -57,7 +58,8 @@ fn a_value_without_an_intact_copy_moves_as_lost_and_can_be_replaced() {
             assert!(cluster.has_value(node, "b"));
             assert_eq!(cluster.lost_items(node).await, [("a".to_owned(), true)]);
         }
-        let (store, key) = (&cluster.nodes[3].store, item_key(INBOX, "a"));
+        let store = &cluster.nodes[3].store;
+        let key = item_key(INBOX, "a");
         let read = store.read_item(&cluster.bucket, &key).await;
         let Err(StoreError::Unavailable(message)) = read else { panic!("{read:?}") };
         cluster.write_item(3, "a", message.rsplit(' ').next(), Some("new")).await;
@@ -109,7 +111,8 @@ fn reads_leave_the_space_that_deletes_need() {
         assert_eq!(texts(&cluster.read_item(2, "new").await.unwrap()), ["value of new"]);
         // The read now needs the full replica for its quorum.
         cluster.nodes[1].process.crash();
-        let (store, key) = (&cluster.nodes[0].store, item_key(INBOX, "new"));
+        let store = &cluster.nodes[0].store;
+        let key = item_key(INBOX, "new");
         assert!(store.read_item(&cluster.bucket, &key).await.is_err());
         cluster.replace_item(0, "old", None).await;
         assert!(!cluster.has_value(2, "new") && !cluster.has_value(2, "old"));
@@ -120,7 +123,8 @@ fn reads_leave_the_space_that_deletes_need() {
 fn objects_and_items_stay_readable_and_deletable_while_half_of_the_replicas_are_full() {
     Simulation::run(7, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 4).await;
-        let (old, new) = (Bytes::from_static(b"old"), Bytes::from_static(b"new"));
+        let old = Bytes::from_static(b"old");
+        let new = Bytes::from_static(b"new");
         cluster.insert_items(&simulation, &["item"]).await;
         cluster.put(0, "object", &old).await.unwrap();
         for node in [2, 3] {

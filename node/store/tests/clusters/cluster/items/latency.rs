@@ -40,7 +40,8 @@ impl Client {
     /// Authorises and runs an operation after a pause, and returns the number of round trips.
     async fn request_after(&self, pause: Duration, operation: impl Future) -> u128 {
         self.simulation.sleep(pause).await;
-        let (store, start) = (&self.cluster.nodes[0].store, self.simulation.now());
+        let store = &self.cluster.nodes[0].store;
+        let start = self.simulation.now();
         store.signer(&self.key).await.unwrap().unwrap();
         store.bucket(&self.cluster.bucket.name).await.unwrap();
         operation.await;
@@ -78,8 +79,10 @@ fn requests_take_one_round_trip_after_short_pauses() {
 fn refreshes_do_not_grow_with_the_number_of_active_keys() {
     let replies_during_pause = |count: usize| {
         Simulation::run(1, |simulation| async move {
-            let (cluster, mut keys) = (Cluster::three_nodes(&simulation).await, Vec::new());
-            let (store, replies) = (&cluster.nodes[0].store, &cluster.nodes[1].pulled.replies);
+            let cluster = Cluster::three_nodes(&simulation).await;
+            let mut keys = Vec::new();
+            let store = &cluster.nodes[0].store;
+            let replies = &cluster.nodes[1].pulled.replies;
             for number in 0..count {
                 keys.push(store.create_key(&format!("key-{number}"), false).await.unwrap().id);
             }
@@ -128,10 +131,12 @@ fn active_key_is_not_used_beyond_the_ttl() {
 fn refresh_in_flight_does_not_restore_a_secret_that_the_same_node_has_rotated() {
     Simulation::run(1, |simulation| async move {
         let Client { simulation, cluster, key } = Client::start(simulation).await;
-        let (store, origin) = (&cluster.nodes[0].store, Origin::new(key.clone()));
+        let store = &cluster.nodes[0].store;
+        let origin = Origin::new(key.clone());
         let bucket = store.create_bucket(&origin, &BucketName::parse("owned").unwrap(), None).await.unwrap();
         // The lookup of a child key continues for a round trip after it has read the secret.
-        let (rights, provenance) = (KeyRights::default(), Provenance::child(key.as_str(), &bucket));
+        let rights = KeyRights::default();
+        let provenance = Provenance::child(key.as_str(), &bucket);
         let child = store.access_keys.create_key("child", rights, provenance).await.unwrap().id;
         for delay in (0..14).map(|step| step * ROUND_TRIP / 2) {
             store.signer(&child).await.unwrap();

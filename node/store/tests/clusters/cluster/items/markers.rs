@@ -19,7 +19,8 @@ impl Cluster {
         marker: Option<&str>,
         timeout: Duration,
     ) -> Result<Option<RangeChanges>, StoreError> {
-        let (store, range) = (&self.nodes[node].store, KeyRange::default());
+        let store = &self.nodes[node].store;
+        let range = KeyRange::default();
         all_changes(store.poll_range(&self.bucket, INBOX, &range, marker, timeout)).await
     }
 

@@ -60,7 +60,8 @@ impl Cluster {
     }
 
     async fn read_item(&self, node: usize, sort: &str) -> Option<Item> {
-        let (store, key) = (&self.nodes[node].store, item_key(INBOX, sort));
+        let store = &self.nodes[node].store;
+        let key = item_key(INBOX, sort);
         store.read_item(&self.bucket, &key).await.unwrap()
     }
 
@@ -85,7 +86,8 @@ impl Cluster {
     }
 
     async fn item_index(&self, node: usize, reverse: bool, limit: usize) -> Vec<(String, PartitionCounts)> {
-        let (mut entries, mut range) = (Vec::new(), KeyRange::default());
+        let mut entries = Vec::new();
+        let mut range = KeyRange::default();
         range.reverse = reverse;
         loop {
             let page = self.nodes[node].store.read_index(&self.bucket, &range, limit).await.unwrap();
@@ -150,7 +152,8 @@ fn a_token_of_another_item_replaces_nothing() {
     Simulation::run(3, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
         for number in 0..20 {
-            let (store, other) = (&cluster.nodes[0].store, item_key(&format!("other-{number}"), "k"));
+            let store = &cluster.nodes[0].store;
+            let other = item_key(&format!("other-{number}"), "k");
             cluster.write_items(0, vec![write_of(other.clone(), None, Some("x"))]).await.unwrap();
             let token = store.read_item(&cluster.bucket, &other).await.unwrap().unwrap().token;
             cluster.write_item(0, "k", Some(&token), Some(&number.to_string())).await;
@@ -266,7 +269,8 @@ fn large_values_are_read_through_any_node_and_an_item_has_a_size_limit() {
 fn a_full_bucket_accepts_only_writes_that_do_not_grow_it() {
     Simulation::run(8, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let (objects, bytes) = (Some(3), Some(10));
+        let objects = Some(3);
+        let bytes = Some(10);
         cluster.nodes[0].store.buckets.set_quota(&cluster.bucket, &Quota { objects, bytes }).await.unwrap();
         cluster.put(0, "object", &Bytes::from_static(b"1234")).await.unwrap();
         let insert =
@@ -287,7 +291,8 @@ fn a_full_bucket_accepts_only_writes_that_do_not_grow_it() {
 fn writes_with_the_same_token_cannot_exceed_a_quota_together() {
     Simulation::run(11, |simulation| async move {
         let cluster = Cluster::three_nodes(&simulation).await;
-        let (objects, bytes) = (None, Some(5));
+        let objects = None;
+        let bytes = Some(5);
         cluster.nodes[0].store.buckets.set_quota(&cluster.bucket, &Quota { objects, bytes }).await.unwrap();
         cluster.write_item(0, "k", None, Some("1234")).await;
         let token = cluster.read_item(0, "k").await.unwrap().token;
@@ -308,7 +313,8 @@ fn only_live_values_prevent_the_deletion_of_a_bucket() {
         cluster.replace_item(2, "k", Some("y")).await;
         cluster.replace_item(2, "k", None).await;
         delete(1).await.unwrap();
-        let (stale, key) = (&cluster.nodes[0].store, item_key(INBOX, "k"));
+        let stale = &cluster.nodes[0].store;
+        let key = item_key(INBOX, "k");
         for value in [Some("z"), None] {
             let write_result = cluster.write_items(0, vec![write_of(key.clone(), None, value)]).await;
             assert_eq!(write_result, Err(StoreError::NoSuchBucket));
@@ -352,7 +358,9 @@ fn requests_fail_without_a_quorum() {
         cluster.write_item(0, "k", None, Some("x")).await;
         let token = cluster.read_item(0, "k").await.unwrap().token;
         cluster.isolate(0);
-        let (store, key, start) = (&cluster.nodes[0].store, item_key(INBOX, "k"), simulation.now());
+        let store = &cluster.nodes[0].store;
+        let key = item_key(INBOX, "k");
+        let start = simulation.now();
         let polled: Result<PolledItem, _> = store.poll_item(&cluster.bucket, &key, &token, 600 * SECOND).await;
         assert!(matches!(polled, Err(StoreError::Unavailable(_))) && simulation.now() - start < 10 * SECOND);
         assert!(matches!(store.read_item(&cluster.bucket, &key).await, Err(StoreError::Unavailable(_))));

@@ -16,7 +16,9 @@ impl Cluster {
     /// Starts to poll an item that exists, with the token of its current values.
     async fn start_poll(&self, node: usize, sort: &str, timeout: Duration) -> impl Future<Output = PolledItem> + use<> {
         let token = self.read_item(node, sort).await.unwrap().token;
-        let (store, bucket, key) = (self.nodes[node].store.clone(), self.bucket.clone(), item_key(INBOX, sort));
+        let store = self.nodes[node].store.clone();
+        let bucket = self.bucket.clone();
+        let key = item_key(INBOX, sort);
         async move { store.poll_item(&bucket, &key, &token, timeout).await.unwrap() }
     }
 }
@@ -54,7 +56,8 @@ fn more_polls_can_wait_than_a_link_serves_requests() {
     Simulation::run(2, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
         cluster.write_item(0, "k", None, Some("first")).await;
-        let (token, key) = (cluster.read_item(3, "k").await.unwrap().token, item_key(INBOX, "k"));
+        let token = cluster.read_item(3, "k").await.unwrap().token;
+        let key = item_key(INBOX, "k");
         let polls = (0..1_000).map(|_| cluster.nodes[3].store.poll_item(&cluster.bucket, &key, &token, LONG_TIMEOUT));
         let (result, ()) = tokio::join!(join_all(polls), async {
             simulation.sleep(10 * SECOND).await;
@@ -122,7 +125,8 @@ fn a_loop_of_range_polls_sees_every_write_in_its_range() {
             }
         });
         let reader = async {
-            let (mut changed_keys, mut marker) = (BTreeSet::new(), first.marker);
+            let mut changed_keys = BTreeSet::new();
+            let mut marker = first.marker;
             while let Some(changes) = poll(Some(&marker)).await {
                 changed_keys.extend(changes.items.into_iter().map(|(key, _)| key));
                 marker = changes.marker;
@@ -159,9 +163,12 @@ fn a_range_poll_is_paged_and_then_reads_only_the_changes() {
         let writes = (0..3_500).map(|number| write_of(item_key(INBOX, &format!("{number:04}")), None, Some("x")));
         cluster.write_items(0, writes.collect()).await.unwrap();
         simulation.sleep(5 * SECOND).await;
-        let (store, bucket, range) = (cluster.nodes[0].store.clone(), cluster.bucket.clone(), KeyRange::default());
+        let store = cluster.nodes[0].store.clone();
+        let bucket = cluster.bucket.clone();
+        let range = KeyRange::default();
         let first = store.poll_range(&bucket, INBOX, &range, None, SECOND);
-        let (mut page, mut lengths) = (first.await.unwrap().unwrap(), Vec::new());
+        let mut page = first.await.unwrap().unwrap();
+        let mut lengths = Vec::new();
         let marker = loop {
             lengths.push(page.items.len());
             match page.end {

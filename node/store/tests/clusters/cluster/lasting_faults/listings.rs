@@ -29,7 +29,8 @@ async fn object_sizes(cluster: &Cluster, node: usize) -> Vec<u64> {
 
 /// Lists one version per page, with the markers that a client sends.
 pub(super) async fn version_sizes(cluster: &Cluster, node: usize) -> Vec<u64> {
-    let (mut sizes, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+    let mut sizes = Vec::new();
+    let mut next = Some(VersionBound::Key(Bound::Unbounded));
     while let Some(from) = next {
         let scan = VersionScan::new(String::new(), from, 1);
         let page = cluster.nodes[node].store.scan_versions(&cluster.bucket, scan).await.unwrap();
@@ -120,8 +121,12 @@ fn incomplete_page_is_a_rejection_for_earlier_releases_and_bucket_deletions() {
         let cluster = Cluster::start(&simulation, 1, 1).await;
         cluster.put(0, "middle", &BODY).await.unwrap();
         corrupt_middle(&cluster, HEADS);
-        let (node, bucket) = (&cluster.nodes[0], BucketId(cluster.bucket.id.0));
-        let (from, to, limit, gate) = (bucket.objects_from(b""), bucket.objects_from(b"z"), 10, None);
+        let node = &cluster.nodes[0];
+        let bucket = BucketId(cluster.bucket.id.0);
+        let from = bucket.objects_from(b"");
+        let to = bucket.objects_from(b"z");
+        let limit = 10;
+        let gate = None;
         let place = node.coordinator.place(&Placement::Index(bucket, 0));
         let envelope = place.envelope(Call::Summarize { from, to, limit, gate });
         let (reply, _) = node.coordinator.replica.serve_call(envelope, Payload::Nothing).await;

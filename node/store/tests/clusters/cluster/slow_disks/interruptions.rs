@@ -11,7 +11,8 @@ const BLOCKS: usize = 1500;
 impl SlowCluster {
     /// Disconnects the new node for a while, and returns the rows and references that had been pulled by then.
     async fn interrupt(&self, outage: Duration) -> (u64, u64) {
-        let (network, new) = (&self.cluster.world.network, self.cluster.peer_id(NEW));
+        let network = &self.cluster.world.network;
+        let new = self.cluster.peer_id(NEW);
         for peer in (0..NEW).map(|node| self.cluster.peer_id(node)) {
             network.cut(peer, new);
             network.cut(new, peer);

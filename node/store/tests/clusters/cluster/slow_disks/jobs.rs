@@ -99,7 +99,8 @@ impl SlowCluster {
     /// Runs `work` beside a client that writes and reads an inline object, and reads a block unless all are lost.
     async fn measure(&self, job: &'static str, work: impl Future<Output = ()>) -> Cost {
         let busy_times = || Vec::from_iter(self.cluster.nodes.iter().map(|node| node.durable.blocks.busy_time()));
-        let (started, busy_before) = (self.simulation.now(), busy_times());
+        let started = self.simulation.now();
+        let busy_before = busy_times();
         let is_finished = Cell::new(false);
         let client = async {
             let mut failures = 0;
@@ -152,7 +153,8 @@ impl SlowCluster {
 
     /// The new node misses half as many objects as it has.
     async fn catch_up(&mut self, blocks: usize) -> Cost {
-        let (seek, missed) = (self.seek.get(), blocks..blocks + blocks / 2);
+        let seek = self.seek.get();
+        let missed = blocks..blocks + blocks / 2;
         self.cluster.nodes[NEW].process.crash();
         self.set_seek(Duration::ZERO);
         self.put_blocks(missed.clone()).await;
@@ -165,12 +167,14 @@ impl SlowCluster {
     }
 
     async fn drain_disk(&mut self) -> Cost {
-        let (moved, old) = (Arc::new(Mutex::new(BTreeSet::new())), &self.cluster.nodes[NEW]);
+        let moved = Arc::new(Mutex::new(BTreeSet::new()));
+        let old = &self.cluster.nodes[NEW];
         let wrap = |blocks| -> Arc<dyn Blocks> {
             let moved = moved.clone();
             Arc::new(Draining { blocks, moved })
         };
-        let (process, files) = (old.process.restart(), self.files(NEW));
+        let process = old.process.restart();
+        let files = self.files(NEW);
         let node = start_node_with_blocks(&self.cluster.world, process, &old.member, old.durable.clone(), wrap);
         node.coordinator.replica.repairs().scrub.notify_one();
         self.cluster.nodes[NEW] = node;
@@ -179,7 +183,8 @@ impl SlowCluster {
     }
 
     async fn sweep(&self) -> Cost {
-        let (seek, coordinator) = (self.seek.get(), &self.cluster.nodes[0].coordinator);
+        let seek = self.seek.get();
+        let coordinator = &self.cluster.nodes[0].coordinator;
         // The first round empties the queue of candidates. Only the sweep can then find garbage, because no worker
         // sends notices.
         self.set_seek(Duration::ZERO);
@@ -195,7 +200,8 @@ impl SlowCluster {
 
     /// The former owner finds files of live blocks without references, and must read the rows of the owners.
     async fn scan_usage(&self, numbers: &[usize]) -> Cost {
-        let (node, seek) = (&self.cluster.nodes[FAILED], self.seek.get());
+        let node = &self.cluster.nodes[FAILED];
+        let seek = self.seek.get();
         let env = node.process.env();
         let disk = MemoryBlocks::open(&node.durable.blocks, env.clone(), Duration::ZERO);
         self.set_seek(Duration::ZERO);
@@ -272,7 +278,9 @@ fn every_job_finishes_with_lookups_in_proportion_to_its_blocks() {
     for (costs, blocks) in [&small, &large].into_iter().zip(sizes) {
         for cost in costs {
             let lookups = Vec::from_iter(cost.lookups.iter().map(|lookups| lookups / blocks as f64));
-            let (job, seconds, failed) = (cost.job, cost.elapsed.as_secs(), cost.failed_requests);
+            let job = cost.job;
+            let seconds = cost.elapsed.as_secs();
+            let failed = cost.failed_requests;
             println!("{job:<12}{blocks:>6}{seconds:>6}{failed:>4}  {lookups:.2?}");
         }
     }

@@ -79,7 +79,8 @@ impl SlowCluster {
 
     async fn put_blocks(&self, numbers: Range<usize>) {
         let put = |number: usize| async move {
-            let (name, body) = (number.to_string(), block_body(number));
+            let name = number.to_string();
+            let body = block_body(number);
             self.cluster.put(0, &name, &body).await.unwrap();
         };
         stream::iter(numbers).for_each_concurrent(64, put).await;
@@ -87,8 +88,11 @@ impl SlowCluster {
 
     async fn put_inline(&self, numbers: Range<usize>) {
         let put = |number: usize| async move {
-            let (origin, key, body) = (origin(), key(&number.to_string()), Body::from_bytes(vec![7; 20]));
-            let (store, bucket) = (&self.cluster.nodes[0].store, &self.buckets[number % self.buckets.len()]);
+            let origin = origin();
+            let key = key(&number.to_string());
+            let body = Body::from_bytes(vec![7; 20]);
+            let store = &self.cluster.nodes[0].store;
+            let bucket = &self.buckets[number % self.buckets.len()];
             let put = store.put_object(&origin, bucket, &key, PutObject::default(), body);
             put.await.unwrap();
         };

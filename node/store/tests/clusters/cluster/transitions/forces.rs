@@ -74,7 +74,8 @@ fn sole_survivor_of_three_continues_with_its_own_data() {
     Simulation::run(31, |simulation| async move {
         let mut cluster = Cluster::three_nodes(&simulation).await;
         let expected = client(&cluster, &simulation, 0, 60).await;
-        let (old, new) = (Bytes::from_static(b"old"), Bytes::from_static(b"new"));
+        let old = Bytes::from_static(b"old");
+        let new = Bytes::from_static(b"new");
         let large = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         cluster.put(0, "object", &old).await.unwrap();
         simulation.sleep(SETTLE_TIME).await;

@@ -143,7 +143,8 @@ fn block_is_kept_and_reported_while_the_owners_cannot_store_it() {
         cluster.put(0, "lost", &large(1)).await.unwrap();
         cluster.put(0, "intact", &large(2)).await.unwrap();
         cluster.replace_offline_node(&simulation).await;
-        let (name, disks) = (BlockName::of(&large(1)), OWNERS.map(|owner| cluster.nodes[owner].durable.blocks.clone()));
+        let name = BlockName::of(&large(1));
+        let disks = OWNERS.map(|owner| cluster.nodes[owner].durable.blocks.clone());
         for disk in &disks {
             assert!(disk.lose(name));
             disk.set_full(true);

@@ -57,14 +57,16 @@ fn predicted_losses_of_each_bucket_match_its_unreadable_objects() {
             }
         }
 
-        let (partition, sort) = ("inbox".to_owned(), "k".to_owned());
+        let partition = "inbox".to_owned();
+        let sort = "k".to_owned();
         let item = ItemWrite { key: ItemKey { partition, sort }, token: None, value: Some(Bytes::new()) };
         cluster.nodes[0].store.write_items(&buckets[0], vec![item]).await.unwrap();
 
         let layout = cluster.world.layout.clone();
         let owner = layout.replicas(Placement::System.partition(&layout))[0];
         let system_node = cluster.nodes.iter().position(|node| node.member.id == owner).unwrap();
-        let (lost, node_index) = ((system_node + 1) % 3, system_node);
+        let lost = (system_node + 1) % 3;
+        let node_index = system_node;
         let report = cluster.losses_without(&[lost], node_index).await;
         assert_eq!((report.names_and_keys, report.nameless_buckets), (LossOutcome::Kept, 0));
         let without_names = cluster.losses_without(&[system_node], lost).await;

@@ -54,8 +54,10 @@ fn isolate_survivor(cluster: &Cluster) {
 /// Loses two replicas. Of all that the survivor has missed, it receives only this value of the bucket's row.
 async fn lose_majority(cluster: &Cluster, bucket_row: &Accepted<Row>) {
     cluster.nodes[1..GATEWAY].iter().for_each(|node| node.process.crash());
-    let (survivor, address) = (&cluster.nodes[SURVIVOR].coordinator, Address::bucket(bucket_id(cluster)));
-    let (rows, context) = (survivor.replica.rows(), survivor.place(&address.placement).sync_context());
+    let survivor = &cluster.nodes[SURVIVOR].coordinator;
+    let address = Address::bucket(bucket_id(cluster));
+    let rows = survivor.replica.rows();
+    let context = survivor.place(&address.placement).sync_context();
     rows.copy(context, &address.key, bucket_row).await.unwrap();
     assert_eq!(surviving_gate(cluster, &Address::gate(bucket_id(cluster), 0)), None);
     cluster.world.network.heal();
@@ -117,7 +119,8 @@ fn no_write_is_acknowledged_in_a_deleted_bucket_that_has_lost_its_gates() {
 fn force_during_the_decision_of_a_deletion_keeps_the_bucket() {
     Simulation::run(2, |simulation| async move {
         let cluster = start(&simulation).await;
-        let (origin, store) = (origin(), &cluster.nodes[GATEWAY].store);
+        let origin = origin();
+        let store = &cluster.nodes[GATEWAY].store;
         isolate_survivor(&cluster);
         let force_during_decision = async {
             // The compare-and-swap that records the decision starts with a promise.

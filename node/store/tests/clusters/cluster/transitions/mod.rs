@@ -117,7 +117,8 @@ impl Cluster {
     /// the partition to the node anew.
     pub(super) fn stored_epoch_count(&self, node: usize) -> usize {
         let cells = self.nodes[node].coordinator.replica.cells();
-        let (mut count, mut from) = (0, (0, 0));
+        let mut count = 0;
+        let mut from = (0, 0);
         while let Some(epoch) =
             cells.next_epoch(PartitionEpoch { partition: Partition(from.0), entered: LayoutVersion(from.1) }).unwrap()
         {
@@ -193,7 +194,8 @@ fn successive_layout_changes_do_not_affect_clients() {
 fn census_predicts_the_amount_that_a_new_node_copies() {
     Simulation::run(18, |simulation| async move {
         let cluster = Cluster::start(&simulation, 4, 3).await;
-        let (small, large) = (Bytes::from(vec![1; 1_000]), Bytes::from(vec![7; INLINE_MAX_BYTES + 1]));
+        let small = Bytes::from(vec![1; 1_000]);
+        let large = Bytes::from(vec![7; INLINE_MAX_BYTES + 1]);
         // The replicas were last counted before the objects were written, and one replica is then offline.
         simulation.sleep(Duration::from_secs(10)).await;
         for number in 0..10 {

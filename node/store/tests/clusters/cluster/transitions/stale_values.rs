@@ -58,7 +58,8 @@ impl Cluster {
     }
 
     fn gates_and_fences(&self, node: usize, partition: Partition) -> Vec<RowKey> {
-        let (replica, keys) = (&self.nodes[node].coordinator.replica, gate_and_fence_keys());
+        let replica = &self.nodes[node].coordinator.replica;
+        let keys = gate_and_fence_keys();
         let epoch = replica.epoch(partition).unwrap();
         let rows = replica.cells().scan(epoch, &keys.start, Some(&keys.end), 1000, usize::MAX);
         rows.unwrap().value.cells.into_iter().map(|(key, _)| key).collect()
@@ -75,7 +76,9 @@ fn new_owner_serves_its_first_request_with_all_gates_and_fences() {
         let stored_row = cluster.object_rows(0).remove(0);
         let partition = stored_row.epoch.partition;
         cluster.enable_object_lock().await;
-        let (origin, name, hold) = (origin(), key("key"), LockChange::LegalHold(true));
+        let origin = origin();
+        let name = key("key");
+        let hold = LockChange::LegalHold(true);
         let request = cluster.nodes[0].store.change_lock(&origin, ObjectAddress::current(&cluster.bucket, &name), hold);
         request.await.unwrap();
         for node in 0..3 {
@@ -113,7 +116,8 @@ fn read_writes_back_no_value_that_a_forced_layout_has_lost() {
         let target = Target::of(Address::name("bucket"));
         let survivor = &cluster.nodes[0].coordinator;
         let partition = survivor.partition_of(&target.address.placement);
-        let (epoch, key) = (survivor.replica.epoch(partition).unwrap(), target.address.key.clone());
+        let epoch = survivor.replica.epoch(partition).unwrap();
+        let key = target.address.key.clone();
         let stored = || survivor.replica.cells().load(epoch, &target.address.key, Fetch::Full).unwrap().value;
         let stored_row = StoredRow { epoch, key, cell: stored() };
         let response = cluster.write_to_replica(1, &stored_row).await;

@@ -51,7 +51,8 @@ impl Cluster {
 
     /// Requests all remaining pages, and merges them.
     async fn restore_all(&self, request: &RestoreRequest) -> RestorePage {
-        let (mut merged, mut request) = (RestorePage::default(), request.clone());
+        let mut merged = RestorePage::default();
+        let mut request = request.clone();
         loop {
             let page = self.stores[2].restore_page_of(&self.bucket, &request, PAGE_VERSIONS).await.unwrap();
             merged.totals.add(page.totals);
@@ -64,9 +65,11 @@ impl Cluster {
     }
 
     async fn every_version(&self) -> Vec<ListedVersion> {
-        let (mut versions, mut next) = (Vec::new(), Some(VersionBound::Key(Bound::Unbounded)));
+        let mut versions = Vec::new();
+        let mut next = Some(VersionBound::Key(Bound::Unbounded));
         while let Some(from) = next {
-            let (prefix, limit) = (String::new(), 1000);
+            let prefix = String::new();
+            let limit = 1000;
             let page = self.stores[1].scan_versions(&self.bucket, VersionScan::new(prefix, from, limit));
             let page = page.await.unwrap();
             versions.extend(page.entries);
@@ -76,13 +79,15 @@ impl Cluster {
     }
 
     async fn put_body(&self, name: &str, metadata: Metadata, body: Body) {
-        let (key, put) = (key(name), PutObject { metadata, ..PutObject::default() });
+        let key = key(name);
+        let put = PutObject { metadata, ..PutObject::default() };
         self.stores[0].put_object(&self.origin, &self.bucket, &key, put, body).await.unwrap();
     }
 }
 
 fn group(bytes: u64, keys: &[&str]) -> RestoreGroup {
-    let (objects, sample) = (keys.len() as u64, keys.iter().map(ToString::to_string).collect());
+    let objects = keys.len() as u64;
+    let sample = keys.iter().map(ToString::to_string).collect();
     RestoreGroup { objects, bytes, sample }
 }
 
@@ -165,7 +170,8 @@ fn version_with_the_same_etag_is_restored_only_if_its_metadata_differs() {
     Simulation::run(3, |simulation| async move {
         let cluster = Cluster::with_restorable_bucket(simulation).await;
         // A restored version gets a retention that its source does not have.
-        let (mode, period) = (Mode::Compliance, Period::Days(1));
+        let mode = Mode::Compliance;
+        let period = Period::Days(1);
         let default_retention = Some(DefaultRetention { mode, period });
         for name in ["identical", "retyped"] {
             cluster.put(name, b"same").await.unwrap();
@@ -220,7 +226,9 @@ fn failed_key_is_reported_and_does_not_stop_the_others() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::with_restorable_bucket(simulation).await;
         cluster.stores[0].encryption_keys.create("office").await.unwrap();
-        let (id, bucket_key, context) = ("office".to_owned(), false, None);
+        let id = "office".to_owned();
+        let bucket_key = false;
+        let context = None;
         let (metadata, body_key) = cluster.seal(Scheme::Gcm, Method::Named { id, bucket_key, context }).await;
         cluster.put_body("a", metadata, Body::from_bytes("old").encrypted(Some(&body_key))).await;
         cluster.put("b", b"old").await.unwrap();
@@ -289,7 +297,8 @@ fn whole_second_with_writes_is_rejected_with_their_exact_times() {
         }
         cluster.sleep(Duration::from_secs(2)).await;
         let before = cluster.every_version().await;
-        let (first_ms, second_ms) = (before[0].modified.ms(), before[0].modified.seconds() * 1000);
+        let first_ms = before[0].modified.ms();
+        let second_ms = before[0].modified.seconds() * 1000;
         let request = |to_ms, dry_run| RestoreRequest { to_ms, dry_run, ..RestoreRequest::default() };
         let writes = cluster.restore_all(&request(second_ms, true)).await.totals.ambiguous;
         assert_eq!((writes.len(), writes[0].modified_ms, writes[9].key.as_str()), (10, first_ms, "21"));

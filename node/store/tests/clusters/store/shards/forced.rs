@@ -145,7 +145,8 @@ impl Disaster {
 
     fn restart(&mut self, node: usize) {
         self.cluster.restart(node);
-        let (env, store) = (self.cluster.nodes[node].env(), &self.cluster.stores[node]);
+        let env = self.cluster.nodes[node].env();
+        let store = &self.cluster.stores[node];
         let coordinator = store.coordinator.clone();
         let migration = Migration::new(coordinator.clone(), Arc::new(store.clone()));
         env.spawner.spawn("migration", Box::pin(migration.run()));
@@ -157,7 +158,8 @@ impl Disaster {
     /// Starts the reconciliation on all survivors, and returns when it and the transition have finished.
     async fn reconcile(&self) {
         for node in self.survivors() {
-            let (env, store) = (self.cluster.nodes[node].env(), self.cluster.stores[node].clone());
+            let env = self.cluster.nodes[node].env();
+            let store = self.cluster.stores[node].clone();
             env.spawner.spawn("reconciliation", Box::pin(store.reconcile_buckets()));
         }
         let report = |node: usize| self.cluster.stores[node].coordinator.replica.repairs().recovery.report();
@@ -268,12 +270,14 @@ fn a_rolled_back_row_regains_versioning_and_object_lock() {
     Simulation::run(3, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
         disaster.isolate_stale().await;
-        let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
+        let origin = disaster.cluster.origin.clone();
+        let bucket = disaster.cluster.bucket.clone();
         let change = settings(Versioning::Enabled, Some(ObjectLock::default()));
         let request = disaster.store().change_settings(&origin, &bucket, change);
         request.await.unwrap();
         disaster.put("a", b"locked").await.unwrap();
-        let (name, hold) = (key("a"), LockChange::LegalHold(true));
+        let name = key("a");
+        let hold = LockChange::LegalHold(true);
         let object = ObjectAddress::current(&bucket, &name);
         disaster.store().change_lock(&origin, object, hold).await.unwrap();
         disaster.fail_and_force().await;
@@ -292,7 +296,8 @@ fn a_rolled_back_row_regains_versioning_and_object_lock() {
 fn a_rolled_back_suspension_does_not_replace_a_locked_null_version() {
     Simulation::run(10, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
-        let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
+        let origin = disaster.cluster.origin.clone();
+        let bucket = disaster.cluster.bucket.clone();
         // The first lock of a null version needs all of its replicas.
         let index = disaster.cluster.replicas_of(bucket_id(&bucket));
         if index.contains(&disaster.stale) {
@@ -303,7 +308,8 @@ fn a_rolled_back_suspension_does_not_replace_a_locked_null_version() {
         let change = settings(Versioning::Enabled, Some(ObjectLock::default()));
         let request = disaster.store().change_settings(&origin, &bucket, change);
         request.await.unwrap();
-        let (name, hold) = (key("a"), LockChange::LegalHold(true));
+        let name = key("a");
+        let hold = LockChange::LegalHold(true);
         let object = ObjectAddress::current(&bucket, &name);
         disaster.store().change_lock(&origin, object, hold).await.unwrap();
         disaster.fail_and_force().await;
@@ -326,7 +332,8 @@ fn a_bucket_whose_row_hides_its_items_cannot_be_deleted() {
     Simulation::run(4, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |_| true).await;
         disaster.isolate_stale().await;
-        let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
+        let origin = disaster.cluster.origin.clone();
+        let bucket = disaster.cluster.bucket.clone();
         disaster.store().write_items(&bucket, item_writes()).await.unwrap();
         disaster.fail_and_force().await;
         let early = disaster.store().delete_bucket(&origin, &bucket).await;
@@ -367,9 +374,11 @@ fn writes_of_an_earlier_version_under_a_rolled_back_map_are_kept() {
         assert!(matches!(early, Err(StoreError::Unavailable(_))), "{early:?}");
         // Write as an earlier release would, without waiting for the reconciliation. Neither the bucket's row nor its
         // first shard shows the split.
-        let (coordinator, index) = (&disaster.store().coordinator, BucketIndex::of(&disaster.cluster.bucket));
+        let coordinator = &disaster.store().coordinator;
+        let index = BucketIndex::of(&disaster.cluster.bucket);
         let row = coordinator.read_row(&index.object(&key("a")), Fetch::Full).await;
-        let (target, content) = (index.object(&key("z")), row.unwrap().accepted.unwrap().content);
+        let target = index.object(&key("z"));
+        let content = row.unwrap().accepted.unwrap().content;
         coordinator.write_row(&target, coordinator.fresh_op(), content, u64::MAX).await.unwrap();
 
         disaster.reconcile().await;
@@ -385,7 +394,8 @@ fn a_version_keeps_its_blocks_if_its_attempt_log_is_lost() {
         let mut disaster = Disaster::new(simulation, |shared_replicas| shared_replicas <= 1).await;
         disaster.cluster.configure(Versioning::Enabled, None).await;
         disaster.put("a", &block("a")).await.unwrap();
-        let (coordinator, name) = (&disaster.store().coordinator, key("a"));
+        let coordinator = &disaster.store().coordinator;
+        let name = key("a");
         let rows = BucketIndex::of(&disaster.cluster.bucket).versioned(&name);
         let current =
             disaster.store().objects.versions.find(&disaster.cluster.bucket, &name, None, Fetch::Metadata).await;

@@ -81,7 +81,8 @@ impl Cluster {
     }
 
     async fn put_with(&self, node: usize, name: &str, bytes: &[u8], put: PutObject) -> Result<(), StoreError> {
-        let (key, body) = (key(name), Body::from_bytes(bytes.to_vec()));
+        let key = key(name);
+        let body = Body::from_bytes(bytes.to_vec());
         let put = self.stores[node].put_object(&self.origin, &self.bucket, &key, put, body);
         put.await.map(drop)
     }
@@ -110,7 +111,8 @@ impl Cluster {
 
     /// The number of object rows that a node stores for each shard, including those whose range has moved elsewhere.
     fn stored_objects(&self, node: usize) -> BTreeMap<ShardId, usize> {
-        let (replica, mut counts) = (&self.stores[node].coordinator.replica, BTreeMap::new());
+        let replica = &self.stores[node].coordinator.replica;
+        let mut counts = BTreeMap::new();
         for epoch in self.layout.row_partitions().filter_map(|partition| replica.epoch(partition)) {
             let rows = replica.cells().scan(epoch, b"o", Some(b"p"), usize::MAX, usize::MAX);
             for (row, _) in rows.unwrap().value.cells {

@@ -43,7 +43,9 @@ fn objects_listings_and_usage_are_correct_in_every_stage() {
         let visit = async |map: &ShardMap| {
             let node = usize::from(round) % (NODES - 1);
             for side in ["a", "z"] {
-                let (new, old, content) = (format!("{side}/new{round}"), format!("{side}/old{round}"), vec![round; 20]);
+                let new = format!("{side}/new{round}");
+                let old = format!("{side}/old{round}");
+                let content = vec![round; 20];
                 assert_eq!(cluster.put_with(node, &new, &content, if_absent()).await, Ok(()));
                 let conflict = cluster.put_with(2, &format!("{side}/old9"), b"lost", if_absent()).await;
                 assert_eq!(conflict, Err(StoreError::PreconditionFailed));
@@ -104,10 +106,12 @@ fn versions_keep_their_order_and_blocks_in_every_stage() {
         let cluster = Cluster::sharded(simulation).await;
         cluster.put("z-legacy", b"legacy").await.unwrap();
         cluster.configure(Versioning::Enabled, None).await;
-        let (mut live_versions, mut seed) = (Vec::new(), 0);
+        let mut live_versions = Vec::new();
+        let mut seed = 0;
         let visit = async |_: &ShardMap| {
             for name in ["z", "a"] {
-                let (content, deleted) = (bytes(seed, 1), bytes(seed + 100, 1));
+                let content = bytes(seed, 1);
+                let deleted = bytes(seed + 100, 1);
                 live_versions
                     .insert(0, (name, cluster.put_via(usize::from(seed) % NODES, name, &content).await, content));
                 let id = cluster.put_via(2, name, &deleted).await;
@@ -140,7 +144,8 @@ fn versions_keep_their_order_and_blocks_in_every_stage() {
 fn uploads_continue_and_only_garbage_is_collected_across_moves() {
     Simulation::run(4, |simulation| async move {
         let cluster = Cluster::sharded(simulation).await;
-        let (untouched, mut seed) = (bytes(99, 2), 0);
+        let untouched = bytes(99, 2);
+        let mut seed = 0;
         cluster.put("z-untouched", &untouched).await.unwrap();
         cluster.start_upload("a").await;
         let mut upload = cluster.start_upload("z").await;
@@ -197,7 +202,8 @@ fn lifecycle_rules_and_quotas_apply_to_all_shards() {
         cluster.put("a", b"1").await.unwrap();
         cluster.put("y", b"2").await.unwrap();
         cluster.finish(cluster.split("m").await).await;
-        let (objects, bytes) = (Some(3), None);
+        let objects = Some(3);
+        let bytes = None;
         let set = cluster.stores[0].buckets.set_quota(&cluster.bucket, &Quota { objects, bytes }).await;
         assert_eq!((set, cluster.put("z", b"3").await), (Ok(()), Ok(())));
         assert!(matches!(cluster.put("b", b"4").await, Err(StoreError::QuotaExceeded(_))));
@@ -220,11 +226,14 @@ fn a_listing_takes_one_round_trip_for_each_shard_and_a_joint_write_takes_two() {
         let joint = cluster.advance(&cluster.split("y").await).await.unwrap();
         assert_eq!(joint.current_move().unwrap().stage, Stage::Joint);
         cluster.network.set_faults(Faults { delay_min: ROUND_TRIP / 2, jitter_max: Duration::ZERO, ..Faults::none() });
-        let (store, now) = (&cluster.stores[NODES - 1], || cluster.simulation.now());
+        let store = &cluster.stores[NODES - 1];
+        let now = || cluster.simulation.now();
         let round_trips = |since: Duration| (now() - since).as_millis() / ROUND_TRIP.as_millis();
         store.bucket(&cluster.bucket.name).await.unwrap();
         for (prefix, objects, expected) in [("a/", 2, 1), ("x/", 1, 1), ("z/", 1, 1), ("", 4, 3)] {
-            let (prefix, from, started) = (prefix.to_owned(), Bound::Unbounded, now());
+            let prefix = prefix.to_owned();
+            let from = Bound::Unbounded;
+            let started = now();
             let page = store.scan(&cluster.bucket, Scan { prefix, from, limit: 10, until: None }).await;
             assert_eq!((page.unwrap().entries.len(), round_trips(started)), (objects, expected));
         }
@@ -263,7 +272,8 @@ fn impossible_requests_to_split_or_merge_name_their_cause() {
     });
     Simulation::run(9, |simulation| async move {
         let cluster = Cluster::sharded(simulation).await;
-        let (store, bucket) = (&cluster.stores[0], &cluster.bucket);
+        let store = &cluster.stores[0];
+        let bucket = &cluster.bucket;
         assert_eq!(store.sharding.split(bucket, None).await, Err(ShardError::TooFewKeys));
         let copying = cluster.split("m").await;
         assert_eq!(store.sharding.split(bucket, Some(&key("x"))).await, Err(ShardError::Moving));

@@ -32,7 +32,10 @@ fn name() -> AnnotationName {
 impl Cluster {
     /// Puts the annotation of an object, or deletes it.
     async fn set_note(&self, node: usize, object_name: &str, text: Option<&'static str>) -> Result<(), StoreError> {
-        let (store, key, name, object) = (&self.stores[node], key(object_name), name(), WriteCondition::none());
+        let store = &self.stores[node];
+        let key = key(object_name);
+        let name = name();
+        let object = WriteCondition::none();
         let Some(text) = text else {
             return (store.delete_annotation(
                 &self.origin,
@@ -43,7 +46,8 @@ impl Cluster {
             ))
             .await;
         };
-        let (put, text) = (PutAnnotation { name, object }, Body::from_bytes(text));
+        let put = PutAnnotation { name, object };
+        let text = Body::from_bytes(text);
         let request =
             store.put_annotation(&self.origin, ObjectAddress::current(&self.bucket, &key), put, text, Bypass::None);
         request.await.map(drop)
@@ -51,7 +55,8 @@ impl Cluster {
 
     /// Whether a GET, or else a listing, finds the old annotation.
     async fn has_old_note(&self, object_name: &str, uses_listing: bool) -> bool {
-        let (store, key) = (&self.stores[1], key(object_name));
+        let store = &self.stores[1];
+        let key = key(object_name);
         if uses_listing {
             let page =
                 store.list_annotations(ObjectAddress::current(&self.bucket, &key), AnnotationScan::first(10)).await;
@@ -86,7 +91,8 @@ fn an_annotation_that_was_read_under_a_lock_survives_a_change_in_flight() {
                 cluster.set_note(1, object, Some(OLD)).await.unwrap();
                 let lock_and_read = async {
                     cluster.sleep(Duration::from_millis(delay_ms)).await;
-                    let (key, hold) = (key(object), LockChange::LegalHold(true));
+                    let key = key(object);
+                    let hold = LockChange::LegalHold(true);
                     let request = cluster.stores[1].change_lock(
                         &cluster.origin,
                         ObjectAddress::current(&cluster.bucket, &key),
@@ -114,7 +120,9 @@ fn an_annotation_of_a_locked_version_cannot_be_changed_through_an_extra_version(
         cluster.configure(Versioning::Enabled, lock).await;
         cluster.put("a", b"content").await.unwrap();
         cluster.set_note(0, "a", Some(OLD)).await.unwrap();
-        let (store, key, hold) = (&cluster.stores[0], key("a"), LockChange::LegalHold(true));
+        let store = &cluster.stores[0];
+        let key = key("a");
+        let hold = LockChange::LegalHold(true);
         let request = store.change_lock(&cluster.origin, ObjectAddress::current(&cluster.bucket, &key), hold);
         request.await.unwrap();
         // Another attempt of the same PUT stores the same object, and becomes the current version.

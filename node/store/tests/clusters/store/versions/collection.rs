@@ -18,7 +18,8 @@ const ALL_NODES: [usize; 3] = [0, 1, 2];
 impl Cluster {
     /// Uploads `content` in two parts.
     async fn put_multipart(&self, name: &str, content: &[u8]) {
-        let (upload, (first, second)) = (self.start_upload(name).await, content.split_at(content.len() / 2));
+        let upload = self.start_upload(name).await;
+        let (first, second) = content.split_at(content.len() / 2);
         let parts = [self.upload_part(name, &upload, 1, first).await, self.upload_part(name, &upload, 2, second).await];
         self.complete(name, &upload, &parts).await;
         // A retry must not create another version.
@@ -26,7 +27,8 @@ impl Cluster {
     }
 
     async fn restore_by_id(&self, name: &str, version: &VersionId) -> VersionId {
-        let (key, none) = (&key(name), WriteCondition::none());
+        let key = &key(name);
+        let none = WriteCondition::none();
         let restored =
             self.stores[2].restore_version(&self.origin, ObjectAddress::by_id(&self.bucket, key, version), none);
         VersionId::from_metadata(&restored.await.unwrap().metadata).unwrap()
@@ -74,7 +76,8 @@ fn noncurrent_versions_keep_their_blocks_until_they_are_deleted() {
 fn a_restored_version_keeps_the_blocks_of_its_deleted_source() {
     for (is_legacy, is_multipart) in [(false, false), (false, true), (true, false), (true, true)] {
         Simulation::run(2, |simulation| async move {
-            let (cluster, content) = (Cluster::start(simulation).await, bytes(1, if is_multipart { 2 } else { 70 }));
+            let cluster = Cluster::start(simulation).await;
+            let content = bytes(1, if is_multipart { 2 } else { 70 });
             if !is_legacy {
                 cluster.configure(Versioning::Enabled, None).await;
             }

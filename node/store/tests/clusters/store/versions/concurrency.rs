@@ -25,7 +25,8 @@ use crate::store::collection::{Cluster, bytes};
 
 impl Cluster {
     async fn current_keys(&self, node: usize) -> Vec<String> {
-        let (prefix, from) = (String::new(), Bound::Unbounded);
+        let prefix = String::new();
+        let from = Bound::Unbounded;
         let page = self.stores[node].scan(&self.bucket, Scan { prefix, from, limit: 100, until: None }).await;
         page.unwrap().entries.iter().map(|entry| entry.key.to_string()).collect()
     }
@@ -53,7 +54,8 @@ fn a_large_put_is_not_starved_by_a_stream_of_small_ones() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start(simulation).await;
         cluster.configure(Versioning::Enabled, None).await;
-        let (content, is_done) = (bytes(1, 2), Cell::new(false));
+        let content = bytes(1, 2);
+        let is_done = Cell::new(false);
         let large = async {
             let id = cluster.put_via(1, "a", &content).await;
             is_done.set(true);
@@ -120,7 +122,8 @@ fn a_coordinator_whose_clock_is_ahead_cannot_delete_a_retained_version() {
         let id = cluster.put_via(1, "a", b"content").await;
         let until = Timestamp::from_ms(cluster.stores[1].coordinator.now_ms() + 8_000);
         let mode = Mode::Compliance;
-        let (key, change) = (key("a"), LockChange::Retention(Some(Retention { mode, until }), Bypass::None));
+        let key = key("a");
+        let change = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
         let request =
             cluster.stores[1].change_lock(&cluster.origin, ObjectAddress::by_id(&cluster.bucket, &key, &id), change);
         request.await.unwrap();
@@ -143,7 +146,9 @@ fn neither_a_race_nor_a_fast_clock_destroys_an_annotation_of_a_retained_version(
         let cluster = Cluster::start_with(simulation, Limits::default()).await;
         cluster.configure(Versioning::Enabled, Some(ObjectLock::default())).await;
         cluster.put_via(1, "a", b"content").await;
-        let (origin, bucket, key) = (&cluster.origin, &cluster.bucket, &key("a"));
+        let origin = &cluster.origin;
+        let bucket = &cluster.bucket;
+        let key = &key("a");
         let until = Timestamp::from_ms(cluster.stores[1].coordinator.now_ms() + 8_000);
         let mode = Mode::Compliance;
         let change = LockChange::Retention(Some(Retention { mode, until }), Bypass::None);
@@ -151,7 +156,8 @@ fn neither_a_race_nor_a_fast_clock_destroys_an_annotation_of_a_retained_version(
 
         let name = AnnotationName::parse("note").unwrap();
         let puts = cluster.stores.iter().map(|store| {
-            let (name, object) = (name.clone(), WriteCondition::none());
+            let name = name.clone();
+            let object = WriteCondition::none();
             store.put_annotation(
                 origin,
                 ObjectAddress::current(bucket, key),
@@ -188,7 +194,8 @@ fn only_the_first_lock_of_a_null_version_needs_every_replica() {
         }
         cluster.configure(Versioning::Enabled, Some(ObjectLock::default())).await;
         let hold = async |name| {
-            let (key, change) = (key(name), LockChange::LegalHold(true));
+            let key = key(name);
+            let change = LockChange::LegalHold(true);
             let request =
                 cluster.stores[0].change_lock(&cluster.origin, ObjectAddress::current(&cluster.bucket, &key), change);
             request.await.map(drop)
@@ -205,7 +212,8 @@ fn only_the_first_lock_of_a_null_version_needs_every_replica() {
 fn a_retried_change_of_versioning_waits_until_caches_have_expired() {
     Simulation::run(1, |simulation| async move {
         let cluster = Cluster::start_with(simulation, Limits::default()).await;
-        let (coordinator, other) = (&cluster.stores[0].coordinator, &cluster.stores[2]);
+        let coordinator = &cluster.stores[0].coordinator;
+        let other = &cluster.stores[2];
         other.bucket(&cluster.bucket.name).await.unwrap();
         let timeout = Duration::from_millis(coordinator.limits.metadata_cache_ttl_ms / 4);
         let first = cluster.configure(Versioning::Enabled, None);

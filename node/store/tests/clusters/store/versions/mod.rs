@@ -40,7 +40,8 @@ impl Cluster {
     }
 
     pub(super) async fn put_via(&self, node: usize, name: &str, bytes: &[u8]) -> VersionId {
-        let (key, body) = (key(name), Body::from_bytes(bytes.to_vec()));
+        let key = key(name);
+        let body = Body::from_bytes(bytes.to_vec());
         let put = self.stores[node].put_object(&self.origin, &self.bucket, &key, PutObject::default(), body);
         VersionId::from_metadata(&put.await.unwrap().info.metadata).unwrap()
     }
@@ -60,9 +61,11 @@ impl Cluster {
 
     /// All versions of the bucket, listed in pages of `limit`.
     pub(super) async fn all_versions(&self, limit: usize) -> Vec<ListedVersion> {
-        let (mut versions, mut from) = (Vec::<ListedVersion>::new(), UploadBound::Key(Bound::Unbounded));
+        let mut versions = Vec::<ListedVersion>::new();
+        let mut from = UploadBound::Key(Bound::Unbounded);
         loop {
-            let (prefix, delimiter) = (String::new(), None);
+            let prefix = String::new();
+            let delimiter = None;
             let query = Query { prefix, delimiter, from, limit };
             let page = list_versions(&self.stores[1], &self.bucket, query).await.unwrap();
             versions.extend(page.entries.iter().filter_map(Entry::item).cloned());

@@ -28,7 +28,8 @@ impl Cluster {
     }
 
     async fn copy_source_to(&self, name: &str, condition: WriteCondition) -> Result<Option<VersionId>, StoreError> {
-        let (store, key_of_copy) = (&self.stores[0], key(name));
+        let store = &self.stores[0];
+        let key_of_copy = key(name);
         let copy = CopyObject { condition, ..CopyObject::default() };
         let source = open(store, &self.bucket, "source").await?;
         let write = store.copy_object(&self.origin, source, &self.bucket, &key_of_copy, copy);

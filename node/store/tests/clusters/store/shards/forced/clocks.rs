@@ -21,8 +21,10 @@ fn a_rolled_back_row_gets_a_ballot_above_that_of_a_gate_from_the_future() {
     Simulation::run(3, |simulation| async move {
         let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
         disaster.isolate_stale().await;
-        let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
-        let (coordinator, row) = (&disaster.store().coordinator, Address::bucket(bucket_id(&bucket)));
+        let origin = disaster.cluster.origin.clone();
+        let bucket = disaster.cluster.bucket.clone();
+        let coordinator = &disaster.store().coordinator;
+        let row = Address::bucket(bucket_id(&bucket));
         let future = Stamp::new(coordinator.latest_us() + YEAR_US, 0);
         let request = coordinator.settle(coordinator.place_at(&row), &row.key, future, Contention::Expected);
         assert!(matches!(request.await, SettleOutcome::Settled(_)));

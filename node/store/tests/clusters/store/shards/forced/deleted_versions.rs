@@ -24,7 +24,9 @@ fn blocks_are_collected_although_nobody_reads_the_key_after_the_deletion() {
         disaster.reconcile().await;
         assert!(!disaster.surviving_blocks().is_empty());
 
-        let (store, bucket, name) = (disaster.store(), &disaster.cluster.bucket, key("a"));
+        let store = disaster.store();
+        let bucket = &disaster.cluster.bucket;
+        let name = key("a");
         let current = store.objects.versions.find(bucket, &name, None, Fetch::Metadata).await;
         let deletion = KeyCommand::DeleteVersion(current.unwrap().unwrap().id, Bypass::None);
         let target = KeyTarget { key: BucketIndex::of(bucket).versioned(&name), gate: GateState::default() };

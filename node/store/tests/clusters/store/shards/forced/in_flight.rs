@@ -46,7 +46,8 @@ fn a_write_that_spans_a_force_does_not_reach_a_shard_that_has_lost_its_fence() {
         disaster.put("z", b"before").await.unwrap();
         disaster.isolate_stale().await;
         // Another node splits the bucket, so the writer keeps the map with one shard.
-        let (mover, bucket) = (&disaster.cluster.stores[disaster.lost[0]], &disaster.cluster.bucket);
+        let mover = &disaster.cluster.stores[disaster.lost[0]];
+        let bucket = &disaster.cluster.bucket;
         let mut map = mover.sharding.split(bucket, Some(&key("m"))).await.unwrap();
         while let Some(moving) = map.current_move() {
             map = mover.sharding.advance(&map, moving).await.unwrap();
@@ -67,7 +68,8 @@ fn a_deletion_that_spans_a_force_keeps_a_bucket_whose_row_hides_its_items() {
         let mut disaster = Disaster::new(simulation, |shared| shared <= 1).await;
         disaster.restart(disaster.client_node);
         disaster.isolate_stale().await;
-        let (origin, bucket) = (disaster.cluster.origin.clone(), disaster.cluster.bucket.clone());
+        let origin = disaster.cluster.origin.clone();
+        let bucket = disaster.cluster.bucket.clone();
         let writer = &disaster.cluster.stores[disaster.lost[0]];
         writer.write_items(&bucket, item_writes()).await.unwrap();
         disaster.lose_nodes().await;
@@ -91,7 +93,8 @@ fn a_stage_of_a_move_that_spans_a_force_is_repeated() {
             }
             let map = disaster.advance(disaster.split().await, stages).await;
             disaster.lose_nodes().await;
-            let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
+            let store = disaster.store();
+            let bucket = &disaster.cluster.bucket;
             let stage = store.sharding.advance(&map, map.current_move().unwrap());
             assert!(disaster.force_during(stage).await.is_err());
             assert_eq!(store.sharding.map(bucket).await.unwrap(), map);

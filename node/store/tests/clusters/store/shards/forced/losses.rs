@@ -130,7 +130,8 @@ fn objects_without_rows_are_reported_until_they_are_restored_or_deleted() {
             disaster.reconcile().await;
             assert_eq!(disaster.missing_keys().await, names);
 
-            let (origin, bucket) = (&disaster.cluster.origin, &disaster.cluster.bucket);
+            let origin = &disaster.cluster.origin;
+            let bucket = &disaster.cluster.bucket;
             disaster.put(&names[0], b"restored").await.unwrap();
             assert_eq!(disaster.missing_keys().await, names[1..]);
             for name in &names[1..] {
@@ -262,7 +263,8 @@ fn blocks_of_a_lost_part_are_kept_until_its_object_is_deleted() {
         assert_eq!(disaster.losses().await.blocks.objects[0].key, "film");
         assert!(disaster.surviving_blocks().contains(&BlockName::of(&body)));
 
-        let (origin, bucket) = (&disaster.cluster.origin, &disaster.cluster.bucket);
+        let origin = &disaster.cluster.origin;
+        let bucket = &disaster.cluster.bucket;
         let name = key("film");
         let deletion = (disaster.store()).delete_object(origin, bucket, &name, DeleteObject::default());
         deletion.await.unwrap();

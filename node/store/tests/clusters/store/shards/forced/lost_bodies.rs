@@ -34,7 +34,8 @@ fn a_rebuild_merges_an_object_whose_body_is_lost() {
                     rows.apply(vec![(body, Change::Remove), listed]).unwrap();
                 }
             }
-            let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
+            let store = disaster.store();
+            let bucket = &disaster.cluster.bucket;
             let map =
                 if is_merge { store.sharding.merge(bucket, &key("m")).await.unwrap() } else { disaster.split().await };
             disaster.advance(map, 1).await;

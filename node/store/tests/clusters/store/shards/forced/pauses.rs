@@ -65,7 +65,8 @@ fn a_restored_lifecycle_rule_is_paused_until_it_is_confirmed_or_written_again() 
             disaster.fail_and_force().await;
             disaster.reconcile().await;
             disaster.set(Setting::Tagging, Some("a=b")).await;
-            let (store, bucket) = (disaster.store(), &disaster.cluster.bucket);
+            let store = disaster.store();
+            let bucket = &disaster.cluster.bucket;
             let other_rules = store.buckets.confirm_lifecycle(bucket, RULES.replace("old", "new")).await;
             assert_eq!(other_rules, Err(StoreError::PreconditionFailed));
             disaster.spawn_lifecycle_workers();
@@ -107,7 +108,8 @@ fn objects_uploads_and_tombstones_do_not_expire_before_the_reconciliation() {
             env.spawner.spawn("purges", Box::pin(purges.run(drop)));
         }
         disaster.spawn_lifecycle_workers();
-        let (coordinator, index) = (&disaster.store().coordinator, BucketIndex::of(&disaster.cluster.bucket));
+        let coordinator = &disaster.store().coordinator;
+        let index = BucketIndex::of(&disaster.cluster.bucket);
         let exist = async || {
             let uploads = index.span(index.uploads_from(b"", None), 10);
             let uploads = coordinator.list_rows(&uploads, ReplyFilter::All).await.unwrap().page;
@@ -171,7 +173,8 @@ fn the_check_before_emptying_a_bucket_finds_a_later_shard_without_a_quorum() {
         disaster.put("a", b"first shard").await.unwrap();
         disaster.put("aa", b"first shard").await.unwrap();
         let shard = disaster.split_until(|replicas| others(replicas).len() >= 2).await;
-        let (store, bucket) = (&disaster.cluster.stores[disaster.stale], &disaster.cluster.bucket);
+        let store = &disaster.cluster.stores[disaster.stale];
+        let bucket = &disaster.cluster.bucket;
         assert_eq!(store.require_all_shards(bucket).await, Ok(()));
         for node in others(&disaster.cluster.replicas_of(shard)) {
             disaster.cluster.nodes[node].crash();

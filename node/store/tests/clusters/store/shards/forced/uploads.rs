@@ -22,17 +22,20 @@ impl Disaster {
     /// Leaves an upload as a completion does that fails after it has written the object. The upload's row is marked as
     /// versioned, as by a retry after versioning was enabled.
     async fn interrupt_completion(&self) -> UploadId {
-        let (cluster, store) = (&self.cluster, self.store());
+        let cluster = &self.cluster;
+        let store = self.store();
         let upload = cluster.start_upload("a").await;
         let part = cluster.upload_part("a", &upload, 1, &block("a")).await;
         cluster.complete("a", &upload, &[part]).await;
-        let (name, id) = (key("a"), parse_upload_id(&upload).unwrap());
+        let name = key("a");
+        let id = parse_upload_id(&upload).unwrap();
         let mut stored = store.uploads.stored_upload(&cluster.bucket, &name, id).await.unwrap();
         let UploadState::Completed(completion) = stored.row.state.clone() else {
             panic!("the upload is not completed");
         };
         stored.row.headers.insert(Upload::VERSIONED.to_owned(), String::new());
-        let (op, state) = (store.coordinator.fresh_op(), UploadState::Completing(completion));
+        let op = store.coordinator.fresh_op();
+        let state = UploadState::Completing(completion);
         assert_eq!(store.uploads.change_state(&stored, op, state).await, Ok(Some(op)));
         upload
     }
@@ -41,7 +44,9 @@ impl Disaster {
         self.fail_and_force().await;
         self.reconcile().await;
         self.cluster.sleep(COLLECTION_TIME).await;
-        let (cluster, store, name) = (&self.cluster, self.store(), key("a"));
+        let cluster = &self.cluster;
+        let store = self.store();
+        let name = key("a");
         let aborted = store.abort_upload(&cluster.origin, &cluster.bucket, &name, upload);
         assert_eq!(aborted.await, Err(StoreError::NoSuchUpload));
         let id = parse_upload_id(upload).unwrap();
@@ -101,7 +106,8 @@ fn parts_of_an_upload_without_a_row_stay_as_long_as_its_object() {
             assert_eq!(disaster.get("a").await, Ok(block("a")));
 
             // With versioning, the version remains below a delete marker.
-            let (origin, bucket) = (&disaster.cluster.origin, &disaster.cluster.bucket);
+            let origin = &disaster.cluster.origin;
+            let bucket = &disaster.cluster.bucket;
             let deletion = (disaster.store()).delete_object(origin, bucket, &name, DeleteObject::default());
             deletion.await.unwrap();
             disaster.cluster.sleep(2 * COLLECTION_TIME).await;
