@@ -306,6 +306,8 @@ impl<V: Value, R: Rules> Once<V, R> {
     }
 
     fn request_stamp(&mut self, above: Stamp) -> OnceStep<V> {
+        let is_mutant = R::has_flaw(Flaw::ExposedWriteRetries) || R::has_flaw(Flaw::SilentRecipientIgnored);
+        assert!(!self.is_exposed() || is_mutant, "a second stamp would apply the write twice");
         self.phase = Phase::AwaitingStamp;
         self.members.clear();
         self.was_exposed = false;
