@@ -93,12 +93,9 @@ impl ReplayCounts {
             | Record::Released(_)
             | Record::Deleted(_)
             | Record::Fate(_) => |counts| &mut counts.blocks,
-            Record::Row(_)
-            | Record::Opened(_)
-            | Record::Closed
-            | Record::Lost(_)
-            | Record::Copied { .. }
-            | Record::Known(_) => return None,
+            Record::Opened(_) | Record::Closed | Record::Lost(_) | Record::Copied { .. } | Record::Known(_) => {
+                return None;
+            }
         };
         Some(count)
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 
 use trellis_spec::trace::items::{self, ItemRecord};
-use trellis_spec::trace::{MAGIC, Record, ReplicaRecord, RowCommit, RowStep};
+use trellis_spec::trace::{MAGIC, Record, ReplicaRecord};
 
 use super::Mismatch;
 
@@ -46,7 +46,6 @@ pub fn read_directory(directory: &Path) -> io::Result<impl Iterator<Item = io::R
 /// The next item in a file.
 pub(super) enum Contents {
     Record(Box<Record>),
-    Step(Box<RowStep>, RowCommit),
     Replica(Box<ReplicaRecord>),
     Item(Box<ItemRecord>),
     /// The end of the file.
@@ -96,13 +95,7 @@ fn decode_frame(frame: &[u8]) -> Result<(Contents, &[u8]), Mismatch> {
     if let [ReplicaRecord::TAG, record @ ..] = frame {
         return decode(record).map(|(record, rest)| (Contents::Replica(record), rest));
     }
-    Ok(match decode(frame)? {
-        (Record::Row(step), rest) => {
-            let (commit, rest) = decode(rest)?;
-            (Contents::Step(Box::new(step), commit), rest)
-        }
-        (record, rest) => (Contents::Record(Box::new(record)), rest),
-    })
+    decode(frame).map(|(record, rest)| (Contents::Record(record), rest))
 }
 
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Mismatch> {

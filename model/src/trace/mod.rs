@@ -30,11 +30,10 @@ mod rules;
 
 use std::collections::BTreeMap;
 
-use trellis_spec::layout::Admitted;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::trace::{
     AttemptRun, ClearedStep, LayoutsKnown, LayoutsStep, ListingRun, Opened, PageStep, PlaceRun, PurgeDecisionStep,
-    PurgedRow, Record, RefusedStep, ReportStep, RowCommit, RowStep,
+    PurgedRow, Record, RefusedStep, ReportStep,
 };
 
 use counts::MachineCounts;
@@ -51,7 +50,7 @@ use rules::fencing::Request;
 use rules::issuers::Issuers;
 use rules::layouts::{Layouts, SnapshotPosition};
 use rules::rows::Rows;
-use rules::{fencing, purge, replica, row_step, scans};
+use rules::{fencing, purge, replica, scans};
 
 /// The replay state of one node.
 #[derive(Default)]
@@ -69,13 +68,13 @@ struct Node {
 }
 
 impl Node {
-    /// Replays epoch fencing, and returns the proof of admission if the request is admitted.
-    fn admit(
+    /// Replays epoch fencing.
+    fn check_fencing(
         &self,
         request: &Request<'_>,
         recorded: fencing::Decision,
         counts: &mut ReplayCounts,
-    ) -> Result<Option<Admitted>, Mismatch> {
+    ) -> Result<(), Mismatch> {
         // `doors` counts the requests for which the node's layout state is known.
         counts.doors += u64::from(request.is_known(&self.layouts));
         request.replay(&self.layouts, recorded)
@@ -103,12 +102,12 @@ impl Node {
 
     fn check_rejection(&self, node: NodeId, step: &RefusedStep, counts: &mut ReplayCounts) -> Result<(), Mismatch> {
         let request = Request::new(node, step.partition, &step.key, step.shown);
-        self.admit(&request, Err(step.said), counts).map(|_| ())
+        self.check_fencing(&request, Err(step.said), counts)
     }
 
     fn check_page(&self, node: NodeId, step: &PageStep, counts: &mut ReplayCounts) -> Result<(), Mismatch> {
         let request = Request::new(node, step.partition, &step.from, step.shown);
-        self.admit(&request, Ok((step.view, step.entered)), counts)?;
+        self.check_fencing(&request, Ok((step.view, step.entered)), counts)?;
         scans::page(node, step, &self.rows)
     }
 
@@ -213,7 +212,6 @@ impl Replay {
                     let Node { layouts, rows, .. } = self.nodes.entry(node).or_default();
                     replica::check(node, &record, (layouts, rows), &mut self.counts)
                 }
-                Contents::Step(step, commit) => self.replay_row_step(&step, commit, node),
                 Contents::Item(record) => {
                     let state = self.nodes.entry(node).or_default();
                     items::replay(node, *record, (&mut state.items, &state.layouts), &mut self.item_counts)
@@ -229,7 +227,7 @@ impl Replay {
     fn read_header(&mut self, frames: &mut Frames<'_>, number: u64) -> Result<Option<NodeId>, Mismatch> {
         let record = match frames.next()? {
             Contents::Record(record) => Some(*record),
-            Contents::Step(..) | Contents::Replica(_) | Contents::Item(_) => None,
+            Contents::Replica(_) | Contents::Item(_) => None,
             Contents::End | Contents::CutOff => {
                 self.counts.gaps += 1;
                 return Ok(None);
@@ -240,18 +238,6 @@ impl Replay {
         };
         self.start_file(opened, number);
         Ok(Some(opened.node))
-    }
-
-    fn replay_row_step(&mut self, step: &RowStep, commit: RowCommit, node: NodeId) -> Result<(), Mismatch> {
-        let node_state = self.nodes.entry(node).or_default();
-        let request = Request::new(node, step.partition, &step.key, step.shown);
-        let admitted = node_state.admit(&request, Ok((step.view, step.entered)), &mut self.counts)?;
-        if let Some(admitted) = &admitted {
-            let is_linked = row_step::check(node, &mut node_state.rows, admitted, step, commit)?;
-            self.counts.linked += u64::from(is_linked);
-        }
-        self.counts.steps += 1;
-        Ok(())
     }
 
     fn replay_record(&mut self, record: Record, node: NodeId) -> Result<(), Mismatch> {
@@ -296,7 +282,7 @@ impl Replay {
                 node_state.is_closed = true;
                 MachineCounts::default()
             }
-            Record::Opened(_) | Record::Row(_) => {
+            Record::Opened(_) => {
                 return Err(Mismatch::malformed("only the first record may identify the node"));
             }
         };

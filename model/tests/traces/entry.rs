@@ -1,17 +1,17 @@
 //! The entries of a test trace, with accessors for modifying them.
 
 use trellis_model::trace::TraceFile;
+use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{
     AttemptRun, ClearedStep, DeleteStep, DeletionRun, ElectionRun, ElectorStep, LayoutsKnown, LayoutsStep, ListingRun,
-    MAGIC, PageStep, PlaceRun, PullRun, PurgeDecisionStep, PurgedRow, RaisedWatermark, Record, RefusedStep,
-    ReleaseStep, ReplicaRecord, ReportStep, RowCommit, RowStep, StoreRun, SyncRun, UploadVerdictStep,
+    Load, MAGIC, Openness, PageStep, PlaceRun, PullRun, PurgeDecisionStep, PurgedRow, RaisedWatermark, Record,
+    RefusedStep, ReleaseStep, ReplicaRecord, ReportStep, StoreRun, SyncRun, UploadVerdictStep,
 };
 
 /// One frame of a trace file.
 #[derive(Clone)]
 pub(super) enum Entry {
     Record(Record),
-    Step(RowStep, RowCommit),
     Replica(Box<ReplicaRecord>),
 }
 
@@ -54,29 +54,34 @@ accessors! {
 }
 
 impl Entry {
-    pub(super) fn step(&mut self) -> (&mut RowStep, &mut RowCommit) {
-        match self {
-            Entry::Step(step, commit) => (step, commit),
-            Entry::Record(_) | Entry::Replica(_) => panic!("the entry is not the step of a single row"),
-        }
-    }
-
     pub(super) fn replica(&mut self) -> &mut ReplicaRecord {
         match self {
             Entry::Replica(record) => record,
-            Entry::Record(_) | Entry::Step(..) => panic!("the entry is not a replica step"),
+            Entry::Record(_) => panic!("the entry is not a replica step"),
         }
+    }
+
+    /// The sync state that a replica's step has loaded.
+    pub(super) fn openness(&mut self) -> &mut Openness {
+        let Some(Load::Openness(Ok(openness))) = self.replica().loads.first_mut() else {
+            panic!("the step does not start by loading the sync state")
+        };
+        openness
+    }
+
+    /// The purge watermark that a replica's step has loaded.
+    pub(super) fn watermark(&mut self) -> &mut Stamp {
+        let watermark = self.replica().loads.iter_mut().find_map(|load| {
+            let Load::Watermark(Ok(watermark)) = load else { return None };
+            Some(watermark)
+        });
+        watermark.unwrap()
     }
 
     fn to_frame(&self) -> Vec<u8> {
         let frame = match self {
             Entry::Record(record) => postcard::to_vec(record).unwrap(),
             Entry::Replica(record) => postcard::to_vec(&(ReplicaRecord::TAG, record)).unwrap(),
-            Entry::Step(step, commit) => {
-                let record: Record = Record::Row(step.clone());
-                let both = [postcard::to_vec(&record), postcard::to_vec(commit)];
-                both.map(Result::unwrap).concat()
-            }
         };
         let length = u32::try_from(frame.len()).unwrap().to_le_bytes();
         [&length[..], &frame].concat()

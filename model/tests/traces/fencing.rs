@@ -95,22 +95,15 @@ fn wrong_fencing_decision_is_reported() {
         ],
     );
     // A request that should have been rejected was served.
-    let text = forged_report(|entries| entries[STEP_READ].step().0.shown.asked = view(0, 1));
-    assert_contains(
-        &text,
-        &["expected  rejected: the node has seen view 1-1", "recorded  admitted under view 1-1, entered at layout 1"],
-    );
+    let text = forged_report(|entries| entries[STEP_READ].replica().fencing.view = view(0, 1));
+    assert_contains(&text, &["record 3: the replica", "expected  rejected: Refused(Stale(", "recorded  holds"]);
     let text = forged_report(|entries| {
-        let openness = &mut entries[STEP_READ].step().0.shown.opened;
-        *openness = Some(Openness { synced: LayoutVersion::default(), raised: LayoutVersion::default() });
+        entries[STEP_READ].openness().synced = LayoutVersion::default();
         entries.remove(LAYOUT_SNAPSHOT);
     });
-    assert_contains(&text, &["expected  rejected: the node does not know its purge watermark"]);
-    let text = forged_report(|entries| entries[STEP_READ].step().0.shown.newest = LayoutMark(7));
-    assert_contains(
-        &text,
-        &["and layout 0000000000000007", "expected  rejected: the layout is known with different content"],
-    );
+    assert_contains(&text, &["record 2: the replica", "expected  rejected: Refused(Entering)"]);
+    let text = forged_report(|entries| entries[STEP_READ].replica().fencing.sender_newest = LayoutMark(7));
+    assert_contains(&text, &["record 3: the replica", "expected  rejected: OtherLayouts"]);
 }
 
 #[test]
@@ -118,9 +111,9 @@ fn fencing_state_that_contradicts_the_layouts_is_reported() {
     let mut newer = knowledge();
     newer.learn(second_layout()).unwrap();
     let text = forged_report(|entries| {
-        let step = &mut entries[STEP_READ].step().0;
-        (step.shown.footing, step.shown.asked, step.view) =
-            (newer.fencing_state(NODES[0], PARTITION), view(1, 2), view(1, 2));
+        let fencing = &mut entries[STEP_READ].replica().fencing;
+        fencing.state = newer.fencing_state(NODES[0], PARTITION);
+        fencing.view = view(1, 2);
     });
     assert_contains(
         &text,
@@ -129,10 +122,7 @@ fn fencing_state_that_contradicts_the_layouts_is_reported() {
             "recorded  view 1-2, a role from layout 1 to 1",
         ],
     );
-    let text = forged_report(|entries| {
-        let openness = &mut entries[STEP_READ].step().0.shown.opened;
-        openness.as_mut().unwrap().synced = LayoutVersion(2);
-    });
+    let text = forged_report(|entries| entries[STEP_READ].openness().synced = LayoutVersion(2));
     assert_contains(&text, &["as received: synced for layout 1", "recorded  synced for layout 2"]);
 }
 

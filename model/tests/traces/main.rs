@@ -17,6 +17,7 @@ mod pages;
 mod purge;
 mod replica;
 mod scans;
+mod store;
 mod versions;
 
 use std::cell::RefCell;
@@ -32,19 +33,19 @@ use trellis_spec::layout::{
     LayoutVersion, Nomination, Partition, Refusal, Sources, Sync, SyncStep, View, pulled_rows, serve_elector,
 };
 use trellis_spec::listing::{Listing, ListingStep, ReplyFilter, Scanned};
-use trellis_spec::peer::{StoredRow, serve_row};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::register::{
     Accepted, Attempt, Cell, Conditional, ConditionalOutcome, Content, Fetch, OpId, Purpose, Reply, Request, Step,
     Write, WriteMode,
 };
+use trellis_spec::replica::{self as replica_step, Operation};
 use trellis_spec::row::{BucketId, BucketName, Row, RowKey};
 use trellis_spec::stamp::Stamp;
 use trellis_spec::trace::{
     self, AttemptRun, Candidate, ClearedStep, DeletionInput, DeletionRun, ElectionRun, ElectorStep, Event,
     FencingInput, FencingRejection, Input, LayoutsKnown, LayoutsStep, ListingEvent, ListingRun, MAGIC, Opened,
-    Openness, Outcome, PageOf, PageStep, Reading, Record, Recorded, RefusedStep, Replacement, RowCommit, RowContext,
-    RowStep, Run, Sink, SyncEvent, SyncInput, SyncRun, Traced, ValueRef, Values,
+    Openness, Outcome, PageOf, PageStep, Reading, Record, Recorded, RecordedOperation, RefusedStep, Replacement, Run,
+    Sink, SyncEvent, SyncInput, SyncRun, Traced, ValueRef, Values,
 };
 
 use elections::{deletion, election, elector, prepare};
@@ -52,6 +53,7 @@ use entry::{Entry, part};
 use fencing::{fencing_input, layout_snapshot, rejection};
 use pages::{listing, sync};
 use scans::{pull, scan};
+use store::MemoryStore;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 // The indices of the entries of `valid_trace`.
@@ -87,22 +89,13 @@ fn value(time: u64) -> Accepted<Row> {
 
 /// Returns the record of a replica's step, and the resulting row.
 fn step(cell: &Cell<Row>, request: &Request<Row>, position: u64, durable: u64) -> (Entry, Cell<Row>) {
-    let stored = StoredRow { cell: cell.clone(), watermark: Stamp::ZERO, gate: GateState::default() };
-    let knowledge = knowledge();
-    let fencing = fencing_input(&knowledge, knowledge.view(Partition(5)));
-    let context = RowContext {
-        admitted: fencing.footing.admit::<Sound>(Partition(5), fencing.asked).unwrap(),
-        shown: fencing,
-        key: b"nphotos",
-        gate_key: None,
-        now_us: 1000,
-        skew_us: 1000,
-    };
-    let served = serve_row::<Row, Sound>(&context.admitted, &stored, context.now_us, context.skew_us, request);
-    let encoded = postcard::to_vec(&RowStep::from_served(context, &stored, request, &served)).unwrap();
-    let replacement = served.changed.as_ref().map_or(Replacement::AsItWas, |_| Replacement::Replaced(position));
-    let entry = Entry::Step(postcard::from_bytes(&encoded).unwrap(), RowCommit { kept: replacement, durable });
-    (entry, served.changed.unwrap_or(stored.cell))
+    let key = b"nphotos".to_vec();
+    let mut store = MemoryStore::new(key.clone());
+    store.rows.insert(key.clone(), cell.clone());
+    store.next_position = position;
+    store.durable = durable;
+    let entry = store.serve(None, Operation::Row(request));
+    (entry, store.rows[&key].clone())
 }
 
 fn knowledge() -> Knowledge {
@@ -228,15 +221,18 @@ fn trace_truncated_at_any_byte_has_no_divergence() {
 
 #[test]
 fn forged_reply_is_reported_with_location_and_description() {
-    let text = forged_report(|entries| entries[STEP_READ].step().0.reply = Reply::Accept);
+    let text = forged_report(|entries| {
+        let served = entries[STEP_READ].replica().outcome.as_mut().unwrap();
+        served.reply = replica_step::Reply::Row(Reply::Accept, Gate::Open);
+    });
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(
         lines[0],
         "0000000000000001-0000000001.trace, record 3: the replica of row `nphotos` in partition 5 at node 0000000000000001"
     );
-    assert_contains(lines[1], &["input     read (Metadata) when it held the name of a bucket", "under 3.0007"]);
+    assert_contains(lines[1], &["input     read (Metadata)", "the row: the name of a bucket", "under 3.0007"]);
     assert_contains(lines[2], &["expected  holds the name of a bucket of operation 09090909 under 3.0007"]);
-    assert_eq!(lines[3], "  recorded  accepted; the row then: as it was");
+    assert_eq!(lines[3], "  recorded  accepted; no change");
 }
 
 #[test]
@@ -248,10 +244,13 @@ fn row_changed_between_two_steps_is_reported() {
 
 #[test]
 fn unstored_or_spurious_row_change_is_reported() {
-    let text = forged_report(|entries| entries[STEP_LATER].step().1.kept = Replacement::AsItWas);
-    assert_contains(&text, &["expected  a change of the row to the name of a bucket", "recorded  none"]);
-    let text = forged_report(|entries| entries[STEP_READ].step().1.kept = Replacement::Replaced(12));
-    assert_contains(&text, &["expected  no change of the row"]);
+    let text = forged_report(|entries| entries[STEP_LATER].replica().commit.kept = Replacement::AsItWas);
+    assert_contains(
+        &text,
+        &["expected  a stored change: accepted; the row then: the name of a bucket", "recorded  none"],
+    );
+    let text = forged_report(|entries| entries[STEP_READ].replica().commit.kept = Replacement::Replaced(12));
+    assert_contains(&text, &["expected  no change of a row"]);
 }
 
 #[test]
@@ -394,7 +393,8 @@ fn malformed_trace_is_rejected_without_panic() {
     let text = forged_report(|entries| {
         let dangling = ValueRef { value: 9, whole: true };
         let accepted = value(3);
-        entries[STEP_READ].step().0.request = Request::Write(trace::accepted(&accepted, &mut |_| dangling));
+        let request = Request::Write(trace::accepted(&accepted, &mut |_| dangling));
+        entries[STEP_READ].replica().operation = RecordedOperation::Row(request);
     });
     assert_contains(&text, &["every value that a record mentions must be in it"]);
 }

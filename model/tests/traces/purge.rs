@@ -70,7 +70,7 @@ fn lifecycle() -> Vec<Entry> {
     let (write, cell) = step(&Cell::default(), &Request::Write(value(3)), 10, 0);
     let (deleted, _) = step(&cell, &Request::Write(deletion), 11, 10);
     let (mut read_after_purge, cell) = step(&Cell::default(), &Request::Read(Fetch::Metadata), 0, 12);
-    read_after_purge.step().0.watermark = stamp(5);
+    *read_after_purge.watermark() = stamp(5);
     let mut pulled = pull(&cell);
     let page = pulled.page();
     page.cells.clear();
@@ -144,7 +144,7 @@ fn purge_without_all_replicas_is_reported() {
 
 #[test]
 fn decreasing_watermark_is_reported() {
-    let text = forged_report_of(lifecycle(), |entries| entries[READ_AFTER_PURGE].step().0.watermark = stamp(4));
+    let text = forged_report_of(lifecycle(), |entries| *entries[READ_AFTER_PURGE].watermark() = stamp(4));
     assert_contains(&text, &["record 7: the replica", "a purge watermark of at least 5.0007", "recorded  4.0007"]);
     let text = forged_report_of(lifecycle(), |entries| entries[RAISED].raised().watermark = stamp(4));
     assert_contains(&text, &["record 8: the purge watermark of partition 5", "expected  at least 5.0007"]);
@@ -179,12 +179,15 @@ fn new_owner_serving_before_its_watermark_is_raised_is_reported() {
         written_at: 21,
     }));
     newer.learn(third).unwrap();
-    let (mut read, _) = step(&Cell::default(), &Request::Read(Fetch::Metadata), 0, 22);
-    let served = read.step().0;
-    served.shown = fencing_input(&newer, view(1, 3));
-    served.shown.known_at = 21;
-    served.shown.opened = Some(Openness { synced: LayoutVersion(1), raised: LayoutVersion(3) });
-    (served.view, served.entered, served.watermark) = (view(1, 3), LayoutVersion(3), stamp(7));
+    let mut store = MemoryStore::new(b"nphotos".to_vec());
+    store.fencing = FencingInput {
+        known_at: 21,
+        opened: Some(Openness { synced: LayoutVersion(1), raised: LayoutVersion(3) }),
+        ..fencing_input(&newer, view(1, 3))
+    };
+    store.durable = 22;
+    let mut read = store.serve(None, Operation::Row(&Request::Read(Fetch::Metadata)));
+    *read.watermark() = stamp(7);
     let entries = vec![header(1, 0), snapshot, learned, raised(3), read];
     let text = forged_report_of(entries, |entries| _ = entries.remove(3));
     assert_contains(&text, &["record 3: the replica", "expected  no reply before a sync raised the purge watermark"]);

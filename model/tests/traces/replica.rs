@@ -2,25 +2,21 @@
 //!
 //! `docs/design/replica-step.md` describes the step.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use trellis_spec::flaw::Sound;
 use trellis_spec::gate::{Gate, GateState};
-use trellis_spec::local::Ledger;
-use trellis_spec::register::{Accepted, Cell, Content, Fetch, OpId, Request};
-use trellis_spec::replica::{
-    self, Clock, Fencing, GateRef, Loaded, Openness, Operation, Reply, RowRef, Served, Store, Target, VersionPage,
-};
-use trellis_spec::row::{self, Address, Body, BucketId, Object, Row, RowKey, VersionedKey};
-use trellis_spec::shard::{Fence, Header, KeySpan, ShardId};
+use trellis_spec::register::{Accepted, Content, Fetch, OpId, Request};
+use trellis_spec::replica::{Operation, Reply, Served};
+use trellis_spec::row::{self, Address, Body, BucketId, Object, Row, VersionedKey};
+use trellis_spec::shard::{Fence, Header, KeySpan};
 use trellis_spec::stamp::Stamp;
-use trellis_spec::trace::{Load, RecordingStore, Replacement, ValueRef};
-use trellis_spec::version::{self, Response, RowId, Version, VersionId, Window};
+use trellis_spec::trace::{Load, Replacement, ValueRef};
+use trellis_spec::version::{self, Response, RowId, Version, VersionId};
 
 use super::entry::Entry;
-use super::fencing::{PARTITION, fencing_input, layout_snapshot};
-use super::{assert_contains, forged_report_of, header, knowledge, replay_single, stamp};
+use super::fencing::layout_snapshot;
+use super::store::MemoryStore;
+use super::{assert_contains, forged_report_of, header, replay_single, stamp};
 
 const BUCKET: BucketId = BucketId([1; 16]);
 const ENABLED: GateState = GateState { gate: Gate::Enabled, ballot: Stamp::new(1, 1) };
@@ -30,127 +26,27 @@ const READ: usize = 4;
 const REPORT: usize = 5;
 const STALE_MAP: usize = 6;
 
-/// The rows of one key whose current row always agrees with its versions.
-#[derive(Default)]
-struct MemoryKey {
-    rows: BTreeMap<RowKey, Cell<Row>>,
-    position: u64,
-}
-
-fn row_key(row: RowRef) -> RowKey {
-    let key = VersionedKey { bucket: BUCKET, shard: 0, key: b"key".to_vec() };
-    match row {
-        RowRef::Target => key.row(RowId::Current).key,
-        RowRef::OfKey(row) => key.row(row).key,
-    }
-}
-
 fn fence(version: u64) -> Fence {
     Fence { bucket: BUCKET, shard: BUCKET, version, stable: KeySpan::EMPTY, end: None }
 }
 
-impl Store for MemoryKey {
-    type Value = Row;
-    type Payload = Object;
-
-    fn version_of(&self, value: Row) -> Option<Version<Object>> {
-        value.into_version()
-    }
-
-    fn value_of(&self, version: Version<Object>) -> Row {
-        Row::from_version(version, Row::Object)
-    }
-
-    fn row_key(&self, row: RowRef) -> Cow<'_, [u8]> {
-        Cow::Owned(row_key(row))
-    }
-
-    fn openness(&mut self) -> Loaded<Openness> {
-        let knowledge = knowledge();
-        Ok(fencing_input(&knowledge, knowledge.view(PARTITION)).opened.unwrap())
-    }
-
-    fn watermark(&mut self) -> Loaded<Stamp> {
-        Ok(Stamp::ZERO)
-    }
-
-    fn fence(&mut self, _: ShardId) -> Loaded<Option<Fence>> {
-        Ok(Some(fence(2)))
-    }
-
-    fn gate(&mut self, _: GateRef) -> Loaded<GateState> {
-        Ok(ENABLED)
-    }
-
-    fn row(&mut self, row: RowRef, _: Fetch) -> Loaded<Cell<Row>> {
-        Ok(self.rows.get(&row_key(row)).cloned().unwrap_or_default())
-    }
-
-    fn mark(&mut self) -> Loaded<bool> {
-        Ok(false)
-    }
-
-    fn newest_version(&mut self, _: Stamp, _: Option<Stamp>) -> Loaded<Option<(Stamp, Cell<Row>)>> {
-        unreachable!("the key has no mark")
-    }
-
-    fn window(&mut self, _: Window) -> Loaded<VersionPage<Row>> {
-        unreachable!("no request is a scan")
-    }
-
-    fn ceiling(&mut self, _: RowRef) -> Loaded<Stamp> {
-        unreachable!("no row is corrupt")
-    }
-
-    fn is_sole_replica(&mut self) -> bool {
-        false
-    }
-
-    fn clock(&mut self) -> Clock {
-        Clock { now_us: 1000, skew_us: 1000, due_ms: 1 }
-    }
-
-    fn ledger(&self) -> Option<&Ledger> {
-        None
-    }
-
-    fn ledger_ms(&mut self) -> u64 {
-        0
-    }
-}
+/// A versioned key in a shard.
+struct MemoryKey(MemoryStore);
 
 impl MemoryKey {
+    fn new() -> Self {
+        let key = VersionedKey { bucket: BUCKET, shard: 0, key: b"key".to_vec() };
+        let mut store = MemoryStore::new(key.row(RowId::Current).key);
+        store.fence = Some(fence(2));
+        store.gate_key = Some(Address::gate(BUCKET, 0).key);
+        store.gate = ENABLED;
+        MemoryKey(store)
+    }
+
     /// Serves a request under this version of the shard map, and returns its record.
     fn serve(&mut self, map_version: u64, operation: Operation<'_, Row, Object>) -> Entry {
-        let knowledge = knowledge();
-        let key = row_key(RowRef::Target);
-        let input = fencing_input(&knowledge, knowledge.view(PARTITION));
         let header = Header { fence: fence(map_version), watermark: Stamp::ZERO, gate: ENABLED };
-        let request = replica::Request {
-            fencing: Fencing {
-                partition: PARTITION,
-                state: input.footing,
-                local_newest: input.newest,
-                view: input.asked,
-                sender_newest: input.newest,
-                needs_watermark: true,
-            },
-            header: Some(&header),
-            target: Target::of_row(&key),
-            operation,
-        };
-        let mut store = RecordingStore::new(self, true);
-        let outcome = replica::serve::<_, Sound>(&mut store, &request);
-        let gate_key = Address::gate(BUCKET, 0).key;
-        let mut record = store.finish(0, (&key, Some(&gate_key)), &request, &outcome).unwrap();
-        record.commit.durable = self.position;
-        if let Some(transaction) = outcome.ok().and_then(|served| served.transaction) {
-            let changes = transaction.changes.as_slice().iter();
-            (self.rows).extend(changes.map(|change| (row_key(change.row), change.after.clone())));
-            self.position += 1;
-            record.commit.kept = Replacement::Replaced(self.position);
-        }
-        Entry::Replica(Box::new(record))
+        self.0.serve(Some(&header), operation)
     }
 
     fn put(&mut self, time: u8) -> Entry {
@@ -180,7 +76,7 @@ impl MemoryKey {
 
 /// Two PUTs, a read, a local read, and a read under an outdated shard map.
 fn valid_trace() -> Vec<Entry> {
-    let mut key = MemoryKey::default();
+    let mut key = MemoryKey::new();
     let mut entries = vec![header(1, 0), layout_snapshot(), key.put(3), key.put(4), key.read(2)];
     entries.extend([key.serve(2, Operation::Report(Fetch::Metadata)), key.read(1)]);
     entries
@@ -231,7 +127,7 @@ fn request_served_under_an_outdated_map_is_reported() {
 
 #[test]
 fn lost_version_is_reported() {
-    let mut key = MemoryKey::default();
+    let mut key = MemoryKey::new();
     key.put(3);
     let text = forged_report(|entries| entries[READ] = key.read(2));
     assert_contains(&text, &["record 4", "expected  on the row as it was left"]);

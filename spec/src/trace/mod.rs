@@ -29,13 +29,9 @@ mod values;
 
 use serde::{Deserialize, Serialize};
 
-use crate::gate::GateState;
-use crate::layout::{Admitted, LayoutVersion, Partition, View};
-use crate::peer::StoredRow;
+use crate::layout::{LayoutVersion, Partition};
 use crate::quorum::NodeId;
-use crate::register::{Cell, Reply, Request, Served};
-use crate::row::{Row, RowKey};
-use crate::stamp::Stamp;
+use crate::row::RowKey;
 
 pub use attempt::{AttemptKind, AttemptRun, Event, Guarded, Input, Outcome, Traced};
 pub use blocks::{DeleteStep, PlaceRun, PullEvent, PullRun, Release, ReleaseStep, StoreRun, UploadVerdictStep};
@@ -51,24 +47,22 @@ pub use purge::{PurgeContext, PurgeDecision, PurgeDecisionStep, PurgedRow, Raise
 pub use recorder::{Recorded, RecordsInput, Run, Sink};
 pub use replica::{Load, RecordedOperation, RecordingStore, ReplicaRecord, key_request};
 pub use scans::{PageOf, PageStep, Reading};
-pub use values::{Borrowed, ValueRef, Values, accepted, cell, conditional, content, input, reply, request, step};
+pub use values::{ValueRef, Values, accepted, cell, conditional, content, input, reply, request, step};
 
 pub use crate::block::{PlacingStatus, StoreEvent};
 pub use crate::gate::DeletionInput;
 pub use crate::replica::Openness;
 
 /// The first bytes of a trace file. The last byte is the format version.
-pub const MAGIC: [u8; 8] = *b"TRELTRC\x08";
+pub const MAGIC: [u8; 8] = *b"TRELTRC\x09";
 
-/// One entry of a trace. Each [`Record::Row`] is followed by its [`RowCommit`].
+/// One entry of a trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Record<S = RowStep> {
+pub enum Record {
     /// The first record of every part of a trace.
     Opened(Opened),
     /// This many records were dropped here, because the recorder fell behind or could not write.
     Lost(u64),
-    /// A replica applied the rule to a row. Since version 8, nodes write a [`ReplicaRecord`] instead.
-    Row(S),
     /// A coordinator ran an attempt.
     Attempt(AttemptRun),
     /// The node shut down cleanly, so no record is missing at the end.
@@ -136,43 +130,7 @@ pub struct Opened {
     pub part: u32,
 }
 
-/// One step of [`serve_row`](crate::peer::serve_row). It is recorded before the driver continues, so it can borrow its
-/// keys and values.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RowStep<K = RowKey, T = Values> {
-    /// The partition of the row.
-    pub partition: Partition,
-    /// The layout at which the node entered the partition.
-    pub entered: LayoutVersion,
-    /// The view under which the request was admitted.
-    pub view: View,
-    /// The inputs of epoch fencing.
-    pub shown: FencingInput,
-    /// The row's key.
-    pub key: K,
-    /// The [gate](crate::gate) that the request named.
-    pub gate_key: Option<K>,
-    /// The row's state before the step.
-    pub cell: Cell<ValueRef>,
-    /// The partition's purge watermark.
-    pub watermark: Stamp,
-    /// The gate as it was stored.
-    pub gate: GateState,
-    /// The replica's clock.
-    pub now_us: u64,
-    /// How far a new stamp may be ahead of that clock.
-    pub skew_us: u64,
-    /// The request.
-    pub request: Request<ValueRef>,
-    /// The reply that the rule produced.
-    pub reply: Reply<ValueRef>,
-    /// The row's new state, if it changes.
-    pub changed: Option<Cell<ValueRef>>,
-    /// The values that the record refers to.
-    pub values: T,
-}
-
-/// The storage result of a [`RowStep`].
+/// The storage result of a [`ReplicaRecord`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowCommit {
     /// Whether the change was stored.
@@ -190,52 +148,4 @@ pub enum Replacement {
     Replaced(u64),
     /// The store rejected the change, and no reply was sent.
     NotTaken,
-}
-
-/// The context in which a replica served a request for a row.
-#[derive(Clone, Copy, Debug)]
-pub struct RowContext<'a> {
-    /// The result of epoch fencing.
-    pub admitted: Admitted,
-    /// The inputs of epoch fencing.
-    pub shown: FencingInput,
-    /// The row's key.
-    pub key: &'a [u8],
-    /// The gate that the request named.
-    pub gate_key: Option<&'a [u8]>,
-    /// The replica's clock.
-    pub now_us: u64,
-    /// How far a new stamp may be ahead of that clock.
-    pub skew_us: u64,
-}
-
-impl<'a> RowStep<&'a [u8], Borrowed<'a>> {
-    /// Records a step that the replica has just taken.
-    pub fn from_served(
-        context: RowContext<'a>,
-        stored: &'a StoredRow<Row>,
-        original: &'a Request<Row>,
-        served: &'a Served<Row>,
-    ) -> Self {
-        let mut values = Borrowed::default();
-        let mut intern = |row: &'a Row| values.intern(row);
-        let changed = served.changed.as_ref();
-        RowStep {
-            partition: context.admitted.partition(),
-            entered: context.admitted.entered(),
-            view: context.admitted.view(),
-            shown: context.shown,
-            key: context.key,
-            gate_key: context.gate_key,
-            cell: cell(&stored.cell, &mut intern),
-            watermark: stored.watermark,
-            gate: stored.gate,
-            now_us: context.now_us,
-            skew_us: context.skew_us,
-            request: request(original, &mut intern),
-            reply: reply(&served.reply, &mut intern),
-            changed: changed.map(|changed| cell(changed, &mut intern)),
-            values,
-        }
-    }
 }

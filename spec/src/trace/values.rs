@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::register::{Accepted, Cell, ConditionalOutcome, Content, Input, Reply, Request, RoundRequest, Step, Value};
 use crate::row::{Blob, Row};
@@ -32,7 +32,7 @@ impl Values {
             self.0.push(row.head());
             self.0.len() - 1
         });
-        value_ref(value, row)
+        ValueRef { value: u32::try_from(value).unwrap_or(u32::MAX), whole: row.is_whole() }
     }
 
     /// Resolves a reference; `None` if it is out of range. If the inline body was present, an empty one stands in for
@@ -44,41 +44,6 @@ impl Values {
         }
         Some(row)
     }
-}
-
-/// Like [`Values`], but borrows its rows. It is serialised in the same format.
-#[derive(Clone, Debug, Default)]
-pub struct Borrowed<'a>(Vec<&'a Row>);
-
-impl<'a> Borrowed<'a> {
-    /// Returns a reference to `row`, and adds the row if it is new.
-    pub fn intern(&mut self, row: &'a Row) -> ValueRef {
-        let existing = self.0.iter().position(|recorded| recorded.has_same_head(row));
-        let value = existing.unwrap_or_else(|| {
-            self.0.push(row);
-            self.0.len() - 1
-        });
-        value_ref(value, row)
-    }
-}
-
-impl Serialize for Borrowed<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(|row| Head(row)))
-    }
-}
-
-/// A row that is serialised without its inline body.
-struct Head<'a>(&'a Row);
-
-impl Serialize for Head<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.0.has_body() { self.0.head().serialize(serializer) } else { self.0.serialize(serializer) }
-    }
-}
-
-fn value_ref(value: usize, row: &Row) -> ValueRef {
-    ValueRef { value: u32::try_from(value).unwrap_or(u32::MAX), whole: row.is_whole() }
 }
 
 /// Maps the value in a [`Content`] with `replace`.

@@ -51,9 +51,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Replays epoch fencing, and compares its decision with `recorded`. Returns the proof of admission, if there is
-    /// one.
-    pub(crate) fn replay(&self, layouts: &Layouts, recorded: Decision) -> Result<Option<Admitted>, Mismatch> {
+    /// Replays epoch fencing, and compares its decision with `recorded`.
+    pub(crate) fn replay(&self, layouts: &Layouts, recorded: Decision) -> Result<(), Mismatch> {
         let snapshot = layouts.snapshot_at(self.input.known_at);
         if let Some(snapshot) = snapshot {
             self.check_against_snapshot(snapshot)?;
@@ -74,7 +73,7 @@ impl<'a> Request<'a> {
         if expected != recorded {
             return Err(self.mismatch(&describe_decision(&expected), &describe_decision(&recorded)));
         }
-        Ok(admitted.ok())
+        Ok(())
     }
 
     fn evaluate(&self) -> Result<Admitted, Refusal> {

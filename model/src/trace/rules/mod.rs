@@ -7,6 +7,5 @@ pub(super) mod layouts;
 pub(super) mod purge;
 pub(super) mod replica;
 mod replica_text;
-pub(super) mod row_step;
 pub(super) mod rows;
 pub(super) mod scans;
