@@ -9,14 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use trellis_model::claim::transcript::for_nodes;
 use trellis_verification::cluster::{self, CLOCK_SKEW_VARIABLE, Harness, Launch, Shape, Traces, namespace};
 use trellis_verification::history::file;
 use trellis_verification::interruption::until_interrupted;
 use trellis_verification::workload::experiment::{Experiment, WorkloadSpec};
 use trellis_verification::workload::nemesis::{Capabilities, Fault, Schedule, harness};
 use trellis_verification::workload::operator::Operator;
-use trellis_verification::workload::replay::ScenarioRunner;
 use trellis_verification::workload::seeded::{BUG_VARIABLE, BUGS, Bug, BugSearch, TABLE_HEADER};
 use trellis_verification::workload::{Outcome, buckets, chain, mixed, race};
 
@@ -47,12 +45,6 @@ enum Workload {
     Mixed,
     /// Buckets are deleted while other clients write to them.
     Buckets,
-    /// Replay a scenario that `trellis-model` saved: the same operations, message losses and crashes in the same order,
-    /// as far as opening and closing connections can reproduce them.
-    Scenario {
-        /// The scenario file.
-        file: PathBuf,
-    },
     /// Show which seeded bugs are detected, by enabling one at a time in the nodes of a test build.
     ///
     /// The exit code is 0 if every bug that process tests are known to detect was detected, and the run without a bug
@@ -187,7 +179,6 @@ async fn run(arguments: &Arguments) -> Result<Outcome, Error> {
     let seed = common.seed.unwrap_or_else(|| fastrand::u64(0..1_000_000));
     let work = match &arguments.workload {
         Workload::Seeded(seeded) => return search_for_bugs(seeded, common.resolve_binary()?, seed).await,
-        Workload::Scenario { file } => return replay_scenario(file, common).await,
         Workload::Race | Workload::Chain | Workload::Mixed | Workload::Buckets => {
             workload_spec(&arguments.workload, common, seed)
         }
@@ -200,18 +191,6 @@ async fn run(arguments: &Arguments) -> Result<Outcome, Error> {
         file::write(path, &outcome.history)?;
     }
     Ok(outcome)
-}
-
-async fn replay_scenario(file: &Path, common: &CommonOptions) -> Result<Outcome, Error> {
-    let parsed = std::fs::read(file).and_then(|saved| for_nodes(&saved));
-    let (_, plan) = parsed.map_err(|error| format!("the scenario {}: {error}", file.display()))?;
-    let temporary = tempfile::tempdir()?;
-    let runner = ScenarioRunner {
-        binary: common.resolve_binary()?,
-        directory: common.directory.clone().unwrap_or_else(|| temporary.path().to_owned()),
-        environment: Vec::new(),
-    };
-    Ok(runner.run(&plan).await?)
 }
 
 async fn run_with_faults(
@@ -297,7 +276,7 @@ fn workload_spec(workload: &Workload, common: &CommonOptions, seed: u64) -> Work
         Workload::Race => WorkloadSpec::Race(race::Race { clients: clients.unwrap_or(64), keys: keys.unwrap_or(100) }),
         Workload::Chain => WorkloadSpec::Chain(chain::Chain { clients: clients.unwrap_or(16), duration }),
         Workload::Buckets => WorkloadSpec::Buckets(buckets::Buckets { clients: clients.unwrap_or(8), duration, seed }),
-        Workload::Mixed | Workload::Seeded(_) | Workload::Scenario { .. } => WorkloadSpec::Mixed(mixed::Mixed {
+        Workload::Mixed | Workload::Seeded(_) => WorkloadSpec::Mixed(mixed::Mixed {
             clients: clients.unwrap_or(16),
             keys: keys.unwrap_or(8),
             duration,

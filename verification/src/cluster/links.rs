@@ -132,8 +132,6 @@ impl Links {
     }
 }
 
-impl Shared {}
-
 async fn accept(shared: Arc<Shared>, listener: TcpListener, to: usize, target: SocketAddr) {
     let mut connections = JoinSet::new();
     while let Ok((incoming, source_address)) = listener.accept().await {

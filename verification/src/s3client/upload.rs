@@ -1,4 +1,4 @@
-//! Copies, and multipart uploads.
+//! Multipart uploads.
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
@@ -13,14 +13,6 @@ pub const PART_MIN_BYTES: usize = 5 << 20;
 const PART_ATTEMPTS_MAX: usize = 5;
 
 impl Session {
-    /// Copies an object within the bucket. `value` is its known ETag.
-    pub async fn copy(&mut self, from: &str, key: &str, value: String) -> Outcome {
-        let from = format!("/{}/{from}", self.target.bucket);
-        let request = self.request(Method::PUT, key).with_header("x-amz-copy-source", from);
-        let action = Action::Put { key: key.to_owned(), value, condition: Condition::Always };
-        self.write(action, &request).await.0
-    }
-
     /// Performs a multipart upload. Only its completion is recorded in the history, because that creates the object.
     /// The value is the multipart ETag: the MD5 of the parts' MD5s, followed by the number of parts.
     pub async fn upload(&mut self, key: &str, parts: &[Bytes], condition: Condition) -> Outcome {

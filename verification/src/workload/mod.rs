@@ -20,7 +20,6 @@ pub mod mixed;
 pub mod nemesis;
 pub mod operator;
 pub mod race;
-pub mod replay;
 pub mod seeded;
 
 use std::fmt::{self, Display, Formatter};

@@ -12,7 +12,6 @@ use std::time::Duration;
 use fastrand::Rng;
 use serde_json::Value;
 use tokio::sync::oneshot::Receiver;
-use trellis_cluster::folder::read_name;
 
 use crate::clock::Clock;
 use crate::cluster::{Replaced, command};
@@ -123,56 +122,6 @@ impl Operator {
     async fn assign(&self, via: u16, id: &str, zone: &str) -> Option<()> {
         let assign = ["layout", "assign", id, "--zone", zone, "--capacity", CAPACITY];
         self.run(via, &assign).await.map(|_| ())
-    }
-
-    /// Applies a layout in which exactly the `storage_nodes` have roles, and each stores everything.
-    pub(super) async fn apply_layout(&self, via: u16, storage_nodes: &[u16]) -> Option<()> {
-        self.stage(via, storage_nodes).await?;
-        self.run(via, &["layout", "apply"]).await.map(|_| ())
-    }
-
-    /// Like [`Self::apply_layout`], but forces the layout and declares the `lost` nodes lost.
-    pub(super) async fn force(&self, via: u16, storage_nodes: &[u16], lost: &[u16]) -> Option<()> {
-        self.stage(via, storage_nodes).await?;
-        let mut force = vec!["layout".to_owned(), "force".to_owned()];
-        force.extend(["--epoch", "1", "--allow-recently-seen", "--json"].map(str::to_owned));
-        for node in lost {
-            force.extend(["--lost".to_owned(), self.id(*node)?]);
-        }
-        let output: Value = serde_json::from_str(&self.run(via, &as_strs(&force)).await?).ok()?;
-        let version = output["preview"]["version"].as_u64()?;
-        force.extend(["--yes-lose-data".to_owned(), "--version".to_owned(), version.to_string()]);
-        self.run(via, &as_strs(&force)).await.map(|_| ())
-    }
-
-    /// Proposes a layout that only sets a tag on the first node. Returns the version under which it was elected.
-    pub(super) async fn propose_tag(&self, via: u16, tag: &str) -> Option<u64> {
-        self.run(via, &["layout", "assign", &self.id(1)?, "--tag", tag]).await?;
-        let applied: Value = serde_json::from_str(&self.run(via, &["layout", "apply", "--json"]).await?).ok()?;
-        applied["version"].as_u64()
-    }
-
-    /// A node's ID, read from its data directory, so the node need not be running.
-    fn id(&self, node: u16) -> Option<String> {
-        let name = read_name(&self.directory.join(format!("node-{node}"))).ok()?;
-        Some(name.to_string())
-    }
-
-    /// Stages the changes for [`Self::apply_layout`] at a node.
-    async fn stage(&self, via: u16, storage_nodes: &[u16]) -> Option<()> {
-        self.run(via, &["layout", "revert"]).await?;
-        let nodes = self.nodes_of(&self.show(via).await?);
-        for node in 1..=self.nodes {
-            let id = self.id(node)?;
-            let has_role = nodes.iter().any(|listed| listed.has_role && listed.id == id);
-            let zone = format!("zone-{node}");
-            match (has_role, storage_nodes.contains(&node)) {
-                (false, true) => self.assign(via, &id, &zone).await?,
-                (true, false) => self.run(via, &["layout", "remove", &id]).await.map(|_| ())?,
-                (true, true) | (false, false) => {}
-            }
-        }
-        self.stage_replication(via, storage_nodes.len(), "1").await
     }
 
     /// Stages a replication factor and a zone redundancy.
@@ -311,10 +260,6 @@ impl Operator {
         let output = output.await.ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     }
-}
-
-fn as_strs(arguments: &[String]) -> Vec<&str> {
-    arguments.iter().map(String::as_str).collect()
 }
 
 /// The IDs of the connected nodes in a status report.

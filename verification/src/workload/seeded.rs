@@ -4,17 +4,15 @@
 //! expose it are then repeated until one reports a violation or the time limit expires.
 
 use std::fmt::{self, Display, Formatter};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trellis_model::claim::transcript::for_nodes;
 use trellis_model::trace;
 
 use super::experiment::{Experiment, ExperimentError, NO_LAYOUT_CHANGED, WorkloadSpec};
 use super::nemesis::{Fault, Schedule, harness};
 use super::operator::Operator;
-use super::replay::ScenarioRunner;
 use super::{Outcome, buckets, chain, mixed, race};
 use crate::clock::Clock;
 use crate::cluster::{Launch, Shape, Traces};
@@ -72,23 +70,14 @@ pub struct Bug {
 enum Detector {
     /// Random runs on real processes, within a minute or two.
     Processes,
-    /// A replay of the model's counterexample on real processes.
-    Scenario,
     /// Only other tools, because the conditions for the bug rarely coincide in real time.
     Others,
 }
 
 use RunKind::{Buckets, Chain, Clocks, Copies, Crashes, Cuts, Layouts, Mixed, Race, Sleepers};
 
-/// The directory of the model's counterexamples, which are named after their bugs.
-const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../model/scenarios");
-
 const fn bug(name: &'static str, run_kinds: &'static [RunKind], guard: &'static str) -> Bug {
     Bug { name, guard, run_kinds, detector: Detector::Processes }
-}
-
-const fn scenario_bug(name: &'static str, guard: &'static str) -> Bug {
-    Bug { detector: Detector::Scenario, ..bug(name, &[], guard) }
 }
 
 const fn rare_bug(name: &'static str, run_kinds: &'static [RunKind], guard: &'static str) -> Bug {
@@ -96,7 +85,7 @@ const fn rare_bug(name: &'static str, run_kinds: &'static [RunKind], guard: &'st
 }
 
 /// All seeded bugs that runs on real processes search for.
-pub const BUGS: [Bug; 33] = [
+pub const BUGS: [Bug; 32] = [
     bug("write-below-quorum", &[Mixed], "a write is acknowledged by a majority"),
     bug("read-below-quorum", &[Mixed], "a read queries a majority"),
     bug("no-write-back", &[Mixed], "a read writes back a value that is not on a majority"),
@@ -112,7 +101,6 @@ pub const BUGS: [Bug; 33] = [
     ),
     bug("repeats-replaced-proposal", &[Chain, Mixed], "a value that was read and replaced is not proposed again"),
     bug("goes-back", &[Mixed], "a replica never goes back to an older value"),
-    scenario_bug("filter-before-merge", "pages are merged before tombstones are left out"),
     bug("listing-from-one", &[Cuts], "a page comes from a majority"),
     bug("gate-unchecked", &[Buckets], "a closed gate rejects writes"),
     rare_bug("no-view-on-requests", &[Sleepers, Layouts], "a request carries its view"),
@@ -168,15 +156,9 @@ impl BugSearch {
         let mut detection = None;
         while detection.is_none() && (runs == 0 || clock.elapsed() < self.limit) {
             let environment = vec![(BUG_VARIABLE.to_owned(), bug.name.to_owned())];
-            let (kind, violation) = match bug.detector {
-                Detector::Scenario => ("scenario".to_owned(), self.replay(bug.name, environment).await?),
-                Detector::Processes | Detector::Others => {
-                    let run_kind = bug.run_kinds[runs as usize % bug.run_kinds.len()];
-                    let kind = format!("{run_kind:?}").to_lowercase();
-                    (kind, self.run(run_kind, environment, runs).await?)
-                }
-            };
-            detection = violation.map(|description| (kind, description));
+            let run_kind = bug.run_kinds[runs as usize % bug.run_kinds.len()];
+            let violation = self.run(run_kind, environment, runs).await?;
+            detection = violation.map(|description| (format!("{run_kind:?}").to_lowercase(), description));
             runs += 1;
         }
         Ok(BugResult { bug, detection, elapsed: clock.elapsed(), runs })
@@ -209,16 +191,6 @@ impl BugSearch {
         let files: Vec<_> = trace::read_directory(&traces.directory)?.collect::<Result<_, _>>()?;
         let divergence = trace::replay(files).divergence;
         Ok(divergence.map(|divergence| abbreviate(&format!("the trace diverges in {}", divergence.wrong.machine))))
-    }
-
-    /// Replays the counterexample with this name on real processes.
-    async fn replay(&self, name: &str, environment: Vec<(String, String)>) -> std::io::Result<Option<String>> {
-        let file = Path::new(SCENARIOS).join(name).with_extension("json");
-        let (_, plan) = for_nodes(&std::fs::read(file)?)?;
-        let directory = tempfile::tempdir()?;
-        let replay =
-            ScenarioRunner { binary: self.binary.clone(), directory: directory.path().to_owned(), environment };
-        Ok(first_violation(replay.run(&plan).await))
     }
 
     fn experiment(&self, run_kind: RunKind, directory: PathBuf, seed: u64) -> Experiment {
