@@ -15,6 +15,7 @@ use trellis_locks::Mutex;
 use trellis_s3api::front::{BucketChange, ChangeLog};
 
 use crate::api::access::tokens::without_token_secret;
+use crate::api::dispatch::{Flag, Row};
 use crate::status::context::AdminContext;
 
 /// The header in which the CLI reports the user who ran it with `sudo`.
@@ -117,7 +118,7 @@ impl PortAudit {
 impl PendingRequest {
     /// Starts to track a request, unless it is a read.
     pub(crate) fn begin(via: Via, method: &Method, path: &str, body: &[u8]) -> Option<Self> {
-        if is_read(method, path) {
+        if method.is_safe() || Row::find(method, path).is_some_and(|row| row.has(Flag::Query)) {
             return None;
         }
         let segments: Vec<&str> = path.split('/').map(without_token_secret).collect();
@@ -179,22 +180,6 @@ impl Throttle {
         self.logged += 1;
         Some(std::mem::take(&mut self.omitted))
     }
-}
-
-/// Whether a request changes nothing. Some queries use POST, because they have a body.
-fn is_read(method: &Method, path: &str) -> bool {
-    let segments: Vec<&str> = path.trim_start_matches('/').split('/').collect();
-    let is_query = matches!(
-        segments[..],
-        ["v1", "buckets", _, "search"]
-            | ["v1", "buckets", _, "redundancy", "preview"]
-            | ["v1", "keys", "import", "check"]
-            | ["v1", "providers", _, "check"]
-            | ["v1", "cluster-secret", "preview"]
-            | ["v1", "layout", "check"]
-            | ["v1", "layout", "force", "preview"]
-    );
-    method.is_safe() || (is_query && method == Method::POST)
 }
 
 /// Hides the references to an access key that may be its secret, passed by mistake: those that were not found, and

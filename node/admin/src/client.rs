@@ -1,19 +1,21 @@
 //! A client for the admin socket of a node on this machine.
 
-use std::io;
+use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::{Method, Request, StatusCode, header};
+use hyper::{Method, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use trellis_env::{audit, boxed};
 
+use crate::api::to_json;
 use crate::audit::SUDO_USER_HEADER;
 use crate::error::AdminError;
 use crate::socket::{self, SOCKET_FILE};
@@ -59,6 +61,63 @@ pub enum ClientError {
     },
 }
 
+/// One of the [`routes`](crate::routes), with the values of its parameters.
+pub trait Route {
+    /// The body of the request, or `()` if it has none.
+    type Body;
+    type Response;
+    const METHOD: Method;
+    /// The path, with `{name}` in place of each parameter.
+    const PATH: &'static str;
+
+    /// The path with the percent-encoded values of the parameters.
+    fn path(&self) -> String;
+}
+
+/// An encoded request whose response is a `T`. It can be kept, and sent later.
+#[derive(Clone, PartialEq)]
+pub struct Request<T = IgnoredAny> {
+    pub method: Method,
+    pub path: String,
+    /// JSON, or empty if the route has no body.
+    pub body: Bytes,
+    timeout: Duration,
+    response: PhantomData<fn() -> T>,
+}
+
+impl<T> Request<T> {
+    pub fn new<R: Route<Body: Serialize, Response = T>>(route: R, body: &R::Body) -> Self {
+        let json = to_json(body);
+        let body = if json == to_json(&()) { Bytes::new() } else { json };
+        Request { method: R::METHOD, path: route.path(), body, timeout: RESPONSE_TIMEOUT, response: PhantomData }
+    }
+
+    /// Sets the timeout of a request that can take longer than others.
+    #[must_use]
+    pub fn within(self, timeout: Duration) -> Self {
+        Request { timeout, ..self }
+    }
+
+    /// Converts the request to the type that the requests of all routes can have.
+    pub fn ignoring_response(self) -> Request {
+        let Request { method, path, body, timeout, .. } = self;
+        Request { method, path, body, timeout, response: PhantomData }
+    }
+}
+
+/// Omits the body, which can contain a secret.
+impl<T> fmt::Debug for Request<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} {}", self.method, self.path)
+    }
+}
+
+/// Percent-encodes the value of a parameter. The names that the node does not decode have only the characters that stay.
+pub(crate) fn encode_segment(value: &str) -> impl fmt::Display {
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(value, ENCODED)
+}
+
 /// A connection to the admin API of a node.
 pub struct Client {
     data_dir: PathBuf,
@@ -96,59 +155,25 @@ impl Client {
         }
     }
 
-    /// Sends a GET request.
-    pub async fn get<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ClientError> {
-        self.request(Method::GET, path, Bytes::new()).await
+    /// Sends a request without a body.
+    pub async fn send<R>(&mut self, route: R) -> Result<R::Response, ClientError>
+    where
+        R: Route<Body = (), Response: DeserializeOwned>,
+    {
+        self.call(route, &()).await
     }
 
-    /// Sends a POST request with a JSON body.
-    pub async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &impl Serialize) -> Result<T, ClientError> {
-        self.post_within(RESPONSE_TIMEOUT, path, body).await
+    /// Sends a request with a body.
+    pub async fn call<R>(&mut self, route: R, body: &R::Body) -> Result<R::Response, ClientError>
+    where
+        R: Route<Body: Serialize, Response: DeserializeOwned>,
+    {
+        self.execute(&Request::new(route, body)).await
     }
 
-    /// Sends a POST request that can take longer than other requests.
-    pub async fn post_within<T: DeserializeOwned>(
-        &mut self,
-        timeout: Duration,
-        path: &str,
-        body: &impl Serialize,
-    ) -> Result<T, ClientError> {
-        let body = serde_json::to_vec(body).map_err(|error| response_error(self.data_dir.clone(), &error))?;
-        self.request_within(timeout, Method::POST, path, body.into()).await
-    }
-
-    /// Sends a DELETE request whose response has no content.
-    pub async fn delete(&mut self, path: &str) -> Result<(), ClientError> {
-        self.delete_for(path).await
-    }
-
-    /// Sends a DELETE request, and returns its response.
-    pub async fn delete_for<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ClientError> {
-        self.request(Method::DELETE, path, Bytes::new()).await
-    }
-
-    /// Sends a DELETE request that can take longer than other requests.
-    pub async fn delete_within(&mut self, timeout: Duration, path: &str) -> Result<(), ClientError> {
-        self.request_within(timeout, Method::DELETE, path, Bytes::new()).await
-    }
-
-    async fn request<T: DeserializeOwned>(
-        &mut self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<T, ClientError> {
-        self.request_within(RESPONSE_TIMEOUT, method, path, body).await
-    }
-
-    async fn request_within<T: DeserializeOwned>(
-        &mut self,
-        timeout: Duration,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<T, ClientError> {
-        let bytes = self.fetch(timeout, method, path, body).await?;
+    /// Sends a request that was encoded earlier.
+    pub async fn execute<T: DeserializeOwned>(&mut self, request: &Request<T>) -> Result<T, ClientError> {
+        let bytes = self.fetch(request.timeout, request.method.clone(), &request.path, request.body.clone()).await?;
         self.decode(&bytes)
     }
 
@@ -186,7 +211,7 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-        let mut request = Request::builder().method(method).uri(path).header(header::HOST, "node");
+        let mut request = hyper::Request::builder().method(method).uri(path).header(header::HOST, "node");
         if let Some(name) = audit::sudo_user() {
             request = request.header(SUDO_USER_HEADER, utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string());
         }

@@ -18,22 +18,48 @@ pub struct AdminError {
     pub message: String,
 }
 
-pub(crate) fn admin_error(status: StatusCode, message: String) -> AdminError {
-    let status = status.as_u16();
-    AdminError { status, message }
+impl AdminError {
+    pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
+        AdminError { status: status.as_u16(), message: message.into() }
+    }
+
+    /// The request is malformed (400).
+    pub fn invalid(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
+    }
+
+    /// The current state does not allow the request (409).
+    pub fn conflict(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, message)
+    }
+
+    /// The caller may not send the request (403).
+    pub fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, message)
+    }
+
+    /// The route or the resource does not exist (404).
+    pub fn not_found(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, message)
+    }
+
+    /// The request may succeed on retry (503).
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    }
 }
 
 impl From<KeyError> for AdminError {
     fn from(error: KeyError) -> Self {
         match error {
             KeyError::NoSuchKey(_) => {
-                admin_error(StatusCode::NOT_FOUND, format!("{error}; run `trellis key list` to see the existing keys"))
+                AdminError::not_found(format!("{error}; run `trellis key list` to see the existing keys"))
             }
             KeyError::OwnsBuckets(_) | KeyError::HasParent { .. } | KeyError::RenewedMeanwhile(_) => {
-                admin_error(StatusCode::CONFLICT, error.to_string())
+                AdminError::conflict(error.to_string())
             }
             KeyError::RenewalUnknown { .. } | KeyError::CreationUnknown { .. } => {
-                admin_error(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+                AdminError::unavailable(error.to_string())
             }
             KeyError::Store(error) => error.into(),
         }
@@ -43,9 +69,9 @@ impl From<KeyError> for AdminError {
 impl From<identity::IdentityError> for AdminError {
     fn from(error: identity::IdentityError) -> Self {
         match error {
-            identity::IdentityError::NotFound(message) => admin_error(StatusCode::NOT_FOUND, message),
-            identity::IdentityError::Invalid(message) => admin_error(StatusCode::BAD_REQUEST, message),
-            identity::IdentityError::Conflict(message) => admin_error(StatusCode::CONFLICT, message),
+            identity::IdentityError::NotFound(message) => AdminError::not_found(message),
+            identity::IdentityError::Invalid(message) => AdminError::invalid(message),
+            identity::IdentityError::Conflict(message) => AdminError::conflict(message),
             identity::IdentityError::Key(error) => error.into(),
             identity::IdentityError::Store(error) => error.into(),
         }
@@ -54,7 +80,7 @@ impl From<identity::IdentityError> for AdminError {
 
 impl From<StoreError> for AdminError {
     fn from(error: StoreError) -> Self {
-        admin_error(status_of(&error), format!("{error}{}", next_step(&error)))
+        AdminError::new(status_of(&error), format!("{error}{}", next_step(&error)))
     }
 }
 

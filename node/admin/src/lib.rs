@@ -5,11 +5,10 @@
 //! - The CLI uses a Unix socket, `admin.sock` in the data directory. The kernel identifies the peer, so no key is
 //!   needed. Only root and the user that runs the node may connect.
 //! - Browsers and applications use the admin port (`port.rs`), where a request is signed with an access key or carries
-//!   a token. Operators have the same access as on the socket. `api/owners.rs` lists every route that other keys may
-//!   use. Browsers never attach a signature or a token automatically, so cross-site request forgery is not possible.
+//!   a token. Browsers never attach a signature or a token automatically, so cross-site request forgery is not possible.
 //!
-//! [`AdminContext`] gives the handlers access to the running node, [`serve`] listens on the socket, and [`Client`]
-//! connects to it.
+//! [`routes`] declares each route and who may use it. [`AdminContext`] gives the handlers access to the running node,
+//! [`serve`] listens on the socket, and [`Client`] connects to it.
 //!
 //! This crate is internal: its interface can change in any release.
 //!
@@ -46,6 +45,7 @@ pub use api::access::import::{
 pub use api::access::key_names::{KeyRename, matching_keys};
 pub use api::access::key_policies::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange};
 pub use api::access::key_state::KeyDetails;
+pub use api::access::keys::check_key_name;
 pub use api::access::me::{MyBucket, MyFolder, MyStorage, Profile};
 pub use api::access::permissions::{BucketAccess, EffectiveAccess, KeyPermission};
 pub use api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
@@ -65,8 +65,9 @@ pub use api::buckets::versioning::{
 };
 pub use api::buckets::{BucketReport, ListedBucket, NamedKey};
 pub use api::buckets::{alias_name, bucket_name};
-pub use api::check_key_name;
-pub use api::operations::backups::{BackupReport, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
+pub use api::operations::backups::{
+    BackupReport, CompleteRun, MaintenanceResult, MaintenanceTask, NewRun, check_backup_name,
+};
 pub use api::operations::bandwidth::{BandwidthChange, BandwidthReport, NodeBandwidth};
 pub use api::operations::clock::ConfirmedDate;
 pub use api::operations::cluster_secret::{
@@ -74,11 +75,12 @@ pub use api::operations::cluster_secret::{
 };
 pub use api::operations::forget::{ForgetNode, ForgottenNode};
 pub use api::operations::healing::{NewHealingPeriod, NewHold};
-pub use api::operations::import_block::{BlockImport, IMPORT_BLOCK_PATH, ImportOutcome};
+pub use api::operations::import_block::{BlockImport, ImportOutcome};
 pub use api::operations::retained::FreedBlocks;
 pub use api::operations::secrets::NewSecret;
+pub use api::routes;
 pub use api::server::{AdminServer, serve};
-pub use client::{Client, ClientError};
+pub use client::{Client, ClientError, Request, Route};
 pub use error::AdminError;
 pub use port::AdminPages;
 pub use size::binary_size;

@@ -1,8 +1,8 @@
 //! Access to diagnostics while access keys cannot be read from a quorum.
 //!
-//! Operators need the status most during an outage. The read-only routes in [`ROUTES`] therefore accept an operator key
-//! that this node knows locally: from its own replica or, if it stores none, from a recent request. Such a key may have
-//! been revoked while this node was cut off, so it is accepted on no other route.
+//! Operators need the status most during an outage. The routes with [`Flag::DuringOutage`] therefore accept an operator
+//! key that this node knows locally: from its own replica or, if it stores none, from a recent request. Such a key may
+//! have been revoked while this node was cut off, so it is accepted on no other route.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,9 @@ use trellis_locks::{Mutex, MutexGuard};
 use trellis_s3api::bucket::{AccessKey, BucketCreation, Credential, Secret};
 use trellis_store::KeySummary;
 
+use crate::api::dispatch::{Flag, Row};
 use crate::status::context::AdminContext;
 
-/// The routes that report only the state and the load of nodes and disks.
-const ROUTES: [&str; 4] = ["/v1/status", "/v1/layout", "/v1/nodes", "/v1/traffic"];
 /// How long after its last verification with a quorum a key is still accepted, on a node that stores no replica of the
 /// access keys.
 const VERIFIED_TTL: Duration = Duration::from_secs(3600);
@@ -33,7 +32,7 @@ struct VerifiedKey {
 
 /// Whether a request may be authenticated without a quorum.
 pub(crate) fn is_diagnostic(method: &Method, path: &str) -> bool {
-    method == Method::GET && ROUTES.contains(&path)
+    method == Method::GET && Row::with_flag(Flag::DuringOutage).any(|row| row.path == path)
 }
 
 impl OperatorKeyCache {

@@ -9,6 +9,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
 use trellis_env::audit::Via;
 use trellis_env::boxed;
+use trellis_locks::Mutex;
 use trellis_s3api::access::identity::{AdminAccess, Context, authorize_admin};
 use trellis_s3api::bucket::{AccessKey, Credential};
 use trellis_s3api::error::StoreError;
@@ -18,19 +19,20 @@ use trellis_s3api::session::Session;
 use trellis_s3api::store::ObjectStore;
 use trellis_store::{Arrival, KeySummary};
 
-use crate::api::access::me::Profile;
-use crate::api::access::tokens::{self, TokenSummary};
+use crate::api::access::tokens;
 use crate::api::actor::Actor;
-use crate::api::{ME_PATH, openapi, owners, response, route, to_json};
+use crate::api::dispatch::{Call, dispatch, unknown_route_error};
+use crate::api::rules::{Access, unauthenticated_error};
+use crate::api::{response, routes};
 use crate::audit::{PendingRequest, PortAudit};
+use crate::client::Route;
 use crate::console;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::outage::{OperatorKeyCache, is_diagnostic};
 use crate::sign_in::{self, SignIn};
 use crate::status::context::AdminContext;
 
 const CONSOLE: &str = "/console/";
-const ROTATE_PATH: &str = "/v1/cluster-secret/rotate";
 /// The start of the error for a key from before a revocation. The key's ID follows.
 const EXPOSED_KEY: &str = "a revoked node may know the secret of the access key ";
 
@@ -38,13 +40,30 @@ const EXPOSED_KEY: &str = "a revoked node may know the secret of the access key 
 #[derive(Clone)]
 pub struct AdminPages(AdminContext, Arc<OperatorKeyCache>, PortAudit, SignIn);
 
+/// The part of a [`Call`] that exists only on the admin port.
+pub(crate) struct PortCall<'a> {
+    pub(crate) head: Option<RequestHead<'a>>,
+    pub(crate) sign_in: &'a SignIn,
+    /// The entry of the request in the audit trail. A read has none.
+    pub(crate) audit: &'a Mutex<Option<PendingRequest>>,
+}
+
+impl PortCall<'_> {
+    /// The values of the condition keys that describe the request.
+    pub(crate) fn facts(&self, now_ms: u64) -> Context {
+        let (address, is_secure) = self.head.map_or((None, false), |head| (head.address, head.is_secure));
+        Context::of_request(address, is_secure, now_ms)
+    }
+}
+
 impl PortalHandler for AdminPages {
     fn accepts_sessions(&self) -> bool {
         true
     }
 
     fn anonymous_body_max_bytes(&self, request: &Parts) -> Option<u64> {
-        (request.method == Method::POST && request.uri.path() == sign_in::PATH).then_some(sign_in::BODY_MAX_BYTES)
+        let is_sign_in = request.method == routes::SignIn::METHOD && request.uri.path() == routes::SignIn::PATH;
+        is_sign_in.then_some(sign_in::BODY_MAX_BYTES)
     }
 
     async fn credential(
@@ -69,7 +88,7 @@ impl PortalHandler for AdminPages {
     }
 
     async fn answer(&self, request: Result<PortalRequest, PortalError>) -> Response<Bytes> {
-        self.respond(None, request, &mut None).await
+        self.respond(None, request, &Mutex::new(None)).await
     }
 
     async fn reply_with_metadata(
@@ -78,9 +97,9 @@ impl PortalHandler for AdminPages {
         request: Result<PortalRequest, PortalError>,
     ) -> Response<Bytes> {
         let body = request.as_ref().map(|request| request.body.clone()).unwrap_or_default();
-        let mut audit = self.2.begin(head.address, head.method, head.path, &body);
-        let response = self.respond(Some(head), request, &mut audit).await;
-        if let Some(audit) = audit {
+        let audit = Mutex::new(self.2.begin(head.address, head.method, head.path, &body));
+        let response = self.respond(Some(head), request, &audit).await;
+        if let Some(audit) = audit.lock().take() {
             audit.finish(&response);
         }
         response
@@ -103,20 +122,25 @@ impl AdminPages {
         &self,
         head: Option<RequestHead<'_>>,
         request: Result<PortalRequest, PortalError>,
-        audit: &mut Option<PendingRequest>,
+        audit: &Mutex<Option<PendingRequest>>,
     ) -> Response<Bytes> {
         let request = match request {
             Ok(request) => request,
-            Err(error) => return response(Err(authentication_error(error, audit))),
+            Err(error) => return response(Err(authentication_error(error, &mut audit.lock()))),
         };
         let method = &request.method;
         let path = request.uri.path();
         if path.starts_with("/v1/") {
             let revocation = self.last_revocation();
             let arrival = self.0.store().remote_arrival();
-            let mut result = self.call(head, &request, arrival, audit).await;
+            let port = PortCall { head, sign_in: &self.3, audit };
+            let mut result = self.call(port, &request, arrival).await;
             // The caller was checked before the revocation, but a credential in the result may count as created after it.
-            if result.is_ok() && method != Method::GET && path != ROTATE_PATH && self.last_revocation() != revocation {
+            if result.is_ok()
+                && method != Method::GET
+                && path != routes::RotateClusterSecret::PATH
+                && self.last_revocation() != revocation
+            {
                 result = Err(concurrent_revocation_error());
             }
             let is_unauthenticated = matches!(&result, Err(error) if error.status == StatusCode::UNAUTHORIZED);
@@ -129,14 +153,14 @@ impl AdminPages {
             return response;
         }
         if ![Method::GET, Method::HEAD].contains(method) {
-            return response(Err(not_found_error(method, path)));
+            return response(Err(unknown_route_error(method, path)));
         }
         if ["/", "/console"].contains(&path) {
             return redirect_to_console();
         }
         let page = path.strip_prefix(CONSOLE);
         let page = page.and_then(|page| console::serve(page, &request.headers));
-        page.unwrap_or_else(|| response(Err(not_found_error(method, path))))
+        page.unwrap_or_else(|| response(Err(unknown_route_error(method, path))))
     }
 
     fn last_revocation(&self) -> u32 {
@@ -189,96 +213,72 @@ impl AdminPages {
     }
 
     #[boxed]
-    async fn call<'a>(
-        &'a self,
-        head: Option<RequestHead<'a>>,
-        request: &'a PortalRequest,
-        arrival: Arrival,
-        audit: &'a mut Option<PendingRequest>,
-    ) -> Result<Bytes, AdminError> {
-        let context = &self.0;
-        let method = &request.method;
+    async fn call(&self, port: PortCall<'_>, request: &PortalRequest, arrival: Arrival) -> Result<Bytes, AdminError> {
         let path = request.uri.path();
-        if (method, path) == (&Method::GET, openapi::PATH) {
-            return Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes()));
-        }
-        let (address, is_secure) = head.map_or((None, false), |head| (head.address, head.is_secure));
-        if sign_in::is_route(path) {
-            return self.3.route(request, address, is_secure, audit).await;
-        }
-        let mut set_actor = |actor: String| {
-            if let Some(audit) = audit.as_mut() {
+        let needs_credentials = Access::of(&request.method, path) != Access::Anyone;
+        let actor = if needs_credentials { self.authenticate(&port, request).await? } else { Actor::Anonymous };
+        let call = Call { context: &self.0, actor, arrival, port: Some(port) };
+        dispatch(&call, &request.method, path, &request.body).await
+    }
+
+    /// Identifies the sender of a request. Fails if its credentials are invalid, or if its policies deny the request.
+    async fn authenticate(&self, port: &PortCall<'_>, request: &PortalRequest) -> Result<Actor, AdminError> {
+        let set_actor = |actor: String| {
+            if let Some(audit) = port.audit.lock().as_mut() {
                 audit.set_actor(actor);
             }
         };
         match &request.visitor {
-            PortalCaller::Stranger => Err(unauthenticated_error()),
+            PortalCaller::Stranger => Ok(Actor::Anonymous),
             PortalCaller::Key(key) => {
-                let session = head.and_then(|head| head.session).map(Arc::as_ref);
+                let session = port.head.and_then(|head| head.session).map(Arc::as_ref);
                 set_actor(session.map_or_else(|| format!("key {key}"), Session::actor));
                 let caller = self.signer(request, key).await?.ok_or_else(unauthenticated_error)?;
                 // A node may have been revoked between the check of the signature and the end of the body.
-                if method != Method::GET {
+                if request.method != Method::GET {
                     self.check_not_exposed(key, session).await?;
                 }
-                let identity = head.and_then(|head| head.identity).map(Arc::as_ref);
-                let access = match (method, path) {
-                    (&Method::GET, ME_PATH) => AdminAccess::OwnIdentity,
+                let identity = port.head.and_then(|head| head.identity).map(Arc::as_ref);
+                let access = match (&request.method, request.uri.path()) {
+                    (&Method::GET, path) if path == routes::GetMe::PATH => AdminAccess::OwnIdentity,
                     (&Method::GET, _) => AdminAccess::Read,
                     (_, _) => AdminAccess::Change,
                 };
-                authorize_admin(identity, access, caller.operator)
-                    .map_err(|reason| admin_error(StatusCode::FORBIDDEN, reason))?;
-                if access == AdminAccess::OwnIdentity {
-                    let facts = Context::of_request(address, is_secure, context.now_ms());
-                    let profile = Profile::of_key(context, caller, identity, &facts).await?;
-                    return Ok(to_json(&profile.with_session(session)));
-                }
-                if caller.operator {
-                    route(context, &Actor::of_key(&caller), arrival, method, path, &request.body).await
-                } else {
-                    owners::route(context, caller, method, path, &request.body).await
-                }
+                authorize_admin(identity, access, caller.operator).map_err(AdminError::forbidden)?;
+                Ok(Actor::of_key(caller))
             }
             PortalCaller::Bearer(token) => {
-                let token = tokens::find(context, token).await?.ok_or_else(invalid_token_error)?;
+                let token = tokens::find(&self.0, token).await?.ok_or_else(invalid_token_error)?;
                 set_actor(format!("token {}", token.name));
-                match (method, path) {
-                    (&Method::GET, ME_PATH) => Ok(to_json(&Profile::of_token(context, token))),
-                    _ if token.scope.covers(method, path) => {
-                        route(context, &Actor::of_token(&token), arrival, method, path, &request.body).await
-                    }
-                    _ => Err(scope_error(&token)),
-                }
+                Ok(Actor::Token(token))
             }
         }
     }
 }
 
 fn exposed_key_error(id: &str) -> AdminError {
-    let message = format!("{EXPOSED_KEY}{id}, so it can only read; run `trellis key rotate {id}` on a node");
-    admin_error(StatusCode::FORBIDDEN, message)
+    AdminError::forbidden(format!("{EXPOSED_KEY}{id}, so it can only read; run `trellis key rotate {id}` on a node"))
 }
 
 fn exposed_session_error() -> AdminError {
     let message = "the role or the access key of this session predates the revocation of a node, so the session can only \
                    read; run `trellis role revoke` or `trellis key rotate` on a node, and obtain a new session";
-    admin_error(StatusCode::FORBIDDEN, message.to_owned())
+    AdminError::forbidden(message)
 }
 
 /// Converts a failed authentication. The portal passes on only the message of [`exposed_key_error`].
 fn authentication_error(error: PortalError, audit: &mut Option<PendingRequest>) -> AdminError {
     if ["ExpiredToken", "InvalidToken"].contains(&error.code) {
-        return admin_error(StatusCode::UNAUTHORIZED, error.message);
+        return AdminError::new(StatusCode::UNAUTHORIZED, error.message);
     }
     // The signature of such a key cannot be verified, so the caller is not told which of the causes applies.
     if error.code == "InvalidAccessKeyId" {
         let message = "the access key is disabled, has expired or does not exist; check it, or ask an operator";
-        return admin_error(error.status, message.to_owned());
+        return AdminError::new(error.status, message);
     }
     let exposed_key = error.message.strip_prefix(EXPOSED_KEY);
     let Some((id, _)) = exposed_key.and_then(|rest| rest.split_once(',')) else {
-        return admin_error(error.status, error.message);
+        return AdminError::new(error.status, error.message);
     };
     if let Some(audit) = audit {
         audit.set_claimed_key(id);
@@ -289,29 +289,12 @@ fn authentication_error(error: PortalError, audit: &mut Option<PendingRequest>) 
 fn concurrent_revocation_error() -> AdminError {
     let message =
         "a node was revoked during this request, so its result is withheld; check whether the change took effect";
-    admin_error(StatusCode::SERVICE_UNAVAILABLE, message.to_owned())
-}
-
-fn unauthenticated_error() -> AdminError {
-    let message = "sign the request with an access key (AWS Signature Version 4, service s3), or send a bearer token";
-    admin_error(StatusCode::UNAUTHORIZED, message.to_owned())
+    AdminError::unavailable(message)
 }
 
 fn invalid_token_error() -> AdminError {
     let message = "the token is unknown or has expired; create one with `trellis token create` on a node";
-    admin_error(StatusCode::UNAUTHORIZED, message.to_owned())
-}
-
-fn scope_error(token: &TokenSummary) -> AdminError {
-    let message = format!(
-        "the scope of the token {} does not cover this request; a token that predates the revocation of a node can only read",
-        token.name
-    );
-    admin_error(StatusCode::FORBIDDEN, message)
-}
-
-fn not_found_error(method: &Method, path: &str) -> AdminError {
-    admin_error(StatusCode::NOT_FOUND, format!("there is no {method} {path}"))
+    AdminError::new(StatusCode::UNAUTHORIZED, message)
 }
 
 fn redirect_to_console() -> Response<Bytes> {

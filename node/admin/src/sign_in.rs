@@ -5,21 +5,15 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 use tokio::sync::Semaphore;
-use trellis_env::boxed;
-use trellis_identity::{IdentityError, SignInRequest};
+use trellis_identity::{IdentityError, SignInChoice, SignInParameters, SignInRequest, SignInSession};
 use trellis_locks::Mutex;
-use trellis_s3api::access::identity::Context;
-use trellis_s3api::portal::PortalRequest;
 
-use crate::api::{parse_body, percent_decode, to_json};
-use crate::audit::PendingRequest;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
+use crate::port::PortCall;
 use crate::status::context::AdminContext;
 
-pub(crate) const PATH: &str = "/v1/sign-in";
 pub(crate) const BODY_MAX_BYTES: u64 = 8 << 10;
 
 /// Each sign-in in progress holds a connection to its provider.
@@ -45,63 +39,37 @@ struct Attempts {
     by_client: BTreeMap<Option<IpAddr>, u32>,
 }
 
-/// Whether [`SignIn::route`] serves this path.
-pub(crate) fn is_route(path: &str) -> bool {
-    (path.strip_prefix(PATH)).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
 impl SignIn {
     pub(crate) fn new(context: AdminContext) -> Self {
         SignIn { context, permits: Arc::new(Semaphore::new(CONCURRENT_MAX)), attempts: Arc::default() }
     }
+}
 
-    #[boxed]
-    pub(crate) async fn route(
-        &self,
-        request: &PortalRequest,
-        address: Option<IpAddr>,
-        is_secure: bool,
-        audit: &mut Option<PendingRequest>,
-    ) -> Result<Bytes, AdminError> {
-        let identity = self.context.identity();
-        let path = request.uri.path();
-        let segments: Vec<&str> = path.trim_start_matches('/').split('/').skip(2).collect();
-        match (request.method.clone(), segments.as_slice()) {
-            (Method::GET, []) => Ok(to_json(&identity.sign_in_choices().await.map_err(public_error)?)),
-            (Method::GET, [name]) => {
-                let parameters = identity.sign_in_parameters(&percent_decode(name)).await;
-                Ok(to_json(&parameters.map_err(public_error)?))
-            }
-            (Method::POST, []) => self.redeem(parse_body(&request.body)?, address, is_secure, audit).await,
-            (method, _) => Err(admin_error(StatusCode::NOT_FOUND, format!("there is no {method} {path}"))),
-        }
-    }
+pub(crate) async fn choices(port: &PortCall<'_>) -> Result<Vec<SignInChoice>, AdminError> {
+    port.sign_in.context.identity().sign_in_choices().await.map_err(public_error)
+}
 
-    async fn redeem(
-        &self,
-        request: SignInRequest,
-        address: Option<IpAddr>,
-        is_secure: bool,
-        audit: &mut Option<PendingRequest>,
-    ) -> Result<Bytes, AdminError> {
-        let too_many = |message: &str| admin_error(StatusCode::TOO_MANY_REQUESTS, message.to_owned());
-        let permit = self.permits.try_acquire();
-        let _permit = permit.map_err(|_| too_many("too many sign-ins are in progress; retry in a moment"))?;
-        let client = address.map(network_of);
-        if !self.attempts.lock().admit(client, self.context.uptime()) {
-            return Err(too_many("too many sign-ins have failed; retry in a minute, or use an access key"));
-        }
-        let facts = Context::of_request(address, is_secure, self.context.now_ms());
-        let session = self.context.identity().sign_in(&request, facts).await;
-        let session = session.map_err(public_error)?;
-        self.attempts.lock().discount(client);
-        if let Some(audit) = audit {
-            audit.set_actor(format!("subject {} of provider {}", session.subject, request.provider));
-            audit.set_result("role", &session.role);
-            audit.set_result("name", &session.name);
-        }
-        Ok(to_json(&session))
+pub(crate) async fn parameters(port: &PortCall<'_>, provider: &str) -> Result<SignInParameters, AdminError> {
+    port.sign_in.context.identity().sign_in_parameters(provider).await.map_err(public_error)
+}
+
+pub(crate) async fn redeem(port: &PortCall<'_>, request: SignInRequest) -> Result<SignInSession, AdminError> {
+    let SignIn { context, permits, attempts } = port.sign_in;
+    let too_many = |message: &str| AdminError::new(StatusCode::TOO_MANY_REQUESTS, message);
+    let _permit =
+        permits.try_acquire().map_err(|_| too_many("too many sign-ins are in progress; retry in a moment"))?;
+    let client = port.head.and_then(|head| head.address).map(network_of);
+    if !attempts.lock().admit(client, context.uptime()) {
+        return Err(too_many("too many sign-ins have failed; retry in a minute, or use an access key"));
     }
+    let session = context.identity().sign_in(&request, port.facts(context.now_ms())).await.map_err(public_error)?;
+    attempts.lock().discount(client);
+    if let Some(audit) = port.audit.lock().as_mut() {
+        audit.set_actor(format!("subject {} of provider {}", session.subject, request.provider));
+        audit.set_result("role", &session.role);
+        audit.set_result("name", &session.name);
+    }
+    Ok(session)
 }
 
 impl Attempts {
@@ -141,7 +109,7 @@ fn public_error(error: IdentityError) -> AdminError {
         tracing::debug!(%error, "sign-in is unavailable");
         let message = "single sign-on is unavailable; retry later. An operator can sign in with an access key, and check \
                        the status of the cluster";
-        return admin_error(StatusCode::SERVICE_UNAVAILABLE, message.to_owned());
+        return AdminError::unavailable(message);
     }
     error.into()
 }

@@ -1,7 +1,7 @@
 //! `trellis bandwidth`.
 
 use clap::{Args, Subcommand};
-use trellis_admin::{BandwidthChange, BandwidthReport, NodeBandwidth};
+use trellis_admin::{BandwidthChange, BandwidthReport, NodeBandwidth, routes};
 use trellis_cluster::bandwidth::limit::{BandwidthLimit, BandwidthLimits, BandwidthPeriod};
 use trellis_env::units;
 
@@ -9,7 +9,6 @@ use super::CliResult;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{bit_rate, bytes, short_id, table};
 
-const ROUTE: &str = "/v1/bandwidth";
 const UNLIMITED: &str = "unlimited";
 
 /// Limit the background traffic between zones, and show the throughput of links.
@@ -83,7 +82,7 @@ impl Bandwidth {
     pub(super) fn run(self) -> CliResult {
         match self {
             Bandwidth::Show(Show { admin }) => admin.with_node(async |mut node| {
-                let report: BandwidthReport = node.get(ROUTE).await?;
+                let report = node.send(routes::GetBandwidth).await?;
                 admin.print(&report, report_text)
             }),
             Bandwidth::Set(set) => {
@@ -100,7 +99,7 @@ impl Bandwidth {
 fn change(admin: &AdminArgs, zone: Option<String>, limit: Option<BandwidthLimit>) -> CliResult {
     let change = BandwidthChange { zone, limit };
     admin.with_node(async |mut node| {
-        let limits: BandwidthLimits = node.post(ROUTE, &change).await?;
+        let limits = node.call(routes::ChangeBandwidth, &change).await?;
         admin.print(&limits, limits_text)
     })
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use trellis_admin::{
-    Client, ClusterSecretReport, ExportedSecret, NodeRole, NodeStatus, OutdatedCredential, PreviewRotation,
-    RotateSecret, RotationPreview,
+    Client, ClusterSecretReport, NodeRole, NodeStatus, OutdatedCredential, PreviewRotation, Request, RotateSecret,
+    RotationPreview, routes,
 };
 
 use super::CliResult;
@@ -97,11 +97,11 @@ impl ClusterSecret {
         match self {
             ClusterSecret::Rotate(Rotate { options }) => options.rotate(&[], false),
             ClusterSecret::Status(Status { admin }) => admin.with_node(async |mut node| {
-                let report: ClusterSecretReport = node.get("/v1/cluster-secret").await?;
+                let report = node.send(routes::GetClusterSecretReport).await?;
                 admin.print(&report, |report| format_report(report, &admin.options()))
             }),
             ClusterSecret::Export(Export { admin }) => admin.with_node(async |mut node| {
-                let exported: ExportedSecret = node.post("/v1/cluster-secret/export", &()).await?;
+                let exported = node.send(routes::ExportClusterSecret).await?;
                 admin.print(&exported, |exported| exported.secret.clone())
             }),
         }
@@ -124,8 +124,8 @@ impl RotationArgs {
             for name in &self.keep {
                 request.keep.push(id_of(&mut node, name.clone()).await?);
             }
-            let preview: RotationPreview = node.post("/v1/cluster-secret/preview", &request).await?;
-            let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
+            let preview = node.call(routes::PreviewClusterSecret, &request).await?;
+            let nodes = node.send(routes::ListNodes).await?;
             note(format_preview(&preview, &nodes));
             if !self.yes && !confirmed("Are all nodes that receive the new secret yours?")? {
                 return Err(
@@ -136,8 +136,8 @@ impl RotationArgs {
             }
             let RotationPreview { members, revoke, .. } = preview;
             let request = RotateSecret { members, revoke, allow_quorum_loss };
-            let report: ClusterSecretReport =
-                (node.post_within(ROTATION_TIMEOUT, "/v1/cluster-secret/rotate", &request)).await?;
+            let request = Request::new(routes::RotateClusterSecret, &request).within(ROTATION_TIMEOUT);
+            let report = node.execute(&request).await?;
             self.admin.print(&report, |report| {
                 let report = format_report(report, &self.admin.options());
                 format!("{report}\n\n{UNTRACKED_WORK}")

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use trellis_admin::Client;
 use trellis_admin::layout::LayoutReport;
+use trellis_admin::{Client, routes};
 use trellis_cluster::first_layout::FirstLayoutState;
 use trellis_cluster::folder::NodeName;
 use trellis_config::variables::DATA_DIR;
@@ -206,7 +206,7 @@ impl Check {
 
 /// The layout of the running node, if it responds.
 async fn current_layout(data_dir: &Path) -> Option<LayoutReport> {
-    Client::connect(data_dir).await.ok()?.get("/v1/layout").await.ok()
+    Client::connect(data_dir).await.ok()?.send(routes::GetLayout).await.ok()
 }
 
 fn describe_size(nodes: usize, replicas: u8, partitions: u64) -> String {

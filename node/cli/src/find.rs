@@ -4,7 +4,7 @@ use std::io::{self, BufWriter, Write};
 use std::num::NonZeroUsize;
 
 use clap::Args;
-use trellis_admin::{SearchMatch, SearchRequest, SearchResults};
+use trellis_admin::{SearchMatch, SearchRequest, routes};
 use trellis_s3api::query::{Filter, InvalidQuery};
 
 use super::CliResult;
@@ -56,7 +56,7 @@ impl Find {
     pub(super) fn run(self) -> CliResult {
         let target = self.target.strip_prefix("s3://").unwrap_or(&self.target);
         let (bucket, prefix) = target.split_once('/').unwrap_or((target, ""));
-        let path = format!("/v1/buckets/{}/search", path_segment(bucket)?);
+        let route = routes::SearchBucket { bucket: path_segment(bucket)? };
         let mut request = SearchRequest {
             query: self.query.as_str().to_owned(),
             prefix: prefix.to_owned(),
@@ -65,7 +65,7 @@ impl Find {
         };
         self.admin.with_node(async |mut node| {
             loop {
-                let page: SearchResults = node.post(&path, &request).await?;
+                let page = node.call(route, &request).await?;
                 match self.print(&page.objects) {
                     Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
                     printed => printed?,

@@ -15,6 +15,7 @@ mod completions;
 mod config;
 mod container;
 mod credentials;
+mod declared;
 mod find;
 mod help;
 mod joining;

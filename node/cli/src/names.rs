@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trellis_admin::{AdminError, Client, ClientError, NodeStatus, names};
+use trellis_admin::{AdminError, Client, ClientError, NodeStatus, names, routes};
 
 use super::terminal::output::short_id;
 
@@ -37,7 +37,7 @@ impl<'a> Names<'a> {
 
 /// Resolves a node name to its ID. An ID prefix or an unknown name is returned unchanged, for the admin API to resolve.
 pub(super) async fn id_of(node: &mut Client, name: String) -> Result<String, ClientError> {
-    let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
+    let nodes = node.send(routes::ListNodes).await?;
     Ok(resolve(&nodes, &name)?.unwrap_or(name))
 }
 
@@ -61,7 +61,7 @@ fn resolve(nodes: &[NodeStatus], name: &str) -> Result<Option<String>, AdminErro
             let labels: Vec<String> = matches.into_iter().map(|id| names.with_id(id)).collect();
             let message =
                 format!("{name} is ambiguous and could mean {}; specify the node by its ID", labels.join(" or "));
-            Err(AdminError { status: 400, message })
+            Err(AdminError::invalid(message))
         }
     }
 }

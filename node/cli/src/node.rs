@@ -6,7 +6,7 @@ use std::str::FromStr;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use trellis_admin::layout::Change;
-use trellis_admin::{ConfirmedDate, ForgetNode, ForgottenNode, NewNode, NoRole, NodeRole, NodeStatus};
+use trellis_admin::{ConfirmedDate, ForgetNode, ForgottenNode, NewNode, NoRole, NodeRole, NodeStatus, routes};
 use trellis_cluster::folder::{NodeDirectory, NodeName, read_name};
 use trellis_config::membership::is_address;
 use trellis_env::Env;
@@ -167,33 +167,30 @@ impl Node {
             }
             Node::Id(Id { args }) => args.print(read_name(&args.data)?),
             Node::List(List { admin }) => admin.with_node(async |mut node| {
-                let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
+                let nodes = node.send(routes::ListNodes).await?;
                 // Only the layout identifies the witness. The list must also work if that cannot be read.
-                let layout: serde_json::Value = if admin.is_json() {
-                    serde_json::Value::Null
-                } else {
-                    node.get("/v1/layout").await.unwrap_or_default()
-                };
-                admin.print(&nodes, |nodes| node_table(nodes, layout["coding"]["witness"].as_str()))
+                let layout = if admin.is_json() { None } else { node.send(routes::GetLayout).await.ok() };
+                let witness = layout.and_then(|layout| layout.coding.witness);
+                admin.print(&nodes, |nodes| node_table(nodes, witness.as_deref()))
             }),
             Node::Replace(Replace { old, new, admin }) => stage(&admin, Change::Replace { old, new }),
             Node::Forget(Forget { node: old, admin }) => admin.with_node(async |mut node| {
                 let old = id_of(&mut node, old).await?;
-                let forgotten: ForgottenNode = node.post("/v1/nodes/forget", &ForgetNode { node: old }).await?;
+                let forgotten = node.call(routes::ForgetKnownNode, &ForgetNode { node: old }).await?;
                 admin.print(&forgotten, format_forgotten)?;
                 warn_of_stopping_backups(&mut node, &forgotten.id).await;
                 Ok(())
             }),
             Node::Revoke(revoke) => revoke.run(),
             Node::ConfirmDate(ConfirmDate { date, admin }) => admin.with_node(async |mut node| {
-                let confirmed: ConfirmedDate = node.post("/v1/clock/confirm", &ConfirmedDate { date }).await?;
+                let confirmed = node.call(routes::ConfirmDate, &ConfirmedDate { date }).await?;
                 admin.print(&confirmed, |confirmed| {
                     format!("confirmed the date {}; expiry and garbage collection are enabled", confirmed.date)
                 })
             }),
             Node::Connect(Connect { peer, admin }) => admin.with_node(async |mut node| {
                 let NodeAddress { id, address } = peer;
-                let added: NewNode = node.post("/v1/nodes", &NewNode { id, address }).await?;
+                let added = node.call(routes::ConnectNode, &NewNode { id, address }).await?;
                 admin.print(&added, |added| {
                     let list = format!("trellis node list{}", admin.options());
                     format!("connecting to the node at {}; `{list}` shows the result", added.address)

@@ -5,6 +5,7 @@ use std::io;
 use clap::Subcommand;
 use serde_json::json;
 use trellis_admin::notify::{DestinationKind, DestinationReport, NewDestination, check_destination_name};
+use trellis_admin::routes;
 use trellis_env::units::format_seconds;
 
 use super::CliResult;
@@ -69,9 +70,9 @@ impl Notify {
             Notify::Add { kind, url, name, after: after_s, admin } => {
                 let url = url.map_or_else(read_url, Ok)?;
                 let request = NewDestination { kind, url, after_s };
-                let route = format!("/v1/notifications/{}", name.as_deref().unwrap_or(kind.name()));
+                let route = routes::AddDestination { destination: name.as_deref().unwrap_or(kind.name()) };
                 admin.with_node(async |mut node| {
-                    let added: DestinationReport = node.post(&route, &request).await?;
+                    let added = node.call(route, &request).await?;
                     admin.print(&added, |added| {
                         format!(
                             "Sent a test, and added the destination {}. It receives {}.",
@@ -82,15 +83,15 @@ impl Notify {
                 })
             }
             Notify::List { admin } => admin.with_node(async |mut node| {
-                let destinations: Vec<DestinationReport> = node.get("/v1/notifications").await?;
+                let destinations = node.send(routes::ListDestinations).await?;
                 admin.print(&destinations, |destinations| format_list(destinations))
             }),
             Notify::Test { name, admin } => admin.with_node(async |mut node| {
-                node.post::<()>(&format!("/v1/notifications/{name}/test"), &()).await?;
+                node.send(routes::TestDestination { destination: &name }).await?;
                 admin.print(&json!({ "name": name }), |_| format!("Sent a test to {name}."))
             }),
             Notify::Remove { name, admin } => admin.with_node(async |mut node| {
-                node.delete(&format!("/v1/notifications/{name}")).await?;
+                node.send(routes::RemoveDestination { destination: &name }).await?;
                 admin.print(&json!({ "name": name }), |_| format!("Removed the destination {name}."))
             }),
         }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
-use trellis_admin::DiscardVersion;
+use trellis_admin::{DiscardVersion, Request, routes};
 use trellis_cluster::Job;
 use trellis_cluster::folder::NodeDirectory;
 use trellis_storage::{AllowedLoss, declare_block_directory_lost};
@@ -71,7 +71,7 @@ impl Reconcile {
     fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let (): () = node.post("/v1/repair/reconcile", &()).await?;
+            node.send(routes::StartReconcile).await?;
             admin.print(&StartedOutput { begun: "reconcile" }, |_| {
                 format!("started; `trellis status{}` shows the progress", admin.options())
             })
@@ -107,7 +107,7 @@ impl Discard {
         let version_id = self.version_id;
         let request = DiscardVersion { bucket, key, version_id };
         admin.with_node(async |mut node| {
-            let (): () = node.post("/v1/repair/discard", &request).await?;
+            node.call(routes::DiscardLostVersion, &request).await?;
             admin.print(&request, |request| {
                 format!("discarded version {} of s3://{}/{}", request.version_id, request.bucket, request.key)
             })
@@ -172,23 +172,24 @@ struct StartedOutput {
 
 impl Repair {
     pub(super) fn run(self) -> CliResult {
-        let (options, action, worker) = match self {
+        let (options, action, worker, start) = match self {
             Repair::ReplaceFolder(replace) => return replace.run(),
             Repair::Discard(discard) => return discard.run(),
             Repair::FreeRetained(free) => return free.run(),
             Repair::ImportBlocks(import) => return import.run(),
             Repair::Lost(lost) => return lost.run(),
             Repair::Reconcile(reconcile) => return reconcile.run(),
-            Repair::Compare(Compare { options }) => (options, "compare", Job::Comparison),
-            Repair::Scrub(Scrub { options }) => (options, "scrub", Job::Scrub),
+            Repair::Compare(Compare { options }) => {
+                (options, "compare", Job::Comparison, Request::new(routes::StartCompare, &()))
+            }
+            Repair::Scrub(Scrub { options }) => (options, "scrub", Job::Scrub, Request::new(routes::StartScrub, &())),
         };
         let RunOptions { wait, admin } = options;
-        let path = format!("/v1/repair/{action}");
         admin.with_node(async |mut node| {
             if wait {
-                return wait::run(&admin, &mut node, &path, worker).await;
+                return wait::run(&admin, &mut node, &start, worker).await;
             }
-            let (): () = node.post(&path, &()).await?;
+            node.execute(&start).await?;
             admin.print(&StartedOutput { begun: action }, |_| {
                 format!("started; `trellis status{}` shows the result", admin.options())
             })

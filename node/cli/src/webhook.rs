@@ -1,10 +1,10 @@
 //! `trellis webhook`.
 
 use clap::{ArgGroup, Args, Subcommand};
-use trellis_cluster::events::{BucketQueue, DroppedEvents, QueuedEvent, WebhookQueue};
+use trellis_admin::routes;
+use trellis_cluster::events::{BucketQueue, QueuedEvent, WebhookQueue};
 
 use super::CliResult;
-use super::credentials::key::url_encode;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{counted, table, utc_time};
 
@@ -68,11 +68,11 @@ impl Webhook {
     pub(crate) fn run(self) -> CliResult {
         match self {
             Webhook::List(List { admin }) => admin.with_node(async |mut node| {
-                let queues: Vec<WebhookQueue> = node.get("/v1/webhooks").await?;
+                let queues = node.send(routes::ListWebhooks).await?;
                 admin.print(&queues, |queues| queue_table(queues))
             }),
             Webhook::Events(Events { queue, admin }) => admin.with_node(async |mut node| {
-                let events: Vec<QueuedEvent> = node.get(&queue.path()).await?;
+                let events = node.send(routes::ListEvents { webhook: &queue.webhook, bucket: &queue.bucket }).await?;
                 admin.print(&events, |events| {
                     if events.is_empty() {
                         queue.describe_empty()
@@ -89,12 +89,12 @@ impl Webhook {
 impl DropEvents {
     fn run(self) -> CliResult {
         let DropEvents { queue, event, admin, .. } = self;
-        let path = match event {
-            Some(id) => format!("{}/{}", queue.path(), url_encode(&id)),
-            None => queue.path(),
-        };
+        let Selection { webhook, bucket } = &queue;
         admin.with_node(async |mut node| {
-            let result: DroppedEvents = node.delete_for(&path).await?;
+            let result = match &event {
+                Some(id) => node.send(routes::DropEvent { webhook, bucket, id }).await?,
+                None => node.send(routes::DropEvents { webhook, bucket }).await?,
+            };
             admin.print(&result, |result| match result.dropped {
                 0 => queue.describe_empty(),
                 count => format!("dropped {} on this node", counted(count, "event", "events")),
@@ -104,12 +104,6 @@ impl DropEvents {
 }
 
 impl Selection {
-    fn path(&self) -> String {
-        let webhook = url_encode(&self.webhook);
-        let bucket = url_encode(&self.bucket);
-        format!("/v1/webhooks/{webhook}/buckets/{bucket}/events")
-    }
-
     fn describe_empty(&self) -> String {
         let Selection { webhook, bucket } = self;
         format!("no events of bucket {bucket} are queued for webhook {webhook} on this node")

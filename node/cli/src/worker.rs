@@ -1,7 +1,7 @@
 //! `trellis worker`.
 
 use clap::{Args, Subcommand};
-use trellis_admin::ListedWorker;
+use trellis_admin::{ListedWorker, routes};
 use trellis_cluster::{Job, PartitionWork, WorkerReport, WorkerState};
 
 use super::CliResult;
@@ -29,7 +29,7 @@ impl Worker {
     pub(super) fn run(self) -> CliResult {
         let Worker::List(List { admin }) = self;
         admin.with_node(async |mut node| {
-            let workers: Vec<ListedWorker> = node.get("/v1/workers/all").await?;
+            let workers = node.send(routes::ListAllWorkers).await?;
             admin.print(&workers, |workers| to_text(workers))
         })
     }

@@ -32,13 +32,12 @@ impl Identity {
         if reference.is_empty() || is_own_key(reference) {
             return Ok(None);
         }
-        let unusable =
-            || IdentityError::Denied("the access key is disabled, suspended or expired, or is a role".to_owned());
+        let unusable = || IdentityError::denied("the access key is disabled, suspended or expired, or is a role");
         let signer = self.store().signer(key).await?.ok_or_else(unusable)?;
         let caller = (key, signer.identity.as_deref());
         let (role, statement) = self.authorize_key(reference, caller, context, &context.values).await?;
         if self.store().session_parent(&AccessKey(role.id)).await?.is_none() {
-            return Err(IdentityError::Denied("the role is disabled or has expired".to_owned()));
+            return Err(IdentityError::denied("the role is disabled or has expired"));
         }
         Ok(Some(format!("{statement} of the trust policy allows the request")))
     }
@@ -58,13 +57,15 @@ impl Identity {
             let id = parent.id.as_str();
             let trusted_keys = &role.trusted_keys;
             let result = role.policy()?.check_denials(Applicant::Key { id, trusted_keys }, values);
-            result.map_err(|reason| role.denial(&format!("{reason} to {id}, on which the access key depends")))?;
+            result.map_err(|denial| {
+                role.denial(denial.kind, &format!("{denial} to {id}, on which the access key depends"))
+            })?;
         }
-        authorize_service(identity, "sts:AssumeRole", &role.arn, true, context).map_err(IdentityError::Denied)?;
+        authorize_service(identity, "sts:AssumeRole", &role.arn, true, context).map_err(IdentityError::denied)?;
         let key = self.store().access_keys.key_uncached(key).await?;
         if key.is_none_or(|key| key.parent.is_some()) {
             let reason = "a key that a bucket owner has created is limited to that bucket, and cannot assume a role";
-            return Err(IdentityError::Denied(reason.to_owned()));
+            return Err(IdentityError::denied(reason));
         }
         Ok((role, statement))
     }

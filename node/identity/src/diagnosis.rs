@@ -163,7 +163,7 @@ impl Identity {
         let name = &admission.role.name;
         match self.store().access_keys.key_uncached(&admission.session.parent).await? {
             Some(_) => Ok(format!("role {name}: {} of the trust policy allows the request", admission.statement)),
-            None => Err(IdentityError::Denied(format!("the role {name} is disabled or has expired"))),
+            None => Err(IdentityError::denied(format!("the role {name} is disabled or has expired"))),
         }
     }
 }

@@ -30,7 +30,7 @@ pub enum IdentityError {
     ExpiredToken(String),
     /// The role does not exist, or does not trust the caller. Only operators may see the reason.
     #[error("{0}")]
-    Denied(String),
+    Denied(Denial),
     /// A provider is unreachable, or its response is invalid. STS does not reveal the reason.
     #[error("{0}")]
     Provider(String),
@@ -40,6 +40,39 @@ pub enum IdentityError {
     /// The cluster operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+/// The reason why a caller may not assume a role.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct Denial {
+    pub(crate) kind: DenialKind,
+    /// The details, which only operators may see.
+    pub reason: String,
+}
+
+/// The part of a [`Denial`] that a user who signs in may learn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DenialKind {
+    /// A condition or a mapping needs an email address that the provider has not verified.
+    UnverifiedEmail,
+    /// The trust policy does not allow the caller, or is unreadable.
+    TrustPolicy,
+    /// Any other cause, usually that the role does not exist, is disabled or has expired.
+    Other,
+}
+
+impl DenialKind {
+    pub(crate) fn because(self, reason: impl Into<String>) -> Denial {
+        Denial { kind: self, reason: reason.into() }
+    }
+}
+
+impl IdentityError {
+    /// A denial of the kind [`DenialKind::Other`].
+    pub(crate) fn denied(reason: impl Into<String>) -> Self {
+        IdentityError::Denied(DenialKind::Other.because(reason))
+    }
 }
 
 impl From<KeyError> for IdentityError {
@@ -73,7 +106,7 @@ impl From<IssueError> for IdentityError {
     fn from(error: IssueError) -> Self {
         match error {
             IssueError::TooLarge { .. } => IdentityError::TooLarge(error.to_string()),
-            IssueError::NoParent => IdentityError::Denied("the role is disabled, expired or deleted".to_owned()),
+            IssueError::NoParent => IdentityError::denied("the role is disabled, expired or deleted"),
             IssueError::Store(error) => error.into(),
         }
     }

@@ -32,7 +32,7 @@ use trellis_store::ClusterStore;
 use trellis_store::common::support::CoordinatorExt;
 
 pub use diagnosis::{TokenCheck, TokenTest, TokenTestReport};
-pub use error::IdentityError;
+pub use error::{Denial, IdentityError};
 pub use jwt::Claims;
 pub use open_roles::{OpenRole, RoleTrust};
 use providers::ProviderState;

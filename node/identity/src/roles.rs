@@ -12,6 +12,7 @@ use trellis_s3api::session::{DURATION_DEFAULT_S, DURATION_MAX_S, DURATION_MIN_S}
 use trellis_store::access::identity::{Attachments, Role as StoredRole};
 use trellis_store::{KeyRights, KeySummary};
 
+use crate::error::DenialKind;
 use crate::jwt::quoted;
 use crate::open_roles::{RoleTrust, settings_of};
 use crate::sts::OWN_KEY_ROLE;
@@ -199,16 +200,19 @@ impl Role {
         applicant: Applicant<'_>,
         request: &[(String, String)],
     ) -> Result<String, IdentityError> {
-        self.policy()?.evaluate(applicant, request).map(str::to_owned).map_err(|reason| self.denial(&reason))
+        let statement = self.policy()?.evaluate(applicant, request).map(str::to_owned);
+        statement.map_err(|denial| self.denial(denial.kind, &denial.reason))
     }
 
     pub(crate) fn policy(&self) -> Result<TrustPolicy, IdentityError> {
-        TrustPolicy::parse(&self.trust_policy)
-            .map_err(|problem| self.denial(&format!("this version of Trellis cannot read the trust policy: {problem}")))
+        TrustPolicy::parse(&self.trust_policy).map_err(|problem| {
+            let reason = format!("this version of Trellis cannot read the trust policy: {problem}");
+            self.denial(DenialKind::TrustPolicy, &reason)
+        })
     }
 
-    pub(crate) fn denial(&self, reason: &str) -> IdentityError {
-        IdentityError::Denied(format!("role {}: {reason}", self.name))
+    pub(crate) fn denial(&self, kind: DenialKind, reason: &str) -> IdentityError {
+        IdentityError::Denied(kind.because(format!("role {}: {reason}", self.name)))
     }
 
     /// Converts a role that was just changed. Its warnings are logged, because a response of the IAM API has none.
@@ -351,7 +355,7 @@ impl Identity {
             Some(name) => self.find_role(name).await?,
             None => None,
         };
-        role.ok_or_else(|| IdentityError::Denied(format!("there is no role {}", quoted(reference))))
+        role.ok_or_else(|| IdentityError::denied(format!("there is no role {}", quoted(reference))))
     }
 
     /// The cache only supplies the ID for the name. The role is read from a quorum, so that no session starts under a

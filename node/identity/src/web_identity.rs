@@ -12,6 +12,7 @@ use trellis_s3api::front::query_protocol::{QueryError, QueryRequest, Xml, iso_ti
 use trellis_s3api::session::{DURATION_DEFAULT_S, Session, Source};
 
 use crate::assume_role::condition_values;
+use crate::error::DenialKind;
 use crate::jwt::{self, Claims, Token};
 use crate::trust::Applicant;
 use crate::{Identity, IdentityError, Provider, Role, arn, sts};
@@ -237,7 +238,7 @@ pub(crate) fn new_session(
         mappings.record(&mut session, &role.name, values);
     } else if values.iter().any(|value| mappings.contains(value)) {
         // A session without the mapped groups would escape their denials.
-        return Err(IdentityError::Denied(jwt::UNVERIFIED_EMAIL.to_owned()));
+        return Err(IdentityError::Denied(DenialKind::UnverifiedEmail.because(jwt::UNVERIFIED_EMAIL)));
     }
     Ok(session)
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use trellis_admin::Client;
+use trellis_admin::{Client, CompleteRun, NewRun, routes};
 
 use super::access::client::{Caller, Endpoint};
 use super::generated::Servers;
@@ -203,9 +203,9 @@ fn old_backup_and_exceeded_capacity_are_warnings_on_every_node() {
     }
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let mut client = Client::connect(&servers.path("node-1")).await.unwrap();
-        for path in ["/v1/backups/offsite/start", "/v1/backups/offsite/complete"] {
-            let _: Value = client.post(path, &serde_json::json!({"started_ms": 1})).await.unwrap();
-        }
+        let backup = "offsite";
+        client.call(routes::StartBackup { backup }, &NewRun::default()).await.unwrap();
+        client.call(routes::CompleteBackup { backup }, &CompleteRun { started_ms: 1 }).await.unwrap();
     });
     servers.run_on(1, &["repair", "compare", "--wait"]);
     for number in [1, 2] {

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -17,12 +17,12 @@ use trellis_env::audit::{Via, local_user};
 use trellis_s3api::portal::BODY_MAX_BYTES;
 use trellis_store::Arrival;
 
-use super::access::me::Profile;
 use super::actor::Actor;
-use super::operations::import_block::{IMPORT_BLOCK_PATH, IMPORT_MAX_BYTES};
-use super::{ME_PATH, openapi, percent_decode, response, route, to_json};
+use super::dispatch::{Call, Flag, Row, dispatch};
+use super::operations::import_block::IMPORT_MAX_BYTES;
+use super::{percent_decode, response};
 use crate::audit::{PendingRequest, SUDO_USER_HEADER};
-use crate::error::admin_error;
+use crate::error::AdminError;
 use crate::socket::{self, SOCKET_FILE, SocketError};
 use crate::status::context::AdminContext;
 
@@ -84,25 +84,19 @@ async fn serve_connection(stream: UnixStream, context: AdminContext) {
 /// Handles a request of the user `uid` on the admin socket, whose callers have full access.
 async fn respond(context: &AdminContext, uid: u32, request: Request<Incoming>) -> Response<Full<Bytes>> {
     let (parts, body) = request.into_parts();
-    let max_bytes = match parts.uri.path() {
-        IMPORT_BLOCK_PATH => IMPORT_MAX_BYTES,
-        _ => BODY_MAX_BYTES as usize,
-    };
+    let is_large = Row::with_flag(Flag::LargeBody).any(|row| row.path == parts.uri.path());
+    let max_bytes = if is_large { IMPORT_MAX_BYTES } else { BODY_MAX_BYTES as usize };
     let body = match Limited::new(body, max_bytes).collect().await {
         Ok(body) => body.to_bytes(),
-        Err(error) => return response(Err(admin_error(StatusCode::BAD_REQUEST, error.to_string()))).map(Full::new),
+        Err(error) => return response(Err(AdminError::invalid(error.to_string()))).map(Full::new),
     };
     let mut audit = PendingRequest::begin(Via::Socket, &parts.method, parts.uri.path(), &body);
     if let Some(audit) = &mut audit {
         let sudo_user = parts.headers.get(SUDO_USER_HEADER).and_then(|name| name.to_str().ok());
         audit.set_actor(local_user(uid, sudo_user.map(percent_decode).as_deref()));
     }
-    let result = match (parts.method.as_str(), parts.uri.path()) {
-        ("GET", ME_PATH) => Ok(to_json(&Profile::of_socket())),
-        ("GET", openapi::PATH) => Ok(Bytes::from_static(openapi::DOCUMENT.as_bytes())),
-        (_, path) => route(context, &Actor::Socket, Arrival::Local, &parts.method, path, &body).await,
-    };
-    let response = response(result);
+    let call = Call { context, actor: Actor::Socket, arrival: Arrival::Local, port: None };
+    let response = response(dispatch(&call, &parts.method, parts.uri.path(), &body).await);
     if let Some(audit) = audit {
         audit.finish(&response);
     }

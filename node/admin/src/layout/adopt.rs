@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::ElectionResult;
 use trellis_cluster::folder::NodeName;
@@ -17,7 +16,7 @@ use trellis_spec::quorum::NodeId;
 use super::messages::join_short_ids;
 use super::shares::adoption::warnings;
 use super::{Tolerance, election_error, internal_error, known_nodes, newest};
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::plan::draft_forced;
 use crate::status::context::AdminContext;
 
@@ -54,14 +53,14 @@ pub async fn adopt(context: &AdminContext, request: Adopt) -> Result<AdoptionRep
     let snapshot = context.layouts();
     let knowledge = &snapshot.peer.knowledge;
     if let Some(reason) = objection(knowledge, &nodes, &request) {
-        return Err(admin_error(StatusCode::CONFLICT, format!("{reason}. Nothing was changed")));
+        return Err(AdminError::conflict(format!("{reason}. Nothing was changed")));
     }
     let next = draft(knowledge.clone(), newest(&snapshot)?).await?;
     if request.confirm {
         let result = adoption::adopt(context.coordinator(), &next, &nodes).await;
         if result.map_err(|error| election_error(&error, &known_nodes(context, knowledge)))? != ElectionResult::Won {
             let message = "another layout was committed concurrently, and nothing was adopted; run the command again";
-            return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
+            return Err(AdminError::conflict(message));
         }
     }
     let ids = |nodes| names(knowledge, nodes).iter().map(ToString::to_string).collect();

@@ -13,7 +13,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hyper::StatusCode;
 use trellis_env::CollectTree;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
@@ -25,7 +24,7 @@ use trellis_spec::share::Code;
 
 use super::shares::rules::{WITNESS_FACTOR, can_use_witness};
 use super::{Tolerance, newest};
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 const DEFAULT_FACTOR: u8 = 3;
@@ -132,7 +131,7 @@ pub(super) async fn read(context: &AdminContext, knowledge: &Knowledge) -> Resul
             "cannot read the desired replication factor ({cause}); retry, or specify the factor with `trellis layout \
              config --replication-factor N`"
         );
-        admin_error(StatusCode::SERVICE_UNAVAILABLE, message)
+        AdminError::unavailable(message)
     };
     if context.stuck().is_some() {
         return Err(failure("some partitions have no quorum"));

@@ -11,7 +11,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{self as cluster, ElectError, ElectionResult};
 use trellis_env::CollectTree;
@@ -24,10 +23,9 @@ use super::preview::{build_preview, planner};
 use super::report::{Force, ForceReport, ForcedReport, Preview};
 use super::shares::rules;
 use super::{
-    Staged, bad_request, clear_applied, conflict, election_error, factor, internal_error, known_nodes, load_staged,
-    newest,
+    Staged, bad_request, clear_applied, election_error, factor, internal_error, known_nodes, load_staged, newest,
 };
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::plan::{Draft, DraftError, Survivors, UnrecoverableBlocks, losses, unused_former_owners};
 use crate::status::context::AdminContext;
 use crate::status::health::Quorums;
@@ -49,7 +47,7 @@ pub async fn force(context: &AdminContext, force: Force) -> Result<ForceReport, 
     let draft = draft_forced_layout(context, &force, &staged).await?;
     let version = draft.next.version.0;
     if force.version != Some(version) {
-        return Err(conflict(format!(
+        return Err(AdminError::conflict(format!(
             "the next layout would be version {version}, which --version does not specify: preview it without \
              --yes-lose-data, then pass its version. Nothing was changed"
         )));
@@ -62,7 +60,7 @@ pub async fn force(context: &AdminContext, force: Force) -> Result<ForceReport, 
             clear_applied(context, &staged)?;
             Ok(report)
         }
-        Ok(ElectionResult::Lost(winner)) => Err(conflict(lost_election_message(&winner))),
+        Ok(ElectionResult::Lost(winner)) => Err(AdminError::conflict(lost_election_message(&winner))),
         Err(error) => Err(force_error(&error, &node_names)),
     }
 }
@@ -100,7 +98,7 @@ fn force_error(error: &ElectError, node_names: &BTreeSet<NodeName>) -> AdminErro
             return election_error(error, node_names);
         }
     };
-    admin_error(StatusCode::SERVICE_UNAVAILABLE, format!("{error}; {next_step}"))
+    AdminError::unavailable(format!("{error}; {next_step}"))
 }
 
 async fn draft_forced_layout(context: &AdminContext, force: &Force, staged: &Staged) -> Result<Draft, AdminError> {
@@ -120,12 +118,12 @@ async fn draft_forced_layout(context: &AdminContext, force: &Force, staged: &Sta
         if matches!(error, DraftError::Interrupted(_)) {
             return internal_error(reason);
         }
-        conflict(format!(
+        AdminError::conflict(format!(
             "{reason}. If too few nodes remain for the replication factor, stage a lower one (`trellis layout config --replication-factor \
              N`) or more nodes (`trellis layout assign`) first. Nothing was changed"
         ))
     })?;
-    rules::check_combination(&draft.next.requirements()).map_err(conflict)?;
+    rules::check_combination(&draft.next.requirements()).map_err(AdminError::conflict)?;
     require_reachable_quorums(context, knowledge, &draft.next)?;
     Ok(draft)
 }
@@ -141,7 +139,7 @@ fn lost_nodes(
     let matches = force.lost.iter().map(|prefix| staged.find(node_names, prefix));
     let lost: BTreeSet<NodeName> = matches.collect::<Result<_, _>>().map_err(bad_request)?;
     if lost.is_empty() {
-        return Err(conflict("no node is declared lost, so nothing has to be forced".to_owned()));
+        return Err(AdminError::conflict("no node is declared lost, so nothing has to be forced".to_owned()));
     }
     let own_name = context.membership().own_contact().name;
     let knowledge = &context.layouts().peer.knowledge;
@@ -149,7 +147,7 @@ fn lost_nodes(
         let is_member = knowledge.newest_first().any(|layout| layout.member(node.id()).is_some());
         if *node == own_name || !is_member {
             let reason = if is_member { "is this node" } else { "is in no layout" };
-            return Err(conflict(format!("node {} {reason}, so it cannot be lost", short_id(node))));
+            return Err(AdminError::conflict(format!("node {} {reason}, so it cannot be lost", short_id(node))));
         }
     }
     let was_recently_seen = |node: &&NodeName| {
@@ -161,7 +159,7 @@ fn lost_nodes(
     if recently_seen.is_empty() || force.allow_recently_seen {
         return Ok(lost);
     }
-    Err(conflict(format!(
+    Err(AdminError::conflict(format!(
         "these nodes were seen less than {} seconds ago, or this node has not been running for that long: {}. A lost \
          node must be stopped permanently. Make sure that it never starts again, then wait or pass \
          --allow-recently-seen. \
@@ -178,7 +176,7 @@ fn require_force_needed(knowledge: &Knowledge, forced: &Forced) -> Result<(), Ad
     if !forced.doubtful.is_empty() || !forced.gone.is_empty() || survivors < majority(electors) {
         return Ok(());
     }
-    Err(conflict(
+    Err(AdminError::conflict(
         "no quorum is lost with these nodes, so nothing has to be forced: replace them with `trellis node replace`, or \
          stage their removal with `trellis layout remove`. Nothing was changed"
             .to_owned(),
@@ -197,7 +195,7 @@ fn require_reachable_quorums(context: &AdminContext, knowledge: &Knowledge, next
     };
     let missing = unavailable.missing.into_iter().filter_map(member);
     let missing: Vec<NodeName> = missing.map(|member| NodeName::of(&member)).collect();
-    Err(conflict(format!(
+    Err(AdminError::conflict(format!(
         "{} of {} partitions would still wait for nodes that are not connected: {}. Start them, because their data \
          is needed or, if they have failed permanently, declare them lost too. Nothing was changed",
         unavailable.partitions,

@@ -34,7 +34,7 @@ use trellis_link::PeerId;
 use trellis_spec::layout::assign::ZoneRedundancy;
 use trellis_spec::layout::{Knowledge, Layout, Member};
 
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::plan::Planned;
 use crate::status::context::AdminContext;
 use crate::status::peers::nodes::find_nodes;
@@ -161,7 +161,7 @@ pub async fn apply(context: &AdminContext, apply: Apply) -> Result<Applied, Admi
         let message = format!(
             "{difference}, so it is not the previewed layout; run `trellis layout preview` again. Nothing was changed"
         );
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
     commit(context, &staged, &planned).await?;
     clear_applied(context, &staged)?;
@@ -184,7 +184,7 @@ async fn commit(context: &AdminContext, staged: &Staged, planned: &Planned) -> R
     }
     match cluster::elect(context.coordinator(), draft.next.clone()).await {
         Ok(ElectionResult::Won) => Ok(()),
-        Ok(ElectionResult::Lost(winner)) => Err(admin_error(StatusCode::CONFLICT, lost_election_message(&winner))),
+        Ok(ElectionResult::Lost(winner)) => Err(AdminError::conflict(lost_election_message(&winner))),
         Err(error) => Err(election_error(&error, &known_nodes(context, &context.layouts().peer.knowledge))),
     }
 }
@@ -218,12 +218,13 @@ async fn require_applicable(
 ) -> Result<(), AdminError> {
     require_no_stuck_partitions(context)?;
     require_reachable_replicas(context, &draft.next)?;
-    shares::rules::check_disks(draft, sizes).map_err(conflict)?;
+    shares::rules::check_disks(draft, sizes).map_err(AdminError::conflict)?;
     if let Some(code) = draft.next.code().filter(|code| draft.newest.code() != Some(*code)) {
         let survey = cluster::survey_redundancy(context.coordinator()).await;
-        shares::full_nodes::check(&context.layouts().peer.knowledge, draft, code, sizes, &survey).map_err(conflict)?;
+        shares::full_nodes::check(&context.layouts().peer.knowledge, draft, code, sizes, &survey)
+            .map_err(AdminError::conflict)?;
     }
-    draft.fits(sizes).map_err(|error| admin_error(StatusCode::CONFLICT, explain_capacity(&error)))
+    draft.fits(sizes).map_err(|error| AdminError::conflict(explain_capacity(&error)))
 }
 
 /// Reports all layouts that this node knows, and the progress of the migration to the newest one.
@@ -271,7 +272,7 @@ fn require_election_quorum(context: &AdminContext, newest: &Layout) -> Result<()
         },
         join_short_ids(&offline_nodes),
     );
-    Err(admin_error(StatusCode::SERVICE_UNAVAILABLE, message))
+    Err(AdminError::unavailable(message))
 }
 
 /// Fails if a partition has no quorum. Such a partition could not migrate to any new layout, and client requests would
@@ -286,7 +287,7 @@ fn require_no_stuck_partitions(context: &AdminContext) -> Result<(), AdminError>
          changed, and the changes remain staged",
         not_connected_message(&offline_nodes)
     );
-    Err(admin_error(StatusCode::CONFLICT, message))
+    Err(AdminError::conflict(message))
 }
 
 fn not_connected_message(nodes: &[NodeName]) -> String {
@@ -305,7 +306,7 @@ fn require_reachable_replicas(context: &AdminContext, next: &Layout) -> Result<(
     let offline_nodes: Vec<NodeName> = planner.unreachable_nodes(next).map(NodeName::of).collect();
     if without_quorum == 0 {
         return shares::rules::check_offline_owners(&planner.known.peer.knowledge, next, &offline_nodes)
-            .map_err(conflict);
+            .map_err(AdminError::conflict);
     }
     let message = format!(
         "{without_quorum} of {} partitions would have no quorum: {}. Start the offline nodes (`trellis node list`), or \
@@ -313,7 +314,7 @@ fn require_reachable_replicas(context: &AdminContext, next: &Layout) -> Result<(
         next.assignment.len(),
         not_connected_message(&offline_nodes)
     );
-    Err(admin_error(StatusCode::CONFLICT, message))
+    Err(AdminError::conflict(message))
 }
 
 fn lost_election_message(winner: &Layout) -> String {
@@ -350,7 +351,7 @@ fn election_error(error: &ElectError, node_names: &BTreeSet<NodeName>) -> AdminE
         }
         ElectError::Layouts(_) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     };
-    admin_error(status, message)
+    AdminError::new(status, message)
 }
 
 /// Finds the node in `node_names` whose ID starts with `prefix`.
@@ -367,7 +368,7 @@ fn known_nodes(context: &AdminContext, knowledge: &Knowledge) -> BTreeSet<NodeNa
 }
 
 fn newest(snapshot: &LayoutSnapshot) -> Result<&Layout, AdminError> {
-    let no_layout_error = || admin_error(StatusCode::INTERNAL_SERVER_ERROR, "this node has no layout".to_owned());
+    let no_layout_error = || AdminError::new(StatusCode::INTERNAL_SERVER_ERROR, "this node has no layout");
     snapshot.newest_layout().ok_or_else(no_layout_error)
 }
 
@@ -393,13 +394,9 @@ fn publish_staged(context: &AdminContext, staged: &Staged) {
 }
 
 fn bad_request(error: StagedError) -> AdminError {
-    admin_error(StatusCode::BAD_REQUEST, error.to_string())
-}
-
-fn conflict(message: String) -> AdminError {
-    admin_error(StatusCode::CONFLICT, message)
+    AdminError::invalid(error.to_string())
 }
 
 fn internal_error(error: impl ToString) -> AdminError {
-    admin_error(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+    AdminError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
 }

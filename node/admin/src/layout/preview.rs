@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hyper::StatusCode;
 use trellis_cluster::folder::NodeName;
 use trellis_config::{Redundancy, partitions};
 use trellis_env::CollectTree;
@@ -20,8 +19,8 @@ use super::messages::{explain, join_short_ids, with_node_names};
 use super::report::{OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone};
 use super::shares::{CodingReport, rules};
 use super::staged::Staged;
-use super::{Tolerance, conflict, factor, internal_error, known_nodes, newest};
-use crate::error::{AdminError, admin_error};
+use super::{Tolerance, factor, internal_error, known_nodes, newest};
+use crate::error::AdminError;
 use crate::plan::{
     CapacityCheck, CapacityError, DiskCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RateLimits,
     RetainedNode, RetainedNodeReason,
@@ -51,7 +50,8 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
     let knowledge = &planner.known.peer.knowledge;
     let node_names = known_nodes(context, knowledge);
     let current = newest(&planner.known)?;
-    let reject = |cause: String| conflict(cause + &rules::reversal_advice(knowledge, staged).unwrap_or_default());
+    let reject =
+        |cause: String| AdminError::conflict(cause + &rules::reversal_advice(knowledge, staged).unwrap_or_default());
     rules::check_staged(current, staged).map_err(reject)?;
     let requirements = staged.requirements(current);
     let before = current.replication_factor;
@@ -98,7 +98,7 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
             planned = planner.plan_unchanged().await;
         } else if let Some(warning) = &replication_warning {
             let message = format!("{warning}; add capacity, or wait until the current migration has finished");
-            return Err(admin_error(StatusCode::CONFLICT, message));
+            return Err(AdminError::conflict(message));
         }
     }
     let describe = |RetainedNode { node, why: reason }: &RetainedNode| {
@@ -116,18 +116,17 @@ pub(super) async fn plan_staged(context: &AdminContext, staged: &Staged) -> Resu
     let retained_message = (!retained.is_empty()).then(|| retained.join("; "));
     let mut planned = planned.map_err(|error| match (&error, &retained_message) {
         (DraftError::Interrupted(error), _) => internal_error(error),
-        (DraftError::Unchanged, Some(retained_message)) if staged.is_empty() => admin_error(
-            StatusCode::CONFLICT,
-            format!("nothing is staged, and the offline nodes cannot be left out. {retained_message}"),
-        ),
+        (DraftError::Unchanged, Some(retained_message)) if staged.is_empty() => AdminError::conflict(format!(
+            "nothing is staged, and the offline nodes cannot be left out. {retained_message}"
+        )),
         (error, _) => {
             reject(explain(error, staged, &node_names) + rules::stalled_migration_advice(knowledge, current, error))
         }
     })?;
-    rules::check_zones(&planned.draft, staged).map_err(conflict)?;
+    rules::check_zones(&planned.draft, staged).map_err(AdminError::conflict)?;
     if let Some(code) = suspended.filter(|_| !is_explicit) {
         rules::check_code_can_return(knowledge, &planned.draft.next, code, replication_warning.as_deref())
-            .map_err(conflict)?;
+            .map_err(AdminError::conflict)?;
     }
     count_coded_data(context, &mut planned).await;
     let mut preview = Preview {

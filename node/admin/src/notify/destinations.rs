@@ -12,8 +12,9 @@ use trellis_spec::row::Blob;
 use super::bulletin;
 use super::message::{self, DestinationKind};
 use super::schedule::Update;
+use crate::api::arguments::Verbatim;
 use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The kind of the entries that store the destinations.
@@ -148,13 +149,12 @@ pub(crate) async fn list(context: &AdminContext) -> Result<Vec<DestinationReport
 /// Sends a test, and stores the destination only if it accepts the test.
 pub(crate) async fn add(
     context: &AdminContext,
-    name: &str,
+    Verbatim(name): Verbatim<'_>,
     request: NewDestination,
 ) -> Result<DestinationReport, AdminError> {
-    validate(name, &request).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+    validate(name, &request).map_err(AdminError::invalid)?;
     let exists_error = || {
-        let message = format!("the destination {name} already exists; choose another name, or remove it first");
-        admin_error(StatusCode::CONFLICT, message)
+        AdminError::conflict(format!("the destination {name} already exists; choose another name, or remove it first"))
     };
     let store = context.store();
     let existing = read(context).await?;
@@ -163,7 +163,7 @@ pub(crate) async fn add(
     }
     if existing.len() >= DESTINATIONS_MAX {
         let message = format!("{DESTINATIONS_MAX} destinations exist; remove one with `trellis notify remove`");
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
     let id = format!("{name}/{}", context.random_hex::<8>());
     let destination = Destination {
@@ -182,12 +182,12 @@ pub(crate) async fn add(
     Ok(destination.report(None))
 }
 
-pub(crate) async fn test(context: &AdminContext, name: &str) -> Result<(), AdminError> {
+pub(crate) async fn test(context: &AdminContext, Verbatim(name): Verbatim<'_>) -> Result<(), AdminError> {
     let found = read(context).await?.into_iter().find(|destination| destination.name == name);
     send_test(context, &found.ok_or_else(not_found_error)?, "the test failed").await
 }
 
-pub(crate) async fn remove(context: &AdminContext, name: &str) -> Result<(), AdminError> {
+pub(crate) async fn remove(context: &AdminContext, Verbatim(name): Verbatim<'_>) -> Result<(), AdminError> {
     check_destination_name(name).map_err(|_| not_found_error())?;
     let store = context.store();
     let last_write = store.entry(ENTRY_KIND, name).await?.ok_or_else(not_found_error)?.written_by;
@@ -214,14 +214,13 @@ fn validate(name: &str, request: &NewDestination) -> Result<(), String> {
 async fn send_test(context: &AdminContext, destination: &Destination, failure: &str) -> Result<(), AdminError> {
     destination.send(context, &Update::default()).await.map_err(|cause| {
         let message = format!("{failure}: {cause}; check the URL, and that this node can reach it");
-        admin_error(StatusCode::FAILED_DEPENDENCY, message)
+        AdminError::new(StatusCode::FAILED_DEPENDENCY, message)
     })
 }
 
 /// The error does not quote the name, which may be a URL that was passed by mistake.
 fn not_found_error() -> AdminError {
-    let message = "no destination has this name; run `trellis notify list` to see the destinations";
-    admin_error(StatusCode::NOT_FOUND, message.to_owned())
+    AdminError::not_found("no destination has this name; run `trellis notify list` to see the destinations")
 }
 
 fn secret_context(id: &str) -> String {

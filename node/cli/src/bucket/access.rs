@@ -1,6 +1,6 @@
 //! Prints the report of effective access.
 
-use trellis_admin::{BucketAccess, Client, ClientError, EffectiveAccess, KeyPermission, NewRight};
+use trellis_admin::{BucketAccess, Client, ClientError, EffectiveAccess, KeyPermission, NewRight, routes};
 use trellis_s3api::bucket::EVERYONE;
 use trellis_store::RightChange;
 
@@ -9,22 +9,23 @@ use crate::terminal::output::note;
 
 /// Everyone who can use a bucket.
 pub(super) async fn read(node: &mut Client, bucket: &str) -> Result<BucketAccess, ClientError> {
-    node.get(&format!("/v1/buckets/{bucket}/access")).await
+    node.send(routes::GetAccess { bucket }).await
 }
 
 /// Everyone who can use a bucket after a change of permissions. After a revocation, this includes the ACLs of objects, and
 /// warns about the access that remains.
 pub(super) async fn review(node: &mut Client, bucket: &str, change: &NewRight) -> Result<BucketAccess, ClientError> {
+    let without_objects = read(node, bucket).await?;
     if !matches!(change.change, RightChange::DenyWrite | RightChange::DenyAll) {
-        return read(node, bucket).await;
+        return Ok(without_objects);
     }
     // A revocation from everyone has searched the objects already.
     let report = if change.key == EVERYONE {
-        read(node, bucket).await?
+        without_objects.clone()
     } else {
-        node.get(&format!("/v1/buckets/{bucket}/access/objects")).await?
+        node.send(routes::GetAccessWithObjects { bucket }).await?
     };
-    warn_about_remaining(&report, bucket, &change.key, change.change == RightChange::DenyWrite);
+    warn_about_remaining(&report, &without_objects, bucket, &change.key, change.change == RightChange::DenyWrite);
     Ok(report)
 }
 
@@ -74,19 +75,28 @@ pub(super) fn without_grant(report: &BucketAccess) -> impl Iterator<Item = Strin
         .map(|permission| format!("{} (without a grant)", permission.name))
 }
 
-/// Warns about the access that a key, given by its ID or name, still has after a revocation.
-fn warn_about_remaining(report: &BucketAccess, bucket: &str, key: &str, only_writes: bool) {
+/// Warns about the access that a key, given by its ID or name, still has after a revocation. The access that
+/// `without_objects` lacks comes from the ACLs or the ownership of individual objects.
+fn warn_about_remaining(
+    report: &BucketAccess,
+    without_objects: &BucketAccess,
+    bucket: &str,
+    key: &str,
+    only_writes: bool,
+) {
     let named = |is_match: &dyn Fn(&KeyPermission) -> bool| report.permissions.iter().find(|other| is_match(other));
     let permission = named(&|other| other.key == key || other.name == key)
         .or_else(|| named(&|other| other.name == format!("{}/{key}", other.bucket)));
     let own = permission.into_iter().flat_map(|permission| &permission.access);
     let public = report.public.iter().map(|access| ("everyone", access));
     let name = permission.map_or(key, |permission| permission.name.as_str());
+    let of_keys = without_objects.permissions.iter().flat_map(|permission| &permission.access);
+    let through_bucket: Vec<&EffectiveAccess> = of_keys.chain(&without_objects.public).collect();
     let mut concerns_objects = report.search_timed_out;
     for (caller, access) in own.map(|access| (name, access)).chain(public) {
         if !only_writes || ["write", "delete", "manage"].iter().any(|operation| access.allows(operation)) {
             note(format!("warning: {caller} can still {}", describe(access)));
-            concerns_objects |= access.is_through_objects();
+            concerns_objects |= !through_bucket.contains(&access);
         }
     }
     if report.search_timed_out {

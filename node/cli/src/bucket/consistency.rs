@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use trellis_admin::BucketSummary;
+use trellis_admin::routes;
 use trellis_s3api::settings::consistency::{Consistency, ContentAddressing, MAX_STALE_MAX_S, OFFLINE_MAX_S, ReadMode};
 
 use super::path_segment;
@@ -89,11 +89,10 @@ impl ReadModes {
     pub(super) fn run(self) -> CliResult {
         let ReadModes { name, changes, admin } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/buckets/{}", path_segment(&name)?);
-            let mut bucket: BucketSummary = node.get(&path).await?;
+            let mut bucket = node.send(routes::GetBucket { bucket: path_segment(&name)? }).await?.summary;
             if changes != Changes::default() {
                 let updated = changes.applied_to(bucket.consistency)?;
-                bucket = node.post(&format!("{path}/consistency"), &updated).await?;
+                bucket = node.call(routes::SetConsistency { bucket: &name }, &updated).await?.summary;
             }
             admin.print(&bucket.consistency, |consistency| {
                 let lines = consequences(consistency, bucket.content_addressing);

@@ -1,7 +1,7 @@
 //! `trellis bucket create`.
 
 use clap::Args;
-use trellis_admin::{BucketSummary, NewBucket, ObjectLock, VersioningStatus};
+use trellis_admin::{NewBucket, ObjectLock, VersioningStatus, routes};
 use trellis_s3api::settings::consistency::ContentAddressing;
 
 use super::{owner, versioning};
@@ -46,7 +46,7 @@ impl Create {
             allow_delete: self.allow_delete,
         };
         self.admin.with_node(async |mut node| {
-            let bucket: BucketSummary = node.post("/v1/buckets", &request).await?;
+            let bucket = node.call(routes::CreateBucket, &request).await?;
             let name = &bucket.name;
             let partial_failure = |command| {
                 move |error| {

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use trellis_admin::{BucketSummary, Client, PurgePage, PurgeRequest, not_purgeable_message};
+use trellis_admin::{Client, PurgeRequest, not_purgeable_message, routes};
 
 use super::path_segment;
 use crate::CliResult;
@@ -36,14 +36,14 @@ impl Delete {
             if self.purge {
                 return self.purge(&mut node, name).await;
             }
-            node.delete(&format!("/v1/buckets/{name}")).await?;
+            node.send(routes::DeleteBucket { bucket: name }).await?;
             let deleted = json!({ "deleted": name });
             self.admin.print(&deleted, |_| format!("deleted bucket {name}"))
         })
     }
 
     async fn purge(&self, node: &mut Client, name: &str) -> CliResult {
-        let bucket: BucketSummary = node.get(&format!("/v1/buckets/{name}")).await?;
+        let bucket = node.send(routes::GetBucket { bucket: name }).await?.summary;
         if bucket.content_addressing.is_none_or(|addressing| addressing.allow_delete) {
             return Err(not_purgeable_message(name).into());
         }
@@ -53,11 +53,10 @@ impl Delete {
                 return Err("the purge was not confirmed; to run it without a prompt, add --yes".into());
             }
         }
-        let path = format!("/v1/buckets/{name}/purge");
         let mut request = PurgeRequest { id: bucket.id, cursor: None };
         let mut objects = 0;
         loop {
-            let page: PurgePage = node.post(&path, &request).await.map_err(|error| {
+            let page = node.call(routes::PurgeBucket { bucket: name }, &request).await.map_err(|error| {
                 let progress = match objects {
                     0 => String::new(),
                     _ => format!(" after deleting at least {}", counted(objects, "object", "objects")),

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use trellis_admin::{BucketSummary, DeleteItems, DeletedItems};
+use trellis_admin::{DeleteItems, routes};
 
 use super::path_segment;
 use crate::CliResult;
@@ -30,14 +30,13 @@ impl DeleteAll {
     pub(super) fn run(self) -> CliResult {
         self.admin.with_node(async |mut node| {
             let name = path_segment(&self.name)?;
-            let bucket: BucketSummary = node.get(&format!("/v1/buckets/{name}")).await?;
+            let bucket = node.send(routes::GetBucket { bucket: name }).await?.summary;
             if !self.yes {
                 note(format!("This permanently deletes all K2V items of bucket {}.", bucket.name));
                 if !confirmed("Continue?")? {
                     return Err("the deletion was not confirmed; to run it without a prompt, add --yes".into());
                 }
             }
-            let path = format!("/v1/buckets/{name}/delete-items");
             let mut request = DeleteItems {
                 id: bucket.id,
                 cursor: None,
@@ -46,7 +45,7 @@ impl DeleteAll {
             let mut progress = Progress::new();
             let amount = |items: u64| counted(items, "K2V item", "K2V items");
             loop {
-                let page: DeletedItems = node.post(&path, &request).await.map_err(|error| {
+                let page = node.call(routes::DeleteBucketItems { bucket: name }, &request).await.map_err(|error| {
                     format!(
                         "the deletion stopped after at least {}: {error}\nTo continue, run: trellis bucket delete-items {name}{}",
                         amount(items),

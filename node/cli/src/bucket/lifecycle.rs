@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use trellis_admin::{BucketDocuments, ConfirmLifecycle};
+use trellis_admin::{ConfirmLifecycle, routes};
 
 use super::path_segment;
 use crate::CliResult;
@@ -30,7 +30,7 @@ impl Confirm {
     pub(super) fn run(self) -> CliResult {
         self.admin.with_node(async |mut node| {
             let name = path_segment(&self.name)?;
-            let stored: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
+            let stored = node.send(routes::GetDocuments { bucket: name }).await?;
             let Some(lifecycle) = stored.documents.lifecycle.filter(|_| stored.lifecycle_paused) else {
                 let unchanged = json!({ "bucket": name, "resumed": false });
                 return (self.admin).print(&unchanged, |_| format!("bucket {name} has no paused lifecycle rules"));
@@ -39,8 +39,7 @@ impl Confirm {
             if !self.yes && !confirmed("Resume these rules? They can permanently delete objects.")? {
                 return Err("the rules stay paused; to resume them without a prompt, add --yes".into());
             }
-            let path = format!("/v1/buckets/{name}/confirm-lifecycle");
-            let _: BucketDocuments = node.post(&path, &ConfirmLifecycle { lifecycle }).await?;
+            node.call(routes::ResumeLifecycle { bucket: name }, &ConfirmLifecycle { lifecycle }).await?;
             let resumed = json!({ "bucket": name, "resumed": true });
             (self.admin).print(&resumed, |_| format!("resumed the lifecycle rules of bucket {name}"))
         })

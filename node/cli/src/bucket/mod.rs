@@ -18,8 +18,8 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
 use trellis_admin::{
-    BucketAccess, BucketConfiguration, BucketReport, BucketSummary, ListedBucket, NewAlias, NewRight, NodeStatus,
-    RightSummary,
+    BucketAccess, BucketConfiguration, BucketReport, BucketSummary, ListedBucket, NewAlias, NewRight, RightSummary,
+    routes,
 };
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::PublicThrough;
@@ -193,7 +193,7 @@ impl List {
     fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let buckets: Vec<ListedBucket> = node.get("/v1/buckets").await?;
+            let buckets = node.send(routes::ListBuckets).await?;
             admin.print(&buckets, |buckets| match buckets.as_slice() {
                 [] => "There are no buckets.".to_owned(),
                 buckets => {
@@ -224,12 +224,11 @@ impl Show {
     fn run(self) -> CliResult {
         let Show { name, admin } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/buckets/{}", path_segment(&name)?);
-            let bucket: BucketReport = node.get(&path).await?;
+            let bucket = node.send(routes::GetBucket { bucket: path_segment(&name)? }).await?;
             warn_about_policy(&name, &bucket.policy_warnings);
-            let configuration = node.get(&format!("{path}/configuration")).await?;
-            let (sharding, nodes): (_, Vec<NodeStatus>) = if bucket.is_sharded {
-                (Some(node.get(&format!("{path}/shards")).await?), node.get("/v1/nodes").await?)
+            let configuration = node.send(routes::GetConfiguration { bucket: &name }).await?;
+            let (sharding, nodes) = if bucket.is_sharded {
+                (Some(node.send(routes::GetShards { bucket: &name }).await?), node.send(routes::ListNodes).await?)
             } else {
                 (None, Vec::new())
             };
@@ -363,15 +362,14 @@ fn change_permission(
 ) -> CliResult {
     let key = grantee.key.unwrap_or_else(|| EVERYONE.to_owned());
     admin.with_node(async |mut node| {
-        let block_path = format!("/v1/buckets/{}/public-access-block", path_segment(name)?);
-        let _: Option<BucketSummary> = match block {
-            Some(PublicAccessBlock::On) => node.post(&block_path, &()).await?,
-            Some(PublicAccessBlock::Off) => node.delete_for(&block_path).await?,
-            None => None,
-        };
-        let path = format!("/v1/buckets/{}/rights", path_segment(name)?);
+        let bucket = path_segment(name)?;
+        match block {
+            Some(PublicAccessBlock::On) => _ = node.send(routes::BlockPublicAccess { bucket }).await?,
+            Some(PublicAccessBlock::Off) => _ = node.send(routes::UnblockPublicAccess { bucket }).await?,
+            None => {}
+        }
         let request = NewRight { key, change };
-        let bucket: BucketSummary = node.post(&path, &request).await?;
+        let bucket = node.call(routes::SetBucketRights { bucket }, &request).await?;
         let mut others = vec![other_permissions(&bucket)];
         let report = access::review(&mut node, name, &request).await?;
         others.extend(access::without_grant(&report));
@@ -418,12 +416,12 @@ impl Alias {
     fn run(self) -> CliResult {
         let Alias { name, alias, remove, admin } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/buckets/{}/aliases", path_segment(&name)?);
+            let bucket = path_segment(&name)?;
             if remove {
-                node.delete(&format!("{path}/{}", path_segment(&alias)?)).await?;
+                node.send(routes::RemoveAlias { bucket, alias: path_segment(&alias)? }).await?;
                 return admin.print(&json!({ "removed": alias }), |_| format!("removed alias {alias}"));
             }
-            let alias: NewAlias = node.post(&path, &NewAlias { alias }).await?;
+            let alias = node.call(routes::AddAlias { bucket }, &NewAlias { alias }).await?;
             admin.print(&alias, |new| format!("added alias {} to bucket {name}", new.alias))
         })
     }

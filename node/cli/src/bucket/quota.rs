@@ -1,7 +1,7 @@
 //! `trellis bucket quota`.
 
 use clap::Args;
-use trellis_admin::BucketSummary;
+use trellis_admin::routes;
 use trellis_env::size::{format_bytes, parse_bytes};
 use trellis_s3api::settings::quota::Quota as Limits;
 
@@ -62,8 +62,7 @@ impl Quota {
     pub(super) fn run(self) -> CliResult {
         let Quota { name, none, bytes, objects, admin } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/buckets/{}", path_segment(&name)?);
-            let mut bucket: BucketSummary = node.get(&path).await?;
+            let mut bucket = node.send(routes::GetBucket { bucket: path_segment(&name)? }).await?.summary;
             let mut quota = bucket.quota;
             if none.is_some() {
                 quota = Limits::default();
@@ -75,7 +74,7 @@ impl Quota {
                 quota.objects = max;
             }
             if none.is_some() || bytes.is_some() || objects.is_some() {
-                bucket = node.post(&format!("{path}/quota"), &quota).await?;
+                bucket = node.call(routes::SetQuota { bucket: &name }, &quota).await?.summary;
             }
             if bucket.quota != Limits::default() {
                 access::warn_about_quota(&mut node, &name).await?;

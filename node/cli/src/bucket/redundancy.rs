@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use trellis_admin::{BucketRedundancy, BucketReport, NewRedundancy, RedundancyPreview};
+use trellis_admin::{BucketRedundancy, BucketReport, NewRedundancy, routes};
 
 use super::path_segment;
 use crate::CliResult;
@@ -38,19 +38,19 @@ impl Redundancy {
         let name = &self.name;
         let admin = &self.admin;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/buckets/{}", path_segment(name)?);
+            let bucket = path_segment(name)?;
             let Some(redundancy) = self.redundancy else {
-                let bucket: BucketReport = node.get(&path).await?;
+                let bucket = node.send(routes::GetBucket { bucket }).await?;
                 let setting = json!({ "redundancy": bucket.redundancy, "erasure_code": bucket.erasure_code });
                 return admin.print(&setting, |_| format!("{name} is set to {}", summary(&bucket)));
             };
             let request = NewRedundancy::from(redundancy);
-            let preview: RedundancyPreview = node.post(&format!("{path}/redundancy/preview"), &request).await?;
+            let preview = node.call(routes::PreviewRedundancy { bucket }, &request).await?;
             preview.effects.iter().for_each(note);
             if !preview.effects.is_empty() && !self.yes && !confirmed("Continue?")? {
                 return Err("the change was not confirmed; to apply it without a prompt, add --yes".into());
             }
-            let change: RedundancyPreview = node.post(&format!("{path}/redundancy"), &request).await?;
+            let change = node.call(routes::SetRedundancy { bucket }, &request).await?;
             admin.print(&change, |change| {
                 if change.effects.is_empty() {
                     format!("the redundancy of {name} is `{redundancy}`")

@@ -6,8 +6,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde::Serialize;
-use trellis_admin::{Client, ClientError, MergeShards, NodeStatus, SplitShard};
+use trellis_admin::{Client, ClientError, MergeShards, Request, SplitShard, routes};
 use trellis_store::{MoveStage, ShardMove, ShardReport};
 
 use super::path_segment;
@@ -76,25 +75,26 @@ enum Outcome<'a> {
 
 impl Split {
     pub(super) fn run(self) -> CliResult {
-        self.options.run(&self.name, "split", &SplitShard { at: self.at })
+        let route = routes::StartSplit { bucket: path_segment(&self.name)? };
+        self.options.run(&self.name, "split", Request::new(route, &SplitShard { at: self.at }))
     }
 }
 
 impl Merge {
     pub(super) fn run(self) -> CliResult {
-        self.options.run(&self.name, "merge", &MergeShards { at: self.at })
+        let route = routes::StartMerge { bucket: path_segment(&self.name)? };
+        self.options.run(&self.name, "merge", Request::new(route, &MergeShards { at: self.at }))
     }
 }
 
 impl MoveOptions {
-    fn run(&self, bucket: &str, action: &str, request: &impl Serialize) -> CliResult {
+    fn run(&self, bucket: &str, action: &str, request: Request<ShardReport>) -> CliResult {
         let admin = &self.admin;
-        let path = format!("/v1/buckets/{}/shards", path_segment(bucket)?);
         let show_command = format!("`trellis bucket show {bucket}`");
         admin.with_node(async |mut node| {
-            let nodes: Vec<NodeStatus> = node.get("/v1/nodes").await?;
+            let nodes = node.send(routes::ListNodes).await?;
             let names = Names::of(&nodes);
-            let report: ShardReport = match node.post_within(START_TIMEOUT, &format!("{path}/{action}"), request).await {
+            let report = match node.execute(&request.within(START_TIMEOUT)).await {
                 Err(error @ ClientError::NoResponse { .. }) => {
                     return Err(format!("{error}\nThe {action} may have started; check with {show_command} on any running node").into());
                 }
@@ -106,7 +106,7 @@ impl MoveOptions {
                 return admin.print(&report, |_| format!("{description}; {show_command} shows the progress"));
             }
             note(description);
-            let finished = wait(&mut node, &path, started).await.map_err(|error| {
+            let finished = wait(&mut node, bucket, started).await.map_err(|error| {
                 format!(
                     "cannot follow the {action}: {error}\nThe move does not depend on this command or this node. Do not \
                      repeat the command; run {show_command} on any running node to see the progress"
@@ -124,10 +124,10 @@ impl MoveOptions {
 }
 
 /// Returns the shards after the move, or `None` if the move was abandoned.
-async fn wait(node: &mut Client, path: &str, started: &ShardMove) -> Result<Option<ShardReport>, ClientError> {
+async fn wait(node: &mut Client, bucket: &str, started: &ShardMove) -> Result<Option<ShardReport>, ClientError> {
     let mut progress = Progress::new();
     loop {
-        let report: ShardReport = node.get(path).await?;
+        let report = node.send(routes::GetShards { bucket }).await?;
         match outcome(started, &report) {
             Outcome::InProgress(shard_move) => show_progress(&mut progress, shard_move),
             Outcome::Finished => return Ok(Some(report)),

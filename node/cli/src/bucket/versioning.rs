@@ -2,7 +2,8 @@
 
 use clap::{ArgGroup, Args, ValueEnum};
 use trellis_admin::{
-    Client, ClientError, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
+    Client, ClientError, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport,
+    VersioningStatus, routes,
 };
 
 use super::{path_segment, warn_about_policy};
@@ -81,8 +82,8 @@ impl Versioning {
         let Versioning { name, action, admin } = self;
         admin.with_node(async |mut node| {
             let name = path_segment(&name)?;
-            let report: VersioningReport = match action {
-                None => node.get(&format!("/v1/buckets/{name}")).await?,
+            let report = match action {
+                None => read(&mut node, name).await?,
                 Some(Action::Enable) => set_versioning(&mut node, name, VersioningStatus::Enabled).await?,
                 Some(Action::Suspend) => set_versioning(&mut node, name, VersioningStatus::Suspended).await?,
             };
@@ -95,11 +96,16 @@ impl Versioning {
     }
 }
 
+async fn read(node: &mut Client, bucket: &str) -> Result<VersioningReport, ClientError> {
+    let report = node.send(routes::GetBucket { bucket }).await?;
+    Ok(VersioningReport { state: report.versioning, policy_warnings: report.policy_warnings })
+}
+
 impl Lock {
     pub(super) fn run(self) -> CliResult {
         self.admin.with_node(async |mut node| {
             let name = path_segment(&self.name)?;
-            let mut report: VersioningReport = node.get(&format!("/v1/buckets/{name}")).await?;
+            let mut report = read(&mut node, name).await?;
             if let Some(requested) = self.requested_lock(report.state.object_lock) {
                 requested.validate()?;
                 self.confirm(report.state.object_lock, requested)?;
@@ -159,8 +165,7 @@ pub(crate) async fn set_versioning(
     bucket: &str,
     versioning: VersioningStatus,
 ) -> Result<VersioningReport, ClientError> {
-    let path = format!("/v1/buckets/{bucket}/versioning");
-    node.post(&path, &NewVersioning { versioning }).await
+    node.call(routes::SetVersioning { bucket }, &NewVersioning { versioning }).await
 }
 
 /// Enables Object Lock and versioning, and replaces the default retention.
@@ -169,7 +174,7 @@ pub(crate) async fn set_lock(
     bucket: &str,
     lock: ObjectLock,
 ) -> Result<VersioningReport, ClientError> {
-    node.post(&format!("/v1/buckets/{bucket}/object-lock"), &lock).await
+    node.call(routes::SetObjectLock { bucket }, &lock).await
 }
 
 /// Describes the default retention.

@@ -2,10 +2,9 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use trellis_admin::{AttachmentChange, GroupChange, GroupReport, KeyDetails};
+use trellis_admin::{AttachmentChange, GroupChange, GroupReport, routes};
 use trellis_store::access::identity::check_name;
 
-use super::key::url_encode;
 use super::key_policies::{change_attachments, key_labels};
 use super::policy::list;
 use crate::CliResult;
@@ -100,7 +99,7 @@ impl Group {
             Group::Add(command) => command.members.set(true),
             Group::Remove(command) => command.members.set(false),
             Group::Delete(Delete { name, admin }) => admin.with_node(async |mut node| {
-                node.delete(&group_path(&name)?).await?;
+                node.send(routes::DeleteGroup { group: group_name(&name)? }).await?;
                 admin.print(&json!({ "deleted": name }), |_| format!("deleted group {name}"))
             }),
         }
@@ -112,11 +111,11 @@ impl Create {
         let Create { name, policies, admin } = self;
         let change = GroupChange { policies: Some(policies.into_iter().collect()), ..GroupChange::default() };
         admin.with_node(async |mut node| {
-            let groups: Vec<GroupReport> = node.get("/v1/groups").await?;
+            let groups = node.send(routes::ListGroups).await?;
             if groups.iter().any(|group| group.name == name) {
                 return Err(format!("the group {name} already exists; change it with `trellis policy attach`").into());
             }
-            let group: GroupReport = node.post(&group_path(&name)?, &change).await?;
+            let group = node.call(routes::SetGroup { group: group_name(&name)? }, &change).await?;
             admin.print(&group, |_| format!("created group {name}"))
         })
     }
@@ -126,7 +125,7 @@ impl List {
     fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let groups: Vec<GroupReport> = node.get("/v1/groups").await?;
+            let groups = node.send(routes::ListGroups).await?;
             let labels = key_labels(&mut node).await?;
             let row = |group: &GroupReport| [group.name.clone(), list(&group.policies), list(&labels(&group.keys))];
             admin.print(&groups, |groups| match groups.as_slice() {
@@ -141,7 +140,7 @@ impl Show {
     fn run(self) -> CliResult {
         let Show { name, admin } = self;
         admin.with_node(async |mut node| {
-            let group: GroupReport = node.get(&group_path(&name)?).await?;
+            let group = node.send(routes::GetGroup { group: group_name(&name)? }).await?;
             let labels = key_labels(&mut node).await?;
             admin.print(&group, |group| {
                 fields([
@@ -165,22 +164,23 @@ impl Members {
         }
         admin.with_node(async |mut node| {
             // All names are resolved first, so that a misspelt one changes nothing.
-            let path = group_path(&name)?;
-            let _: GroupReport = node.get(&path).await?;
+            let route = routes::GetGroup { group: group_name(&name)? };
+            node.send(route).await?;
             for key in &keys {
-                let _: KeyDetails = node.get(&format!("/v1/keys/{}", url_encode(key))).await?;
+                node.send(routes::GetKey { key }).await?;
             }
             for key in &keys {
                 change_attachments(&mut node, key, &change).await?;
             }
-            let group: GroupReport = node.get(&path).await?;
+            let group = node.send(route).await?;
             let (verb, preposition) = if is_member { ("added", "to") } else { ("removed", "from") };
             admin.print(&group, |_| format!("{verb} {} {preposition} group {name}", keys.join(", ")))
         })
     }
 }
 
-pub(super) fn group_path(name: &str) -> Result<String, String> {
+/// Validates the name of a group.
+pub(super) fn group_name(name: &str) -> Result<&str, String> {
     check_name("group", name).map_err(|error| error.to_string())?;
-    Ok(format!("/v1/groups/{}", url_encode(name)))
+    Ok(name)
 }

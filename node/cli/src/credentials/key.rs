@@ -1,15 +1,12 @@
 //! `trellis key`.
 
-use std::fmt;
-
 use clap::{Args, Subcommand};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
-use trellis_admin::{KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights};
+use trellis_admin::{KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights, routes};
 use trellis_env::size::{format_bytes, parse_bytes};
 use trellis_env::units::parse_rate;
 use trellis_s3api::bucket::Rate;
-use trellis_store::{KeyReport, KeySummary};
+use trellis_store::KeyReport;
 
 use super::key_policies::{Check, Inherit, Restrict};
 use super::key_state::{Disable, Enable, Show};
@@ -273,7 +270,7 @@ impl Create {
         let Create { name, no_buckets, operator, admin } = self;
         let request = NewKeyName { name, creates_buckets: !no_buckets, operator };
         admin.with_node(async |mut node| {
-            let key: KeySecret = node.post("/v1/keys", &request).await?;
+            let key = node.call(routes::CreateKey, &request).await?;
             print_secret(&admin, &key)
         })
     }
@@ -288,7 +285,7 @@ impl Import {
             key: NewKeyName { name, creates_buckets: !no_buckets, operator: false },
         };
         admin.with_node(async |mut node| {
-            let id: String = node.post("/v1/keys/import", &request).await?;
+            let id = node.call(routes::ImportKey, &request).await?;
             admin.print(&json!({ "imported": id }), |_| format!("imported access key {id}"))
         })
     }
@@ -298,7 +295,7 @@ impl List {
     fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let keys: Vec<KeyReport> = node.get("/v1/keys").await?;
+            let keys = node.send(routes::ListKeys).await?;
             admin.print(&keys, |keys| match keys.as_slice() {
                 [] => "There are no access keys. Create one with `trellis key create NAME`.".to_owned(),
                 keys => {
@@ -339,8 +336,7 @@ impl PermissionChange {
             operator: permissions.operator.then_some(allowed),
         };
         admin.with_node(async |mut node| {
-            let path = format!("/v1/keys/{}/rights", url_encode(&id));
-            let key: KeySummary = node.post(&path, &request).await?;
+            let key = node.call(routes::SetKeyRights { key: &id }, &request).await?;
             admin.print(&key, |key| {
                 let creates = if key.creates_buckets { "may create buckets" } else { "may not create buckets" };
                 let operates = if key.operator { "is an operator" } else { "is not an operator" };
@@ -356,13 +352,14 @@ impl Rotate {
     fn run(self) -> CliResult {
         let Rotate { id, admin } = self;
         admin.with_node(async |mut node| {
-            let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
-            let key: KeySecret = node.post(&format!("/v1/keys/{}/secret", url_encode(&id)), &()).await?;
+            let keys = node.send(routes::ListKeys).await?;
+            let key = node.send(routes::RotateKey { key: &id }).await?;
             if key.secret.is_empty() {
                 return admin.print(&key, |role| format!("revoked the sessions of the role {}", role.name));
             }
             print_secret(&admin, &key)?;
-            let created = keys.iter().filter(|other| other.created_by.as_ref() == Some(&key.id));
+            let created =
+                keys.iter().map(|report| &report.key).filter(|other| other.created_by.as_ref() == Some(&key.id));
             let created: Vec<&str> = created.map(|other| other.id.as_str()).collect();
             if !created.is_empty() {
                 let created = created.join(", ");
@@ -379,7 +376,7 @@ impl Detach {
     fn run(self) -> CliResult {
         let Detach { id, admin } = self;
         admin.with_node(async |mut node| {
-            let key: KeySummary = node.post(&format!("/v1/keys/{}/detach", url_encode(&id)), &()).await?;
+            let key = node.send(routes::DetachKey { key: &id }).await?;
             admin.print(&key, |key| format!("{} is an independent key", key.id))
         })
     }
@@ -389,8 +386,7 @@ impl Expire {
     fn run(self) -> CliResult {
         let Expire { id, expiry, admin } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/keys/{}/end", url_encode(&id));
-            let key: KeySummary = node.post(&path, &NewKeyEnd { after_s: expiry.after }).await?;
+            let key = node.call(routes::SetKeyEnd { key: &id }, &NewKeyEnd { after_s: expiry.after }).await?;
             admin.print(&key, |key| match key.ends_ms {
                 Some(ends_ms) => format!("{} expires on {}", key.id, utc_time(ends_ms)),
                 None if key.parent.is_some() => format!("{} expires when its parent does", key.id),
@@ -405,8 +401,7 @@ impl Limit {
         let Limit { id, rate, admin } = self;
         let NewRate { requests, bytes, .. } = rate;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/keys/{}/rate", url_encode(&id));
-            let key: KeySummary = node.post(&path, &Rate { requests, bytes }).await?;
+            let key = node.call(routes::SetKeyRate { key: &id }, &Rate { requests, bytes }).await?;
             admin.print(&key, |key| format!("rate limit of {} on each node: {}", key.id, format_limits(&key.rate)))
         })
     }
@@ -433,7 +428,7 @@ impl Delete {
     fn run(self) -> CliResult {
         let Delete { id, admin } = self;
         admin.with_node(async |mut node| {
-            node.delete(&format!("/v1/keys/{}", url_encode(&id))).await?;
+            node.send(routes::DeleteKey { key: &id }).await?;
             admin.print(&json!({ "deleted": id }), |_| format!("deleted access key {id}"))
         })
     }
@@ -443,10 +438,4 @@ fn print_secret(admin: &AdminArgs, key: &KeySecret) -> CliResult {
     admin.print(key, |key| {
         format!("access key  {}\nsecret      {}\n\nSave the secret now: it is not shown again.", key.id, key.secret)
     })
-}
-
-/// Percent-encodes an ID or a name for use in a URL path.
-pub(crate) fn url_encode(id: &str) -> impl fmt::Display {
-    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
-    utf8_percent_encode(id, ENCODED)
 }

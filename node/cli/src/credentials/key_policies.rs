@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
-use trellis_admin::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange, Client, ClientError, KeyDetails};
+use trellis_admin::{
+    ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange, Client, ClientError, KeyDetails, routes,
+};
 use trellis_s3api::access::identity::IdentityPolicy;
-use trellis_store::KeySummary;
 use trellis_store::access::identity::Attachments;
 
-use super::key::url_encode;
 use super::policy::{print_warnings, read_policy};
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
@@ -107,7 +107,7 @@ impl Check {
             context: context.into_iter().map(|(key, values)| (key, values.join("\n"))).collect(),
         };
         admin.with_node(async |mut node| {
-            let decision: AccessDecision = node.post(&check_path(&id), &request).await?;
+            let decision = node.call(routes::CheckAccess { key: &id }, &request).await?;
             let verdict = if decision.allowed { "allowed" } else { "denied" };
             admin.print(&decision, |decision| format!("{verdict}: {}", decision.reason))?;
             for name in &decision.depends_on {
@@ -167,13 +167,14 @@ pub(super) async fn change_attachments(
     key: &str,
     change: &AttachmentChange,
 ) -> Result<Attachments, ClientError> {
-    let path = format!("/v1/keys/{}", url_encode(key));
-    let attachments = node.post(&format!("{path}/policies"), change).await?;
-    let KeyDetails { report, warnings, .. } = node.get(&path).await?;
+    let attachments = node.call(routes::ChangeKeyPolicies { key }, change).await?;
+    let KeyDetails { report, warnings, .. } = node.send(routes::GetKey { key }).await?;
     print_warnings(&warnings);
     if report.key.operator && !report.disabled {
         let request = AccessCheck { action: ADMIN_ACTION.to_owned(), ..AccessCheck::default() };
-        if let Ok(AccessDecision { allowed: false, reason, .. }) = node.post(&check_path(key), &request).await {
+        if let Ok(AccessDecision { allowed: false, reason, .. }) =
+            node.call(routes::CheckAccess { key }, &request).await
+        {
             note(format!("warning: {key} is an operator, but {reason}"));
         }
     }
@@ -182,12 +183,8 @@ pub(super) async fn change_attachments(
 
 /// A function that replaces key IDs with names, where the keys have one.
 pub(super) async fn key_labels(node: &mut Client) -> Result<impl Fn(&[String]) -> Vec<String> + use<>, ClientError> {
-    let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
-    let named = keys.into_iter().filter(|key| !key.name.is_empty());
+    let keys = node.send(routes::ListKeys).await?;
+    let named = keys.into_iter().map(|report| report.key).filter(|key| !key.name.is_empty());
     let names: BTreeMap<String, String> = named.map(|key| (key.id, key.qualified_name.unwrap_or(key.name))).collect();
     Ok(move |ids: &[String]| -> Vec<String> { ids.iter().map(|id| names.get(id).unwrap_or(id).clone()).collect() })
-}
-
-fn check_path(key: &str) -> String {
-    format!("/v1/keys/{}/check", url_encode(key))
 }

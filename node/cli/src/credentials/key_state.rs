@@ -1,10 +1,10 @@
 //! `trellis key show`, `disable` and `enable`.
 
 use clap::Args;
-use trellis_admin::{KeyDetails, KeyPermission};
+use trellis_admin::{KeyDetails, KeyPermission, routes};
 use trellis_store::{KeyReport, KeySummary};
 
-use super::key::{format_limits, url_encode};
+use super::key::format_limits;
 use super::policy::print_warnings;
 use crate::CliResult;
 use crate::bucket::access;
@@ -51,7 +51,7 @@ impl Show {
     pub(super) fn run(self) -> CliResult {
         let Show { id, admin } = self;
         admin.with_node(async |mut node| {
-            let key: KeyDetails = node.get(&format!("/v1/keys/{}", url_encode(&id))).await?;
+            let key = node.send(routes::GetKey { key: &id }).await?;
             print_warnings(&key.warnings);
             admin.print(&key, details)
         })
@@ -62,9 +62,9 @@ impl Disable {
     pub(super) fn run(self) -> CliResult {
         let Disable { id, admin } = self;
         admin.with_node(async |mut node| {
-            let report: KeyReport = node.post(&format!("/v1/keys/{}/disable", url_encode(&id)), &()).await?;
+            let report = node.send(routes::DisableKey { key: &id }).await?;
             admin.print(&report, |report| format!("{} is disabled", label(&report.key)))?;
-            let keys: Vec<KeyReport> = node.get("/v1/keys").await?;
+            let keys = node.send(routes::ListKeys).await?;
             let enabled_keys = || keys.iter().filter(|other| !other.disabled && !other.key.suspended);
             let created_keys = enabled_keys().filter(|other| other.key.created_by.as_ref() == Some(&report.key.id));
             note_keys("These keys were created by this key, and keep working", created_keys);
@@ -87,14 +87,14 @@ impl Enable {
     pub(super) fn run(self) -> CliResult {
         let Enable { id, admin } = self;
         admin.with_node(async |mut node| {
-            let report: KeyReport = node.post(&format!("/v1/keys/{}/enable", url_encode(&id)), &()).await?;
+            let report = node.send(routes::EnableKey { key: &id }).await?;
             admin.print(&report, |KeyReport { key, disabled, .. }| match (&key.parent, disabled) {
                 (Some(parent), true) => {
                     format!("{} stays disabled until its parent {parent} is enabled", label(key))
                 }
                 _ => format!("{} is enabled", label(key)),
             })?;
-            let keys: Vec<KeyReport> = node.get("/v1/keys").await?;
+            let keys = node.send(routes::ListKeys).await?;
             let is_child = |other: &&KeyReport| other.key.parent.as_ref() == Some(&report.key.id);
             let children = keys.iter().filter(is_child).filter(|child| !child.disabled && !child.key.suspended);
             note_keys("The keys that this key created for its buckets work again", children);

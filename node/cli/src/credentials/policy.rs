@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use trellis_admin::{AttachmentChange, Client, GroupChange, GroupReport, NewPolicy, PolicyReport};
+use trellis_admin::{AttachmentChange, Client, GroupChange, NewPolicy, PolicyReport, routes};
 use trellis_s3api::access::identity::{IdentityPolicy, from_minio};
 use trellis_s3api::access::survey::UNMATCHABLE;
-use trellis_store::access::identity::{Attachments, check_name};
+use trellis_store::access::identity::check_name;
 
-use super::key::url_encode;
 use super::key_policies::{change_attachments, key_labels};
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
@@ -120,7 +119,7 @@ impl Policy {
             Policy::Set(command) => command.run(),
             Policy::List(command) => command.run(),
             Policy::Show(Show { name, admin }) => admin.with_node(async |mut node| {
-                let policy: PolicyReport = node.get(&policy_path(&name)?).await?;
+                let policy = node.send(routes::GetPolicy { policy: policy_name(&name)? }).await?;
                 print_warnings(&policy.warnings);
                 if admin.is_json() {
                     return admin.print(&policy, |_| String::new());
@@ -131,7 +130,7 @@ impl Policy {
             Policy::Attach(command) => command.attachment.set(true),
             Policy::Detach(command) => command.attachment.set(false),
             Policy::Delete(Delete { name, admin }) => admin.with_node(async |mut node| {
-                node.delete(&policy_path(&name)?).await?;
+                node.send(routes::DeletePolicy { policy: policy_name(&name)? }).await?;
                 admin.print(&json!({ "deleted": name }), |_| format!("deleted policy {name}"))
             }),
         }
@@ -142,7 +141,7 @@ impl Set {
     fn run(self) -> CliResult {
         let request = NewPolicy { document: read_policy(&self.file, self.from_minio)? };
         self.admin.with_node(async |mut node| {
-            let policy: PolicyReport = node.post(&policy_path(&self.name)?, &request).await?;
+            let policy = node.call(routes::SetPolicy { policy: policy_name(&self.name)? }, &request).await?;
             print_warnings(&policy.warnings);
             self.admin.print(&policy, |policy| format!("set policy {}", policy.name))
         })
@@ -153,7 +152,7 @@ impl List {
     fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let policies: Vec<PolicyReport> = node.get("/v1/policies").await?;
+            let policies = node.send(routes::ListPolicies).await?;
             let labels = key_labels(&mut node).await?;
             let row = |policy: &PolicyReport| [policy.name.clone(), list(&policy.groups), list(&labels(&policy.keys))];
             admin.print(&policies, |policies| match policies.as_slice() {
@@ -178,16 +177,15 @@ impl Attachment {
         admin.with_node(async |mut node| {
             let Some(key) = &key else {
                 let group = group.unwrap_or_default();
-                let path = super::group::group_path(&group)?;
-                if !is_attached && !node.get::<GroupReport>(&path).await?.policies.contains(&name) {
+                let group = super::group::group_name(&group)?;
+                if !is_attached && !node.send(routes::GetGroup { group }).await?.policies.contains(&name) {
                     return Err(not_attached(&format!("the group {group}")).into());
                 }
                 let change = GroupChange { attach, detach, policies: None };
-                let report: GroupReport = node.post(&path, &change).await?;
+                let report = node.call(routes::SetGroup { group }, &change).await?;
                 return admin.print(&report, |_| format!("policy {name} {verb} group {group}"));
             };
-            let path = format!("/v1/keys/{}/policies", url_encode(key));
-            if !is_attached && !node.get::<Attachments>(&path).await?.policies.contains(&name) {
+            if !is_attached && !node.send(routes::GetKeyPolicies { key }).await?.policies.contains(&name) {
                 return Err(not_attached(&format!("the key {key} directly")).into());
             }
             let change = AttachmentChange { attach, detach, ..AttachmentChange::default() };
@@ -228,7 +226,7 @@ fn unwrap_export(text: String) -> String {
 
 /// Warns about each `Deny` in the stored policies that cannot match. The preceding change stands if this fails.
 pub(crate) async fn warn_about_denials(node: &mut Client) {
-    let policies: Vec<PolicyReport> = node.get("/v1/policies").await.unwrap_or_default();
+    let policies = node.send(routes::ListPolicies).await.unwrap_or_default();
     for PolicyReport { name, warnings, .. } in policies {
         for warning in warnings.iter().filter(|warning| warning.contains(UNMATCHABLE)) {
             note(format!("warning: policy {name}: {warning}"));
@@ -247,9 +245,10 @@ pub(super) fn list(names: &[String]) -> String {
     if names.is_empty() { "-".to_owned() } else { names.join(", ") }
 }
 
-fn policy_path(name: &str) -> Result<String, String> {
+/// Validates the name of a policy.
+fn policy_name(name: &str) -> Result<&str, String> {
     check_name("policy", name).map_err(|error| error.to_string())?;
-    Ok(format!("/v1/policies/{}", url_encode(name)))
+    Ok(name)
 }
 
 #[cfg(test)]

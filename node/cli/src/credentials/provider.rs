@@ -5,9 +5,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
-use trellis_admin::Client;
+use trellis_admin::{Client, routes};
 use trellis_env::secret_file;
 use trellis_identity::{
     NewProvider, ProviderChange, ProviderReport, ProviderSecret, ProviderSettings, TokenCheck, TokenTest,
@@ -191,23 +190,24 @@ impl Provider {
             Provider::Set(Set { name, options, admin }) => {
                 let overlay = options.read()?;
                 admin.with_node(async |mut node| {
-                    let current: ProviderReport = node.get(&path(&name)).await?;
-                    let changed = node.post(&path(&name), &overlay.change(current.settings)?).await?;
+                    let current = node.send(routes::GetProvider { provider: &name }).await?;
+                    let change = overlay.change(current.settings)?;
+                    let changed = node.call(routes::ChangeProvider { provider: &name }, &change).await?;
                     print_warnings(&mut node, &changed).await;
                     super::policy::warn_about_denials(&mut node).await;
                     admin.print(&changed, describe)
                 })
             }
             Provider::List(List { admin }) => admin.with_node(async |mut node| {
-                let providers: Vec<ProviderReport> = node.get("/v1/providers").await?;
+                let providers = node.send(routes::ListProviders).await?;
                 admin.print(&providers, |providers| list(providers))
             }),
-            Provider::Show(Show { name, admin }) => {
-                admin.with_node(async |mut node| admin.print(&node.get(&path(&name)).await?, describe))
-            }
+            Provider::Show(Show { name, admin }) => admin.with_node(async |mut node| {
+                admin.print(&node.send(routes::GetProvider { provider: &name }).await?, describe)
+            }),
             Provider::Test(command) => command.run(),
             Provider::Remove(Remove { name, admin }) => admin.with_node(async |mut node| {
-                node.delete(&path(&name)).await?;
+                node.send(routes::RemoveProvider { provider: &name }).await?;
                 admin.print(&json!({ "deleted": name }), |_| format!("removed provider {name}"))
             }),
         }
@@ -219,7 +219,7 @@ impl Add {
         let request = self.options.read()?.new_provider(self.name, self.issuer)?;
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let added = node.post("/v1/providers", &request).await?;
+            let added = node.call(routes::AddProvider, &request).await?;
             print_warnings(&mut node, &added).await;
             admin.print(&added, describe)
         })
@@ -229,10 +229,9 @@ impl Add {
 impl Test {
     fn run(self) -> CliResult {
         let request = TokenTest { token: self.token_file.as_deref().map(read_text).transpose()?, role: self.role };
-        let path = format!("{}/test", path(&self.name));
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let report: TokenTestReport = node.post(&path, &request).await?;
+            let report = node.call(routes::TestProvider { provider: &self.name }, &request).await?;
             admin.print(&report, explain)?;
             if report.accepted { Ok(()) } else { Err(Exit(1).into()) }
         })
@@ -311,11 +310,6 @@ impl Overlay {
         let defaults = ProviderSettings { issuer, ..ProviderSettings::default() };
         Ok(self.change(defaults)?.with_name(name))
     }
-}
-
-/// The path of a provider in the admin API.
-pub(crate) fn path(name: &str) -> String {
-    format!("/v1/providers/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
 }
 
 /// Parses options of the form `VALUE=NAME`. A value can be an LDAP name, such as `cn=staff,dc=example`.

@@ -5,10 +5,9 @@ use std::error::Error;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
-use trellis_admin::Client;
-use trellis_identity::{self as identity, NewRole, ProviderReport, RoleChange, arn};
+use trellis_admin::{Client, routes};
+use trellis_identity::{self as identity, NewRole, RoleChange, arn};
 use trellis_store::KeyReport;
 
 use super::provider::{self, pair, read_text};
@@ -140,7 +139,7 @@ impl Role {
         match self {
             Role::Create(Create { name, options, admin }) => admin.with_node(async |mut node| {
                 let change = options.into_change(&mut node).await?;
-                let role = node.post("/v1/roles", &new_role(name, change)).await?;
+                let role = node.call(routes::CreateRole, &new_role(name, change)).await?;
                 print(&admin, &role)
             }),
             Role::Set(Set { name, options, admin }) => admin.with_node(async |mut node| {
@@ -148,22 +147,22 @@ impl Role {
                 if change == RoleChange::default() {
                     return Err("specify what to change; `trellis role set --help` lists the options".into());
                 }
-                print(&admin, &node.post(&path(&name), &change).await?)
+                print(&admin, &node.call(routes::ChangeRole { role: &name }, &change).await?)
             }),
             Role::List(List { admin }) => admin.with_node(async |mut node| {
-                let roles: Vec<identity::Role> = node.get("/v1/roles").await?;
+                let roles = node.send(routes::ListRoles).await?;
                 roles.iter().for_each(warn);
                 admin.print(&roles, |roles| list(roles))
             }),
             Role::Show(Show { name, admin }) => {
-                admin.with_node(async |mut node| print(&admin, &node.get(&path(&name)).await?))
+                admin.with_node(async |mut node| print(&admin, &node.send(routes::GetRole { role: &name }).await?))
             }
             Role::Revoke(Revoke { name, admin }) => admin.with_node(async |mut node| {
-                let role: identity::Role = node.post(&format!("{}/revoke", path(&name)), &()).await?;
+                let role = node.send(routes::RevokeRole { role: &name }).await?;
                 admin.print(&role, |_| format!("revoked all sessions of role {name}"))
             }),
             Role::Delete(Delete { name, admin }) => admin.with_node(async |mut node| {
-                node.delete(&path(&name)).await?;
+                node.send(routes::DeleteRole { role: &name }).await?;
                 admin.print(&json!({ "deleted": name }), |_| format!("deleted role {name}"))
             }),
         }
@@ -174,7 +173,7 @@ impl RoleOptions {
     async fn into_change(self, node: &mut Client) -> Result<RoleChange, Box<dyn Error + Send + Sync>> {
         let trust_policy = self.trust_policy(node).await?;
         if !self.trust_key.is_empty() {
-            check_trusted_keys(&self.trust_key, &node.get::<Vec<KeyReport>>("/v1/keys").await?)?;
+            check_trusted_keys(&self.trust_key, &node.send(routes::ListKeys).await?)?;
         }
         let names = |names: Vec<String>| (!names.is_empty()).then(|| BTreeSet::from_iter(names));
         Ok(RoleChange {
@@ -199,7 +198,7 @@ impl RoleOptions {
             statements.push(json!({ "Effect": "Allow", "Principal": { "AWS": users }, "Action": "sts:AssumeRole" }));
         }
         if let Some(name) = &self.trust_provider {
-            let provider: ProviderReport = node.get(&provider::path(name)).await?;
+            let provider = node.send(routes::GetProvider { provider: name }).await?;
             let subjects = self.subject.iter().map(|pattern| ("sub", pattern));
             let mut patterns: BTreeMap<String, Vec<&String>> = BTreeMap::new();
             for (claim, pattern) in subjects.chain(self.claim.iter().map(|(claim, pattern)| (claim.as_str(), pattern)))
@@ -246,11 +245,6 @@ fn check_trusted_keys(references: &[String], keys: &[KeyReport]) -> Result<(), S
     Ok(())
 }
 
-/// The path of a role in the admin API.
-pub(crate) fn path(name: &str) -> String {
-    format!("/v1/roles/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
-}
-
 /// The request for a new role with these properties, and with the defaults for the absent ones.
 pub(crate) fn new_role(name: String, properties: RoleChange) -> NewRole {
     NewRole {
@@ -267,7 +261,7 @@ pub(crate) fn new_role(name: String, properties: RoleChange) -> NewRole {
 
 /// Prints the warnings of the roles that a change has affected. The change was made, so a failure is only reported.
 pub(crate) async fn print_warnings(node: &mut Client, is_affected: impl Fn(&identity::Role) -> bool) {
-    match node.get::<Vec<identity::Role>>("/v1/roles").await {
+    match node.send(routes::ListRoles).await {
         Ok(roles) => roles.iter().filter(|role| is_affected(role)).for_each(warn),
         Err(error) => note(format!("warning: cannot check the trust policies of roles: {error}")),
     }

@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use trellis_admin::NewSecret;
+use trellis_admin::{NewSecret, Request, routes};
 use trellis_store::SecretSummary;
 
-use super::key::url_encode;
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
 use crate::terminal::output::{note, table, utc_time};
@@ -93,7 +92,7 @@ impl Create {
         let Create { name, admin } = self;
         let request = NewSecret { name };
         admin.with_node(async |mut node| {
-            let created: SecretSummary = node.post("/v1/secrets", &request).await?;
+            let created = node.call(routes::CreateEncryptionKey, &request).await?;
             admin.print(&created, |created| format!("created encryption key {}", created.name))
         })
     }
@@ -103,7 +102,7 @@ impl List {
     fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let secrets: Vec<SecretSummary> = node.get("/v1/secrets").await?;
+            let secrets = node.send(routes::ListEncryptionKeys).await?;
             admin.print(&secrets, |secrets| {
                 let row = |secret: &SecretSummary| {
                     let created = secret.created_ms.map_or_else(|| "with the cluster".to_owned(), utc_time);
@@ -124,8 +123,7 @@ impl Rotate {
     fn run(self) -> CliResult {
         let Rotate { name, admin } = self;
         admin.with_node(async |mut node| {
-            let path = format!("/v1/secrets/{}/rotate", url_encode(&name));
-            let rotated: SecretSummary = node.post(&path, &()).await?;
+            let rotated = node.send(routes::RotateEncryptionKey { secret: &name }).await?;
             admin.print(&rotated, |rotated| {
                 format!(
                     "added version {} of encryption key {}; other nodes use it for new objects once their caches expire",
@@ -144,7 +142,8 @@ impl Delete {
         let Delete { name, admin, .. } = self;
         admin.with_node(async |mut node| {
             note("checking for locked versions and stopping writes that use the key; this takes at least 10 seconds");
-            node.delete_within(DELETE_TIMEOUT, &format!("/v1/secrets/{}", url_encode(&name))).await?;
+            let request = Request::new(routes::DeleteEncryptionKey { secret: &name }, &()).within(DELETE_TIMEOUT);
+            node.execute(&request).await?;
             admin.print(&json!({ "deleted": name }), |_| format!("deleted encryption key {name}"))
         })
     }

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use trellis_admin::{NewToken, Scope, TokenSecret, TokenSummary};
+use trellis_admin::{NewToken, Scope, TokenSummary, routes};
 
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
@@ -69,7 +69,7 @@ impl Create {
         let request = NewToken { name: self.name, scope: self.scope, valid_s: self.days * 86_400 };
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let token: TokenSecret = node.post("/v1/tokens", &request).await?;
+            let token = node.call(routes::CreateToken, &request).await?;
             admin.print(&token, |token| {
                 format!(
                     "{}\n\nSave the token now: it is not shown again. It expires on {}. Send it in this header:\n\
@@ -86,7 +86,7 @@ impl List {
     fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let tokens: Vec<TokenSummary> = node.get("/v1/tokens").await?;
+            let tokens = node.send(routes::ListTokens).await?;
             admin.print(&tokens, |tokens| match tokens.as_slice() {
                 [] => "There are no tokens. Create one with `trellis token create NAME --scope read`.".to_owned(),
                 tokens => {
@@ -108,7 +108,7 @@ impl Delete {
     fn run(self) -> CliResult {
         let Delete { name, admin } = self;
         admin.with_node(async |mut node| {
-            node.delete(&format!("/v1/tokens/{name}")).await?;
+            node.send(routes::DeleteToken { token: &name }).await?;
             admin.print(&json!({ "deleted": name }), |_| format!("deleted token {name}"))
         })
     }

@@ -1,7 +1,7 @@
 //! `trellis invite`.
 
 use clap::Args;
-use trellis_admin::{InvitationResponse, NewInvitation};
+use trellis_admin::{InvitationResponse, NewInvitation, routes};
 use trellis_config::membership::joining::Invitation;
 
 use super::{INVITATION_WARNING, reachability, sudo, with_port};
@@ -40,7 +40,7 @@ impl Invite {
         let Invite { machines, hours, address, admin } = self;
         let request = NewInvitation { machines, valid_s: hours * 3600 };
         admin.with_node(async |mut node| {
-            let response: InvitationResponse = node.post("/v1/invitations", &request).await?;
+            let response = node.call(routes::Invite, &request).await?;
             // The secret is not bound to an address: the key in the invitation authenticates the node.
             let mut invitation: Invitation = response.invitation.parse()?;
             if let Some(address) = &address {

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tokio::runtime::Runtime;
-use trellis_admin::{Client, HealthState, Status};
+use trellis_admin::{Client, HealthState, Status, routes};
 use trellis_cluster::folder::disk_size;
 use trellis_config::Config;
 use trellis_config::membership::joining::{Installation, Newcomer, SetupOptions, open_or_create_node};
@@ -254,7 +254,7 @@ async fn wait_until(node: &mut Client, mut pending: impl FnMut(&Status) -> Optio
     const POLLS_MAX: u32 = 600;
     let mut polls = 0;
     loop {
-        let status: Status = node.get("/v1/status").await?;
+        let status = node.send(routes::GetStatus).await?;
         let Some(reason) = pending(&status) else {
             return Ok(());
         };

@@ -5,9 +5,9 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use trellis_admin::Client;
 use trellis_admin::layout::join::{JoinGoal, JoinProgress, JoinState, PendingJoin};
-use trellis_admin::layout::{Change, LayoutReport, Role, StagedReport};
+use trellis_admin::layout::{Change, Role};
+use trellis_admin::{Client, routes};
 use trellis_env::{Env, boxed};
 
 use super::{POLL_INTERVAL, options, sudo};
@@ -17,7 +17,6 @@ use crate::layout::show;
 use crate::terminal::confirm::confirmed;
 use crate::terminal::output::{counted, print_line, quoted, short_id};
 
-const PATH: &str = "/v1/layout/join";
 const REPORT_AFTER: Duration = Duration::from_secs(15);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// The delay after a failed attempt to apply the layout.
@@ -42,7 +41,7 @@ impl Proposal<'_> {
         let mut shown = None;
         let mut replaced = None;
         loop {
-            let mut progress: JoinProgress = node.get(PATH).await?;
+            let mut progress = node.send(routes::GetJoin).await?;
             if let Some(Change::Replace { old, .. }) = progress.changes.first() {
                 replaced = Some(old.clone());
             }
@@ -61,7 +60,7 @@ impl Proposal<'_> {
                     }
                     (self.request.is_confirmed, since) = (true, clock.monotonic());
                 }
-                progress = node.post(PATH, &()).await?;
+                progress = node.send(routes::ConfirmJoin).await?;
             }
             let waited = clock.monotonic().saturating_sub(since);
             let reason = &progress.reason;
@@ -87,14 +86,14 @@ impl Proposal<'_> {
     /// Turns an unconfirmed request into staged changes, which the operator can apply later.
     async fn stage(&self, node: &mut Client, progress: &JoinProgress) -> CliResult {
         for change in &progress.requests() {
-            let _: StagedReport = node.post("/v1/layout/staged", change).await?;
+            node.call(routes::StageLayout, change).await?;
         }
         Ok(PendingJoin::remove(self.data_dir)?)
     }
 
     /// Prints the resulting layout, which the node or an operator may have applied without this command.
     async fn report(&self, node: &mut Client, replaced: Option<String>) -> CliResult {
-        let layout: LayoutReport = node.get("/v1/layout").await?;
+        let layout = node.send(routes::GetLayout).await?;
         let has_role = |id: &String| layout.roles.iter().any(|role| role.id == *id);
         if !has_role(&self.id) {
             return Err(self.without_role("the join was cancelled; the node's log has the reason").into());

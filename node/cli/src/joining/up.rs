@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use clap::Args;
 use serde_json::json;
-use trellis_admin::{InvitationResponse, NewInvitation, Status};
+use trellis_admin::{NewInvitation, routes};
 use trellis_cluster::folder::has_run;
 use trellis_config::membership::joining::{CREDENTIALS_FILE, Installation, Invitation, create_cluster, own_address};
 use trellis_config::partitions;
@@ -102,13 +102,13 @@ impl Up {
         machine.run(&runtime, &installation, async |mut client| {
             wait_until(&mut client, not_serving).await?;
             print_line(format!("The node serves S3 at {}; its first access key is {key}.", installation.endpoint()));
-            let status: Status = client.get("/v1/status").await?;
+            let status = client.send(routes::GetStatus).await?;
             if let Some(console) = status.console {
                 print_line(format!("The console is at {console}. Sign in with that access key."));
             }
             if machines > 1 {
                 let request = NewInvitation { machines: machines - 1, valid_s: INVITATION_VALID_S };
-                let response: InvitationResponse = client.post("/v1/invitations", &request).await?;
+                let response = client.call(routes::Invite, &request).await?;
                 print_line(format!(
                     "\nWithin 24 hours, run this on {} more machine{}:\n\n  {}trellis join {} --zone ZONE\n\n\
                      {INVITATION_WARNING}",

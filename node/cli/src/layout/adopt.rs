@@ -2,6 +2,7 @@
 
 use clap::Args;
 use trellis_admin::layout::adopt::{self, AdoptionReport};
+use trellis_admin::routes;
 
 use super::format::tolerance;
 use crate::CliResult;
@@ -40,7 +41,7 @@ impl Adopt {
         let request = adopt::Adopt { confirm: self.yes_lose_data, allow_offline: self.allow_offline };
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let report: AdoptionReport = node.post("/v1/layout/adopt", &request).await?;
+            let report = node.call(routes::AdoptLayout, &request).await?;
             admin.print(&report, |report| format_report(report, &request, &admin.options()))
         })
     }

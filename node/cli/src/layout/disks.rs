@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use trellis_admin::layout::{DiskCheck, NewRole, PreviewNode, Role, StagedReport};
-use trellis_admin::{Client, Status};
+use trellis_admin::{Client, routes};
 use trellis_cluster::DiskContents;
 use trellis_cluster::folder::disk_size::{excess, total_bytes};
 use trellis_spec::healing::USED_PERCENT_MAX;
@@ -36,7 +36,7 @@ pub(super) async fn warn(node: &mut Client, capacities: &[AssignedCapacity<'_>])
     if capacities.is_empty() {
         return;
     }
-    let Ok(status) = node.get::<Status>("/v1/status").await else {
+    let Ok(status) = node.send(routes::GetStatus).await else {
         return;
     };
     let directories = status.storage.block_dirs.iter().map(|directory| Path::new(&directory.path));

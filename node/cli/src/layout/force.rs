@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 
 use clap::Args;
 use trellis_admin::layout::{self, BucketLoss, ForceReport, ForcedReport, LossOutcome, Losses};
+use trellis_admin::routes;
 
 use super::show;
 use crate::CliResult;
@@ -58,11 +59,7 @@ pub(crate) struct Force {
 
 impl Force {
     pub(super) fn run(self) -> CliResult {
-        let (path, command) = if self.yes_lose_data {
-            ("/v1/layout/force", String::new())
-        } else {
-            ("/v1/layout/force/preview", self.command())
-        };
+        let command = if self.yes_lose_data { String::new() } else { self.command() };
         let request = layout::Force {
             lost: self.lost,
             epoch: self.epoch,
@@ -71,7 +68,11 @@ impl Force {
         };
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let report: ForceReport = node.post(path, &request).await?;
+            let report = if self.yes_lose_data {
+                node.call(routes::ForceLayout, &request).await?
+            } else {
+                node.call(routes::PreviewForcedLayout, &request).await?
+            };
             admin.print(&report, |report| {
                 if command.is_empty() {
                     format_result(report, &admin.options())

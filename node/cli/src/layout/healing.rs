@@ -1,7 +1,7 @@
 //! `trellis layout config --heal-after` and `trellis layout hold`, which control automatic re-replication.
 
 use clap::Args;
-use trellis_admin::{HealingChange, HealingReport, NewHealingPeriod, NewHold, PendingHealing};
+use trellis_admin::{HealingChange, HealingReport, NewHealingPeriod, NewHold, PendingHealing, routes};
 
 use crate::CliResult;
 use crate::names::Names;
@@ -45,7 +45,7 @@ impl Hold {
         let admin = self.admin;
         let duration_s = self.duration.0.unwrap_or(0);
         admin.with_node(async |mut node| {
-            let healing: HealingReport = node.post("/v1/layout/hold", &NewHold { duration_s }).await?;
+            let healing = node.call(routes::HoldHealing, &NewHold { duration_s }).await?;
             admin.print(&healing, confirmation)
         })
     }
@@ -53,7 +53,7 @@ impl Hold {
 
 pub(super) fn set_period(admin: &AdminArgs, DurationOrOff(after_s): DurationOrOff) -> CliResult {
     admin.with_node(async |mut node| {
-        let healing: HealingReport = node.post("/v1/layout/healing", &NewHealingPeriod { after_s }).await?;
+        let healing = node.call(routes::SetHealing, &NewHealingPeriod { after_s }).await?;
         admin.print(&healing, |healing| match after_s {
             Some(..PERIOD_ADVISED_MIN_S) => format!(
                 "{}\nwarning: with so short a period, a reboot can start a migration; 24h is recommended",

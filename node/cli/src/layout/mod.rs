@@ -10,7 +10,7 @@ pub(super) mod show;
 mod steps;
 
 use clap::{Args, Subcommand};
-use trellis_admin::layout::{History as Layouts, LayoutReport};
+use trellis_admin::routes;
 
 use super::CliResult;
 use super::terminal::admin::AdminArgs;
@@ -70,12 +70,12 @@ impl Layout {
     pub(super) fn run(self) -> CliResult {
         match self {
             Layout::Show(Show { admin }) => admin.with_node(async |mut node| {
-                let layout: LayoutReport = node.get("/v1/layout").await?;
+                let layout = node.send(routes::GetLayout).await?;
                 admin.print(&layout, |layout| show::layout(layout, &admin.options()))
             }),
             Layout::History(History { admin }) => admin.with_node(async |mut node| {
-                let history: Layouts = node.get("/v1/layout/history").await?;
-                let layout: LayoutReport = node.get("/v1/layout").await?;
+                let history = node.send(routes::GetLayoutHistory).await?;
+                let layout = node.send(routes::GetLayout).await?;
                 admin.print(&history, |history| show::history(history, &layout, &admin.options()))
             }),
             Layout::Assign(command) => command.run(),

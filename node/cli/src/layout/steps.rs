@@ -3,10 +3,9 @@
 use clap::Args;
 use serde::Serialize;
 use trellis_admin::layout::{
-    self, Applied, Change, ChangeRequest, CodeChoice, LayoutReport, OfflinePolicy, Role, RoleReport, ShareChanges,
-    StagedReport,
+    self, Applied, Change, ChangeRequest, CodeChoice, OfflinePolicy, Role, RoleReport, ShareChanges, StagedReport,
 };
-use trellis_admin::{Client, ClientError};
+use trellis_admin::{Client, ClientError, routes};
 use trellis_config::Redundancy;
 use trellis_env::size::parse_bytes;
 
@@ -253,7 +252,7 @@ pub(crate) fn stage(admin: &AdminArgs, change: Change) -> CliResult {
 async fn stage_requests(admin: &AdminArgs, node: &mut Client, requests: &[ChangeRequest]) -> CliResult {
     let mut staged = StagedReport::default();
     for request in requests {
-        staged = node.post("/v1/layout/staged", request).await?;
+        staged = node.call(routes::StageLayout, request).await?;
     }
     admin.print(&staged, |staged| {
         if *staged == StagedReport::default() {
@@ -270,7 +269,7 @@ impl Preview {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let preview: layout::Preview = node.get("/v1/layout/preview").await?;
+            let preview = node.send(routes::PreviewLayout).await?;
             admin.print(&preview, |preview| show::preview(preview, &admin.options()))?;
             disks::warn(&mut node, &disks::previewed_capacities(&preview.nodes)).await;
             Ok(())
@@ -283,8 +282,8 @@ impl Apply {
         let Apply { version, hash, wait, admin } = self;
         admin.with_node(async |mut node| {
             // If there is no preview, applying fails with a more specific message.
-            let preview: Option<layout::Preview> = node.get("/v1/layout/preview").await.ok();
-            let applied: Applied = node.post("/v1/layout/apply", &layout::Apply { version, hash }).await?;
+            let preview = node.send(routes::PreviewLayout).await.ok();
+            let applied = node.call(routes::ApplyLayout, &layout::Apply { version, hash }).await?;
             if let Some(preview) = preview.filter(|preview| preview.version == applied.version) {
                 print_effects(&admin, &preview);
                 // The end of the migration is no evidence that the owners have intact copies, or that events were delivered.
@@ -366,7 +365,7 @@ struct WaitOutput {
 async fn wait_for_migration(node: &mut Client, version: u64) -> Result<Vec<RoleReport>, ClientError> {
     let mut progress = Progress::new();
     loop {
-        let layout: LayoutReport = node.get("/v1/layout").await?;
+        let layout = node.send(routes::GetLayout).await?;
         if layout.version >= version
             && let Some(unreachable) = layout.only_waits_for()
         {
@@ -390,7 +389,7 @@ impl Revert {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let discarded: StagedReport = node.delete_for("/v1/layout/staged").await?;
+            let discarded = node.send(routes::RevertLayout).await?;
             admin.print(&discarded, |discarded| {
                 if discarded == &StagedReport::default() {
                     "nothing was staged".to_owned()

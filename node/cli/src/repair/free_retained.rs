@@ -1,7 +1,7 @@
 //! `trellis repair free-retained`.
 
 use clap::Args;
-use trellis_admin::FreedBlocks;
+use trellis_admin::routes;
 
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
@@ -40,7 +40,7 @@ impl FreeRetained {
         }
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let freed: FreedBlocks = node.post("/v1/repair/free-retained", &()).await?;
+            let freed = node.send(routes::FreeRetained).await?;
             admin.print(&freed, |freed| match freed.bytes {
                 0 => format!(
                     "this node has no retained blocks; `trellis status{}` names any node that has",

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
-use trellis_admin::{BlockImport, IMPORT_BLOCK_PATH, ImportOutcome};
+use trellis_admin::{BlockImport, ImportOutcome, Request, routes};
 use trellis_storage::blocks::QUARANTINE_DIR;
 use trellis_storage::blocks::packing::Form;
 use trellis_storage::fragment::FragmentFile;
@@ -75,7 +75,8 @@ impl ImportBlocks {
                     let Some(request) = read_block(files, &mut summary) else {
                         continue;
                     };
-                    let outcome = node.post_within(BLOCK_TIMEOUT, IMPORT_BLOCK_PATH, &request).await;
+                    let outcome =
+                        node.execute(&Request::new(routes::ImportBlock, &request).within(BLOCK_TIMEOUT)).await;
                     match outcome.map_err(|error| {
                         format!("the import stopped: {error}; check `trellis status`, and repeat it")
                     })? {

@@ -1,7 +1,7 @@
 //! `trellis repair lost`.
 
 use clap::Args;
-use trellis_admin::Status;
+use trellis_admin::routes;
 use trellis_cluster::{
     AffectedBucket, AffectedRange, LossReport, LostObject, LostVersion, NeededDisk, Reason, UnreadableObjects,
 };
@@ -37,8 +37,8 @@ impl LostList {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
         admin.with_node(async |mut node| {
-            let report: LossReport = node.get("/v1/lost").await?;
-            let status: Status = node.get("/v1/status").await?;
+            let report = node.send(routes::GetLosses).await?;
+            let status = node.send(routes::GetStatus).await?;
             admin.print(&report, |report| format_report(report, &Names::of(&status.nodes)))?;
             // A node finds its losses by a comparison, and reports them only if it responds.
             let unchecked = (status.copies)

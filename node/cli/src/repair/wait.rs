@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use trellis_admin::{Client, ClientError, Status};
+use trellis_admin::{Client, ClientError, Request, routes};
 use trellis_cluster::{Job, Reason, WorkerReport, WorkerState};
 
 use crate::CliResult;
@@ -26,11 +26,11 @@ const IDLE_MAX: Duration = Duration::from_secs(3);
 )]
 struct IncompleteRepair(String);
 
-/// Starts a run of `worker` with a request to `path`, waits for it, and prints its result.
-pub(super) async fn run(admin: &AdminArgs, node: &mut Client, path: &str, worker: Job) -> CliResult {
+/// Starts a run of `worker` with the request `start`, waits for it, and prints its result.
+pub(super) async fn run(admin: &AdminArgs, node: &mut Client, start: &Request<()>, worker: Job) -> CliResult {
     let earlier_scrub_us = last_complete_scrub_us(node).await?;
     let before = worker_report(node, worker).await?;
-    let (): () = node.post(path, &()).await?;
+    node.execute(start).await?;
     let finished = wait_for_run(node, &before).await?;
     if worker == Job::Scrub
         && finished.last_error != before.last_error
@@ -59,14 +59,14 @@ pub(super) async fn run(admin: &AdminArgs, node: &mut Client, path: &str, worker
 }
 
 async fn worker_report(node: &mut Client, worker: Job) -> Result<WorkerReport, ClientError> {
-    let workers: Vec<WorkerReport> = node.get("/v1/workers").await?;
+    let workers = node.send(routes::ListWorkers).await?;
     let found = workers.into_iter().find(|report| report.worker == worker);
     Ok(found.unwrap_or_else(|| WorkerReport::idle(worker)))
 }
 
 /// The start of the node's last scrub without a read error.
 async fn last_complete_scrub_us(node: &mut Client) -> Result<Option<u64>, ClientError> {
-    let status: Status = node.get("/v1/status").await?;
+    let status = node.send(routes::GetStatus).await?;
     let own = status.copies.nodes.iter().find(|copies| copies.id == status.id);
     Ok(own.and_then(|copies| copies.evidence.scrubbed_us))
 }
@@ -91,7 +91,7 @@ async fn wait_for_replicas(node: &mut Client) -> Result<Option<String>, ClientEr
     let mut progress = Progress::new();
     let mut idle = Duration::ZERO;
     loop {
-        let status: Status = node.get("/v1/status").await?;
+        let status = node.send(routes::GetStatus).await?;
         let mut own = status.copies.lacks.iter().filter(|missing| missing.id == status.id);
         // Outdated replicas were verified. That a peer has been unreachable is no fault of this node's data.
         let Some(missing) = own.find(|missing| missing.exact_reason() != Reason::Outdated) else {

@@ -19,7 +19,7 @@ use clap::Args;
 use trellis_admin::layout::Transition;
 use trellis_admin::{
     self as admin, Assessment, HealthState, LayoutStatus, LinkState, LinkStatus, NoRole, NodeRole, NodeStatus,
-    ProblemCode, Protection, SharesStatus, Verdict, describe_address_conflict,
+    ProblemCode, Protection, SharesStatus, Verdict, describe_address_conflict, routes,
 };
 
 use super::layout::healing::status_lines;
@@ -66,10 +66,13 @@ const EXIT_UNAVAILABLE: u8 = 4;
 impl Status {
     pub(super) fn run(self) -> CliResult {
         let admin = self.admin;
-        let route = if self.brief { "/v1/status/brief" } else { "/v1/status" };
         let to_text = if self.full || !stdout().is_terminal() { to_text } else { short::to_text };
         admin.with_node(async |mut node| {
-            let status: admin::Status = node.get(route).await?;
+            let status = if self.brief {
+                node.send(routes::GetBriefStatus).await?
+            } else {
+                node.send(routes::GetStatus).await?
+            };
             admin.print(&status, |status| to_text(status, &admin.options()))?;
             match status.overall.state {
                 _ if admin.is_json() => Ok(()),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
-use trellis_admin::{Client, ClientError, Status};
+use trellis_admin::{Client, ClientError, Status, routes};
 use trellis_cluster::Amount;
 use trellis_env::Env;
 
@@ -63,7 +63,7 @@ impl Wait {
             let started = clock.monotonic();
             let mut progress = Progress::new();
             loop {
-                let response = async { Client::connect(&data_dir).await?.get::<Status>("/v1/status").await };
+                let response = async { Client::connect(&data_dir).await?.send(routes::GetStatus).await };
                 let response = response.await;
                 let elapsed = clock.monotonic().saturating_sub(started);
                 let is_expired = elapsed >= timeout;

@@ -175,7 +175,7 @@ impl Identity {
     }
 
     /// Whether a change would leave a provider as it is. Only the node can tell, because secrets are never shown.
-    pub async fn provider_matches(&self, name: &str, change: &ProviderChange) -> Result<bool, IdentityError> {
+    pub async fn provider_matches(&self, name: &str, change: ProviderChange) -> Result<bool, IdentityError> {
         let (provider, _) = self.stored_provider(name).await?;
         let is_kept = |new: &Option<ProviderSecret>, stored: Option<String>| {
             new.as_ref().is_none_or(|new| new.0 == stored.unwrap_or_default())

@@ -12,6 +12,7 @@ use serde_json::Value;
 use trellis_s3api::access::identity::Context;
 use trellis_s3api::session::DURATION_MAX_S;
 
+use crate::error::DenialKind;
 use crate::trust::Applicant;
 use crate::{Claims, Identity, IdentityError, Provider, SessionOptions, arn, jwt};
 use exchange::Exchange;
@@ -298,16 +299,16 @@ fn no_endpoint(provider: &Provider, kind: &str) -> IdentityError {
 /// Replaces the reasons that only operators may see.
 fn public(provider: &Provider, error: IdentityError) -> IdentityError {
     let name = &provider.name;
-    if let IdentityError::Denied(reason) = &error {
-        let cause = match (reason.contains(jwt::UNVERIFIED_EMAIL), reason.contains("trust policy")) {
-            (true, _) => jwt::UNVERIFIED_EMAIL,
-            (false, true) => "the trust policy of its role does not admit it",
-            (false, false) => "its role does not exist, is disabled or has expired",
+    if let IdentityError::Denied(denial) = &error {
+        let cause = match denial.kind {
+            DenialKind::UnverifiedEmail => jwt::UNVERIFIED_EMAIL,
+            DenialKind::TrustPolicy => "the trust policy of its role does not admit it",
+            DenialKind::Other => "its role does not exist, is disabled or has expired",
         };
-        return IdentityError::Denied(format!(
+        return IdentityError::Denied(denial.kind.because(format!(
             "your account at {name} may not use this cluster, because {cause}; an operator finds the details in the \
              node's log"
-        ));
+        )));
     }
     if let IdentityError::Provider(reason) = &error {
         // The other URLs are public.

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use trellis_s3api::access::predicate::Predicate;
 
+use crate::error::{Denial, DenialKind};
 use crate::jwt::{self, Claims};
 
 /// A parsed trust policy.
@@ -99,18 +100,28 @@ impl TrustPolicy {
 
     /// Returns the statement that allows the applicant to assume the role, or the reason why none does. `request` has
     /// the values of the condition keys other than claims.
-    pub(crate) fn evaluate(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Result<&str, String> {
+    pub(crate) fn evaluate(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Result<&str, Denial> {
         self.check_denials(applicant, request)?;
         let mut allowing = None;
         let mut failures = Vec::new();
+        let mut kind = DenialKind::TrustPolicy;
         for statement in self.statements.iter().filter(|statement| statement.allows && statement.names(applicant)) {
             let label = statement.label.as_str();
             match statement.failed_condition(applicant, request, verified_values)? {
                 None => allowing = allowing.or(Some(label)),
-                Some(failure) => failures.push(format!("{label}: {failure}")),
+                Some(failure) => {
+                    // The user can remedy this cause, so it takes precedence.
+                    if failure.kind == DenialKind::UnverifiedEmail {
+                        kind = failure.kind;
+                    }
+                    failures.push(format!("{label}: {failure}"));
+                }
             }
         }
-        allowing.ok_or_else(|| match (failures.is_empty(), applicant) {
+        if let Some(label) = allowing {
+            return Ok(label);
+        }
+        Err(kind.because(match (failures.is_empty(), applicant) {
             (false, _) => format!("the conditions of the trust policy are not met: {}", failures.join("; ")),
             (true, Applicant::Key { id, .. }) => {
                 format!("no statement of the trust policy allows sts:AssumeRole to the access key {id}")
@@ -119,16 +130,17 @@ impl TrustPolicy {
                 "no statement of the trust policy allows sts:AssumeRoleWithWebIdentity to {}",
                 crate::arn::of_provider(issuer)
             ),
-        })
+        }))
     }
 
     /// Fails if a `Deny` applies to the applicant, by its verified claims or by the plain claims of its token.
-    pub(crate) fn check_denials(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Result<(), String> {
+    pub(crate) fn check_denials(&self, applicant: Applicant<'_>, request: &[(String, String)]) -> Result<(), Denial> {
         for statement in self.statements.iter().filter(|statement| !statement.allows && statement.names(applicant)) {
             let readers: [ClaimReader; 3] = [verified_values, jwt::nested_values, jwt::claim_values];
             for reader in readers {
                 if statement.failed_condition(applicant, request, reader)?.is_none() {
-                    return Err(format!("{} of the trust policy denies the request", statement.label));
+                    let reason = format!("{} of the trust policy denies the request", statement.label);
+                    return Err(DenialKind::TrustPolicy.because(reason));
                 }
             }
         }
@@ -176,25 +188,26 @@ impl Statement {
         applicant: Applicant<'_>,
         request: &[(String, String)],
         reader: ClaimReader,
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<Denial>, Denial> {
         for condition in &self.conditions {
             if let (Subject::Claim { name, .. }, Applicant::WebIdentity { claims, .. }) =
                 (&condition.subject, applicant)
                 && self.allows
                 && jwt::is_unverified(claims, name)
             {
-                return Ok(Some(jwt::UNVERIFIED_EMAIL.to_owned()));
+                return Ok(Some(DenialKind::UnverifiedEmail.because(jwt::UNVERIFIED_EMAIL)));
             }
             let values = condition.actual_values(applicant, request, reader);
             let holds = condition.predicate.holds(&values);
-            if !holds.ok_or("the request exceeds the limits of policy evaluation")? {
+            if !holds.ok_or_else(|| DenialKind::Other.because("the request exceeds the limits of policy evaluation"))? {
                 let actual = match values.is_empty() {
                     true => "it is absent".to_owned(),
                     // The external ID is a shared secret in some deployments.
                     false if condition.key.eq_ignore_ascii_case(parse::EXTERNAL_ID) => "it differs".to_owned(),
                     false => format!("it is {}", jwt::quoted(&values.join(", "))),
                 };
-                return Ok(Some(format!("{} fails for {}: {actual}", condition.operator, condition.key)));
+                let reason = format!("{} fails for {}: {actual}", condition.operator, condition.key);
+                return Ok(Some(DenialKind::TrustPolicy.because(reason)));
             }
         }
         Ok(None)

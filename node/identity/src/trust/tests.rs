@@ -26,7 +26,7 @@ fn on_claim(operator: &str, claim: &str, values: Value) -> Value {
 
 fn evaluate_token(policy: &TrustPolicy, issuer: &str, claims: Value) -> Result<String, String> {
     let claims = claims.as_object().unwrap();
-    (policy.evaluate(Applicant::WebIdentity { issuer, claims }, &[])).map(str::to_owned)
+    (policy.evaluate(Applicant::WebIdentity { issuer, claims }, &[])).map(str::to_owned).map_err(|denial| denial.reason)
 }
 
 fn allows_key(policy: &TrustPolicy, id: &str, request: &[(&str, &str)]) -> bool {

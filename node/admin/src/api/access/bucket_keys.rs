@@ -1,27 +1,31 @@
 //! Permissions in a bucket, and access keys that are created for one bucket.
 
-use bytes::Bytes;
 use hyper::StatusCode;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, EVERYONE};
 use trellis_s3api::object::hex;
-use trellis_store::{KeyRights, KeySummary, RightChange};
+use trellis_store::{KeyReport, KeyRights, KeySummary, RightChange};
 
 use super::key_names;
 use super::key_state::{self, KeyState};
+use super::keys::check_key_name;
 use crate::api::actor::Actor;
+use crate::api::arguments::KeyId;
 use crate::api::buckets::{self, exposure};
-use crate::api::{check_key_name, percent_decode, to_json};
-use crate::error::{AdminError, admin_error};
+use crate::api::dispatch::Call;
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
-use crate::status::{KeySecret, NewBucketKey, NewRight};
+use crate::status::{BucketSummary, KeySecret, NewBucketKey, NewRight};
 
 /// Changes the permissions of a key, or of everyone.
 pub(crate) async fn change_permission(
-    context: &AdminContext,
-    actor: &Actor,
+    call: &Call<'_>,
     bucket: &BucketInfo,
-    request: &NewRight,
-) -> Result<Bytes, AdminError> {
+    request: NewRight,
+) -> Result<BucketSummary, AdminError> {
+    let Call { context, actor, .. } = call;
+    if request.change == RightChange::Own && matches!(actor, Actor::Owner(_)) {
+        return Err(AdminError::forbidden("only an operator can transfer the ownership of a bucket"));
+    }
     if request.key == EVERYONE {
         return exposure::change_permission(context, bucket, request.change).await;
     }
@@ -40,20 +44,19 @@ pub(crate) async fn change_permission(
     };
     let store = context.store();
     let updated_bucket = store.buckets.change_permission(&bucket.name, &AccessKey(id), request.change).await?;
-    Ok(to_json(&buckets::describe(context, &updated_bucket).await?))
+    buckets::describe(context, &updated_bucket).await
 }
 
 /// Creates a key that can use this bucket and nothing else.
 pub(crate) async fn create(
-    context: &AdminContext,
-    actor: &Actor,
+    call: &Call<'_>,
     bucket: &BucketInfo,
     request: NewBucketKey,
-) -> Result<Bytes, AdminError> {
+) -> Result<KeySecret, AdminError> {
     check_key_name(&request.name)?;
     let permissions = KeyRights { creates_buckets: false, operator: false };
-    let store = context.store();
-    let provenance = actor.provenance(Some(bucket));
+    let store = call.context.store();
+    let provenance = call.actor.provenance(Some(bucket));
     let key = store.access_keys.create_key(&request.name, permissions, provenance).await?;
     let change = if request.writes { RightChange::AllowWrite } else { RightChange::AllowRead };
     if let Err(error) = store.buckets.change_permission(&bucket.name, &key.id, change).await {
@@ -61,49 +64,42 @@ pub(crate) async fn create(
         let _ = store.access_keys.delete_key(key.id.as_str()).await;
         return Err(error.into());
     }
-    Ok(to_json(&KeySecret { id: key.id.0, name: request.name, secret: key.secret.0 }))
+    Ok(KeySecret { id: key.id.0, name: request.name, secret: key.secret.0 })
 }
 
 /// Deletes a key that can use this bucket and nothing else.
-pub(crate) async fn delete(
-    context: &AdminContext,
-    actor: &Actor,
-    bucket: &BucketInfo,
-    id_or_name: &str,
-) -> Result<Bytes, AdminError> {
-    let store = context.store();
-    let id = confined_key(context, actor, bucket, id_or_name, "delete").await?;
+pub(crate) async fn delete(call: &Call<'_>, bucket: &BucketInfo, id_or_name: &str) -> Result<(), AdminError> {
+    let store = call.context.store();
+    let id = confined_key(call, bucket, id_or_name, "delete").await?;
     store.access_keys.delete_key(id.as_str()).await?;
     store.buckets.change_permission(&bucket.name, &id, RightChange::DenyAll).await?;
-    Ok(to_json(&()))
+    Ok(())
 }
 
-/// Disables or enables a key that can use this bucket and nothing else. `segment` is its percent-encoded ID or name.
+/// Disables or enables a key that can use this bucket and nothing else.
 pub(crate) async fn set_state(
-    context: &AdminContext,
-    actor: &Actor,
+    call: &Call<'_>,
     bucket: &BucketInfo,
-    segment: &str,
+    id_or_name: &str,
     state: KeyState,
-) -> Result<Bytes, AdminError> {
+) -> Result<KeyReport, AdminError> {
     let command = match state {
         KeyState::Disabled => "disable",
         KeyState::Enabled => "enable",
     };
-    let id = confined_key(context, actor, bucket, &percent_decode(segment), command).await?;
-    key_state::set(context, actor, id.as_str(), state).await
+    let id = confined_key(call, bucket, id_or_name, command).await?;
+    key_state::set(call, KeyId(id.0), state).await
 }
 
 /// The ID of a key that can use this bucket and nothing else. Only operators may name a key that was not created for this
 /// bucket. `command` is the subcommand of `trellis key` that an error suggests.
 async fn confined_key(
-    context: &AdminContext,
-    actor: &Actor,
+    call: &Call<'_>,
     bucket: &BucketInfo,
     id_or_name: &str,
     command: &str,
 ) -> Result<AccessKey, AdminError> {
-    let store = context.store();
+    let store = call.context.store();
     let bucket_id = hex(&bucket.id.0);
     let mut keys = store.access_keys.list_keys().await?;
     keys.retain(|key| is_related(bucket, &bucket_id, key));
@@ -114,9 +110,9 @@ async fn confined_key(
              operator run `trellis key {command}`",
             key.id
         );
-        admin_error(StatusCode::CONFLICT, message)
+        AdminError::conflict(message)
     };
-    if !actor.is_operator() && !key.is_for_bucket(&bucket_id) {
+    if !call.actor.is_operator() && !key.is_for_bucket(&bucket_id) {
         return Err(conflict("is not recorded as created for this bucket"));
     }
     let id = AccessKey(key.id.clone());

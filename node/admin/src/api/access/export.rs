@@ -1,12 +1,12 @@
-//! The route that returns secrets to `trellis export --secrets`. It uses POST, so that it appears in the audit trail.
+//! The routes of `trellis export`. The one that returns secrets uses POST, so that it appears in the audit trail.
 
 use std::collections::BTreeMap;
 
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
+use trellis_s3api::error::StoreError;
+use trellis_store::KeyReport;
 
-use crate::api::actor::Actor;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The secrets that applications and identity providers share with the cluster.
@@ -23,11 +23,11 @@ pub struct ExportedCredentials {
     pub exposed_keys: Vec<String>,
 }
 
-pub(crate) async fn secrets(context: &AdminContext, actor: &Actor) -> Result<ExportedCredentials, AdminError> {
-    if *actor != Actor::Socket {
-        let message = "existing secrets are not sent over the network; run `trellis export FILE --secrets` on a node";
-        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
-    }
+pub(crate) async fn keys(context: &AdminContext) -> Result<Vec<KeyReport>, StoreError> {
+    context.access_keys().list_key_reports().await
+}
+
+pub(crate) async fn secrets(context: &AdminContext) -> Result<ExportedCredentials, AdminError> {
     let store = context.store();
     let mut credentials = ExportedCredentials::default();
     for key in store.export_key_secrets().await? {

@@ -1,17 +1,9 @@
-//! The routes for roles and identity providers (`docs/use/roles.md`).
+//! The errors of the routes for roles and identity providers (`docs/use/roles.md`).
 
-use bytes::Bytes;
 use hyper::StatusCode;
-use serde::Serialize;
 use trellis_identity::IdentityError;
 
-use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
-
-/// Converts the result of an operation on a role or a provider to that of a route.
-pub(crate) fn reply<T: Serialize>(result: Result<T, IdentityError>) -> Result<Bytes, AdminError> {
-    Ok(to_json(&result?))
-}
+use crate::error::AdminError;
 
 impl From<IdentityError> for AdminError {
     fn from(error: IdentityError) -> Self {
@@ -27,6 +19,6 @@ impl From<IdentityError> for AdminError {
             IdentityError::Provider(_) => StatusCode::BAD_GATEWAY,
             IdentityError::Store(error) => return error.into(),
         };
-        admin_error(status, error.to_string())
+        AdminError::new(status, error.to_string())
     }
 }

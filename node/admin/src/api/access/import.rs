@@ -1,15 +1,15 @@
 //! Imports access keys from another S3 service, so that its clients can keep their credentials.
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{AccessKey, Secret};
-use trellis_store::{Arrival, ImportOutcome, KeyRights, NewKey, Provenance};
+use trellis_store::{ImportOutcome, KeyRights, KeySummary, NewKey, Provenance};
 
-use crate::api::{buckets, check_key_name, to_json};
-use crate::error::{AdminError, admin_error};
+use super::keys::check_key_name;
+use crate::api::arguments::KeyId;
+use crate::api::buckets;
+use crate::api::dispatch::Call;
+use crate::error::AdminError;
 use crate::status::NewKeyName;
-use crate::status::context::AdminContext;
 
 /// The allowed lengths of an access key ID and of a secret. They cover the IDs and secrets of other services: at least
 /// 3 and 8 bytes in MinIO, 20 and 40 in AWS, and 26 and 64 in Garage.
@@ -97,91 +97,80 @@ pub struct ImportedSecret {
 /// Compares an ID and a secret with the existing keys, without changing any. Fails if the ID is that of a deleted key,
 /// or if an import would restore a secret that a revoked node may know.
 pub(crate) async fn check_import(
-    context: &AdminContext,
-    arrival: Arrival,
+    call: &Call<'_>,
     ImportCheck { id, secret }: ImportCheck,
-) -> Result<Bytes, AdminError> {
+) -> Result<ImportState, AdminError> {
     let validation = check_key_id(&id).and_then(|()| check_key_secret(&secret));
-    validation.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
-    let store = context.store();
+    validation.map_err(AdminError::invalid)?;
+    let store = call.context.store();
     let id = AccessKey(id);
     let secret = Secret(secret);
     let key = NewKey { id, secret };
     let is_id_used = store.access_keys.is_key_id_used(&key.id).await?;
     let state = match store.access_keys.key_has_secret(&key).await? {
-        Some(true) => return Ok(to_json(&ImportState::SameSecret)),
+        Some(true) => return Ok(ImportState::SameSecret),
         Some(false) => ImportState::OtherSecret,
         None if is_id_used => {
             let message =
                 format!("the access key {} was deleted, and its ID cannot be reused; choose another ID", key.id);
-            return Err(admin_error(StatusCode::CONFLICT, message));
+            return Err(AdminError::conflict(message));
         }
         None => ImportState::New,
     };
     if store.access_keys.is_rotated(&key.secret).await? {
-        return Ok(to_json(&ImportState::RotatedSecret));
+        return Ok(ImportState::RotatedSecret);
     }
-    store.check_imported_secret(&key, arrival).await?;
-    Ok(to_json(&state))
+    store.check_imported_secret(&key, call.arrival).await?;
+    Ok(state)
 }
 
 pub(crate) async fn import_secret(
-    context: &AdminContext,
-    arrival: Arrival,
-    id: &str,
+    call: &Call<'_>,
+    KeyId(id): KeyId,
     request: ImportedSecret,
-) -> Result<Bytes, AdminError> {
-    check_key_secret(&request.secret).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
-    Ok(to_json(&context.access_keys().import_secret(id, &Secret(request.secret), arrival).await?))
+) -> Result<KeySummary, AdminError> {
+    check_key_secret(&request.secret).map_err(AdminError::invalid)?;
+    Ok(call.context.access_keys().import_secret(&id, &Secret(request.secret), call.arrival).await?)
 }
 
 /// Creates the key. Fails without a change if the ID belongs to an existing or a deleted key.
-pub(crate) async fn import(
-    context: &AdminContext,
-    arrival: Arrival,
-    request: NewImportedKey,
-) -> Result<Bytes, AdminError> {
-    check(&request).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+pub(crate) async fn import(call: &Call<'_>, request: NewImportedKey) -> Result<String, AdminError> {
+    check(&request).map_err(AdminError::invalid)?;
     let NewImportedKey { id, secret, key } = request;
     let permissions = KeyRights { creates_buckets: key.creates_buckets, operator: key.operator };
-    create(context, arrival, &key.name, (id, secret), permissions, Provenance::default()).await
+    create(call, &key.name, (id, secret), permissions, Provenance::default()).await
 }
 
-pub(crate) async fn import_for_bucket(
-    context: &AdminContext,
-    arrival: Arrival,
-    request: ImportedBucketKey,
-) -> Result<Bytes, AdminError> {
+pub(crate) async fn import_for_bucket(call: &Call<'_>, request: ImportedBucketKey) -> Result<String, AdminError> {
     let validation = check_key_id(&request.id).and_then(|()| check_key_secret(&request.secret));
-    validation.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
-    let bucket = buckets::find(context, &request.bucket).await?;
+    validation.map_err(AdminError::invalid)?;
+    let bucket = buckets::find(call.context, &request.bucket).await?;
     let provenance = if request.independent {
         Provenance::namespaced(None, &bucket)
     } else {
         Provenance::child(bucket.owner.as_str(), &bucket)
     };
     let permissions = KeyRights { creates_buckets: false, operator: false };
-    create(context, arrival, &request.name, (request.id, request.secret), permissions, provenance).await
+    create(call, &request.name, (request.id, request.secret), permissions, provenance).await
 }
 
 async fn create(
-    context: &AdminContext,
-    arrival: Arrival,
+    call: &Call<'_>,
     name: &str,
     (id, secret): (String, String),
     permissions: KeyRights,
     provenance: Provenance,
-) -> Result<Bytes, AdminError> {
+) -> Result<String, AdminError> {
     check_key_name(name)?;
     let credentials = NewKey { id: AccessKey(id.clone()), secret: Secret(secret) };
-    let store = context.store();
-    match store.access_keys.import_key(name, &credentials, permissions, provenance, arrival).await? {
-        ImportOutcome::Created => Ok(to_json(&id)),
+    let store = call.context.store();
+    match store.access_keys.import_key(name, &credentials, permissions, provenance, call.arrival).await? {
+        ImportOutcome::Created => Ok(id),
         ImportOutcome::Known => {
             let message = format!(
                 "the access key {id} already exists or was deleted, and the ID of a deleted key cannot be reused; nothing was changed"
             );
-            Err(admin_error(StatusCode::CONFLICT, message))
+            Err(AdminError::conflict(message))
         }
     }
 }

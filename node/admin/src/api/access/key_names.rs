@@ -1,12 +1,10 @@
 //! Resolves references to access keys: an ID, a global name, `BUCKET/NAME`, or a name in the namespace of a bucket.
 
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_store::{KeyError, KeySummary};
 
-use crate::api::actor::Actor;
-use crate::api::{check_key_name, parse_body, percent_decode};
-use crate::error::{AdminError, admin_error};
+use super::keys::check_key_name;
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// A request to rename an access key.
@@ -21,19 +19,13 @@ pub struct KeyRename {
 /// Renames a key for `trellis backup restore`. Only the socket may do so, because a condition of a `Deny` can have the name.
 pub(crate) async fn rename(
     context: &AdminContext,
-    actor: &Actor,
-    encoded_key: &str,
-    body: &[u8],
+    id_or_name: &str,
+    KeyRename { name }: KeyRename,
 ) -> Result<KeySummary, AdminError> {
-    if *actor != Actor::Socket {
-        let message = "an access key can be renamed only through the admin socket of a node";
-        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
-    }
-    let KeyRename { name } = parse_body(body)?;
     check_key_name(&name)?;
     let keys = context.access_keys().list_key_reports().await?;
     let keys: Vec<KeySummary> = (keys.into_iter()).filter_map(|report| (!report.role).then_some(report.key)).collect();
-    let key = find(&keys, &percent_decode(encoded_key), None)?;
+    let key = find(&keys, id_or_name, None)?;
     Ok(context.access_keys().rename_key(&key.id, name).await?)
 }
 
@@ -65,7 +57,7 @@ pub(crate) fn find<'k>(
             let ids: Vec<&str> = several.iter().map(|key| key.id.as_str()).collect();
             let message =
                 format!("several access keys are named {id_or_name}: {}; use one of these IDs", ids.join(", "));
-            Err(admin_error(StatusCode::CONFLICT, message))
+            Err(AdminError::conflict(message))
         }
     }
 }

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_identity::IdentityError;
@@ -15,8 +13,8 @@ use trellis_store::access::identity::Attachments;
 
 use super::key_names;
 use super::policies::edit_list;
-use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
+use crate::api::arguments::KeyId;
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The action with which a check refers to the admin API.
@@ -102,12 +100,16 @@ impl AttachmentChange {
     }
 }
 
-pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().attachments(id).await?))
+pub(crate) async fn show(context: &AdminContext, KeyId(id): KeyId) -> Result<Attachments, AdminError> {
+    Ok(context.store().attachments(&id).await?)
 }
 
 #[boxed]
-pub(crate) async fn change(context: &AdminContext, id: &str, request: AttachmentChange) -> Result<Bytes, AdminError> {
+pub(crate) async fn change(
+    context: &AdminContext,
+    KeyId(id): KeyId,
+    request: AttachmentChange,
+) -> Result<Attachments, AdminError> {
     let store = context.store();
     let mut request = request;
     if let Some(parent) = request.inherits_from.as_mut().filter(|parent| !parent.is_empty()) {
@@ -115,29 +117,33 @@ pub(crate) async fn change(context: &AdminContext, id: &str, request: Attachment
         *parent = key_names::find(&keys, parent, None)?.id.clone();
     }
     let apply = |attachments: &mut Attachments| request.apply(attachments);
-    Ok(to_json(&store.change_attachments(id, &apply).await?))
+    Ok(store.change_attachments(&id, &apply).await?)
 }
 
 #[boxed]
-pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck) -> Result<Bytes, AdminError> {
-    let key = AccessKey(id.to_owned());
+pub(crate) async fn check(
+    context: &AdminContext,
+    KeyId(id): KeyId,
+    request: AccessCheck,
+) -> Result<AccessDecision, AdminError> {
+    let key = AccessKey(id);
     let is_derived = |name: &&String| CALLER_KEYS.contains(&name.to_ascii_lowercase().as_str());
     if let Some(name) = request.context.keys().find(is_derived) {
         let message = format!(
             "{name} follows from the caller and cannot be set; to check a signed-in user, name the role and set the \
              user's claims, such as jwt:sub and jwt:groups"
         );
-        return Err(admin_error(StatusCode::BAD_REQUEST, message));
+        return Err(AdminError::invalid(message));
     }
     let mut values = Vec::new();
     for (name, lines) in &request.context {
         values.extend(lines.split('\n').map(|value| (name.clone(), value.to_owned())));
     }
     let facts = Context::of_request(None, true, context.now_ms()).overridden(Context { values });
-    let facts = facts.map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
-    let session = context.identity().session_for_claims(id, &facts).await?;
+    let facts = facts.map_err(AdminError::invalid)?;
+    let session = context.identity().session_for_claims(key.as_str(), &facts).await?;
     if request.action.eq_ignore_ascii_case(ADMIN_ACTION) {
-        return Ok(to_json(&check_admin(context, &key, session).await?));
+        return check_admin(context, &key, session).await;
     }
     let explanation = explain(context.store(), &key, session, &request.action, &request.resource, &facts).await?;
     let mut decision = AccessDecision {
@@ -150,7 +156,7 @@ pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck
         match identity.explain_assume_role(&key, &request.resource, &facts).await {
             Ok(None) => {}
             Ok(Some(reason)) => (decision.allowed, decision.reason) = (true, reason),
-            Err(IdentityError::Denied(reason)) => (decision.allowed, decision.reason) = (false, reason),
+            Err(IdentityError::Denied(denial)) => (decision.allowed, decision.reason) = (false, denial.reason),
             Err(error) => return Err(error.into()),
         }
         let role_name = request.resource.rsplit('/').next().unwrap_or_default();
@@ -161,7 +167,7 @@ pub(crate) async fn check(context: &AdminContext, id: &str, request: AccessCheck
     }
     let is_given = |name: &str| request.context.keys().any(|given| given.eq_ignore_ascii_case(name));
     decision.depends_on.retain(|name| !is_given(name));
-    Ok(to_json(&decision))
+    Ok(decision)
 }
 
 /// The [`CONNECTION_KEYS`] that a trust policy mentions.

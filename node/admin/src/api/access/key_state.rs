@@ -1,7 +1,5 @@
 //! Routes that describe, disable and enable one access key.
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_store::access::identity::Attachments;
@@ -10,8 +8,9 @@ use trellis_store::{Authority, KeyError, KeyReport};
 use super::callers;
 use super::permissions::{self, KeyPermission};
 use crate::api::actor::Actor;
-use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
+use crate::api::arguments::KeyId;
+use crate::api::dispatch::Call;
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// An access key with everything that it can use or has created.
@@ -44,7 +43,8 @@ pub(crate) enum KeyState {
 }
 
 #[boxed]
-pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, AdminError> {
+pub(crate) async fn show(context: &AdminContext, KeyId(id): KeyId) -> Result<KeyDetails, AdminError> {
+    let id = id.as_str();
     let (mut principals, directory) = tokio::try_join!(callers::principals(context), callers::directory(context))?;
     let mut keys: Vec<KeyReport> = principals.iter().map(|principal| principal.report.clone()).collect();
     let report = find(&keys, id)?;
@@ -58,7 +58,7 @@ pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, Admi
     let attachments = attachments.into_iter().find(|(other, _)| other == id);
     let Attachments { inline, limit, .. } = attachments.unwrap_or_default().1;
     let roles = principals.into_iter().filter(|principal| principal.id() != id);
-    Ok(to_json(&KeyDetails {
+    Ok(KeyDetails {
         assumable_roles: roles.map(|role| role.report).collect(),
         warnings: warnings.unwrap_or_default(),
         inline_policies: inline.into_keys().collect(),
@@ -66,32 +66,32 @@ pub(crate) async fn show(context: &AdminContext, id: &str) -> Result<Bytes, Admi
         report,
         permissions,
         created_keys: keys,
-    }))
+    })
 }
 
 /// Disables or enables the key with this ID. A key cannot disable itself, so the last operator cannot lock all operators
 /// out of the console. The admin socket needs no key, and can disable any.
 #[boxed]
-pub(crate) async fn set(context: &AdminContext, actor: &Actor, id: &str, state: KeyState) -> Result<Bytes, AdminError> {
-    let store = context.store();
-    let is_signer = matches!(actor, Actor::Operator(signer) | Actor::Owner(signer) if signer == id);
-    let authority = if actor.is_operator() { Authority::Operator } else { Authority::Owner };
+pub(crate) async fn set(call: &Call<'_>, KeyId(id): KeyId, state: KeyState) -> Result<KeyReport, AdminError> {
+    let store = call.context.store();
+    let is_signer = matches!(&call.actor, Actor::Operator(signer) | Actor::Owner(signer) if signer.id == id);
+    let authority = if call.actor.is_operator() { Authority::Operator } else { Authority::Owner };
     match state {
         KeyState::Disabled if is_signer => {
             let message = format!(
                 "the access key {id} cannot disable itself; use another operator key, or run `trellis key disable {id}` on a node"
             );
-            return Err(admin_error(StatusCode::CONFLICT, message));
+            return Err(AdminError::conflict(message));
         }
-        KeyState::Disabled => store.disable_key(id, authority).await?,
+        KeyState::Disabled => store.disable_key(&id, authority).await?,
         KeyState::Enabled => {
-            if !store.enable_key(id, authority).await? {
+            if !store.enable_key(&id, authority).await? {
                 let message = format!("an operator has disabled the access key {id}; ask an operator to enable it");
-                return Err(admin_error(StatusCode::FORBIDDEN, message));
+                return Err(AdminError::forbidden(message));
             }
         }
     }
-    Ok(to_json(&find(&store.access_keys.list_effective_keys().await?, id)?))
+    Ok(find(&store.access_keys.list_effective_keys().await?, &id)?)
 }
 
 fn find(keys: &[KeyReport], id: &str) -> Result<KeyReport, KeyError> {

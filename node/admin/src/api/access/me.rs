@@ -1,6 +1,7 @@
 //! The `/v1/me` route: the identity and permissions of the caller.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::Usage;
@@ -14,6 +15,10 @@ use trellis_s3api::settings::quota::Quota;
 use trellis_store::KeySummary;
 
 use super::tokens::{Scope, TokenSummary};
+use crate::api::actor::Actor;
+use crate::api::dispatch::Call;
+use crate::api::rules::unauthenticated_error;
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The caller's permissions in a bucket.
@@ -107,9 +112,24 @@ pub struct MyFolder {
     pub writes: bool,
 }
 
+pub(crate) async fn show(call: &Call<'_>) -> Result<Profile, AdminError> {
+    let context = call.context;
+    match (&call.actor, &call.port) {
+        (Actor::Socket, _) => Ok(Profile { operator: true, ..Profile::default() }),
+        (Actor::Token(token), _) => Ok(Profile::of_token(context, token.clone())),
+        (Actor::Operator(key) | Actor::Owner(key), Some(port)) => {
+            let identity = port.head.and_then(|head| head.identity).map(Arc::as_ref);
+            let session = port.head.and_then(|head| head.session).map(Arc::as_ref);
+            let profile = Profile::of_key(context, key.clone(), identity, &port.facts(context.now_ms())).await?;
+            Ok(profile.with_session(session))
+        }
+        (Actor::Operator(_) | Actor::Owner(_), None) | (Actor::Anonymous, _) => Err(unauthenticated_error()),
+    }
+}
+
 impl Profile {
     /// The profile of a caller with an access key or a session. `facts` describes its request.
-    pub(crate) async fn of_key(
+    async fn of_key(
         context: &AdminContext,
         key: KeySummary,
         identity: Option<&Identity>,
@@ -156,7 +176,7 @@ impl Profile {
     }
 
     /// Adds the caller's session, if it has one.
-    pub(crate) fn with_session(mut self, session: Option<&Session>) -> Profile {
+    fn with_session(mut self, session: Option<&Session>) -> Profile {
         let Some(session) = session else { return self };
         self.operator &= session.is_of_role();
         self.ends_ms = Some(self.ends_ms.unwrap_or(u64::MAX).min(session.expires_ms));
@@ -188,13 +208,8 @@ impl Profile {
         }));
     }
 
-    /// The identity of a caller on the admin socket.
-    pub(crate) fn of_socket() -> Profile {
-        Profile { operator: true, ..Profile::default() }
-    }
-
     /// The identity of a caller with a token.
-    pub(crate) fn of_token(context: &AdminContext, token: TokenSummary) -> Profile {
+    fn of_token(context: &AdminContext, token: TokenSummary) -> Profile {
         Profile {
             s3: context.s3().to_owned(),
             name: token.name,

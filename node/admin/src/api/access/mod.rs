@@ -8,6 +8,7 @@ pub(crate) mod import;
 pub(crate) mod key_names;
 pub(crate) mod key_policies;
 pub(crate) mod key_state;
+pub(crate) mod keys;
 pub(crate) mod me;
 pub(crate) mod permissions;
 pub(crate) mod policies;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 use trellis_env::{CollectTree, boxed};
@@ -17,12 +16,8 @@ use trellis_s3api::settings::{Setting, Settings};
 use trellis_store::ObjectGrants;
 
 use super::callers::{self, Principal};
-use crate::api::to_json;
 use crate::error::AdminError;
 use crate::status::context::AdminContext;
-
-/// The start of the [source](EffectiveAccess::source) of access that individual objects give.
-const OBJECT_ACL_SOURCE: &str = "the ACLs of individual objects";
 
 /// The permissions of one access key or role in one bucket. Public access is not included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,7 +112,11 @@ pub(super) async fn in_all_buckets(
 }
 
 #[boxed]
-pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: ObjectAcls) -> Result<Bytes, AdminError> {
+pub(crate) async fn show(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    acls: ObjectAcls,
+) -> Result<BucketAccess, AdminError> {
     let store = context.store();
     let now_ms = context.now_ms();
     let (settings, buckets) = tokio::try_join!(store.buckets.settings_uncached(bucket), store.buckets.all_buckets())?;
@@ -150,7 +149,7 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: Obje
         let may_create = |identity: &Identity| survey::may_create_bucket(identity, key.creates_buckets, &existing);
         writers.contains(&key.id) && key.parent.is_none() && principal.identities.first().is_some_and(may_create)
     });
-    Ok(to_json(&BucketAccess {
+    Ok(BucketAccess {
         public,
         public_acls,
         history_destroyers,
@@ -158,7 +157,7 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo, acls: Obje
         operators: operators.map(Principal::label).collect(),
         bucket_creators: creators.map(Principal::label).collect(),
         permissions,
-    }))
+    })
 }
 
 /// The access that the settings of a bucket give to anonymous users.
@@ -176,7 +175,7 @@ fn object_access(grants: &ObjectGrants, bucket: &BucketInfo) -> impl Iterator<It
             operations: vec!["read".to_owned()],
             prefix: String::new(),
             partial: true,
-            source: format!("{OBJECT_ACL_SOURCE}, such as {:?}", objects.first),
+            source: format!("the ACLs of individual objects, such as {:?}", objects.first),
             through_role: None,
             depends_on: BTreeSet::new(),
         });
@@ -297,11 +296,6 @@ fn combine(findings: Vec<Finding>) -> Vec<EffectiveAccess> {
 }
 
 impl EffectiveAccess {
-    /// Whether the ACLs or the ownership of individual objects give this access.
-    pub fn is_through_objects(&self) -> bool {
-        self.source.starts_with(OBJECT_ACL_SOURCE)
-    }
-
     /// Whether this is one of the operations.
     pub fn allows(&self, operation: &str) -> bool {
         self.operations.iter().any(|other| other == operation)

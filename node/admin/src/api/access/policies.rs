@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_s3api::access::identity::IdentityPolicy;
@@ -10,7 +9,6 @@ use trellis_s3api::access::survey::Directory;
 use trellis_store::access::identity::{Attachments, Group, IdentityError};
 
 use super::callers;
-use crate::api::{percent_decode, to_json};
 use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
@@ -116,72 +114,67 @@ impl Surroundings {
 }
 
 #[boxed]
-pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
+pub(crate) async fn list(context: &AdminContext) -> Result<Vec<PolicyReport>, AdminError> {
     let policies = context.store().policies().await?;
     let surroundings = Surroundings::read(context).await?;
     let describe = |(name, document)| surroundings.report(name, document);
-    Ok(to_json(&policies.into_iter().map(describe).collect::<Vec<_>>()))
-}
-
-/// In this file, `segment` is a percent-encoded name.
-#[boxed]
-pub(crate) async fn show(context: &AdminContext, segment: &str) -> Result<Bytes, AdminError> {
-    let name = percent_decode(segment).into_owned();
-    let document = context.store().policy(&name).await?;
-    let document = document.ok_or_else(|| IdentityError::not_found("policy", &name))?;
-    Ok(to_json(&Surroundings::read(context).await?.report(name, document)))
+    Ok(policies.into_iter().map(describe).collect())
 }
 
 #[boxed]
-pub(crate) async fn set(context: &AdminContext, segment: &str, request: NewPolicy) -> Result<Bytes, AdminError> {
-    context.store().put_policy(&percent_decode(segment), &request.document).await?;
-    show(context, segment).await
-}
-
-pub(crate) async fn delete(context: &AdminContext, segment: &str) -> Result<Bytes, AdminError> {
-    context.store().delete_policy(&percent_decode(segment)).await?;
-    Ok(to_json(&()))
+pub(crate) async fn show(context: &AdminContext, name: &str) -> Result<PolicyReport, AdminError> {
+    let document = context.store().policy(name).await?;
+    let document = document.ok_or_else(|| IdentityError::not_found("policy", name))?;
+    Ok(Surroundings::read(context).await?.report(name.to_owned(), document))
 }
 
 #[boxed]
-pub(crate) async fn list_groups(context: &AdminContext) -> Result<Bytes, AdminError> {
+pub(crate) async fn set(context: &AdminContext, name: &str, request: NewPolicy) -> Result<PolicyReport, AdminError> {
+    context.store().put_policy(name, &request.document).await?;
+    show(context, name).await
+}
+
+pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<(), AdminError> {
+    context.store().delete_policy(name).await?;
+    Ok(())
+}
+
+#[boxed]
+pub(crate) async fn list_groups(context: &AdminContext) -> Result<Vec<GroupReport>, AdminError> {
     let (groups, keys) = tokio::try_join!(context.store().groups(), context.store().all_attachments())?;
     let describe = |(name, group)| group_report(name, group, &keys);
-    Ok(to_json(&groups.into_iter().map(describe).collect::<Vec<_>>()))
+    Ok(groups.into_iter().map(describe).collect())
 }
 
 #[boxed]
-pub(crate) async fn show_group(context: &AdminContext, segment: &str) -> Result<Bytes, AdminError> {
+pub(crate) async fn show_group(context: &AdminContext, name: &str) -> Result<GroupReport, AdminError> {
     let (groups, keys) = tokio::try_join!(context.store().groups(), context.store().all_attachments())?;
-    let name = percent_decode(segment);
     let found = groups.into_iter().find(|(other, _)| *other == name);
-    let (name, group) = found.ok_or_else(|| IdentityError::not_found("group", &name))?;
-    Ok(to_json(&group_report(name, group, &keys)))
+    let (name, group) = found.ok_or_else(|| IdentityError::not_found("group", name))?;
+    Ok(group_report(name, group, &keys))
 }
 
 #[boxed]
 pub(crate) async fn set_group(
     context: &AdminContext,
-    segment: &str,
+    name: &str,
     request: GroupChange,
-) -> Result<Bytes, AdminError> {
-    let name = percent_decode(segment).into_owned();
+) -> Result<GroupReport, AdminError> {
     let change = |current: Option<Group>| -> Result<Group, IdentityError> {
         let policies = request.policies.clone().or(current.map(|group| group.policies));
-        let mut policies = policies.ok_or_else(|| IdentityError::not_found("group", &name))?;
+        let mut policies = policies.ok_or_else(|| IdentityError::not_found("group", name))?;
         edit_list(&mut policies, &request.attach, &request.detach);
         Ok(Group { policies })
     };
-    let group = context.store().change_group(&name, &change).await?;
+    let group = context.store().change_group(name, &change).await?;
     let keys = context.store().all_attachments().await?;
-    Ok(to_json(&group_report(name.clone(), group, &keys)))
+    Ok(group_report(name.to_owned(), group, &keys))
 }
 
-pub(crate) async fn delete_group(context: &AdminContext, segment: &str) -> Result<Bytes, AdminError> {
-    let name = percent_decode(segment);
-    context.identity().check_group_is_unmapped(&name).await?;
-    context.store().delete_group(&name).await?;
-    Ok(to_json(&()))
+pub(crate) async fn delete_group(context: &AdminContext, name: &str) -> Result<(), AdminError> {
+    context.identity().check_group_is_unmapped(name).await?;
+    context.store().delete_group(name).await?;
+    Ok(())
 }
 
 pub(crate) fn edit_list(names: &mut BTreeSet<String>, added: &[String], removed: &[String]) {

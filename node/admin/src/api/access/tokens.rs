@@ -2,17 +2,16 @@
 //! expiry of each token, but not its secret.
 
 use blake2::{Blake2s256, Digest};
-use bytes::Bytes;
-use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::hex;
 use trellis_spec::row::Blob;
 use trellis_spec::secret::History;
 
+use crate::api::arguments::Verbatim;
 use crate::api::operations::cluster_secret::OutdatedCredential;
 use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The kind of the entries that store tokens. An entry is a small named record that is replicated like an access key.
@@ -89,17 +88,6 @@ struct StoredToken {
     secret_id: String,
 }
 
-impl Scope {
-    /// Whether this scope permits a request.
-    pub(crate) fn covers(self, method: &Method, path: &str) -> bool {
-        match self {
-            Scope::All => true,
-            Scope::Read => *method == Method::GET,
-            Scope::Buckets => *method == Method::GET || path == "/v1/buckets" || path.starts_with("/v1/buckets/"),
-        }
-    }
-}
-
 impl StoredToken {
     fn parse(text: &[u8]) -> Option<StoredToken> {
         serde_json::from_slice(text).ok()
@@ -117,10 +105,10 @@ impl StoredToken {
 }
 
 /// Lists all tokens, including expired ones.
-pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
+pub(crate) async fn list(context: &AdminContext) -> Result<Vec<TokenSummary>, AdminError> {
     let entries = context.store().entries(ENTRY_KIND).await?;
     let tokens = entries.into_iter().filter_map(|(name, text)| Some(StoredToken::parse(&text)?.summary(name)));
-    Ok(to_json(&tokens.collect::<Vec<_>>()))
+    Ok(tokens.collect())
 }
 
 /// The unexpired tokens that were created under an earlier cluster secret.
@@ -141,15 +129,14 @@ pub(crate) async fn outdated(context: &AdminContext) -> Result<Vec<OutdatedCrede
 }
 
 /// Creates a token. The name of an expired token can be reused.
-pub(crate) async fn create(context: &AdminContext, request: NewToken) -> Result<Bytes, AdminError> {
+pub(crate) async fn create(context: &AdminContext, request: NewToken) -> Result<TokenSecret, AdminError> {
     let NewToken { name, scope, valid_s } = request;
     if !is_valid_name(&name) {
         let message = format!("the name of a token must have 1 to {NAME_MAX_BYTES} letters, digits, `-` and `_`");
-        return Err(admin_error(StatusCode::BAD_REQUEST, message));
+        return Err(AdminError::invalid(message));
     }
     if !(1..=LIFETIME_MAX_S).contains(&valid_s) {
-        let message = "the lifetime of a token must be between one second and ten years";
-        return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
+        return Err(AdminError::invalid("the lifetime of a token must be between one second and ten years"));
     }
     let store = context.store();
     let now_ms = context.now_ms();
@@ -158,12 +145,8 @@ pub(crate) async fn create(context: &AdminContext, request: NewToken) -> Result<
         .as_ref()
         .and_then(|entry| StoredToken::parse(&entry.text))
         .is_some_and(|stored| now_ms < stored.ends_ms);
-    let name_in_use_error = || {
-        admin_error(
-            StatusCode::CONFLICT,
-            format!("the token {name} already exists; delete it first, or choose another name"),
-        )
-    };
+    let name_in_use_error =
+        || AdminError::conflict(format!("the token {name} already exists; delete it first, or choose another name"));
     if is_in_use {
         return Err(name_in_use_error());
     }
@@ -181,24 +164,21 @@ pub(crate) async fn create(context: &AdminContext, request: NewToken) -> Result<
     if !store.change_entry(ENTRY_KIND, &name, last_write, Some(text)).await? {
         return Err(name_in_use_error());
     }
-    Ok(to_json(&TokenSecret { token: format!("{PREFIX}.{name}.{secret}"), name, scope, ends_ms }))
+    Ok(TokenSecret { token: format!("{PREFIX}.{name}.{secret}"), name, scope, ends_ms })
 }
 
 /// Deletes a token. All nodes reject it from then on.
-pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
+pub(crate) async fn delete(context: &AdminContext, Verbatim(name): Verbatim<'_>) -> Result<(), AdminError> {
     let store = context.store();
     let not_found_error = || {
-        admin_error(
-            StatusCode::NOT_FOUND,
-            format!("there is no token {name}; run `trellis token list` to see the existing tokens"),
-        )
+        AdminError::not_found(format!("there is no token {name}; run `trellis token list` to see the existing tokens"))
     };
     let old_entry = store.entry(ENTRY_KIND, name).await?.ok_or_else(not_found_error)?;
     if !store.change_entry(ENTRY_KIND, name, Some(old_entry.written_by), None).await? {
         let message = "the token was modified concurrently, so nothing was changed; retry the command";
-        return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
+        return Err(AdminError::conflict(message));
     }
-    Ok(to_json(&()))
+    Ok(())
 }
 
 /// Verifies a bearer token. Returns `None` if it is unknown, has the wrong secret or has expired.
@@ -241,26 +221,4 @@ fn is_valid_name(name: &str) -> bool {
 /// random secret.
 fn hash(secret: &str) -> String {
     hex(&Blake2s256::digest(secret))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_scope_permits_only_its_methods_and_paths() {
-        let covered = |scope: Scope| {
-            let requests = [
-                ("GET", "/v1/keys"),
-                ("POST", "/v1/buckets"),
-                ("DELETE", "/v1/buckets/photos"),
-                ("POST", "/v1/keys"),
-                ("POST", "/v1/bucketsful"),
-            ];
-            requests.map(|(method, path)| scope.covers(&method.parse().unwrap(), path))
-        };
-        assert_eq!(covered(Scope::Read), [true, false, false, false, false]);
-        assert_eq!(covered(Scope::Buckets), [true, true, true, false, false]);
-        assert_eq!(covered(Scope::All), [true; 5]);
-    }
 }

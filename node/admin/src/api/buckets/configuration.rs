@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_env::{CollectTree, boxed};
 use trellis_s3api::bucket::BucketInfo;
@@ -12,7 +11,6 @@ use trellis_s3api::settings::encryption::Defaults;
 use trellis_s3api::tags::Tags;
 
 use super::documents::Documents;
-use crate::api::to_json;
 use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
@@ -51,7 +49,7 @@ pub struct BucketGrant {
 }
 
 #[boxed]
-pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketConfiguration, AdminError> {
     let store = context.store();
     let (settings, lifecycle_paused) =
         tokio::try_join!(store.buckets.settings_uncached(bucket), store.buckets.is_lifecycle_paused(bucket))?;
@@ -60,7 +58,7 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
     let tags = settings.get(Setting::Tagging).and_then(Tags::decode).unwrap_or_default();
     let block = settings.get(Setting::PublicAccessBlock).unwrap_or_default();
     let grant = |(grantee, permission): (String, &str)| BucketGrant { grantee, permission: permission.to_owned() };
-    Ok(to_json(&BucketConfiguration {
+    Ok(BucketConfiguration {
         documents: Documents::from_fn(|kind| text(kind.setting())),
         lifecycle_paused,
         blocks_customer_keys: encryption.as_ref().is_some_and(Defaults::blocks_customer_keys),
@@ -70,5 +68,5 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
         acl: acl_grants(bucket, &settings).into_iter().map(grant).collect(),
         public_access_block: block.split_terminator(',').map(str::to_owned).collect(),
         tags: tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect_tree(),
-    }))
+    })
 }

@@ -1,14 +1,12 @@
 //! The route that sets the read modes of a bucket, which determine whether reads need a quorum
 //! (`docs/use/read-modes.md`).
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::settings::consistency::Consistency;
 use trellis_s3api::store::{ObjectStore, Origin};
 
-use crate::api::buckets;
-use crate::error::{AdminError, admin_error};
+use crate::api::buckets::{self, BucketReport};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// Replaces the entire read mode configuration.
@@ -16,8 +14,8 @@ pub(crate) async fn set(
     context: &AdminContext,
     bucket: &BucketInfo,
     consistency: Consistency,
-) -> Result<Bytes, AdminError> {
-    consistency.check().map_err(|problem| admin_error(StatusCode::BAD_REQUEST, problem))?;
+) -> Result<BucketReport, AdminError> {
+    consistency.check().map_err(AdminError::invalid)?;
     let store = context.store();
     let origin = Origin::new(bucket.owner.clone());
     let change = consistency.change(&*store.buckets.settings_uncached(bucket).await?);

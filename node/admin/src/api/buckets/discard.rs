@@ -1,16 +1,13 @@
 //! Discards an object version whose metadata is lost. In a bucket with Object Lock, no S3 request can do that, because
 //! the version's lock is unknown.
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::version::VersionId;
 
-use crate::api::actor::Actor;
-use crate::api::{buckets, parse_body, to_json};
-use crate::error::{AdminError, admin_error};
+use crate::api::buckets;
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// A request to discard a version whose metadata is lost.
@@ -27,25 +24,19 @@ pub struct DiscardVersion {
 }
 
 #[boxed]
-pub(crate) async fn discard(context: &AdminContext, actor: &Actor, body: &[u8]) -> Result<Bytes, AdminError> {
-    if !actor.is_operator() {
-        let message = "discarding a version requires an operator key, or a token with the scope `all`";
-        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
-    }
-    let request: DiscardVersion = parse_body(body)?;
-    let invalid =
-        |field: &str, value: &str| admin_error(StatusCode::BAD_REQUEST, format!("{value:?} is not a valid {field}"));
+pub(crate) async fn discard(context: &AdminContext, request: DiscardVersion) -> Result<(), AdminError> {
+    let invalid = |field: &str, value: &str| AdminError::invalid(format!("{value:?} is not a valid {field}"));
     let key = ObjectKey::parse(&request.key).map_err(|_| invalid("object key", &request.key))?;
     let id = VersionId::parse(&request.version_id).ok_or_else(|| invalid("version ID", &request.version_id))?;
     let bucket = buckets::find(context, &request.bucket).await?;
     if context.store().discard_version(&bucket, &key, &id).await? {
         tracing::warn!(bucket = %bucket.name, key = request.key, version = %id, "an operator discarded a corrupt version");
-        return Ok(to_json(&()));
+        return Ok(());
     }
     let message = format!(
         "version {id} of {:?} was not discarded: this requires that its only replica is online and has lost its metadata; \
          `trellis status` names the corrupt versions",
         request.key
     );
-    Err(admin_error(StatusCode::CONFLICT, message))
+    Err(AdminError::conflict(message))
 }

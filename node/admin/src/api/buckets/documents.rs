@@ -1,8 +1,6 @@
 //! The policy and the CORS, lifecycle and website configurations of a bucket, which the admin API calls its
 //! *documents*.
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
@@ -13,8 +11,7 @@ use trellis_s3api::settings::access::{keys_in_policy, policy_warnings};
 use trellis_s3api::settings::exposure::rejects_public_policies;
 use trellis_s3api::store::{ObjectStore, Origin};
 
-use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// Documents of a bucket. In a request, an empty string removes a document, and an omitted one stays unchanged.
@@ -80,15 +77,15 @@ impl Documents {
     }
 }
 
-pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketDocuments, AdminError> {
     let settings = context.buckets().settings_uncached(bucket).await?;
-    Ok(to_json(&BucketDocuments {
+    Ok(BucketDocuments {
         documents: Documents::from_fn(|kind| settings.get(kind.setting()).map(str::to_owned)),
         policy_keys: keys_in_policy(bucket, &settings).into_iter().map(|key| key.0).collect(),
         rejects_public_policies: rejects_public_policies(bucket, &settings),
         policy_warnings: policy_warnings(bucket, &settings),
         lifecycle_paused: context.buckets().is_lifecycle_paused(bucket).await?,
-    }))
+    })
 }
 
 #[boxed]
@@ -96,14 +93,14 @@ pub(crate) async fn confirm_lifecycle(
     context: &AdminContext,
     bucket: &BucketInfo,
     reviewed: ConfirmLifecycle,
-) -> Result<Bytes, AdminError> {
+) -> Result<BucketDocuments, AdminError> {
     let result = context.buckets().confirm_lifecycle(bucket, reviewed.lifecycle).await;
     if result == Err(StoreError::PreconditionFailed) {
         let message = format!(
             "the lifecycle rules of bucket {} differ from those that were reviewed; review them again",
             bucket.name
         );
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
     result?;
     show(context, bucket).await
@@ -115,7 +112,7 @@ pub(crate) async fn set(
     context: &AdminContext,
     bucket: &BucketInfo,
     documents: Documents,
-) -> Result<Bytes, AdminError> {
+) -> Result<BucketDocuments, AdminError> {
     let store = context.store();
     let settings = store.buckets.settings_uncached(bucket).await?;
     let mut change = SettingsChange::new();
@@ -124,7 +121,7 @@ pub(crate) async fn set(
         let document_change = kind.change(store, bucket, &settings, text).await;
         change.extend(
             document_change
-                .map_err(|error| admin_error(error.status, format!("{}: {error}", kind.setting().name())))?,
+                .map_err(|error| AdminError::new(error.status, format!("{}: {error}", kind.setting().name())))?,
         );
     }
     let origin = Origin::new(bucket.owner.clone());

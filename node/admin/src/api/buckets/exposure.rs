@@ -1,7 +1,5 @@
 //! Making a bucket public or private. Each request either has that effect, or fails and names what prevents it.
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::{AccessKey, BucketInfo, EVERYONE};
@@ -12,8 +10,9 @@ use trellis_s3api::settings::exposure::{
 use trellis_store::{PublicObjects, RightChange};
 
 use crate::api::access::permissions::{EffectiveAccess, anonymous_access};
-use crate::api::{buckets, to_json};
-use crate::error::{AdminError, admin_error};
+use crate::api::buckets;
+use crate::error::AdminError;
+use crate::status::BucketSummary;
 use crate::status::context::AdminContext;
 
 /// Everything that makes a bucket or its objects public.
@@ -101,36 +100,32 @@ pub fn public_access_blocked_message(bucket: &str) -> String {
     )
 }
 
-pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
-    Ok(to_json(&exposure(context, bucket).await?))
-}
-
 /// Grants or revokes the read permission for everyone. It is revoked even if the bucket stays public for another reason.
 pub(crate) async fn change_permission(
     context: &AdminContext,
     bucket: &BucketInfo,
     change: RightChange,
-) -> Result<Bytes, AdminError> {
+) -> Result<BucketSummary, AdminError> {
     let store = context.store();
     let name = bucket.name.as_str();
     if change == RightChange::AllowRead
         && blocks_public_access(bucket, &*store.buckets.settings_uncached(bucket).await?)
     {
-        return Err(admin_error(StatusCode::CONFLICT, public_access_blocked_message(name)));
+        return Err(AdminError::conflict(public_access_blocked_message(name)));
     }
     let everyone = AccessKey(EVERYONE.to_owned());
     let updated_bucket = store.buckets.change_permission(&bucket.name, &everyone, change).await?;
     if change == RightChange::DenyAll
-        && let Some(obstacles) = exposure(context, &updated_bucket).await?.obstacles(name)
+        && let Some(obstacles) = show(context, &updated_bucket).await?.obstacles(name)
     {
         let message = if bucket.is_public() {
             format!("the read permission for everyone was revoked, but {obstacles}")
         } else {
             obstacles
         };
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
-    Ok(to_json(&buckets::describe(context, &updated_bucket).await?))
+    buckets::describe(context, &updated_bucket).await
 }
 
 /// Replaces the public access block.
@@ -138,9 +133,9 @@ pub(crate) async fn set_block(
     context: &AdminContext,
     bucket: &BucketInfo,
     block: PublicAccessBlock,
-) -> Result<Bytes, AdminError> {
+) -> Result<BucketSummary, AdminError> {
     context.buckets().block_public_access(bucket, block).await?;
-    Ok(to_json(&buckets::describe(context, bucket).await?))
+    buckets::describe(context, bucket).await
 }
 
 /// Replaces the public access block with one that has the requested settings.
@@ -148,13 +143,13 @@ pub(crate) async fn set_partial_block(
     context: &AdminContext,
     bucket: &BucketInfo,
     request: NewPublicAccessBlock,
-) -> Result<Bytes, AdminError> {
+) -> Result<BucketSummary, AdminError> {
     let block = PublicAccessBlock::from_names(&request.settings);
-    let block = block.map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+    let block = block.map_err(AdminError::invalid)?;
     set_block(context, bucket, block).await
 }
 
-async fn exposure(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposure, AdminError> {
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Exposure, AdminError> {
     let store = context.store();
     let settings = store.buckets.settings_uncached(bucket).await?;
     let objects = if honors_public_acls(bucket, &settings) {

@@ -3,9 +3,7 @@
 //! Each request deletes one page, and the node keeps no state between requests. An item is deleted as a client would
 //! delete it, with the causality token of a read, so a value that is written concurrently survives.
 
-use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_s3api::bucket::BucketInfo;
@@ -14,9 +12,7 @@ use trellis_s3api::object::hex;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange, Tombstones};
 use trellis_store::ClusterStore;
 
-use crate::api::actor::Actor;
-use crate::api::{parse_body, to_json};
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The limits of one request. They are small enough that it ends before the client's timeout, even between distant
@@ -61,21 +57,15 @@ pub struct DeletedItems {
 #[boxed]
 pub(crate) async fn delete(
     context: &AdminContext,
-    actor: &Actor,
     bucket: &BucketInfo,
-    body: &[u8],
-) -> Result<Bytes, AdminError> {
-    if !actor.is_operator() {
-        let message = "deleting all K2V items requires an operator key, or a token with the scope `all`";
-        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
-    }
-    let DeleteItems { id, cursor } = parse_body(body)?;
+    DeleteItems { id, cursor }: DeleteItems,
+) -> Result<DeletedItems, AdminError> {
     if id != hex(&bucket.id.0) {
         let name = &bucket.name;
         let message = format!("bucket {name} does not have the ID {id:?}; see `trellis bucket show {name} --json`");
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
-    Ok(to_json(&delete_page(context.store(), bucket, cursor).await?))
+    Ok(delete_page(context.store(), bucket, cursor).await?)
 }
 
 async fn delete_page(

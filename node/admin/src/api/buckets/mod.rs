@@ -15,8 +15,6 @@ pub(crate) mod versioning;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use hyper::StatusCode;
-use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::ObjectCounts;
 use trellis_env::CollectTree;
@@ -33,10 +31,12 @@ use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::{KeyReport, KeySummary, RightsError};
 
 use super::access::{callers, key_names};
+use super::actor::Actor;
+use super::arguments::Verbatim;
 use super::buckets::redundancy::BucketRedundancy;
 use super::buckets::versioning::BucketVersioning;
-use super::to_json;
-use crate::error::{AdminError, admin_error};
+use super::dispatch::Call;
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 use crate::status::{BucketSummary, NewAlias, NewBucket, RightSummary};
 
@@ -65,18 +65,24 @@ pub struct ListedBucket {
     pub redundancy: BucketRedundancy,
 }
 
-/// Lists the buckets that match the filter.
-pub(super) async fn list(context: &AdminContext, filter: impl Fn(&BucketInfo) -> bool) -> Result<Bytes, AdminError> {
+/// Lists all buckets, or only the caller's if it is an access key that is not an operator.
+pub(super) async fn list(call: &Call<'_>) -> Result<Vec<ListedBucket>, AdminError> {
+    let context = call.context;
+    let is_visible = |bucket: &BucketInfo| match &call.actor {
+        Actor::Socket | Actor::Operator(_) | Actor::Token(_) => true,
+        Actor::Owner(key) => bucket.owner.as_str() == key.id,
+        Actor::Anonymous => false,
+    };
     let store = context.store();
-    let buckets = store.buckets.buckets_with_settings(filter).await?;
+    let buckets = store.buckets.buckets_with_settings(is_visible).await?;
     let may_be_coded = context.coordinator().layouts().now().peer.knowledge.has_had_shares();
     let coded = if may_be_coded { store.buckets.coded_buckets().await? } else { Vec::new() };
-    Ok(to_json(&describe_all(context, buckets, coded.iter().map(|bucket| bucket.id).collect_tree()).await?.0))
+    Ok(describe_all(context, buckets, coded.iter().map(|bucket| bucket.id).collect_tree()).await?.0)
 }
 
 /// One bucket with its current settings and usage.
 pub(super) async fn describe(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketSummary, AdminError> {
-    Ok(details(context, bucket).await?.summary)
+    Ok(show(context, bucket).await?.summary)
 }
 
 /// Adds aliases, usage and the names of keys to buckets.
@@ -148,11 +154,7 @@ pub struct NamedKey {
     pub name: String,
 }
 
-pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<Bytes, AdminError> {
-    Ok(to_json(&details(context, bucket).await?))
-}
-
-async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketReport, AdminError> {
+pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketReport, AdminError> {
     let store = context.store();
     let (settings, is_coded) =
         tokio::try_join!(store.buckets.settings_uncached(bucket), store.buckets.is_coded(bucket))?;
@@ -193,11 +195,10 @@ async fn details(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketRe
     })
 }
 
-pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result<Bytes, AdminError> {
+pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result<BucketSummary, AdminError> {
     let name = bucket_name(&request.name)?;
     if request.allow_delete && !request.content_addressed {
-        let message = "`allow_delete` applies only with `\"content_addressed\": true`";
-        return Err(admin_error(StatusCode::BAD_REQUEST, message.to_owned()));
+        return Err(AdminError::invalid("`allow_delete` applies only with `\"content_addressed\": true`"));
     }
     let keys = context.access_keys().list_keys().await?;
     let owner = key_names::find(&keys, &request.owner, None)?;
@@ -207,11 +208,11 @@ pub(super) async fn create(context: &AdminContext, request: NewBucket) -> Result
     let addressing = request.content_addressed.then_some(ContentAddressing { allow_delete: request.allow_delete });
     let created = store.create_bucket(&origin, &name, addressing).await?;
     let settings = Settings::for_new_bucket(PublicAccessBlock::NEW_BUCKET, addressing);
-    Ok(to_json(&summary(created, &settings, &KeyNames::new(keys.iter()))))
+    Ok(summary(created, &settings, &KeyNames::new(keys.iter())))
 }
 
-pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
-    let bucket = require_bucket(context, &bucket_name(name)?).await?;
+pub(super) async fn delete(context: &AdminContext, Verbatim(name): Verbatim<'_>) -> Result<(), AdminError> {
+    let bucket = find(context, name).await?;
     let origin = Origin::new(bucket.owner.clone());
     let deleted = context.store().delete_bucket(&origin, &bucket).await;
     if deleted == Err(StoreError::BucketNotEmpty)
@@ -221,48 +222,54 @@ pub(super) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, 
             "the bucket is not empty, and its content-addressed objects cannot be deleted individually; to delete the bucket \
              with all its objects, run `trellis bucket delete {name} --purge`"
         );
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
     deleted?;
-    Ok(to_json(&()))
+    Ok(())
 }
 
 /// Looks up the bucket that a path segment names.
 pub(super) async fn find(context: &AdminContext, name: &str) -> Result<BucketInfo, AdminError> {
-    require_bucket(context, &bucket_name(name)?).await
-}
-
-pub(super) async fn set_quota(context: &AdminContext, name: &str, quota: Quota) -> Result<Bytes, AdminError> {
     let name = bucket_name(name)?;
-    let bucket = require_bucket(context, &name).await?;
-    context.buckets().set_quota(&bucket, &quota).await?;
-    show(context, &bucket).await
+    context.buckets().bucket_uncached(&name).await?.ok_or_else(|| {
+        AdminError::not_found(format!(
+            "there is no bucket {name}; run `trellis bucket list` to see the existing buckets"
+        ))
+    })
 }
 
-pub(super) async fn add_alias(context: &AdminContext, name: &str, request: NewAlias) -> Result<Bytes, AdminError> {
-    let bucket = require_bucket(context, &bucket_name(name)?).await?;
-    context.buckets().add_alias(&bucket, &alias_name(&request.alias)?).await?;
-    Ok(to_json(&request))
+pub(super) async fn set_quota(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    quota: Quota,
+) -> Result<BucketReport, AdminError> {
+    context.buckets().set_quota(bucket, &quota).await?;
+    show(context, bucket).await
 }
 
-pub(super) async fn remove_alias(context: &AdminContext, name: &str, alias: &str) -> Result<Bytes, AdminError> {
-    let bucket = require_bucket(context, &bucket_name(name)?).await?;
+pub(super) async fn add_alias(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    request: NewAlias,
+) -> Result<NewAlias, AdminError> {
+    context.buckets().add_alias(bucket, &alias_name(&request.alias)?).await?;
+    Ok(request)
+}
+
+pub(super) async fn remove_alias(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    Verbatim(alias): Verbatim<'_>,
+) -> Result<(), AdminError> {
     let alias = alias_name(alias)?;
-    let removed = context.buckets().remove_alias(&bucket, &alias).await;
+    let removed = context.buckets().remove_alias(bucket, &alias).await;
     if matches!(removed, Err(StoreError::NoSuchBucket)) {
         let message =
             format!("{alias} is not an alias of {}; run `trellis bucket list` to see its aliases", bucket.name);
-        return Err(admin_error(StatusCode::NOT_FOUND, message));
+        return Err(AdminError::not_found(message));
     }
     removed?;
-    Ok(to_json(&()))
-}
-
-async fn require_bucket(context: &AdminContext, name: &BucketName) -> Result<BucketInfo, AdminError> {
-    context.buckets().bucket_uncached(name).await?.ok_or_else(|| {
-        let message = format!("there is no bucket {name}; run `trellis bucket list` to see the existing buckets");
-        admin_error(StatusCode::NOT_FOUND, message)
-    })
+    Ok(())
 }
 
 /// Validates a new or existing alias, which can be an international domain name.
@@ -272,7 +279,7 @@ pub fn alias_name(name: &str) -> Result<BucketName, AdminError> {
             "{name:?} is not a valid alias; write an international domain name in Punycode, such as \
              xn--mller-kva.example for müller.example"
         );
-        return Err(admin_error(StatusCode::BAD_REQUEST, message));
+        return Err(AdminError::invalid(message));
     }
     BucketName::parse_alias(name).or_else(|_| bucket_name(name))
 }
@@ -285,14 +292,14 @@ pub fn bucket_name(name: &str) -> Result<BucketName, AdminError> {
                 "{name:?} is not a valid bucket name, because S3 reserves the prefix xn--. Use another name for the bucket; \
                  `trellis bucket alias BUCKET {name}` adds this one for its website"
             );
-            return admin_error(StatusCode::BAD_REQUEST, message);
+            return AdminError::invalid(message);
         }
         let message = format!(
             "{name:?} is not a valid bucket name: a bucket name has 3 to 63 characters of a-z, 0-9, dot and hyphen, starts and \
              ends with a letter or digit, and has no adjacent dots. IP addresses and the prefixes and suffixes that S3 reserves \
              are not allowed"
         );
-        admin_error(StatusCode::BAD_REQUEST, message)
+        AdminError::invalid(message)
     })
 }
 
@@ -327,8 +334,8 @@ fn summary(info: BucketInfo, settings: &Settings, keys: &KeyNames) -> BucketSumm
 impl From<RightsError> for AdminError {
     fn from(error: RightsError) -> Self {
         match error {
-            RightsError::IsOwner(_) => admin_error(StatusCode::CONFLICT, error.to_string()),
-            RightsError::EverybodyReads => admin_error(StatusCode::BAD_REQUEST, error.to_string()),
+            RightsError::IsOwner(_) => AdminError::conflict(error.to_string()),
+            RightsError::EverybodyReads => AdminError::invalid(error.to_string()),
             RightsError::Store(error) => error.into(),
         }
     }

@@ -10,9 +10,7 @@
 
 use std::ops::Bound;
 
-use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_env::{CollectTree, boxed};
 use trellis_s3api::bucket::BucketInfo;
@@ -27,9 +25,7 @@ use trellis_s3api::store::versions::DeleteObject;
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::ClusterStore;
 
-use crate::api::actor::Actor;
-use crate::api::{parse_body, to_json};
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The number of objects that one request deletes. It is small enough that the request ends before the client's
@@ -61,24 +57,18 @@ pub struct PurgePage {
 #[boxed]
 pub(crate) async fn purge(
     context: &AdminContext,
-    actor: &Actor,
     bucket: &BucketInfo,
-    body: &[u8],
-) -> Result<Bytes, AdminError> {
-    if !actor.is_operator() {
-        let message = "purging a bucket requires an operator key, or a token with the scope `all`";
-        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
-    }
-    let PurgeRequest { id, cursor } = parse_body(body)?;
+    PurgeRequest { id, cursor }: PurgeRequest,
+) -> Result<PurgePage, AdminError> {
     let store = context.store();
     let name = &bucket.name;
     if id != hex(&bucket.id.0) {
         let message = format!("bucket {name} does not have the ID {id:?}; see `trellis bucket show {name} --json`");
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
     let settings = store.buckets.settings_uncached(bucket).await?;
     if !settings.forbids_deletion() {
-        return Err(admin_error(StatusCode::CONFLICT, not_purgeable_message(name.as_str())));
+        return Err(AdminError::conflict(not_purgeable_message(name.as_str())));
     }
     let origin = Origin::new(bucket.owner.clone());
     store.require_reconciled().await?;
@@ -92,7 +82,7 @@ pub(crate) async fn purge(
     stop_writes(store, &origin, bucket, &settings).await?;
     let page = delete_page(store, &origin, bucket, cursor).await;
     let state = "the bucket is partly purged, and its quota now rejects new objects";
-    Ok(to_json(&page.map_err(|error| with_bucket_state(error.into(), state))?))
+    page.map_err(|error| with_bucket_state(error.into(), state))
 }
 
 /// Prefixes the error with the state in which it leaves the bucket.
@@ -164,7 +154,7 @@ async fn require_no_items(store: &ClusterStore, bucket: &BucketInfo) -> Result<(
                  them; run `trellis bucket delete-items {0}` first",
                 bucket.name
             );
-            return Err(admin_error(StatusCode::CONFLICT, message));
+            return Err(AdminError::conflict(message));
         }
         range.start = page.next;
         if range.start.is_none() {

@@ -4,8 +4,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{ConversionReport, Redundancy, survey_redundancy};
@@ -15,9 +13,9 @@ use trellis_spec::layout::Layout;
 use trellis_spec::share::Code;
 use trellis_store::buckets::redundancy::check_codable;
 
-use crate::api::actor::Actor;
-use crate::api::{buckets, parse_body, to_json};
-use crate::error::{AdminError, admin_error};
+use crate::api::arguments::Verbatim;
+use crate::api::buckets;
+use crate::error::AdminError;
 use crate::size::binary_size;
 use crate::status::NodeStatus;
 use crate::status::context::AdminContext;
@@ -89,26 +87,25 @@ pub(super) fn erasure_code(context: &AdminContext) -> Option<String> {
 }
 
 #[boxed]
-pub(crate) async fn set(context: &AdminContext, actor: &Actor, name: &str, body: &[u8]) -> Result<Bytes, AdminError> {
-    let preview = preview(context, actor, name, body).await?;
+pub(crate) async fn set(
+    context: &AdminContext,
+    Verbatim(name): Verbatim<'_>,
+    request: NewRedundancy,
+) -> Result<RedundancyPreview, AdminError> {
+    let preview = preview(context, Verbatim(name), request).await?;
     let is_coded = preview.redundancy == BucketRedundancy::Coded;
     context.buckets().set_coded(name, is_coded).await?;
-    Ok(to_json(&preview))
+    Ok(preview)
 }
 
 /// Describes a change, or fails with the reason why it is not possible.
 #[boxed]
 pub(crate) async fn preview(
     context: &AdminContext,
-    actor: &Actor,
-    name: &str,
-    body: &[u8],
+    Verbatim(name): Verbatim<'_>,
+    request: NewRedundancy,
 ) -> Result<RedundancyPreview, AdminError> {
-    if !actor.is_operator() {
-        let message = "changing the redundancy of a bucket requires an operator key, or a token with the scope `all`";
-        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
-    }
-    let NewRedundancy { redundancy, together_with } = parse_body(body)?;
+    let NewRedundancy { redundancy, together_with } = request;
     let store = context.store();
     let bucket = buckets::find(context, name).await?;
     let previous = BucketRedundancy::of(store.buckets.is_coded(&bucket).await?);
@@ -120,7 +117,7 @@ pub(crate) async fn preview(
         (BucketRedundancy::Coded, None) => {
             let message = "the layout has no erasure code; choose one with `trellis layout config --erasure-code` and \
                            `trellis layout apply` (see docs/operate/erasure-coding.md)";
-            return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
+            return Err(AdminError::conflict(message));
         }
         (BucketRedundancy::Coded, Some((layout, code))) => {
             check_codable(&*store.buckets.settings_uncached(&bucket).await?)?;
@@ -150,7 +147,7 @@ async fn total_size(context: &AdminContext, buckets: &[BucketInfo]) -> Result<u6
         let usage = usage.get(&bucket.id).ok_or_else(|| {
             let name = bucket.name.as_str();
             let message = format!("no replica can report the size of bucket {name}; check `trellis status`, and retry");
-            admin_error(StatusCode::SERVICE_UNAVAILABLE, message)
+            AdminError::unavailable(message)
         })?;
         Ok(total.saturating_add(usage.bytes))
     })
@@ -276,7 +273,7 @@ impl Conversion<'_> {
                     binary_size(pending)
                 )
             };
-            return Err(admin_error(StatusCode::CONFLICT, message));
+            return Err(AdminError::conflict(message));
         }
         Ok(effects)
     }

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_env::CollectTree;
 use trellis_s3api::bucket::BucketInfo;
@@ -13,8 +11,7 @@ use trellis_s3api::store::listing::PAGE_MAX_ENTRIES;
 use trellis_s3api::store::search::{FoundObject, Search};
 use trellis_s3api::tags::Tags;
 
-use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// A request for one page of a search.
@@ -63,11 +60,10 @@ pub(crate) async fn page(
     context: &AdminContext,
     bucket: &BucketInfo,
     request: SearchRequest,
-) -> Result<Bytes, AdminError> {
-    let invalid = |message: String| admin_error(StatusCode::BAD_REQUEST, message);
-    let filter = Filter::parse(&request.query).map_err(|error| invalid(error.to_string()))?;
+) -> Result<SearchResults, AdminError> {
+    let filter = Filter::parse(&request.query).map_err(|error| AdminError::invalid(error.to_string()))?;
     if request.limit == Some(0) {
-        return Err(invalid("the limit must be at least 1".to_owned()));
+        return Err(AdminError::invalid("the limit must be at least 1"));
     }
     let search = Search {
         prefix: request.prefix,
@@ -76,10 +72,7 @@ pub(crate) async fn page(
         filter: Some(filter),
     };
     let page = context.store().search(bucket, search).await?;
-    Ok(to_json(&SearchResults {
-        objects: page.objects.into_iter().map(SearchMatch::from).collect(),
-        cursor: page.next,
-    }))
+    Ok(SearchResults { objects: page.objects.into_iter().map(SearchMatch::from).collect(), cursor: page.next })
 }
 
 impl From<FoundObject> for SearchMatch {

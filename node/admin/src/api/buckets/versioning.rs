@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::BucketInfo;
 use trellis_s3api::object::lock::Mode;
@@ -11,10 +9,9 @@ use trellis_s3api::settings::access::policy_warnings;
 use trellis_s3api::settings::versioning::{self as s3, Period, RETENTION_MAX_DAYS, RETENTION_MAX_YEARS, Versioning};
 use trellis_s3api::settings::{Setting, Settings, SettingsChange};
 use trellis_s3api::store::{ObjectStore, Origin};
-use trellis_store::RestoreRequest;
+use trellis_store::{RestorePage, RestoreRequest};
 
-use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The versioning state and the Object Lock configuration of a bucket.
@@ -113,7 +110,7 @@ impl BucketVersioning {
                 "versioning cannot be suspended in bucket {bucket}, because it has Object Lock; to limit the space that old \
                  versions use, add a lifecycle rule that expires them"
             );
-            return Err(admin_error(StatusCode::CONFLICT, message));
+            return Err(AdminError::conflict(message));
         }
         Ok(())
     }
@@ -136,7 +133,7 @@ impl DefaultRetention {
                 let message = format!(
                     "a default retention needs either 1 to {RETENTION_MAX_DAYS} days or 1 to {RETENTION_MAX_YEARS} years"
                 );
-                return Err(admin_error(StatusCode::BAD_REQUEST, message));
+                return Err(AdminError::invalid(message));
             }
         };
         let mode = match self.mode {
@@ -174,7 +171,7 @@ pub(crate) async fn set(
     context: &AdminContext,
     bucket: &BucketInfo,
     request: NewVersioning,
-) -> Result<Bytes, AdminError> {
+) -> Result<VersioningReport, AdminError> {
     let current = BucketVersioning::of(&*context.buckets().settings_uncached(bucket).await?);
     current.check_change(bucket.name.as_str(), request.versioning)?;
     let versioning = match request.versioning {
@@ -189,7 +186,7 @@ pub(crate) async fn set_lock(
     context: &AdminContext,
     bucket: &BucketInfo,
     lock: ObjectLock,
-) -> Result<Bytes, AdminError> {
+) -> Result<VersioningReport, AdminError> {
     let settings = [
         (Setting::Versioning, Versioning::Enabled.document()),
         (Setting::ObjectLock, Some(lock.validate()?.document())),
@@ -197,21 +194,22 @@ pub(crate) async fn set_lock(
     change(context, bucket, settings.into()).await
 }
 
-async fn change(context: &AdminContext, bucket: &BucketInfo, change: SettingsChange) -> Result<Bytes, AdminError> {
+async fn change(
+    context: &AdminContext,
+    bucket: &BucketInfo,
+    change: SettingsChange,
+) -> Result<VersioningReport, AdminError> {
     let store = context.store();
     let origin = Origin::new(bucket.owner.clone());
     store.change_settings(&origin, bucket, change).await?;
     let settings = store.buckets.settings_uncached(bucket).await?;
-    Ok(to_json(&VersioningReport {
-        state: BucketVersioning::of(&settings),
-        policy_warnings: policy_warnings(bucket, &settings),
-    }))
+    Ok(VersioningReport { state: BucketVersioning::of(&settings), policy_warnings: policy_warnings(bucket, &settings) })
 }
 
 pub(crate) async fn restore(
     context: &AdminContext,
     bucket: &BucketInfo,
     request: RestoreRequest,
-) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().restore_page(bucket, &request).await?))
+) -> Result<RestorePage, AdminError> {
+    Ok(context.store().restore_page(bucket, &request).await?)
 }

@@ -1,33 +1,45 @@
 //! Builds the OpenAPI document from the route table.
 
+use std::borrow::Cow;
+
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
-use schemars::{Schema, SchemaGenerator};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use super::PATH;
-use super::routes::{Route, parameter_description, routes};
-use crate::{AdminError, sign_in};
+use super::Document;
+use crate::AdminError;
+use crate::api::dispatch::{Flag, Row, parameter_name, segments};
+use crate::api::routes::ROWS;
+use crate::api::rules::Access;
 
 /// Values at this depth, such as the schema of a field, are written on one line. This keeps the embedded file small and
 /// its diffs readable.
 const INLINE_DEPTH: usize = 5;
 
+type SchemaFn = fn(&mut SchemaGenerator) -> Schema;
+
+/// The part of a row that only the document needs.
+pub(crate) struct Operation {
+    pub(crate) tag: &'static str,
+    /// The doc comment of the row.
+    pub(crate) summary: &'static str,
+    /// `None` if the route ignores the request body.
+    pub(crate) request: Option<SchemaFn>,
+    pub(crate) response: SchemaFn,
+}
+
 pub(super) fn document() -> Value {
     let mut schemas = Schemas::new();
     let mut paths = json!({});
-    for (tag, routes) in routes() {
-        for route in routes {
-            let item = &mut paths[route.path];
-            assert!(item.get(route.method).is_none(), "{} is listed twice", route.path);
-            item[route.method] = operation(tag, &route, &mut schemas);
-            if route.path == PATH || sign_in::is_route(route.path) {
-                item[route.method]["security"] = json!([]);
-            }
-            let parameters = parameters(route.path);
-            if !parameters.is_empty() {
-                item["parameters"] = parameters.into();
-            }
+    for row in ROWS {
+        let item = &mut paths[row.path];
+        let method = row.method.as_str().to_lowercase();
+        assert!(item.get(&method).is_none(), "{} is listed twice", row.path);
+        item[method] = operation(row, &mut schemas);
+        let parameters = parameters(row.path);
+        if !parameters.is_empty() {
+            item["parameters"] = parameters.into();
         }
     }
     let error = content(schemas.responses.subschema_for::<AdminError>());
@@ -58,19 +70,23 @@ pub(super) fn document() -> Value {
     })
 }
 
-fn operation(tag: &str, route: &Route, schemas: &mut Schemas) -> Value {
-    let response = content((route.response)(&mut schemas.responses));
+fn operation(row: &Row, schemas: &mut Schemas) -> Value {
+    let Operation { tag, summary, request, response } = row.operation;
+    let response = content(response(&mut schemas.responses));
     let mut operation = json!({
-        "summary": route.summary,
+        "summary": summary.trim_start(),
         "tags": [tag],
         "responses": {
             "200": {"description": "Success.", "content": response},
             "default": {"$ref": "#/components/responses/Refused"},
         },
     });
-    if let Some(request) = route.request {
+    if let Some(request) = request {
         operation["requestBody"] =
-            json!({"required": route.requires_body, "content": content(request(&mut schemas.requests))});
+            json!({"required": !row.has(Flag::OptionalBody), "content": content(request(&mut schemas.requests))});
+    }
+    if row.access == Access::Anyone {
+        operation["security"] = json!([]);
     }
     operation
 }
@@ -80,12 +96,45 @@ fn content(schema: Schema) -> Value {
 }
 
 fn parameters(path: &str) -> Vec<Value> {
-    let names = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+    let names = segments(path).filter_map(parameter_name);
     let parameter = |name: &str| {
         let description = parameter_description(name);
         json!({"name": name, "in": "path", "required": true, "schema": {"type": "string"}, "description": description})
     };
     names.map(parameter).collect()
+}
+
+fn parameter_description(name: &str) -> &'static str {
+    match name {
+        "alias" => "An alias of the bucket.",
+        "backup" => "The name of a backup.",
+        "bucket" => "The name of a bucket.",
+        "destination" => "The name of a destination of notifications.",
+        "group" => "The name of a group.",
+        "id" => "The ID of a queued event.",
+        "key" => "The ID or unique name of an access key.",
+        "policy" => "The name of a policy.",
+        "provider" => "The name of an identity provider.",
+        "role" => "The name of a role.",
+        "secret" => "The name of an encryption key.",
+        "token" => "The name of a token.",
+        "webhook" => "The name of a webhook.",
+        _ => panic!("the path parameter {name} has no description"),
+    }
+}
+
+impl JsonSchema for Document {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        "Document".into()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        generator.subschema_for::<Map<String, Value>>()
+    }
 }
 
 /// One generator for each direction, because a field with a default is optional in a request but always present in a

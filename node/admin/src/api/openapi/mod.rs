@@ -4,12 +4,28 @@
 //! request and response types, which derive `JsonSchema` only in test builds. This keeps the generator out of the binary.
 
 #[cfg(test)]
-mod generate;
-#[cfg(test)]
-mod routes;
+pub(super) mod generate;
 #[cfg(test)]
 mod tests;
 
-/// The route of the document. It needs no authentication because it reveals nothing about the cluster.
-pub(crate) const PATH: &str = "/v1/openapi.json";
-pub(crate) const DOCUMENT: &str = include_str!("../../../../../deploy/openapi.json");
+use bytes::Bytes;
+
+use super::dispatch::ResponseBody;
+use crate::error::AdminError;
+use crate::status::context::AdminContext;
+
+const DOCUMENT: &str = include_str!("../../../../../deploy/openapi.json");
+
+/// The checked-in document, which is sent with its formatting.
+pub struct Document;
+
+impl ResponseBody for Document {
+    fn into_json(self) -> Bytes {
+        Bytes::from_static(DOCUMENT.as_bytes())
+    }
+}
+
+/// The document needs no authentication because it reveals nothing about the cluster.
+pub(super) fn show(_: &AdminContext) -> Result<Document, AdminError> {
+    Ok(Document)
+}

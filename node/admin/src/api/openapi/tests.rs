@@ -1,14 +1,11 @@
-//! Checks that the OpenAPI document is up to date, is well-formed and lists exactly the routes of the router.
+//! Checks that the OpenAPI document is up to date and well-formed.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::Value;
 
+use super::DOCUMENT;
 use super::generate::{document, render};
-use super::routes::routes;
-use super::{DOCUMENT, PATH};
-use crate::api::ME_PATH;
 
 const UPDATE_COMMAND: &str = "UPDATE_DOCS=1 cargo test --workspace --lib openapi";
 
@@ -22,39 +19,6 @@ fn checked_in_document_matches_the_types() {
     } else {
         assert!(DOCUMENT == text, "deploy/openapi.json is out of date; run\n{UPDATE_COMMAND}");
     }
-}
-
-/// The method and path of each match arm in the source of the router, with `{}` for a parameter.
-fn router_arms() -> BTreeSet<(String, String)> {
-    let router = include_str!("../mod.rs");
-    let arms = router.split("(Method::").skip(1).filter_map(|arm| {
-        let (method, rest) = arm.split_once(", [")?;
-        let parts = rest.split_once(']')?.0.split(", ");
-        let path = parts.map(|part| match part.trim_matches('"') {
-            literal if literal != part => format!("/{literal}"),
-            _ => "/{}".to_owned(),
-        });
-        Some((method.to_lowercase(), path.collect()))
-    });
-    arms.collect()
-}
-
-#[test]
-fn route_table_matches_the_router() {
-    let routes = routes().into_iter().flat_map(|(_, routes)| routes);
-    let documented = routes.map(|route| {
-        let parts = route.path.split('/');
-        let parts: Vec<&str> = parts.map(|part| if part.starts_with('{') { "{}" } else { part }).collect();
-        (route.method.to_owned(), parts.join("/"))
-    });
-    let mut routed = router_arms();
-    // These routes are handled before the router.
-    routed.extend([ME_PATH, PATH].map(|path| ("get".to_owned(), path.to_owned())));
-    let sign_in = [("get", "/v1/sign-in"), ("get", "/v1/sign-in/{}"), ("post", "/v1/sign-in")];
-    routed.extend(sign_in.map(|(method, path)| (method.to_owned(), path.to_owned())));
-    let documented: BTreeSet<_> = documented.collect();
-    let differences: Vec<_> = documented.symmetric_difference(&routed).collect();
-    assert!(differences.is_empty(), "the route table and the router differ in {differences:?}");
 }
 
 /// All strings that are stored under `key`, at any depth.

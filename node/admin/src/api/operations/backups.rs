@@ -4,14 +4,15 @@
 //! command that has failed is recorded as a backup that has never completed, with a name such as `NAME.prune`, which the
 //! metrics then report too.
 
-use hyper::StatusCode;
+use futures_util::future::{BoxFuture, ready};
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_s3api::error::StoreError;
 use trellis_spec::row::Blob;
 
-use crate::api::{parse_body, to_json};
-use crate::error::{AdminError, admin_error};
+use crate::api::arguments::{Input, Parameter, Verbatim};
+use crate::api::to_json;
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The kind of the entries that store the records.
@@ -76,11 +77,6 @@ impl NewRun {
             Err("the maximum age of a backup must be between one hour and ten years".to_owned())
         }
     }
-
-    /// Clients may send no body, or `null`.
-    fn parse(body: &[u8]) -> Result<NewRun, AdminError> {
-        if body.trim_ascii_start().starts_with(b"{") { parse_body(body) } else { Ok(NewRun::default()) }
-    }
 }
 
 /// A report that a run has copied everything.
@@ -106,16 +102,16 @@ pub enum MaintenanceTask {
 }
 
 /// The result of a command that maintains a repository.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
-pub(crate) struct MaintenanceResult {
+pub struct MaintenanceResult {
     /// The command.
-    task: MaintenanceTask,
+    pub task: MaintenanceTask,
     /// Whether it has succeeded. A failure is reported until the same command succeeds.
-    succeeded: bool,
+    pub succeeded: bool,
     /// The cause of a failure. For a check that has succeeded, any damage that affects only older snapshots.
-    detail: Option<String>,
+    pub detail: Option<String>,
 }
 
 impl MaintenanceTask {
@@ -165,6 +161,16 @@ pub fn check_backup_name(name: &str) -> Result<String, String> {
     }
 }
 
+/// A valid name of a backup in a path.
+pub(crate) struct BackupName<'a>(&'a str);
+
+impl<'a> Parameter<'a> for BackupName<'a> {
+    fn resolve(input: &'a Input<'a>, parameter: &'static str) -> BoxFuture<'a, Result<Self, AdminError>> {
+        let name = input.verbatim(parameter);
+        Box::pin(ready(check_backup_name(name).map(|_| BackupName(name)).map_err(AdminError::invalid)))
+    }
+}
+
 /// Makes a client's text safe to print in a line of the status.
 fn one_line(text: &str) -> String {
     let characters = text.chars().take(TEXT_MAX_CHARS);
@@ -177,18 +183,19 @@ pub(crate) async fn list(context: &AdminContext) -> Result<Vec<BackupReport>, St
     Ok(backups.collect())
 }
 
-pub(crate) async fn start(context: &AdminContext, name: &str, body: &[u8]) -> Result<BackupReport, AdminError> {
-    let invalid = |message| admin_error(StatusCode::BAD_REQUEST, message);
-    check_backup_name(name).map_err(invalid)?;
-    let run = NewRun::parse(body)?;
-    run.max_age_s.map(NewRun::check_max_age).transpose().map_err(invalid)?;
+pub(crate) async fn start(
+    context: &AdminContext,
+    BackupName(name): BackupName<'_>,
+    run: NewRun,
+) -> Result<BackupReport, AdminError> {
+    run.max_age_s.map(NewRun::check_max_age).transpose().map_err(AdminError::invalid)?;
     if run.node.as_ref().is_some_and(|id| id.parse::<NodeName>().is_err()) {
-        return Err(invalid("`node` must be a complete ID, as `trellis node id` prints it".to_owned()));
+        return Err(AdminError::invalid("`node` must be a complete ID, as `trellis node id` prints it"));
     }
     let backups = list(context).await?;
     if backups.len() >= BACKUPS_MAX && backups.iter().all(|backup| backup.name != name) {
         let message = format!("{BACKUPS_MAX} backups are recorded; remove one with `trellis backup forget`");
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
     update(context, name, |previous| Ok(started(name, previous, run, context.now_ms()))).await
 }
@@ -214,7 +221,11 @@ fn started(name: &str, previous: Option<BackupReport>, run: NewRun, now_ms: u64)
     backup
 }
 
-pub(crate) async fn complete(context: &AdminContext, name: &str, run: CompleteRun) -> Result<BackupReport, AdminError> {
+pub(crate) async fn complete(
+    context: &AdminContext,
+    Verbatim(name): Verbatim<'_>,
+    run: CompleteRun,
+) -> Result<BackupReport, AdminError> {
     let record_completion = |previous: Option<BackupReport>| {
         let mut backup = previous.ok_or_else(|| not_found_error(name))?;
         backup.complete_as_of_ms = Some(run.started_ms);
@@ -225,8 +236,12 @@ pub(crate) async fn complete(context: &AdminContext, name: &str, run: CompleteRu
     Ok(backup)
 }
 
-pub(crate) async fn maintain(context: &AdminContext, name: &str, result: MaintenanceResult) -> Result<(), AdminError> {
-    check_backup_name(name).map_err(|message| admin_error(StatusCode::BAD_REQUEST, message))?;
+pub(crate) async fn maintain(
+    context: &AdminContext,
+    Verbatim(name): Verbatim<'_>,
+    result: MaintenanceResult,
+) -> Result<(), AdminError> {
+    check_backup_name(name).map_err(AdminError::invalid)?;
     let entry = context.store().entry(ENTRY_KIND, name).await?;
     entry.ok_or_else(|| not_found_error(name))?;
     let record_name = result.task.record_name(name);
@@ -255,7 +270,7 @@ pub(crate) async fn maintain(context: &AdminContext, name: &str, result: Mainten
     Ok(())
 }
 
-pub(crate) async fn forget(context: &AdminContext, name: &str) -> Result<(), AdminError> {
+pub(crate) async fn forget(context: &AdminContext, Verbatim(name): Verbatim<'_>) -> Result<(), AdminError> {
     let mut has_existed = false;
     for task in [MaintenanceTask::Prune, MaintenanceTask::Check, MaintenanceTask::Create] {
         has_existed |= remove(context, &task.record_name(name)).await?;
@@ -289,25 +304,25 @@ async fn update(
 }
 
 fn not_found_error(name: &str) -> AdminError {
-    let message = format!("there is no backup {name}; run `trellis backup list` to see the recorded backups");
-    admin_error(StatusCode::NOT_FOUND, message)
+    AdminError::not_found(format!("there is no backup {name}; run `trellis backup list` to see the recorded backups"))
 }
 
 fn conflict_error() -> AdminError {
-    let message = "another run changed the record of this backup; give each schedule a different name";
-    admin_error(StatusCode::CONFLICT, message.to_owned())
+    AdminError::conflict("another run changed the record of this backup; give each schedule a different name")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::arguments::parse_body;
+    use crate::api::dispatch::Flag;
 
     #[test]
     fn records_and_requests_of_earlier_releases_have_the_default_limit() {
         let stored = r#"{"name":"a","first_started_ms":1,"last_started_ms":2,"complete_as_of_ms":null}"#;
         let backup: BackupReport = serde_json::from_str(stored).unwrap();
         assert_eq!(backup.max_age_s, 60 * 3600);
-        let limit = |body: &str| NewRun::parse(body.as_bytes()).unwrap().max_age_s;
+        let limit = |body: &str| parse_body::<NewRun>(body.as_bytes(), &[Flag::OptionalBody]).unwrap().max_age_s;
         assert_eq!(["", "null", "{}"].map(limit), [None; 3]);
         assert_eq!(limit(r#"{"max_age_s": 7200}"#), Some(7200));
     }

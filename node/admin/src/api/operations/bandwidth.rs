@@ -1,7 +1,6 @@
 //! `/v1/bandwidth`: the limits on background traffic between zones, and the throughput of all links.
 
 use futures_util::future::join;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::bandwidth::UplinkReport;
 use trellis_cluster::bandwidth::limit::{BandwidthLimit, BandwidthLimits, LIMITS_ENTRY};
@@ -11,7 +10,7 @@ use trellis_spec::register::OpId;
 use trellis_spec::row::Blob;
 
 use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::NodeStatus;
 use crate::status::context::AdminContext;
 use crate::status::peers::links::{LinkStatus, links, node_id};
@@ -74,7 +73,7 @@ pub(crate) async fn show(context: &AdminContext) -> Result<BandwidthReport, Admi
 pub(crate) async fn change(context: &AdminContext, change: BandwidthChange) -> Result<BandwidthLimits, AdminError> {
     if let Some(limit) = &change.limit {
         let validation = limit.check();
-        validation.map_err(|error| admin_error(StatusCode::BAD_REQUEST, error.to_string()))?;
+        validation.map_err(|error| AdminError::invalid(error.to_string()))?;
     }
     let (mut limits, last_write) = read_limits(context).await?;
     if let Some(zone) = change.zone.as_ref().filter(|zone| !limits.zones.contains_key(*zone)) {
@@ -89,7 +88,7 @@ pub(crate) async fn change(context: &AdminContext, change: BandwidthChange) -> R
     let text = Blob::from(&to_json(&limits)[..]);
     if !context.store().change_entry(kind, name, last_write, Some(text)).await? {
         let message = "the limits were modified concurrently, so nothing was changed; retry the command";
-        return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
+        return Err(AdminError::conflict(message));
     }
     let coordinator = context.coordinator();
     coordinator.replica.bandwidth.limits.store(&coordinator.env, Some(limits.clone()));
@@ -105,7 +104,7 @@ async fn read_limits(context: &AdminContext) -> Result<(BandwidthLimits, Option<
     let limits = serde_json::from_slice(&entry.text).map_err(|error| {
         let message =
             format!("cannot parse the stored limits ({error}); upgrade this node to the version that set them");
-        admin_error(StatusCode::CONFLICT, message)
+        AdminError::conflict(message)
     })?;
     Ok((limits, Some(entry.written_by)))
 }
@@ -117,6 +116,5 @@ fn require_zone(context: &AdminContext, zone: &str) -> Result<(), AdminError> {
     if members.any(|member| member.zone == zone) {
         return Ok(());
     }
-    let message = format!("no node is in the zone {zone:?}; run `trellis layout show` to see the zones");
-    Err(admin_error(StatusCode::NOT_FOUND, message))
+    Err(AdminError::not_found(format!("no node is in the zone {zone:?}; run `trellis layout show` to see the zones")))
 }

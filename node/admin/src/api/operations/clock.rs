@@ -1,11 +1,10 @@
 //! `trellis node confirm-date`: an operator confirms the clock of a single node.
 
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use time::Date;
 use time::macros::format_description;
 
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 use crate::status::local::clock::utc_date;
 
@@ -24,17 +23,15 @@ pub struct ConfirmedDate {
 pub(crate) async fn confirm(context: &AdminContext, request: ConfirmedDate) -> Result<ConfirmedDate, AdminError> {
     let text = &request.date;
     let now_ms = context.now_ms();
-    let date = Date::parse(text, format_description!("[year]-[month]-[day]")).map_err(|_| {
-        let message = format!("{text:?} is not a date; specify today's date as YYYY-MM-DD");
-        admin_error(StatusCode::BAD_REQUEST, message)
-    })?;
+    let date = Date::parse(text, format_description!("[year]-[month]-[day]"))
+        .map_err(|_| AdminError::invalid(format!("{text:?} is not a date; specify today's date as YYYY-MM-DD")))?;
     if !is_today_somewhere(date, (now_ms / 1000).cast_signed()) {
         let message = format!(
             "the clock of this node shows {} (UTC), not {text}; correct the clock (`timedatectl` shows whether it is \
              synchronised), and check `trellis status` again",
             utc_date(now_ms.saturating_mul(1000))
         );
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
     match context.coordinator().replica.confirm_date().await {
         Ok(true) => {
@@ -44,11 +41,10 @@ pub(crate) async fn confirm(context: &AdminContext, request: ConfirmedDate) -> R
         Ok(false) => {
             let message = "this node takes the date from a majority of the storage nodes, so there is nothing to confirm; \
                            if `trellis status` reports a clock, correct that clock or start the missing nodes";
-            Err(admin_error(StatusCode::CONFLICT, message.to_owned()))
+            Err(AdminError::conflict(message))
         }
         Err(error) => {
-            let message = format!("cannot record the date ({error}); check the disk and retry");
-            Err(admin_error(StatusCode::SERVICE_UNAVAILABLE, message))
+            Err(AdminError::unavailable(format!("cannot record the date ({error}); check the disk and retry")))
         }
     }
 }

@@ -17,8 +17,7 @@ use trellis_store::RotationError;
 
 use super::forget::find_node;
 use crate::api::access::tokens;
-use crate::api::actor::Actor;
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::layout::short_id;
 use crate::status::context::AdminContext;
 
@@ -146,7 +145,7 @@ pub struct ExportedSecret {
     pub secret: String,
 }
 
-pub(crate) fn preview(context: &AdminContext, request: &PreviewRotation) -> Result<RotationPreview, AdminError> {
+pub(crate) fn preview(context: &AdminContext, request: PreviewRotation) -> Result<RotationPreview, AdminError> {
     let revoke = resolve(context, &request.revoke)?;
     let mut members = resolve(context, &request.keep)?;
     members.extend(required_members(context));
@@ -181,19 +180,15 @@ pub(crate) async fn rotate(context: &AdminContext, request: RotateSecret) -> Res
              layout remove` and `trellis layout apply --wait`. To revoke them now, add --allow-quorum-loss \
              (`allow_quorum_loss` in the admin API)"
         );
-        return Err(admin_error(StatusCode::CONFLICT, message));
+        return Err(AdminError::conflict(message));
     }
     let membership = Membership { members: keys(&members), revoked: keys(&revoke) };
     context.store().rotate_cluster_secret(membership).await?;
     Ok(report(context).await?)
 }
 
-/// Returns the secret only on the admin socket. A revoked node knows the credentials of the admin port.
-pub(crate) fn export(context: &AdminContext, actor: &Actor) -> Result<ExportedSecret, AdminError> {
-    if *actor != Actor::Socket {
-        let message = "the cluster secret is not sent over the network; run `trellis cluster-secret export` on a node";
-        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
-    }
+/// Only the admin socket may use this, because a revoked node knows the credentials of the admin port.
+pub(crate) fn export(context: &AdminContext) -> Result<ExportedSecret, AdminError> {
     let secret = hex(context.store().keychain().current().bytes());
     Ok(ExportedSecret { secret })
 }
@@ -259,7 +254,7 @@ pub(crate) fn local_report(context: &AdminContext) -> ClusterSecretReport {
 /// Checks that a rotation includes every node that the cluster depends on, and leaves the cluster able to finish it.
 /// Returns the number of partitions that would have no quorum.
 fn check(context: &AdminContext, members: &BTreeSet<NodeName>, revoke: &BTreeSet<NodeName>) -> Result<u64, AdminError> {
-    let conflict = |message: String| Err(admin_error(StatusCode::CONFLICT, message));
+    let conflict = |message: String| Err(AdminError::conflict(message));
     let mut revoked = keys(revoke);
     if revoked.contains(&context.name().key.0) {
         return conflict("a node cannot revoke itself; run the command on another node".to_owned());
@@ -340,6 +335,6 @@ impl From<RotationError> for AdminError {
             | RotationError::Store(_)
             | RotationError::EncryptionKeys(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
-        admin_error(status, error.to_string())
+        AdminError::new(status, error.to_string())
     }
 }

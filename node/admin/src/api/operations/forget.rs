@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::in_use;
 use trellis_env::CollectTree;
 use trellis_spec::layout::{Knowledge, Layout};
 
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::layout::{StagedError, find, short_id};
 use crate::status::context::AdminContext;
 use crate::status::local::no_role::NoRole;
@@ -44,12 +43,12 @@ pub(crate) async fn forget(
     let knowledge = &layouts.peer.knowledge;
     let name = find_node(context, knowledge, &node)?;
     if let Some(reason) = blocking_reason(context, knowledge, name) {
-        return Err(admin_error(StatusCode::CONFLICT, reason));
+        return Err(AdminError::conflict(reason));
     }
     let was_known = context.membership().forget(name).await;
     Ok(ForgottenNode {
         id: name.to_string(),
-        was_known: was_known.map_err(|error| admin_error(StatusCode::CONFLICT, error.to_string()))?,
+        was_known: was_known.map_err(|error| AdminError::conflict(error.to_string()))?,
         keep_folders: NoRole::of(knowledge, name.id()) == Some(NoRole::Kept),
     })
 }
@@ -74,7 +73,7 @@ pub(crate) fn find_node(context: &AdminContext, knowledge: &Knowledge, prefix: &
         } else {
             error.to_string()
         };
-        admin_error(StatusCode::BAD_REQUEST, message)
+        AdminError::invalid(message)
     })
 }
 

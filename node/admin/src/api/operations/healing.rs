@@ -3,10 +3,9 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 use crate::status::redundancy::healing::HealingReport;
 
@@ -53,5 +52,5 @@ fn check_range(subject: &str, seconds: u64, range: RangeInclusive<u64>) -> Resul
         return Ok(());
     }
     let message = format!("{subject} cannot be {seconds} seconds; specify {} seconds to 365 days", range.start());
-    Err(admin_error(StatusCode::BAD_REQUEST, message))
+    Err(AdminError::invalid(message))
 }

@@ -3,19 +3,14 @@
 //! The command reads the files, because the node's service usually cannot access those disks.
 
 use bytes::Bytes;
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use trellis_cluster::{Imported, import_block};
 use trellis_env::boxed;
 use trellis_storage::{BLOCK_MAX_BYTES, BlockName};
 
-use crate::api::actor::Actor;
-use crate::api::{parse_body, to_json};
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
-/// The path of the route.
-pub const IMPORT_BLOCK_PATH: &str = "/v1/repair/import-block";
 /// The maximum size of a request: a copy and the fragments of all codes, in Base64.
 pub(crate) const IMPORT_MAX_BYTES: usize = 11 * BLOCK_MAX_BYTES;
 
@@ -61,21 +56,16 @@ impl BlockImport {
 }
 
 #[boxed]
-pub(crate) async fn import(context: &AdminContext, actor: &Actor, body: &[u8]) -> Result<Bytes, AdminError> {
-    if *actor != Actor::Socket {
-        let message = "blocks are too large for the admin port; run `trellis repair import-blocks` on a node";
-        return Err(admin_error(StatusCode::FORBIDDEN, message.to_owned()));
-    }
-    let (name, files) = parse_body::<BlockImport>(body)?.decode().ok_or_else(|| {
-        let message = "`name` must have 64 hexadecimal digits, and `files` must be in Base64";
-        admin_error(StatusCode::BAD_REQUEST, message.to_owned())
-    })?;
+pub(crate) async fn import(context: &AdminContext, request: BlockImport) -> Result<ImportOutcome, AdminError> {
+    let (name, files) = request
+        .decode()
+        .ok_or_else(|| AdminError::invalid("`name` must have 64 hexadecimal digits, and `files` must be in Base64"))?;
     let imported = import_block(context.coordinator(), name, files).await;
-    let imported = imported.map_err(|error| admin_error(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
-    Ok(to_json(&match imported {
+    let imported = imported.map_err(|error| AdminError::unavailable(error.to_string()))?;
+    Ok(match imported {
         Imported::Restored => ImportOutcome::Restored,
         Imported::NotNeeded => ImportOutcome::NotNeeded,
         Imported::TooFewFragments => ImportOutcome::TooFewFragments,
         Imported::Corrupt => ImportOutcome::Corrupt,
-    }))
+    })
 }

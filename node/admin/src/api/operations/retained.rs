@@ -1,9 +1,8 @@
 //! `trellis repair free-retained`: an operator gives up the blocks that this node has retained since a forced layout.
 
-use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{AdminError, admin_error};
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The retained blocks that a node has passed to garbage collection.
@@ -21,12 +20,11 @@ pub(crate) async fn free(context: &AdminContext) -> Result<FreedBlocks, AdminErr
     if coordinator.recovery.now().is_pending() || coordinator.replica.repairs().recovery.report().is_some() {
         let message = "this node is still recovering from a forced layout, so `trellis repair lost` is incomplete and \
                        nothing was changed; keep all nodes running, and retry when `trellis status` shows no recovery";
-        return Err(admin_error(StatusCode::CONFLICT, message.to_owned()));
+        return Err(AdminError::conflict(message));
     }
     let freed = trellis_cluster::free_retained(coordinator).await;
     let bytes = freed.map_err(|error| {
-        let message = format!("cannot free all retained blocks ({error}); check `trellis status`, and retry");
-        admin_error(StatusCode::SERVICE_UNAVAILABLE, message)
+        AdminError::unavailable(format!("cannot free all retained blocks ({error}); check `trellis status`, and retry"))
     })?;
     Ok(FreedBlocks { bytes })
 }

@@ -1,13 +1,12 @@
 //! The routes for encryption keys, which the API and the store call *secrets* (`docs/use/encryption.md`).
 
 use hyper::StatusCode;
-use hyper::body::Bytes;
 use serde::{Deserialize, Serialize};
-use trellis_store::SecretError;
+use trellis_store::{SecretError, SecretSummary};
 
 use crate::AdminContext;
-use crate::api::to_json;
-use crate::error::{AdminError, admin_error};
+use crate::api::arguments::Verbatim;
+use crate::error::AdminError;
 
 /// A request to create an encryption key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,21 +18,21 @@ pub struct NewSecret {
     pub name: String,
 }
 
-pub(crate) async fn list(context: &AdminContext) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().encryption_keys.list().await?))
+pub(crate) async fn list(context: &AdminContext) -> Result<Vec<SecretSummary>, AdminError> {
+    Ok(context.store().encryption_keys.list().await?)
 }
 
-pub(crate) async fn create(context: &AdminContext, request: NewSecret) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().encryption_keys.create(&request.name).await?))
+pub(crate) async fn create(context: &AdminContext, request: NewSecret) -> Result<SecretSummary, AdminError> {
+    Ok(context.store().encryption_keys.create(&request.name).await?)
 }
 
-pub(crate) async fn rotate(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
-    Ok(to_json(&context.store().encryption_keys.rotate(name).await?))
+pub(crate) async fn rotate(context: &AdminContext, Verbatim(name): Verbatim<'_>) -> Result<SecretSummary, AdminError> {
+    Ok(context.store().encryption_keys.rotate(name).await?)
 }
 
-pub(crate) async fn delete(context: &AdminContext, name: &str) -> Result<Bytes, AdminError> {
+pub(crate) async fn delete(context: &AdminContext, Verbatim(name): Verbatim<'_>) -> Result<(), AdminError> {
     context.store().delete_encryption_key(name).await?;
-    Ok(to_json(&()))
+    Ok(())
 }
 
 impl From<SecretError> for AdminError {
@@ -48,6 +47,6 @@ impl From<SecretError> for AdminError {
             | SecretError::ChangedMeanwhile(_) => StatusCode::CONFLICT,
             SecretError::Store(error) => return error.into(),
         };
-        admin_error(status, error.to_string())
+        AdminError::new(status, error.to_string())
     }
 }

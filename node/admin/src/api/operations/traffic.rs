@@ -4,12 +4,13 @@ use serde::Serialize;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{INTERVAL_MS, INTERVALS, NodeHistory, Sample, traffic_of_peers};
 
+use crate::error::AdminError;
 use crate::status::context::AdminContext;
 
 /// The S3 and K2V requests of the last hour, summed over all nodes that reported them.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(crate) struct Traffic {
+pub struct Traffic {
     /// The start of the first interval, in milliseconds since the Unix epoch.
     start_ms: u64,
     /// The time of this report, in milliseconds since the Unix epoch. It is within the last interval.
@@ -82,7 +83,7 @@ impl From<&Sample> for TrafficTotals {
     }
 }
 
-pub(crate) async fn show(context: &AdminContext) -> Traffic {
+pub(crate) async fn show(context: &AdminContext) -> Result<Traffic, AdminError> {
     let coordinator = context.coordinator();
     // The end time is read before the peers are queried. Otherwise a slow peer would make the last interval appear
     // longer than the period that its samples cover.
@@ -90,7 +91,7 @@ pub(crate) async fn show(context: &AdminContext) -> Traffic {
     let local_reply = Some(NodeHistory::of(&coordinator.replica));
     let peers = traffic_of_peers(coordinator).await.into_iter();
     let peers = peers.map(|(member, reply)| (NodeName::of(&member).to_string(), reply));
-    combine(end_ms, [(context.name().to_string(), local_reply)].into_iter().chain(peers))
+    Ok(combine(end_ms, [(context.name().to_string(), local_reply)].into_iter().chain(peers)))
 }
 
 fn combine(end_ms: u64, replies: impl Iterator<Item = (String, Option<NodeHistory>)>) -> Traffic {

@@ -14,7 +14,7 @@ use crate::status::{LinkState, NodeStatus};
 /// The listeners of a node when it was last connected.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub(crate) struct NodeListeners {
+pub struct NodeListeners {
     /// The node ID.
     id: String,
     /// Whether this is the node that responds.

@@ -7,9 +7,9 @@ use std::path::Path;
 
 use clap::Args;
 use serde::Serialize;
-use trellis_admin::{Client, ClientError};
+use trellis_admin::{Client, ClientError, routes};
 use trellis_env::Env;
-use trellis_store::{RestoreExpiry, RestorePage, RestoreRequest};
+use trellis_store::{RestoreExpiry, RestoreRequest};
 
 use self::summary::Summary;
 use self::time::{RestoreTime, timestamp};
@@ -160,7 +160,6 @@ impl Job<'_> {
 
     /// Requests every page and adds it to `summary`, which stays valid if the pass is cancelled.
     async fn pass(&self, node: &mut Client, pass: Pass, summary: &mut Summary) -> Result<(), ClientError> {
-        let path = format!("/v1/buckets/{}/restore", self.bucket);
         let mut request = RestoreRequest {
             prefix: self.prefix.to_owned(),
             to_ms: self.to_ms,
@@ -170,7 +169,7 @@ impl Job<'_> {
         };
         let mut progress = Progress::new();
         loop {
-            let page: RestorePage = node.post(&path, &request).await?;
+            let page = node.call(routes::RestoreBucket { bucket: self.bucket }, &request).await?;
             for failure in &page.failures {
                 progress.clear();
                 note(format!("failed: {:?}: {}", failure.key, failure.message));

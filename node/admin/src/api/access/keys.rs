@@ -1,0 +1,97 @@
+//! Routes that list, create, change and delete access keys.
+
+use trellis_identity::RoleChange;
+use trellis_s3api::bucket::Rate;
+use trellis_s3api::error::StoreError;
+use trellis_store::{KeyError, KeyReport, KeyRights, KeySummary};
+
+use super::import::KeyExpiry;
+use crate::api::arguments::KeyId;
+use crate::api::dispatch::Call;
+use crate::error::AdminError;
+use crate::status::context::AdminContext;
+use crate::status::{KeySecret, NewKeyEnd, NewKeyName, NewKeyRights};
+
+const KEY_NAME_MAX_BYTES: usize = 256;
+
+/// Validates the name of an access key.
+pub fn check_key_name(name: &str) -> Result<(), AdminError> {
+    if name.len() > KEY_NAME_MAX_BYTES || name.chars().any(char::is_control) {
+        let message =
+            format!("an access key name must have at most {KEY_NAME_MAX_BYTES} bytes and no control characters");
+        return Err(AdminError::invalid(message));
+    }
+    Ok(())
+}
+
+pub(crate) async fn list(context: &AdminContext) -> Result<Vec<KeyReport>, StoreError> {
+    context.access_keys().list_effective_keys().await
+}
+
+pub(crate) async fn create(call: &Call<'_>, request: NewKeyName) -> Result<KeySecret, AdminError> {
+    check_key_name(&request.name)?;
+    let permissions = KeyRights { creates_buckets: request.creates_buckets, operator: request.operator };
+    let provenance = call.actor.provenance(None);
+    let key = call.context.access_keys().create_key(&request.name, permissions, provenance).await?;
+    Ok(KeySecret { id: key.id.0, name: request.name, secret: key.secret.0 })
+}
+
+pub(crate) async fn rotate(context: &AdminContext, KeyId(id): KeyId) -> Result<KeySecret, KeyError> {
+    let (key, secret) = context.access_keys().rotate_key(&id).await?;
+    Ok(KeySecret { id: key.id, name: key.name, secret: secret.0 })
+}
+
+pub(crate) async fn set_rights(
+    context: &AdminContext,
+    KeyId(id): KeyId,
+    request: NewKeyRights,
+) -> Result<KeySummary, AdminError> {
+    let store = context.store();
+    let mut updated_key = None;
+    if request.operator == Some(true) && store.role_with_id(&id).await?.is_some() {
+        // Whether a role may become an operator depends on its trust policy.
+        let change = RoleChange {
+            creates_buckets: request.creates_buckets,
+            operator: request.operator,
+            ..RoleChange::default()
+        };
+        context.identity().change_role_with_id(&id, change).await?;
+        let role = store.role_with_id(&id).await?;
+        return Ok(role.ok_or(KeyError::NoSuchKey(id))?.key);
+    }
+    if let Some(creates_buckets) = request.creates_buckets {
+        updated_key = Some(store.access_keys.set_creates_buckets(&id, creates_buckets).await?);
+    }
+    if let Some(operator) = request.operator {
+        updated_key = Some(store.access_keys.set_operator(&id, operator).await?);
+    }
+    updated_key.ok_or_else(|| AdminError::invalid("specify `creates_buckets`, `operator`, or both"))
+}
+
+pub(crate) async fn set_expiry(
+    context: &AdminContext,
+    KeyId(id): KeyId,
+    end: NewKeyEnd,
+) -> Result<KeySummary, KeyError> {
+    context.access_keys().set_expiry(&id, end.after_s).await
+}
+
+pub(crate) async fn set_expiry_time(
+    context: &AdminContext,
+    KeyId(id): KeyId,
+    expiry: KeyExpiry,
+) -> Result<KeySummary, KeyError> {
+    context.access_keys().set_expiry_time(&id, expiry.expires_ms).await
+}
+
+pub(crate) async fn set_rate(context: &AdminContext, KeyId(id): KeyId, rate: Rate) -> Result<KeySummary, KeyError> {
+    context.access_keys().set_rate_limit(&id, rate).await
+}
+
+pub(crate) async fn detach(context: &AdminContext, KeyId(id): KeyId) -> Result<KeySummary, KeyError> {
+    context.access_keys().detach_key(&id).await
+}
+
+pub(crate) async fn delete(context: &AdminContext, KeyId(id): KeyId) -> Result<(), KeyError> {
+    context.access_keys().delete_key(&id).await
+}
