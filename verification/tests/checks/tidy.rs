@@ -21,7 +21,10 @@ const SKIPPED_FIELD_FILES: [(&str, &str); 8] = [
         "the field is omitted only if it is null, so that released messages keep their encoding",
     ),
     ("node/cluster/src/common/limits.rs", "the part size is not configurable"),
-    ("node/cli/src/apply/file.rs", "the fields are derived after parsing, and nothing is serialised"),
+    (
+        "node/cli/src/declared/mod.rs",
+        "the fields are derived after parsing, or are omitted only if they have their default",
+    ),
     (
         "node/mirror/src/backup/repository/check.rs",
         "the report is only printed, and the fields are the working state of its run",

@@ -1,12 +1,14 @@
 //! Plans the read modes of a bucket, which determine whether reads need a quorum, and its content addressing, which
 //! requires every key to end in the hash of its object (`docs/use/read-modes.md`).
 
-use trellis_admin::BucketSummary;
+use trellis_admin::{BucketSummary, routes};
 use trellis_s3api::settings::SettingsChange;
 use trellis_s3api::settings::consistency::{Consistency, ContentAddressing};
 
-use super::file::DeclaredBucket;
+use super::edit::Edit;
 use super::inputs::DeclaredDocuments;
+use crate::bucket::consistency::summary;
+use crate::declared::DeclaredBucket;
 
 /// The content addressing that the bucket has after the run, or the reason why the file conflicts with it.
 pub(super) fn content_addressing(
@@ -47,12 +49,12 @@ pub(super) fn content_addressing(
     Ok(Some(addressing))
 }
 
-/// The declared read modes, if they differ from the current ones. An omitted field has its default.
+/// Sets the declared read modes, if they differ from the current ones. An omitted field has its default.
 pub(super) fn plan(
     declared: &DeclaredBucket,
     addressing: Option<ContentAddressing>,
     existing: Option<&BucketSummary>,
-) -> Result<Option<Consistency>, String> {
+) -> Result<Option<Edit>, String> {
     let Some(declared_modes) = declared.consistency else {
         return Ok(None);
     };
@@ -66,5 +68,7 @@ pub(super) fn plan(
     };
     consistency.check()?;
     let current = existing.map_or(initial, |existing| existing.consistency);
-    Ok((consistency != current).then_some(consistency))
+    let bucket = &declared.name;
+    let line = format!("~ bucket {bucket}: read mode {}", summary(&consistency));
+    Ok((consistency != current).then(|| Edit::in_bucket(bucket, line, routes::SetConsistency { bucket }, &consistency)))
 }

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use hyper::StatusCode;
 use serde_json::Value;
-use trellis_admin::{BucketSummary, Client, ClientError, ImportCheck, ImportState};
+use trellis_admin::{Client, ClientError, ImportCheck, routes};
 use trellis_mirror::principals;
 use trellis_store::KeySummary;
 
-use super::file::{DeclaredKey, DeclaredState, DocumentSource};
 use super::plan::CurrentState;
+use crate::backup::keys::{list_buckets, list_keys};
+use crate::declared::{DeclaredKey, DeclaredState, DocumentSource};
 use crate::transfer::identity::without_principals;
 
 /// The import of a deleted ID is rejected with any secret.
@@ -31,9 +32,9 @@ pub(super) async fn omit(
     node: &mut Client,
     restoring_key: &str,
 ) -> Result<Omission, ClientError> {
-    let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
+    let keys = list_keys(node).await?;
     let deleted = find_deleted(declared, &keys, node).await?;
-    let existing: Vec<BucketSummary> = node.get("/v1/buckets").await?;
+    let existing = list_buckets(node).await?;
     let mut transferred = BTreeSet::new();
     for bucket in (declared.bucket.iter_mut()).filter(|bucket| deleted.contains(&bucket.owner)) {
         let current = existing.iter().find(|current| current.name == bucket.name);
@@ -65,7 +66,10 @@ pub(super) async fn omit(
     let global_keys = omission.keys.iter().filter(|key| key.bucket.is_none());
     let names = global_keys.map(DeclaredKey::name_in_cluster).chain(&omission.ids).cloned().collect();
     for role in &mut declared.role {
-        role.remove_principals(&names);
+        // An export has each trust policy as text.
+        if let DocumentSource::Text(text) = &mut role.trust_policy {
+            *text = without_principals(text, &names);
+        }
     }
     Ok(omission)
 }
@@ -153,8 +157,7 @@ async fn find_deleted(
 /// Whether an ID that no existing key or role has belongs to a deleted one.
 pub(crate) async fn is_deleted(id: &str, node: &mut Client) -> Result<bool, ClientError> {
     let check = ImportCheck { id: id.to_owned(), secret: PROBE_SECRET.to_owned() };
-    let result: Result<ImportState, ClientError> = node.post("/v1/keys/import/check", &check).await;
-    match result {
+    match node.call(routes::CheckKeyImport, &check).await {
         Err(ClientError::Refused(error)) if error.status == StatusCode::CONFLICT => Ok(true),
         result => result.map(|_| false),
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use trellis_admin::{BucketDocuments, Documents, bucket_name};
+use trellis_admin::{BucketDocuments, Documents, bucket_name, routes};
 use trellis_s3api::bucket::{AccessKey, BucketId, BucketInfo};
 use trellis_s3api::front::document::{Document, Kind};
 use trellis_s3api::object::Timestamp;
@@ -11,13 +11,14 @@ use trellis_s3api::portal::BODY_MAX_BYTES;
 use trellis_s3api::settings::exposure::{PublicThrough, public_through};
 use trellis_s3api::settings::{Settings, SettingsChange};
 
-use super::file::{DeclaredBucket, DeclaredState};
+use super::edit::Edit;
 use super::inputs::DeclaredDocuments;
 use super::plan::CurrentState;
+use crate::declared::{DeclaredBucket, DeclaredState};
 
 pub(super) struct DocumentPlan {
     /// `None` if the documents are already as declared.
-    pub(super) change: Option<Documents>,
+    pub(super) change: Option<Edit>,
     /// The documents that make the bucket public after the change, unless public access is blocked.
     pub(super) public_through: Vec<PublicThrough>,
 }
@@ -60,7 +61,16 @@ pub(super) fn plan(
             "the changed documents exceed {BODY_MAX_BYTES} bytes; set the largest one with an S3 client instead"
         ));
     }
-    Ok(DocumentPlan { change: (!changed.is_empty()).then_some(change), public_through })
+    Ok(DocumentPlan { change: (!changed.is_empty()).then(|| edit(&bucket.name, &change)), public_through })
+}
+
+fn edit(bucket: &str, documents: &Documents) -> Edit {
+    let changes = documents.present().into_iter().map(|(kind, text)| {
+        let verb = if text.is_empty() { "remove" } else { "set" };
+        format!("{verb} {}", kind.setting().name())
+    });
+    let line = format!("~ bucket {bucket}: {}", changes.collect::<Vec<_>>().join(", "));
+    Edit::in_bucket(bucket, line, routes::SetDocuments { bucket }, documents)
 }
 
 /// Whether the stored policy matches the declared one. A policy's key names are resolved to key IDs when it is set, so

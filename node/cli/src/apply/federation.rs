@@ -1,4 +1,4 @@
-//! Declares and plans identity providers and roles.
+//! Plans identity providers and roles.
 //!
 //! A role is an access key, so its policies and its permissions for buckets are planned like those of a key.
 
@@ -7,69 +7,21 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use hyper::StatusCode;
-use serde::Deserialize;
-use trellis_admin::{Client, ClientError};
+use trellis_admin::{Client, ClientError, routes};
 use trellis_identity::{
     ImportedRole, NewProvider, NewRole, ProviderChange, ProviderReport, ProviderSecret, Role, RoleChange, arn,
     trusted_keys,
 };
 use trellis_store::KeySummary;
 
-use super::file::{DeclaredKey, DeclaredState, DocumentSource};
-use super::inputs::Inputs;
-use super::inputs::json_object;
-use super::key_state::{DeclaredExpiry, DeclaredRate};
+use super::inputs::{Inputs, json_object};
 use super::open_roles;
 use super::plan::{CurrentState, PlanError, check_unique, rejected};
 use super::policies::{check_groups, is_same_json};
-use crate::credentials::provider::{self, Overlay, print_warnings, read_secret, read_text};
+use crate::credentials::provider::{Overlay, print_warnings, read_secret, read_text};
 use crate::credentials::role;
+use crate::declared::{DeclaredProvider, DeclaredRole, DeclaredState, DocumentSource};
 use crate::terminal::output::note;
-use crate::transfer::identity::without_principals;
-
-/// An OpenID Connect provider. An empty string or list removes a setting.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DeclaredProvider {
-    name: String,
-    issuer: String,
-    audiences: Option<Vec<String>>,
-    ca: Option<String>,
-    ca_file: Option<PathBuf>,
-    keys: Option<String>,
-    keys_file: Option<PathBuf>,
-    keys_url: Option<String>,
-    bearer_token_file: Option<PathBuf>,
-    claims: Option<Vec<String>>,
-    groups_claim: Option<String>,
-    groups: Option<BTreeMap<String, Vec<String>>>,
-    roles: Option<Vec<(String, String)>>,
-    default_role: Option<String>,
-    client_id: Option<String>,
-    client_secret_file: Option<PathBuf>,
-    redirect_uris: Option<Vec<String>>,
-    scopes: Option<Vec<String>>,
-}
-
-/// A role, identified by its name.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DeclaredRole {
-    pub(super) name: String,
-    /// The ID that the role gets if it is created.
-    pub(super) id: Option<String>,
-    trust_policy: DocumentSource,
-    max_duration_s: Option<u64>,
-    create_buckets: Option<bool>,
-    operator: Option<bool>,
-    policies: Option<BTreeSet<String>>,
-    groups: Option<BTreeSet<String>>,
-    inline: Option<BTreeMap<String, DocumentSource>>,
-    limit: Option<DocumentSource>,
-    expires: Option<DeclaredExpiry>,
-    rate: Option<DeclaredRate>,
-    disabled: Option<bool>,
-}
 
 /// The files that the declarations refer to, by the name of the provider or role.
 #[derive(Debug, Default)]
@@ -102,69 +54,41 @@ pub(super) enum FederationEdit {
     ChangeRole(String, RoleChange, Vec<&'static str>),
 }
 
-impl DeclaredRole {
-    /// The properties that the role shares with access keys.
-    pub(super) fn as_key(&self) -> DeclaredKey {
-        DeclaredKey {
-            name: self.name.clone(),
-            is_role: true,
-            role_id: self.id.clone(),
-            policies: self.policies.clone(),
-            groups: self.groups.clone(),
-            inline: self.inline.clone(),
-            limit: self.limit.clone(),
-            expires: self.expires,
-            rate: self.rate,
-            disabled: self.disabled,
-            ..DeclaredKey::default()
-        }
-    }
-
-    /// Removes keys from a trust policy that is given as text, as in an export.
-    pub(super) fn remove_principals(&mut self, names: &BTreeSet<String>) {
-        if let DocumentSource::Text(text) = &mut self.trust_policy {
-            *text = without_principals(text, names);
-        }
-    }
-
-    fn read_trust_policy(&self, directory: &Path) -> Result<String, String> {
-        match &self.trust_policy {
-            DocumentSource::Inline(table) => Ok(json_object(table).to_string()),
-            DocumentSource::Text(text) if text.trim_start().starts_with('{') => Ok(text.clone()),
-            DocumentSource::Text(file) => read_text(&directory.join(file)),
-        }
+fn read_trust_policy(role: &DeclaredRole, directory: &Path) -> Result<String, String> {
+    match &role.trust_policy {
+        DocumentSource::Inline(table) => Ok(json_object(table).to_string()),
+        DocumentSource::Text(text) if text.trim_start().starts_with('{') => Ok(text.clone()),
+        DocumentSource::Text(file) => read_text(&directory.join(file)),
     }
 }
 
-impl DeclaredProvider {
-    fn read(&self, directory: &Path) -> Result<Overlay, String> {
-        let file = |file: &Option<PathBuf>, read: fn(&Path) -> Result<String, String>| match file {
-            None => Ok(None),
-            Some(file) if file.as_os_str().is_empty() => Ok(Some(String::new())),
-            Some(file) => read(&directory.join(file)).map(Some),
-        };
-        let either = |name: &str, text: &Option<String>, path: &Option<PathBuf>| match (text, path) {
-            (Some(_), Some(_)) => Err(format!("specify either `{name}` or `{name}_file`")),
-            (Some(text), None) => Ok(Some(text.clone())),
-            (None, path) => file(path, read_text),
-        };
-        Ok(Overlay {
-            audiences: self.audiences.clone(),
-            ca: either("ca", &self.ca, &self.ca_file)?,
-            keys: either("keys", &self.keys, &self.keys_file)?,
-            keys_url: self.keys_url.clone(),
-            claims: self.claims.clone(),
-            groups_claim: self.groups_claim.clone(),
-            groups: self.groups.clone(),
-            roles: self.roles.clone(),
-            default_role: self.default_role.clone(),
-            client_id: self.client_id.clone(),
-            redirect_uris: self.redirect_uris.clone(),
-            scopes: self.scopes.clone(),
-            client_secret: file(&self.client_secret_file, read_secret)?.map(ProviderSecret),
-            bearer_token: file(&self.bearer_token_file, read_secret)?.map(ProviderSecret),
-        })
-    }
+fn read_provider(provider: &DeclaredProvider, directory: &Path) -> Result<Overlay, String> {
+    let file = |file: &Option<PathBuf>, read: fn(&Path) -> Result<String, String>| match file {
+        None => Ok(None),
+        Some(file) if file.as_os_str().is_empty() => Ok(Some(String::new())),
+        Some(file) => read(&directory.join(file)).map(Some),
+    };
+    let either = |name: &str, text: &Option<String>, path: &Option<PathBuf>| match (text, path) {
+        (Some(_), Some(_)) => Err(format!("specify either `{name}` or `{name}_file`")),
+        (Some(text), None) => Ok(Some(text.clone())),
+        (None, path) => file(path, read_text),
+    };
+    Ok(Overlay {
+        audiences: provider.audiences.clone(),
+        ca: either("ca", &provider.ca, &provider.ca_file)?,
+        keys: either("keys", &provider.keys, &provider.keys_file)?,
+        keys_url: provider.keys_url.clone(),
+        claims: provider.claims.clone(),
+        groups_claim: provider.groups_claim.clone(),
+        groups: provider.groups.clone(),
+        roles: provider.roles.clone(),
+        default_role: provider.default_role.clone(),
+        client_id: provider.client_id.clone(),
+        redirect_uris: provider.redirect_uris.clone(),
+        scopes: provider.scopes.clone(),
+        client_secret: file(&provider.client_secret_file, read_secret)?.map(ProviderSecret),
+        bearer_token: file(&provider.bearer_token_file, read_secret)?.map(ProviderSecret),
+    })
 }
 
 impl FederationInputs {
@@ -172,12 +96,12 @@ impl FederationInputs {
     pub(super) fn read(declared: &DeclaredState, directory: &Path) -> Result<FederationInputs, String> {
         let mut inputs = FederationInputs::default();
         for provider in &declared.provider {
-            let overlay = provider.read(directory);
+            let overlay = read_provider(provider, directory);
             let overlay = overlay.map_err(|problem| format!("provider {}: {problem}", provider.name))?;
             inputs.providers.insert(provider.name.clone(), overlay);
         }
         for role in &declared.role {
-            let text = role.read_trust_policy(directory);
+            let text = read_trust_policy(role, directory);
             let text = text.map_err(|problem| format!("role {}: {problem}", role.name))?;
             inputs.trust_policies.insert(role.name.clone(), text);
         }
@@ -193,8 +117,8 @@ impl CurrentFederation {
         if inputs.trust_policies.is_empty() && inputs.providers.is_empty() {
             return Ok(current);
         }
-        current.providers = node.get("/v1/providers").await?;
-        current.stored_roles = node.get("/v1/roles").await?;
+        current.providers = node.send(routes::ListProviders).await?;
+        current.stored_roles = node.send(routes::ListRoles).await?;
         if !inputs.trust_policies.is_empty() {
             current.roles.clone_from(&current.stored_roles);
         }
@@ -208,7 +132,7 @@ impl CurrentFederation {
                 bearer_token: overlay.bearer_token.clone(),
                 restore: false,
             };
-            let is_same: bool = node.post(&format!("{}/check", provider::path(name)), &secrets).await?;
+            let is_same = node.call(routes::CheckProvider { provider: name }, &secrets).await?;
             if !is_same {
                 current.other_secrets.insert(name.clone());
             }
@@ -353,18 +277,20 @@ impl FederationEdit {
     pub(super) async fn execute(&self, node: &mut Client) -> Result<(), ClientError> {
         match self {
             FederationEdit::AddProvider(request) => {
-                let added = node.post("/v1/providers", request).await?;
+                let added = node.call(routes::AddProvider, request).await?;
                 print_warnings(node, &added).await;
             }
             FederationEdit::ChangeProvider(name, change, _) => {
-                let changed = node.post(&provider::path(name), change).await?;
+                let changed = node.call(routes::ChangeProvider { provider: name }, change).await?;
                 print_warnings(node, &changed).await;
             }
-            FederationEdit::CreateRole(request) => role::warn(&node.post("/v1/roles", request).await?),
+            FederationEdit::CreateRole(request) => role::warn(&node.call(routes::CreateRole, request).await?),
             FederationEdit::ImportRole { request, requires_id } => {
                 role::warn(&import_role(node, request, *requires_id).await?)
             }
-            FederationEdit::ChangeRole(name, change, _) => role::warn(&node.post(&role::path(name), change).await?),
+            FederationEdit::ChangeRole(name, change, _) => {
+                role::warn(&node.call(routes::ChangeRole { role: name }, change).await?)
+            }
         }
         Ok(())
     }
@@ -372,7 +298,7 @@ impl FederationEdit {
 
 /// Creates a role. Unless it `requires_id`, it gets a new ID if the declared one was deleted.
 async fn import_role(node: &mut Client, request: &ImportedRole, requires_id: bool) -> Result<Role, ClientError> {
-    match node.post("/v1/keys/import/role", request).await {
+    match node.call(routes::ImportRole, request).await {
         Err(ClientError::Refused(mut error)) if error.status == StatusCode::CONFLICT => {
             if requires_id {
                 error.message = format!(
@@ -381,7 +307,7 @@ async fn import_role(node: &mut Client, request: &ImportedRole, requires_id: boo
                 );
                 return Err(ClientError::Refused(error));
             }
-            let role: Role = node.post("/v1/roles", &request.role).await?;
+            let role = node.call(routes::CreateRole, &request.role).await?;
             note(format!("warning: the role {} has the ID {} instead of {}", role.name, role.id, request.id));
             Ok(role)
         }

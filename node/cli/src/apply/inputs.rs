@@ -14,8 +14,8 @@ use trellis_s3api::object::hex;
 use trellis_store::NewKey;
 
 use super::federation::FederationInputs;
-use super::file::{DeclaredBucket, DeclaredKey, DeclaredState, DocumentSource};
 use super::policies::PolicyInputs;
+use crate::declared::{DeclaredBucket, DeclaredKey, DeclaredState, DocumentSource};
 
 /// The declared documents of a bucket. `None` removes one.
 pub(super) type DeclaredDocuments = BTreeMap<Kind, Option<Document>>;
@@ -143,5 +143,50 @@ fn json(value: &toml::Value) -> Value {
         toml::Value::Datetime(time) => time.to_string().into(),
         toml::Value::Array(items) => items.iter().map(json).collect(),
         toml::Value::Table(table) => json_object(table),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The stored text of the bucket's documents.
+    fn stored(settings: &str) -> Result<String, String> {
+        let declared = DeclaredState::parse(format!("[[bucket]]\nname = 'logs'\nowner = 'a'\n{settings}").as_bytes())?;
+        let documents = Inputs::read(&declared, Path::new(""))?.documents.into_values().flatten();
+        Ok(documents.filter_map(|(_, document)| Some(document?.text)).collect())
+    }
+
+    fn rule(filter: &str, expiration: &str) -> Result<String, String> {
+        stored(&format!("[[bucket.lifecycle.Rules]]\nStatus = 'Enabled'\nFilter.{filter}\nExpiration.{expiration}"))
+    }
+
+    #[test]
+    fn unquoted_text_is_stored_as_written_or_rejected() {
+        for literal in ["2024", "-1", "true", "2024-10-01", "2024-10-01T10:00:00Z"] {
+            let text = rule(&format!("Prefix = {literal}"), "Days = 1").unwrap();
+            assert!(text.contains(&format!("<Prefix>{literal}</Prefix>")), "{text}");
+        }
+        for literal in ["2024.10", "2024_10", "0x10", "0o17", "+49", "-0", "1e3", "inf", "2024-10-01 10:00:00"] {
+            let error = rule(&format!("Prefix = {literal}"), "Days = 1").unwrap_err();
+            let location = format!("line 6: bucket.lifecycle.Rules.Filter.Prefix = {literal} would be read as");
+            assert!(error.contains(&location), "{error}");
+        }
+    }
+
+    #[test]
+    fn numbers_and_times_can_have_any_unambiguous_spelling() {
+        let text = rule("ObjectSizeGreaterThan = 1_000_000", "Date = 2040-01-01 00:00:00Z").unwrap();
+        assert!(text.contains(">1000000<") && text.contains(">2040-01-01T00:00:00"), "{text}");
+        assert!(rule("Prefix = 'a'", "Days = 1.000").is_err());
+        stored("quota = { objects = 1_000_000 }").unwrap();
+    }
+
+    #[test]
+    fn list_in_place_of_a_table_does_not_reset_a_setting() {
+        for setting in ["quota", "consistency"] {
+            let error = stored(&format!("{setting} = []")).unwrap_err();
+            assert!(error.contains("must be a table"), "{error}");
+        }
     }
 }

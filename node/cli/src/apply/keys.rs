@@ -1,13 +1,13 @@
 //! Plans the changes to an access key.
 
-use trellis_admin::{ImportState, NewKeyName, NewKeyRights, check_key_name};
+use trellis_admin::{ImportState, ImportedBucketKey, NewImportedKey, NewKeyName, NewKeyRights, check_key_name, routes};
 use trellis_s3api::bucket::Secret;
 use trellis_store::{KeySummary, NewKey};
 
-use super::file::DeclaredKey;
+use super::edit::Edit;
 use super::inputs::random_secret;
-use super::key_state::KeyEdit;
-use super::plan::{CurrentState, Edit, PlanError, rejected};
+use super::plan::{CurrentState, PlanError, rejected};
+use crate::declared::DeclaredKey;
 
 /// Returns the edits that make a key match its declaration. `credentials` are the declared ID and secret, if there are
 /// any.
@@ -25,7 +25,7 @@ pub(super) fn plan(
         operator: declared.operator.filter(|declared| *declared != key.operator),
     };
     let changes_permissions = permissions.creates_buckets.is_some() || permissions.operator.is_some();
-    let permissions = changes_permissions.then(|| Edit::ChangeKey(key.id.clone(), permissions));
+    let permissions = changes_permissions.then(|| change_permissions(&key.id, &permissions));
     let credentials = credentials.filter(|_| !declared.generate_secret);
     let new_secret = credentials.filter(|_| current.imports.get(&key.id) == Some(&ImportState::OtherSecret));
     let secret = new_secret.map(|new| Edit::ImportSecret(key.id.clone(), new.secret.clone()));
@@ -83,19 +83,27 @@ fn plan_creation(
     let secret = if is_rotated { Secret(random_secret().map_err(rejected)?) } else { secret };
     let save = (declared.generate_secret || is_rotated).then(|| Edit::SaveSecret(id.0.clone(), secret.clone()));
     let Some(bucket) = declared.bucket.clone() else {
-        let import = Edit::ImportKey(id.0, secret, request);
+        let line = format!("+ key {}, ID {}", request.name, id.0);
+        let import = Edit::call(line, routes::ImportKey, &NewImportedKey { id: id.0, secret: secret.0, key: request });
         return Ok([import].into_iter().chain(save).collect());
     };
     let permissions = NewKeyRights { creates_buckets: Some(request.creates_buckets), operator: Some(request.operator) };
-    let permissions = (request.creates_buckets || request.operator).then(|| Edit::ChangeKey(id.0.clone(), permissions));
-    let import = Edit::Key(KeyEdit::ImportForBucket {
-        id: id.0,
-        secret,
-        name: request.name,
-        bucket,
-        independent: declared.independent,
-    });
+    let permissions = (request.creates_buckets || request.operator).then(|| change_permissions(&id.0, &permissions));
+    let line = format!("+ key {bucket}/{}, ID {}", request.name, id.0);
+    let key =
+        ImportedBucketKey { id: id.0, secret: secret.0, name: request.name, bucket, independent: declared.independent };
+    let import = Edit::call(line, routes::ImportBucketKey, &key);
     Ok([import].into_iter().chain(save).chain(permissions).collect())
+}
+
+fn change_permissions(key: &str, permissions: &NewKeyRights) -> Edit {
+    let describe = |name: &str, flag: Option<bool>| match flag {
+        None => String::new(),
+        Some(flag) => format!(", {name}: {}", if flag { "yes" } else { "no" }),
+    };
+    let creates_buckets = describe("creates buckets", permissions.creates_buckets);
+    let line = format!("~ key {key}{creates_buckets}{}", describe("operator", permissions.operator));
+    Edit::call(line, routes::SetKeyRights { key }, permissions)
 }
 
 /// The existing key with the declared ID, which must agree with the parts of the declaration that cannot be changed.

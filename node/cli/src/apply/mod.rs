@@ -5,14 +5,12 @@
 mod block;
 mod consistency;
 pub(crate) mod deleted_keys;
-mod diff;
 mod documents;
+mod edit;
 mod federation;
-mod file;
 mod inputs;
 mod key_state;
 mod keys;
-mod literals;
 mod new_cluster;
 mod open_roles;
 mod plan;
@@ -31,26 +29,22 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::fs::{Access, access};
 use serde_json::{Value, json};
-use trellis_admin::layout::{self, Applied, Change, ChangeRequest, Preview, StagedReport};
-use trellis_admin::{
-    BucketRedundancy, Client, ClientError, ImportCheck, ImportedSecret, KeySecret, ListedBucket, NewImportedKey,
-    NewRedundancy,
-};
+use trellis_admin::layout::{self, Change, ChangeRequest, Preview, StagedReport};
+use trellis_admin::{BucketRedundancy, Client, ClientError, ImportCheck, ImportedSecret, routes};
 
 use super::CliResult;
-use super::bucket::versioning::{set_lock, set_versioning};
+use super::backup::keys::list_keys;
+use super::declared::DeclaredState;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{Exit, note, print_line, quoted};
+use edit::Edit;
 use federation::CurrentFederation;
-use file::DeclaredState;
 use inputs::Inputs;
 use key_state::CurrentKeys;
-use plan::{CurrentState, Edit, plan};
+use plan::{CurrentState, plan};
 use policies::CurrentPolicies;
-use versioning::VersioningEdit;
 
 const SECRET_MODE: u32 = 0o600;
 
@@ -114,9 +108,8 @@ impl Apply {
                 return if steps.is_empty() { Ok(()) } else { Err(Exit(2).into()) };
             }
             let changes_layout = steps.iter().any(|step| step.layout_change().is_some());
-            let needs_layout = |step: &&Edit| matches!(step, Edit::SetRedundancy(_, BucketRedundancy::Coded));
             let mut executor = Executor { node: &mut node, secrets: &secrets, new_keys: Vec::new() };
-            executor.execute_all(steps.iter().filter(|step| !needs_layout(step))).await?;
+            executor.execute_all(steps.iter().filter(|step| !shares::needs_layout(step))).await?;
             let node = &mut *executor.node;
             warnings::print_after(node, &steps).await?;
             let layout = if changes_layout {
@@ -125,14 +118,14 @@ impl Apply {
                 let factor = declared.layout.replication_factor;
                 if factor.is_some_and(|factor| factor < preview.desired_replication_factor) {
                     let change = Change::Config { replication_factor: factor, zone_redundancy: None, offline: None };
-                    let _: StagedReport = node.post("/v1/layout/staged", &change).await?;
+                    node.call(routes::StageLayout, &ChangeRequest::Replicas(change)).await?;
                     preview = apply_layout(node).await?;
                 }
                 Some(preview.version)
             } else {
                 None
             };
-            executor.execute_all(steps.iter().filter(needs_layout)).await?;
+            executor.execute_all(steps.iter().filter(|step| shares::needs_layout(step))).await?;
             let new_keys = executor.new_keys;
             let secrets = (!new_keys.is_empty()).then(|| secrets.to_string_lossy().into_owned());
             print_steps(&admin, &steps, json!({ "new_keys": new_keys, "secrets": secrets, "layout": layout }))
@@ -151,13 +144,13 @@ async fn read_current_state(
     declared: &DeclaredState,
     inputs: &Inputs,
 ) -> Result<CurrentState, ClientError> {
-    let buckets: Vec<ListedBucket> = node.get("/v1/buckets").await?;
+    let buckets = node.send(routes::ListBuckets).await?;
     let coded = buckets.iter().filter(|bucket| bucket.redundancy == BucketRedundancy::Coded);
     let mut current = CurrentState {
-        keys: node.get("/v1/keys").await?,
+        keys: list_keys(node).await?,
         coded_buckets: coded.map(|bucket| bucket.summary.name.clone()).collect(),
         buckets: buckets.into_iter().map(|bucket| bucket.summary).collect(),
-        layout: node.get("/v1/layout").await?,
+        layout: node.send(routes::GetLayout).await?,
         exposure: BTreeMap::new(),
         blocks: BTreeMap::new(),
         versioning: BTreeMap::new(),
@@ -170,17 +163,17 @@ async fn read_current_state(
     for key in inputs.credentials.values() {
         let id = key.id.0.clone();
         let secret = key.secret.0.clone();
-        let state = node.post("/v1/keys/import/check", &ImportCheck { id, secret }).await?;
+        let state = node.call(routes::CheckKeyImport, &ImportCheck { id, secret }).await?;
         current.imports.insert(key.id.0.clone(), state);
     }
     let exists = |name: &String| current.buckets.iter().any(|existing| existing.name == *name);
     for bucket in declared.bucket.iter().filter(|bucket| exists(&bucket.name)) {
         if bucket.versioning.or(bucket.object_lock).is_some() || bucket.default_retention.is_some() {
-            let state = node.get(&format!("/v1/buckets/{}", bucket.name)).await?;
+            let state = node.send(routes::GetBucket { bucket: &bucket.name }).await?.versioning;
             current.versioning.insert(bucket.name.clone(), state);
         }
         if inputs.documents.contains_key(&bucket.name) {
-            let documents = node.get(&format!("/v1/buckets/{}/documents", bucket.name)).await?;
+            let documents = node.send(routes::GetDocuments { bucket: &bucket.name }).await?;
             current.documents.insert(bucket.name.clone(), documents);
         }
         if bucket.block_public_access.is_some() {
@@ -188,7 +181,7 @@ async fn read_current_state(
             current.blocks.insert(bucket.name.clone(), settings);
         }
         if bucket.public == Some(false) {
-            let exposure = node.get(&format!("/v1/buckets/{}/exposure", bucket.name)).await?;
+            let exposure = node.send(routes::GetExposure { bucket: &bucket.name }).await?;
             current.exposure.insert(bucket.name.clone(), exposure);
         }
     }
@@ -207,7 +200,7 @@ async fn check(
         check_writable(secrets).map_err(secrets_error(secrets))?;
     }
     shares::preview(node, steps, current).await?;
-    let changes: Vec<ChangeRequest> = steps.iter().filter_map(Edit::layout_change).collect();
+    let changes: Vec<ChangeRequest> = steps.iter().filter_map(Edit::layout_change).cloned().collect();
     if changes.is_empty() {
         return Ok(());
     }
@@ -216,7 +209,7 @@ async fn check(
                        revert them";
         return Err(message.into());
     }
-    let preview: Preview = node.post("/v1/layout/check", &changes).await?;
+    let preview = node.call(routes::CheckLayout, &changes).await?;
     super::layout::print_effects(admin, &preview);
     Ok(())
 }
@@ -255,66 +248,25 @@ impl Executor<'_> {
     }
 
     async fn execute(&mut self, step: &Edit) -> CliResult {
-        let url_encode = |segment: &str| utf8_percent_encode(segment, NON_ALPHANUMERIC).to_string();
         let node = &mut *self.node;
         match step {
+            Edit::Call(call) => {
+                node.execute(&call.request).await?;
+            }
             Edit::CreateKey(request) => {
                 // Check the file first, because a key whose secret cannot be saved is unusable.
                 append(self.secrets, "").map_err(secrets_error(self.secrets))?;
-                let key: KeySecret = node.post("/v1/keys", request).await?;
+                let key = node.call(routes::CreateKey, request).await?;
                 self.save_secret(key.name, &key.id, &key.secret)?;
             }
             Edit::SaveSecret(id, secret) => self.save_secret(id.clone(), id, &secret.0)?,
-            Edit::Key(edit) => edit.execute(node).await?,
             Edit::BlockPublicAccess(bucket, settings) => block::write(node, bucket, *settings).await?,
-            Edit::ImportKey(id, secret, key) => {
-                let id = id.clone();
-                let secret = secret.0.clone();
-                let key = key.clone();
-                let _: Value = node.post("/v1/keys/import", &NewImportedKey { id, secret, key }).await?;
-            }
-            Edit::ImportSecret(id, secret) => {
-                let path = format!("/v1/keys/{}/import-secret", url_encode(id));
-                let secret = secret.0.clone();
-                let _: Value = node.post(&path, &ImportedSecret { secret }).await?;
-            }
-            Edit::SetDocuments(bucket, documents) => {
-                let _: Value = node.post(&format!("/v1/buckets/{bucket}/documents"), documents).await?;
-            }
-            Edit::ChangeKey(id, permissions) => {
-                let _: Value = node.post(&format!("/v1/keys/{}/rights", url_encode(id)), permissions).await?;
+            Edit::ImportSecret(key, secret) => {
+                node.call(routes::ImportKeySecret { key }, &ImportedSecret { secret: secret.0.clone() }).await?;
             }
             Edit::Federation(edit) => edit.execute(node).await?,
-            Edit::Policy(edit) => edit.execute(node).await?,
-            Edit::CreateBucket(request) => {
-                let _: Value = node.post("/v1/buckets", request).await?;
-            }
-            Edit::ChangePermission(bucket, permission) => {
-                let _: Value = node.post(&format!("/v1/buckets/{bucket}/rights"), permission).await?;
-            }
-            Edit::SetQuota(bucket, quota) => {
-                let _: Value = node.post(&format!("/v1/buckets/{bucket}/quota"), quota).await?;
-            }
-            Edit::SetConsistency(bucket, modes) => {
-                let _: Value = node.post(&format!("/v1/buckets/{bucket}/consistency"), modes).await?;
-            }
-            Edit::AddAlias(bucket, alias) => {
-                let _: Value = node.post(&format!("/v1/buckets/{bucket}/aliases"), alias).await?;
-            }
-            Edit::Versioning(bucket, VersioningEdit::Status(status)) => {
-                set_versioning(node, bucket, *status).await?;
-            }
-            Edit::Versioning(bucket, VersioningEdit::EnableLock(lock) | VersioningEdit::Retention(lock)) => {
-                set_lock(node, bucket, *lock).await?;
-            }
-            Edit::SetRedundancy(bucket, redundancy) => {
-                let request = NewRedundancy::from(*redundancy);
-                let _: Value = node.post(&format!("/v1/buckets/{bucket}/redundancy"), &request).await?;
-            }
-            Edit::Stage(_) | Edit::StageShares(_) => {
-                let staged: Result<StagedReport, ClientError> =
-                    node.post("/v1/layout/staged", &step.layout_change()).await;
-                if let Err(error) = staged {
+            Edit::Stage(change) => {
+                if let Err(error) = node.call(routes::StageLayout, change).await {
                     return Err(revert(node, error).await.into());
                 }
             }
@@ -325,13 +277,12 @@ impl Executor<'_> {
 
 /// Applies the staged changes, and returns the preview of the new layout.
 async fn apply_layout(node: &mut Client) -> Result<Preview, ClientError> {
-    let preview: Preview = match node.get("/v1/layout/preview").await {
+    let preview = match node.send(routes::PreviewLayout).await {
         Ok(preview) => preview,
         Err(error) => return Err(revert(node, error).await),
     };
     let preconditions = layout::Apply { version: Some(preview.version), hash: Some(preview.hash.clone()) };
-    let applied: Result<Applied, ClientError> = node.post("/v1/layout/apply", &preconditions).await;
-    match applied {
+    match node.call(routes::ApplyLayout, &preconditions).await {
         Ok(_) => Ok(preview),
         Err(error) => Err(revert(node, error).await),
     }
@@ -340,8 +291,7 @@ async fn apply_layout(node: &mut Client) -> Result<Preview, ClientError> {
 /// Discards the staged (not yet applied) layout changes, which would block the next run, and returns `error`. No other
 /// changes are lost, because nothing was staged before this run.
 async fn revert(node: &mut Client, error: ClientError) -> ClientError {
-    let reverted: Result<Value, ClientError> = node.delete_for("/v1/layout/staged").await;
-    drop(reverted);
+    drop(node.send(routes::RevertLayout).await);
     error
 }
 

@@ -3,17 +3,15 @@
 //! A node's first start creates a key, and the buckets of `TRELLIS_BUCKETS`. They can collide with those of the snapshot, but
 //! are not later changes that a restore must preserve. No key is deleted, because its ID could never be used again.
 
-use serde_json::Value;
-use trellis_admin::{BucketRedundancy, BucketReport, BucketSummary, Client, ClientError, KeyRename};
+use trellis_admin::{BucketRedundancy, BucketReport, BucketSummary, Client, ClientError, KeyRename, routes};
 use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::EVERYONE;
 use trellis_store::KeySummary;
 
 use super::block;
-use super::file::{DeclaredKey, DeclaredState};
 use super::plan::CurrentState;
 use crate::backup::keys::{is_empty, is_first_key, unused_name};
-use crate::credentials::key::url_encode;
+use crate::declared::{DeclaredKey, DeclaredState};
 use crate::terminal::output::note;
 
 /// The changes that precede those of the configuration.
@@ -85,15 +83,13 @@ impl Preparation {
         for name in &self.buckets {
             if !is_dry_run {
                 // The node rejects this if a client has stored anything meanwhile.
-                node.delete(&format!("/v1/buckets/{name}")).await?;
+                node.send(routes::DeleteBucket { bucket: name }).await?;
             }
             note(format!("- bucket {name}, which is empty"));
         }
         for (id, name) in &self.renames {
             if !is_dry_run {
-                let request = KeyRename { name: name.clone() };
-                let path = format!("/v1/keys/{}/name", url_encode(id));
-                node.post::<Value>(&path, &request).await?;
+                node.call(routes::RenameKey { key: id }, &KeyRename { name: name.clone() }).await?;
             }
             note(format!("~ key {id}, renamed to {name}"));
         }
@@ -122,7 +118,7 @@ async fn is_new_cluster(
         if !has_new_owner {
             return Ok(false);
         }
-        let report: BucketReport = node.get(&format!("/v1/buckets/{}", bucket.name)).await?;
+        let report = node.send(routes::GetBucket { bucket: &bucket.name }).await?;
         if !is_untouched(&report, block::read(node, &bucket.name).await?) {
             return Ok(false);
         }

@@ -4,26 +4,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trellis_admin::layout::{Change, ChangeRequest, LayoutReport, Role, ShareChanges};
+use trellis_admin::layout::{Change, ChangeRequest, LayoutReport, Role};
 use trellis_admin::{
-    BucketDocuments, BucketRedundancy, BucketSummary, BucketVersioning, Documents, Exposure, ImportState, NewAlias,
-    NewBucket, NewKeyName, NewKeyRights, NewRight, RightSummary, alias_name, bucket_name, find_nodes, matching_keys,
-    public_access_blocked_message,
+    BucketDocuments, BucketSummary, BucketVersioning, Exposure, ImportState, NewAlias, NewBucket, RightSummary,
+    alias_name, bucket_name, find_nodes, matching_keys, public_access_blocked_message, routes,
 };
 use trellis_s3api::access::PublicAccessBlock;
-use trellis_s3api::bucket::{EVERYONE, Secret};
-use trellis_s3api::settings::consistency::Consistency;
+use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
 use trellis_store::{KeySummary, RightChange};
 
-use super::federation::{self, CurrentFederation, FederationEdit};
-use super::file::{DeclaredBucket, DeclaredNode, DeclaredState};
+use super::edit::Edit;
+use super::federation::{self, CurrentFederation};
 use super::inputs::Inputs;
-use super::key_state::{self, CurrentKeys, KeyEdit};
-use super::policies::{self, CurrentPolicies, PolicyEdit};
-use super::versioning::{self, VersioningEdit};
-use super::{block, consistency, documents, keys, shares};
+use super::key_state::{self, CurrentKeys};
+use super::policies::{self, CurrentPolicies};
+use super::{block, consistency, documents, keys, shares, versioning};
+use crate::bucket::quota::format_quota;
+use crate::declared::{DeclaredBucket, DeclaredNode, DeclaredState};
 
 /// The current state of a cluster.
 #[derive(Debug, Clone)]
@@ -46,31 +45,6 @@ pub(super) struct CurrentState {
     pub(super) policies: CurrentPolicies,
     pub(super) federation: CurrentFederation,
     pub(super) key_state: CurrentKeys,
-}
-
-/// One step of a plan.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Edit {
-    CreateKey(NewKeyName),
-    ImportKey(String, Secret, NewKeyName),
-    ImportSecret(String, Secret),
-    /// Adds the generated secret of a key with this ID to the file of secrets.
-    SaveSecret(String, Secret),
-    ChangeKey(String, NewKeyRights),
-    Key(KeyEdit),
-    Policy(PolicyEdit),
-    Federation(Box<FederationEdit>),
-    CreateBucket(NewBucket),
-    ChangePermission(String, NewRight),
-    BlockPublicAccess(String, PublicAccessBlock),
-    SetQuota(String, Quota),
-    SetConsistency(String, Consistency),
-    AddAlias(String, NewAlias),
-    Versioning(String, VersioningEdit),
-    SetDocuments(String, Documents),
-    SetRedundancy(String, BucketRedundancy),
-    Stage(Change),
-    StageShares(ShareChanges),
 }
 
 /// Why planning failed. Nothing was changed.
@@ -113,24 +87,21 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
     check_unique("the access key ID", declared.key.iter().filter_map(|key| key.id.as_ref()))?;
     check_unique("bucket", declared.bucket.iter().map(|bucket| &bucket.name))?;
     check_bucket_names(&declared.bucket, &current.buckets)?;
-    let definitions = policies::plan_definitions(declared, &inputs.policies, &current.policies)?;
-    steps.extend(definitions.into_iter().map(Edit::Policy));
-    let encryption_keys = key_state::plan_encryption_keys(declared, &current.key_state)?;
-    steps.extend(encryption_keys.into_iter().map(Edit::Key));
+    steps.extend(policies::plan_definitions(declared, &inputs.policies, &current.policies)?);
+    steps.extend(key_state::plan_encryption_keys(declared, &current.key_state)?);
     // The keys of a bucket come last, because the bucket and its owner must exist first.
     let (declared_roles, mut declared_keys): (Vec<_>, Vec<_>) = declared.key.iter().partition(|key| key.is_role);
     declared_keys.sort_by_key(|key| key.bucket.is_some());
     for key in declared_keys {
         steps.extend(keys::plan(key, inputs.credentials.get(&key.name), current)?);
-        steps.extend(key_state::plan(key, current)?.into_iter().map(Edit::Key));
+        steps.extend(key_state::plan(key, current)?);
     }
     let roles = federation::plan(declared, inputs, current)?;
     steps.extend(roles.into_iter().map(Box::new).map(Edit::Federation));
     for role in declared_roles {
-        steps.extend(key_state::plan(role, current)?.into_iter().map(Edit::Key));
+        steps.extend(key_state::plan(role, current)?);
     }
-    let attachments = policies::plan_attachments(declared, &inputs.policies, current)?;
-    steps.extend(attachments.into_iter().map(Edit::Policy));
+    steps.extend(policies::plan_attachments(declared, &inputs.policies, current)?);
     for bucket in &declared.bucket {
         plan_bucket(bucket, declared, inputs, current, &mut steps)?;
     }
@@ -143,11 +114,7 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
     let redundancy = declared.layout.zone_redundancy;
     let redundancy = redundancy.filter(|redundancy| *redundancy != layout.zone_redundancy);
     if factor.is_some() || redundancy.is_some() {
-        steps.push(Edit::Stage(Change::Config {
-            replication_factor: factor,
-            zone_redundancy: redundancy,
-            offline: None,
-        }));
+        steps.push(stage(Change::Config { replication_factor: factor, zone_redundancy: redundancy, offline: None }));
     }
     let nodes = declared.node.iter().flat_map(|node| find_nodes(&layout.nodes, &node.name));
     let nodes: Vec<&String> = nodes.map(|node| &node.id).collect();
@@ -276,10 +243,7 @@ fn plan_bucket(
     let owner = resolve_key(&bucket.owner, name, None, declared, &current.keys)?;
     let read = resolve_all(&bucket.read)?;
     let write = resolve_all(&bucket.write)?;
-    let mut change = |key: &str, change| {
-        let key = key.to_owned();
-        steps.push(Edit::ChangePermission(name.clone(), NewRight { key, change }));
-    };
+    let mut change = |key: &str, change| steps.push(Edit::change_permission(name, key, change));
     let mut permissions = existing.map(|existing| existing.rights.clone()).unwrap_or_default();
     match existing {
         None => {}
@@ -320,38 +284,35 @@ fn plan_bucket(
     if let Some(quota) = bucket.quota {
         let quota = Quota { objects: quota.objects, bytes: quota.bytes };
         if quota != existing.map(|existing| existing.quota).unwrap_or_default() {
-            steps.push(Edit::SetQuota(name.clone(), quota));
+            let line = format!("~ bucket {name}: quota {}", format_quota(&quota));
+            steps.push(Edit::in_bucket(name, line, routes::SetQuota { bucket: name }, &quota));
         }
     }
     let in_bucket = |problem| rejected(format!("bucket {name}: {problem}"));
     let addressing =
         consistency::content_addressing(bucket, inputs.documents.get(name), existing).map_err(in_bucket)?;
-    let modes = consistency::plan(bucket, addressing, existing).map_err(in_bucket)?;
-    steps.extend(modes.map(|modes| Edit::SetConsistency(name.clone(), modes)));
+    steps.extend(consistency::plan(bucket, addressing, existing).map_err(in_bucket)?);
     let has_alias = |alias: &&String| existing.is_some_and(|existing| existing.aliases.contains(alias));
     for alias in bucket.aliases.iter().filter(|alias| !has_alias(alias)) {
-        let alias = alias.clone();
-        steps.push(Edit::AddAlias(name.clone(), NewAlias { alias }));
+        let line = format!("+ bucket {name}: alias {alias}");
+        steps.push(Edit::in_bucket(name, line, routes::AddAlias { bucket: name }, &NewAlias { alias: alias.clone() }));
     }
     let state = current.versioning.get(name).copied().unwrap_or_default();
-    if let Some(edit) = versioning::plan(bucket, state).map_err(PlanError::Rejected)? {
-        steps.push(Edit::Versioning(name.clone(), edit));
-    }
+    steps.extend(versioning::plan(bucket, state).map_err(PlanError::Rejected)?);
     // Documents are set after versioning, because lifecycle rules delete objects permanently in a bucket without
     // versioning. They are set before `public = false`, which fails while a document makes the bucket public.
     let planned = inputs.documents.get(name).map(|documents| documents::plan(bucket, documents, declared, current));
     let planned = planned.transpose().map_err(in_bucket)?;
     let (change, public_documents) = planned.map(|planned| (planned.change, planned.public_through)).unzip();
-    steps.extend(change.flatten().map(|change| Edit::SetDocuments(name.clone(), change)));
+    steps.extend(change.flatten());
     if let Some(change) = public_step(bucket, existing, public_documents.as_deref(), current)? {
-        let key = EVERYONE.to_owned();
-        steps.push(Edit::ChangePermission(name.clone(), NewRight { key, change }));
+        steps.push(Edit::change_permission(name, EVERYONE, change));
     }
     // The block comes last, because it rejects a public policy.
     let block = block::plan(bucket, current).map_err(in_bucket)?;
     steps.extend(block.map(|block| Edit::BlockPublicAccess(name.clone(), block)));
     if existing.is_none() {
-        let create = Edit::CreateBucket(NewBucket {
+        let create = Edit::create_bucket(&NewBucket {
             name: name.clone(),
             owner,
             content_addressed: addressing.is_some(),
@@ -383,7 +344,7 @@ fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Ed
         if declared.zone.is_none() || role.is_none() {
             return Err(PlanError::Incomplete(name.clone()));
         }
-        return Ok(Some(Edit::Stage(Change::Assign {
+        return Ok(Some(stage(Change::Assign {
             node: node.id.clone(),
             zone: declared.zone.clone(),
             role,
@@ -399,39 +360,9 @@ fn node_step(declared: &DeclaredNode, layout: &LayoutReport) -> Result<Option<Ed
     let role = role.filter(|role| *role != assigned_role);
     let tags = declared.tags.clone().filter(|tags| *tags != existing.tags);
     let changes = zone.is_some() || role.is_some() || tags.is_some();
-    Ok(changes.then(|| Edit::Stage(Change::Assign { node: node.id.clone(), zone, role, tags })))
+    Ok(changes.then(|| stage(Change::Assign { node: node.id.clone(), zone, role, tags })))
 }
 
-impl Edit {
-    pub(super) fn layout_change(&self) -> Option<ChangeRequest> {
-        if let Edit::StageShares(changes) = self {
-            return Some(ChangeRequest::Shares(changes.clone()));
-        }
-        let Edit::Stage(change) = self else { return None };
-        Some(ChangeRequest::Replicas(change.clone()))
-    }
-
-    pub(super) fn bucket(&self) -> Option<&String> {
-        match self {
-            Edit::ChangePermission(bucket, _)
-            | Edit::BlockPublicAccess(bucket, _)
-            | Edit::SetQuota(bucket, _)
-            | Edit::SetRedundancy(bucket, _)
-            | Edit::SetConsistency(bucket, _)
-            | Edit::AddAlias(bucket, _)
-            | Edit::SetDocuments(bucket, _)
-            | Edit::Versioning(bucket, _) => Some(bucket),
-            Edit::CreateBucket(new) => Some(&new.name),
-            Edit::CreateKey(_)
-            | Edit::ImportKey(..)
-            | Edit::ImportSecret(..)
-            | Edit::SaveSecret(..)
-            | Edit::ChangeKey(..)
-            | Edit::Key(_)
-            | Edit::Policy(_)
-            | Edit::Federation(_)
-            | Edit::Stage(_)
-            | Edit::StageShares(_) => None,
-        }
-    }
+fn stage(change: Change) -> Edit {
+    Edit::Stage(ChangeRequest::Replicas(change))
 }

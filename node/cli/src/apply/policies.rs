@@ -1,39 +1,20 @@
-//! Declares and plans identity policies, groups, and their attachment to access keys.
+//! Plans identity policies, groups, and their attachment to access keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::Path;
 
-use serde::Deserialize;
 use serde_json::Value;
-use trellis_admin::{AttachmentChange, Client, ClientError, GroupChange, GroupReport, NewPolicy, PolicyReport};
+use trellis_admin::{AttachmentChange, Client, ClientError, GroupChange, GroupReport, NewPolicy, PolicyReport, routes};
 use trellis_s3api::access::identity::IdentityPolicy;
+use trellis_store::KeySummary;
 use trellis_store::access::identity::{ATTACHED_MAX, Attachments, check_name};
-use trellis_store::{KeyReport, KeySummary};
 
-use super::file::{DeclaredKey, DeclaredState, DocumentSource};
+use super::edit::Edit;
 use super::inputs::json_object;
 use super::keys::find_existing;
 use super::plan::{CurrentState, PlanError, check_unique, rejected};
-use crate::credentials::key::url_encode;
+use crate::declared::{DeclaredKey, DeclaredState, DocumentSource};
 use crate::terminal::output::note;
-
-/// A policy for access keys, groups and roles.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DeclaredPolicy {
-    pub(super) name: String,
-    document: DocumentSource,
-}
-
-/// A group. Its members name it in their `groups`.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DeclaredGroup {
-    pub(super) name: String,
-    /// The complete list of policies, if specified.
-    policies: Option<BTreeSet<String>>,
-}
 
 /// The policy documents that the file declares, read and validated.
 #[derive(Debug, Default)]
@@ -54,27 +35,6 @@ pub(super) struct CurrentPolicies {
     attachments: BTreeMap<String, Attachments>,
     /// The IDs of the roles, and of the keys that inherit or are children. No key can inherit from them.
     dependent_keys: BTreeSet<String>,
-}
-
-/// One step of a plan.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum PolicyEdit {
-    SetPolicy {
-        name: String,
-        document: String,
-        is_new: bool,
-    },
-    SetGroup {
-        name: String,
-        policies: BTreeSet<String>,
-        is_new: bool,
-    },
-    /// `key` is an ID, or the name of a key that the plan creates.
-    Attach {
-        key: String,
-        name: String,
-        change: Box<AttachmentChange>,
-    },
 }
 
 impl PolicyInputs {
@@ -108,8 +68,8 @@ impl PolicyInputs {
 
     fn attachments_of(&mut self, key: &DeclaredKey, directory: &Path) -> Result<AttachmentChange, String> {
         let mut change = AttachmentChange {
-            policies: key.policies.clone(),
-            groups: key.groups.clone(),
+            policies: key.policies.clone().map(BTreeSet::from_iter),
+            groups: key.groups.clone().map(BTreeSet::from_iter),
             inherits_from: key.inherits_from.clone(),
             ..AttachmentChange::default()
         };
@@ -160,15 +120,15 @@ impl CurrentPolicies {
         if !has_definitions && declared.provider.is_empty() && inputs.attachments.is_empty() {
             return Ok(current);
         }
-        current.policies = node.get("/v1/policies").await?;
-        current.groups = node.get("/v1/groups").await?;
-        for report in node.get::<Vec<KeyReport>>("/v1/keys").await? {
+        current.policies = node.send(routes::ListPolicies).await?;
+        current.groups = node.send(routes::ListGroups).await?;
+        for report in node.send(routes::ListKeys).await? {
             let id = report.key.id;
             if report.role || report.inherits_from.is_some() || report.key.parent.is_some() {
                 current.dependent_keys.insert(id.clone());
             }
             if inputs.attachments.contains_key(&report.key.name) || inputs.attachments.contains_key(&id) {
-                let attachments = node.get(&format!("/v1/keys/{}/policies", url_encode(&id))).await?;
+                let attachments = node.send(routes::GetKeyPolicies { key: &id }).await?;
                 current.attachments.insert(id, attachments);
             }
         }
@@ -181,7 +141,7 @@ pub(super) fn plan_definitions(
     declared: &DeclaredState,
     inputs: &PolicyInputs,
     current: &CurrentPolicies,
-) -> Result<Vec<PolicyEdit>, PlanError> {
+) -> Result<Vec<Edit>, PlanError> {
     check_unique("policy", declared.policy.iter().map(|policy| &policy.name))?;
     check_unique("group", declared.group.iter().map(|group| &group.name))?;
     let mut edits = Vec::new();
@@ -189,25 +149,22 @@ pub(super) fn plan_definitions(
         check_name("policy", name).map_err(rejected)?;
         let existing = current.policies.iter().find(|policy| policy.name == *name);
         if !existing.is_some_and(|existing| is_same_json(&existing.document, document)) {
-            let name = name.clone();
-            let document = document.clone();
-            let is_new = existing.is_none();
-            edits.push(PolicyEdit::SetPolicy { name, document, is_new });
+            let line = format!("{} policy {name}", sign(existing.is_none()));
+            edits.push(Edit::call(line, routes::SetPolicy { policy: name }, &NewPolicy { document: document.clone() }));
         }
     }
     for group in &declared.group {
         check_name("group", &group.name).map_err(rejected)?;
-        check_policies(&format!("group {}", group.name), group.policies.as_ref(), declared, current)?;
+        let policies = group.policies.clone().map(BTreeSet::from_iter);
+        check_policies(&format!("group {}", group.name), policies.as_ref(), declared, current)?;
         let existing = current.groups.iter().find(|other| other.name == group.name);
-        let is_changed = |existing: &GroupReport| {
-            (group.policies.as_ref()).is_some_and(|policies| !policies.iter().eq(&existing.policies))
-        };
+        let is_changed =
+            |existing: &GroupReport| policies.as_ref().is_some_and(|policies| !policies.iter().eq(&existing.policies));
         if existing.is_none_or(is_changed) {
-            edits.push(PolicyEdit::SetGroup {
-                name: group.name.clone(),
-                policies: group.policies.clone().unwrap_or_default(),
-                is_new: existing.is_none(),
-            });
+            let policies = policies.unwrap_or_default();
+            let line = format!("{} group {}: policies {}", sign(existing.is_none()), group.name, list(&policies));
+            let change = GroupChange { policies: Some(policies), ..GroupChange::default() };
+            edits.push(Edit::call(line, routes::SetGroup { group: &group.name }, &change));
         }
     }
     Ok(edits)
@@ -219,8 +176,8 @@ pub(super) fn plan_attachments(
     declared: &DeclaredState,
     inputs: &PolicyInputs,
     current: &CurrentState,
-) -> Result<Vec<PolicyEdit>, PlanError> {
-    let mut edits = Vec::new();
+) -> Result<Vec<Edit>, PlanError> {
+    let mut changes = Vec::new();
     for key in &declared.key {
         let Some(mut change) = inputs.attachments.get(&key.name).cloned() else {
             continue;
@@ -240,18 +197,36 @@ pub(super) fn plan_attachments(
         (change.inherits_from).take_if(|parent| *parent == existing.inherits_from.as_deref().unwrap_or_default());
         (change.limit).take_if(|limit| is_same_json(limit, existing.limit.as_deref().unwrap_or_default()));
         if change != AttachmentChange::default() {
-            edits.push(PolicyEdit::Attach {
-                key: id.or(key.id.as_ref()).unwrap_or(&key.name).clone(),
-                name: key.name.clone(),
-                change: Box::new(change),
-            });
+            changes.push((&key.name, id.or(key.id.as_ref()).unwrap_or(&key.name), change));
         }
     }
     // A key inherits only after its parent has its own policies, and has stopped inheriting.
-    edits.sort_by_key(|edit| {
-        matches!(edit, PolicyEdit::Attach { change, .. } if change.inherits_from.as_ref().is_some_and(|id| !id.is_empty()))
-    });
-    Ok(edits)
+    changes.sort_by_key(|(_, _, change)| change.inherits_from.as_ref().is_some_and(|id| !id.is_empty()));
+    Ok(changes.iter().map(|(name, key, change)| attach(name, key, change)).collect())
+}
+
+fn attach(name: &str, key: &str, change: &AttachmentChange) -> Edit {
+    let parts = [
+        change.policies.as_ref().map(|names| format!("policies {}", list(names))),
+        change.groups.as_ref().map(|names| format!("groups {}", list(names))),
+        change.inline.as_ref().map(|inline| format!("inline policies {}", list(inline.keys()))),
+        change.inherits_from.as_deref().map(|parent| match parent {
+            "" => "inherits from no key".to_owned(),
+            parent => format!("inherits from {parent}"),
+        }),
+        change.limit.as_ref().map(|limit| if limit.is_empty() { "no limit" } else { "new limit" }.to_owned()),
+    ];
+    let line = format!("~ key {name}: {}", parts.into_iter().flatten().collect::<Vec<_>>().join("; "));
+    Edit::call(line, routes::ChangeKeyPolicies { key }, change)
+}
+
+fn sign(is_new: bool) -> char {
+    if is_new { '+' } else { '~' }
+}
+
+fn list<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
+    let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 /// The ID of the key that `key` inherits from, or its name if the plan creates it without a declared ID.
@@ -334,54 +309,4 @@ fn check_references(
 pub(super) fn is_same_json(first: &str, second: &str) -> bool {
     let parse = |text| serde_json::from_str::<Value>(text).ok();
     first == second || parse(first).is_some_and(|json| Some(json) == parse(second))
-}
-
-impl PolicyEdit {
-    pub(super) async fn execute(&self, node: &mut Client) -> Result<(), ClientError> {
-        let _: Value = match self {
-            PolicyEdit::SetPolicy { name, document, .. } => {
-                let path = format!("/v1/policies/{}", url_encode(name));
-                let document = document.clone();
-                node.post(&path, &NewPolicy { document }).await?
-            }
-            PolicyEdit::SetGroup { name, policies, .. } => {
-                let change = GroupChange { policies: Some(policies.clone()), ..GroupChange::default() };
-                node.post(&format!("/v1/groups/{}", url_encode(name)), &change).await?
-            }
-            PolicyEdit::Attach { key, change, .. } => {
-                node.post(&format!("/v1/keys/{}/policies", url_encode(key)), change).await?
-            }
-        };
-        Ok(())
-    }
-}
-
-impl fmt::Display for PolicyEdit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sign = |is_new: &bool| if *is_new { '+' } else { '~' };
-        let list = |names: Vec<&String>| match names.as_slice() {
-            [] => "none".to_owned(),
-            names => names.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", "),
-        };
-        match self {
-            PolicyEdit::SetPolicy { name, is_new, .. } => write!(f, "{} policy {name}", sign(is_new)),
-            PolicyEdit::SetGroup { name, policies, is_new } => {
-                write!(f, "{} group {name}: policies {}", sign(is_new), list(policies.iter().collect()))
-            }
-            PolicyEdit::Attach { name, change, .. } => {
-                let parts = [
-                    (change.policies.as_ref()).map(|names| format!("policies {}", list(names.iter().collect()))),
-                    (change.groups.as_ref()).map(|names| format!("groups {}", list(names.iter().collect()))),
-                    (change.inline.as_ref()).map(|inline| format!("inline policies {}", list(inline.keys().collect()))),
-                    change.inherits_from.as_deref().map(|parent| match parent {
-                        "" => "inherits from no key".to_owned(),
-                        parent => format!("inherits from {parent}"),
-                    }),
-                    (change.limit.as_ref())
-                        .map(|limit| if limit.is_empty() { "no limit" } else { "new limit" }.to_owned()),
-                ];
-                write!(f, "~ key {name}: {}", parts.into_iter().flatten().collect::<Vec<_>>().join("; "))
-            }
-        }
-    }
 }

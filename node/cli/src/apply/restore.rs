@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use trellis_admin::{Client, NewRight};
-use trellis_identity::{Role, RoleChange};
+use trellis_admin::{Client, NewRight, routes};
+use trellis_identity::RoleChange;
 use trellis_mirror::Profile;
 use trellis_mirror::backup::{Backup, Journal, Mark, Restore, Stage};
 use trellis_s3api::bucket::EVERYONE;
@@ -13,15 +13,15 @@ use trellis_s3api::settings::quota::Quota;
 use trellis_store::RightChange;
 
 use super::deleted_keys::Omission;
+use super::edit::Edit;
 use super::federation::FederationEdit;
-use super::file::DeclaredState;
 use super::inputs::Inputs;
 use super::new_cluster::Preparation;
-use super::plan::{CurrentState, Edit, PlanError, plan};
+use super::plan::{CurrentState, PlanError, plan};
 use super::{Executor, deleted_keys, keys, read_current_state, read_file};
 use crate::backup::is_temporary_key;
 use crate::backup::keys::{create_owner, is_first_key};
-use crate::credentials::role;
+use crate::declared::DeclaredState;
 use crate::mirror::Failure;
 use crate::terminal::output::note;
 
@@ -79,8 +79,8 @@ impl Declaration {
         }
         let mut steps = plan(&declared, &self.inputs, current)?;
         // A bucket can still list the permission of an omitted key. It has no effect, so it is not a difference.
-        let is_omitted = |id: &String| self.omission.ids.contains(id);
-        steps.retain(|step| !matches!(step, Edit::ChangePermission(_, permission) if is_omitted(&permission.key)));
+        let is_omitted = |permission: NewRight| self.omission.ids.contains(&permission.key);
+        steps.retain(|step| !step.body::<routes::SetBucketRights<'_>>().is_some_and(is_omitted));
         Ok(steps)
     }
 
@@ -105,7 +105,7 @@ impl Declaration {
 
     /// Whether a step gives access to existing objects, which a policy that is not in place yet may restrict.
     fn is_premature(&self, step: &Edit, current: &CurrentState) -> bool {
-        let Edit::ChangePermission(name, NewRight { change, .. }) = step else {
+        let Some((name, NewRight { change, .. })) = step.bucket_and_body::<routes::SetBucketRights<'_>>() else {
             return false;
         };
         let has_policy = (self.complete.bucket.iter()).any(|bucket| bucket.name == *name && bucket.policy.is_some());
@@ -119,8 +119,7 @@ impl Declaration {
             |name: &str| (self.complete.bucket.iter()).any(|bucket| bucket.name == name && bucket.public.is_none());
         let published = (current.buckets.iter())
             .filter(|bucket| bucket.public_through.contains(&PublicThrough::Permission) && was_private(&bucket.name));
-        let revocation = || NewRight { key: EVERYONE.to_owned(), change: RightChange::DenyAll };
-        published.map(|bucket| Edit::ChangePermission(bucket.name.clone(), revocation())).collect()
+        published.map(|bucket| Edit::change_permission(&bucket.name, EVERYONE, RightChange::DenyAll)).collect()
     }
 
     /// Prints the changes on standard error and, unless this is a dry run, makes them. A change that could undo a later
@@ -173,7 +172,7 @@ impl Declaration {
             note("warning: this cluster has no erasure code, so coded buckets are restored with full copies");
         }
         for mut step in steps {
-            if let Edit::CreateBucket(bucket) = &mut step
+            if let Some(mut bucket) = step.body::<routes::CreateBucket>()
                 && is_temporary_key(&bucket.owner)
             {
                 // The recorded owner was deleted, and the restoring key is about to be.
@@ -182,9 +181,10 @@ impl Declaration {
                 } else {
                     create_owner(executor.node, &bucket.name, backup).await?
                 };
+                step = Edit::create_bucket(&bucket);
             }
             if !target.dry_run {
-                if let Edit::CreateBucket(bucket) = &step {
+                if let Some(bucket) = step.body::<routes::CreateBucket>() {
                     journal.insert(Mark::Created(&bucket.name));
                 }
                 // The first call covers an interruption, and the second a session that has started in between.
@@ -239,7 +239,7 @@ async fn end_sessions(step: &Edit, node: &mut Client) -> Result<(), Failure> {
     if let Edit::Federation(edit) = step
         && let FederationEdit::ChangeRole(name, RoleChange { trust_policy: Some(_), .. }, _) = &**edit
     {
-        let _: Role = node.post(&format!("{}/revoke", role::path(name)), &()).await?;
+        node.send(routes::RevokeRole { role: name }).await?;
     }
     Ok(())
 }
@@ -256,13 +256,13 @@ fn weakens_block(step: &Edit, current: &CurrentState, journal: &Journal) -> bool
 
 /// Whether a step completes a bucket that the restore has created, or adds a missing setting to another one.
 fn only_adds(step: &Edit, current: &CurrentState, journal: &Journal) -> bool {
-    if let Edit::SetQuota(name, _) = step {
+    if let Some((name, _)) = step.bucket_and_body::<routes::SetQuota<'_>>() {
         let is_unlimited = |quota: Quota| quota == Quota::default();
         if (current.buckets.iter()).any(|bucket| bucket.name == *name && is_unlimited(bucket.quota)) {
             return true;
         }
     }
-    if let Edit::SetDocuments(name, change) = step {
+    if let Some((name, change)) = step.bucket_and_body::<routes::SetDocuments<'_>>() {
         let existing = current.documents.get(name).map(|stored| stored.documents.present());
         let is_set = |kind| existing.iter().flatten().any(|(other, _)| *other == kind);
         if !change.present().into_iter().any(|(kind, _)| is_set(kind)) {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use trellis_admin::layout::{LayoutReport, ShareChanges};
-use trellis_admin::{BucketRedundancy, BucketSummary, Client, NewRedundancy, RedundancyPreview, find_nodes};
+use trellis_admin::layout::{ChangeRequest, LayoutReport, ShareChanges};
+use trellis_admin::{BucketRedundancy, BucketSummary, Client, NewRedundancy, find_nodes, routes};
 
-use super::file::{DeclaredBucket, DeclaredState};
-use super::plan::{CurrentState, Edit, PlanError, rejected};
+use super::edit::Edit;
+use super::plan::{CurrentState, PlanError, rejected};
 use crate::CliResult;
+use crate::declared::{DeclaredBucket, DeclaredState};
 use crate::terminal::output::note;
 
 /// Adds the edits to a plan that is otherwise complete.
@@ -18,7 +19,7 @@ pub(super) fn plan(declared: &DeclaredState, current: &CurrentState, steps: &mut
     let mut changes = layout_changes(declared, &current.layout)?;
     let changes_layout = !changes.is_empty() || steps.iter().any(|step| step.layout_change().is_some());
     changes.allow_zone_loss = declared.layout.allow_zone_loss && changes_layout;
-    steps.extend((!changes.is_empty()).then_some(Edit::StageShares(changes)));
+    steps.extend((!changes.is_empty()).then_some(Edit::Stage(ChangeRequest::Shares(changes))));
     let code = declared.layout.erasure_code.map_or(current.layout.coding.erasure_code, |choice| choice.0);
     if let (Some(code), Some(factor)) = (code, declared.layout.replication_factor)
         && code.width() != factor
@@ -44,42 +45,44 @@ pub(super) fn plan(declared: &DeclaredState, current: &CurrentState, steps: &mut
                     "bucket {name}: the layout has no erasure code; set `erasure_code` in [layout], or remove `redundancy`"
                 )));
             }
-            (false, true) => steps.push(Edit::SetRedundancy(name.clone(), BucketRedundancy::Coded)),
-            (true, false) => steps.insert(0, Edit::SetRedundancy(name.clone(), BucketRedundancy::Copies)),
+            (false, true) => steps.push(set_redundancy(name, BucketRedundancy::Coded)),
+            (true, false) => steps.insert(0, set_redundancy(name, BucketRedundancy::Copies)),
             (true, true) | (false, false) => {}
         }
     }
     Ok(())
 }
 
+fn set_redundancy(bucket: &str, redundancy: BucketRedundancy) -> Edit {
+    let line = format!("~ bucket {bucket}: redundancy {redundancy}");
+    Edit::in_bucket(bucket, line, routes::SetRedundancy { bucket }, &NewRedundancy::from(redundancy))
+}
+
+/// Whether a step makes a bucket coded, and so must wait for the new layout.
+pub(super) fn needs_layout(step: &Edit) -> bool {
+    step.body::<routes::SetRedundancy<'_>>().is_some_and(|request| request.redundancy == BucketRedundancy::Coded)
+}
+
 /// Prints the effects of the changes of redundancy, and fails if the copies of all these buckets would not fit.
 pub(super) async fn preview(node: &mut Client, steps: &[Edit], current: &CurrentState) -> CliResult {
     let changes_layout = steps.iter().any(|step| step.layout_change().is_some());
-    let mut reclaimable = BTreeSet::new();
-    for step in steps {
-        if let Edit::SetRedundancy(name, BucketRedundancy::Copies) = step {
-            reclaimable.insert(name.clone());
-        }
-    }
-    for step in steps {
-        let Edit::SetRedundancy(name, redundancy) = step else {
-            continue;
-        };
+    let requests = || steps.iter().filter_map(Edit::bucket_and_body::<routes::SetRedundancy<'_>>);
+    let to_copies = requests().filter(|(_, request)| request.redundancy == BucketRedundancy::Copies);
+    let mut reclaimable: BTreeSet<String> = to_copies.map(|(name, _)| name.clone()).collect();
+    for (name, mut request) in requests() {
         let existing = current.buckets.iter().find(|bucket| bucket.name == *name);
-        let effects = match redundancy {
+        let effects = match request.redundancy {
             // The preview of the new layout states what coded data survives.
             BucketRedundancy::Coded if changes_layout => continue,
             // The node cannot preview this step before the earlier ones have created or changed the bucket.
             BucketRedundancy::Coded if existing.is_none_or(allows_offline_reads) => current.layout.coding.notes.clone(),
             BucketRedundancy::Coded | BucketRedundancy::Copies => {
-                let mut request = NewRedundancy::from(*redundancy);
                 // One check of the total suffices.
                 if reclaimable.remove(name) {
                     request.together_with = std::mem::take(&mut reclaimable);
                 }
-                let response = node.post(&format!("/v1/buckets/{name}/redundancy/preview"), &request).await;
-                let preview: RedundancyPreview = response.map_err(|error| format!("bucket {name}: {error}"))?;
-                preview.effects
+                let response = node.call(routes::PreviewRedundancy { bucket: name }, &request).await;
+                response.map_err(|error| format!("bucket {name}: {error}"))?.effects
             }
         };
         for effect in effects {

@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use trellis_admin::layout::{Change, LayoutReport, LayoutState, Placement, Role, RoleReport, StagedReport};
-use trellis_admin::{BucketSummary, RightSummary, VersioningStatus};
+use trellis_admin::layout::{
+    Change, ChangeRequest, LayoutReport, LayoutState, Placement, Role, RoleReport, StagedReport,
+};
+use trellis_admin::{BucketSummary, BucketVersioning, RightSummary, Route, VersioningStatus, routes};
 use trellis_config::Redundancy;
 use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_store::{KeySummary, RightChange};
 
-use super::file::DeclaredState;
+use super::edit::Edit;
 use super::inputs::Inputs;
-use super::plan::{CurrentState, Edit, PlanError};
-use super::versioning::VersioningEdit;
+use super::plan::{CurrentState, PlanError};
+use crate::declared::DeclaredState;
 
 const FILE: &str = r#"
 [[key]]
@@ -108,90 +110,70 @@ fn id(current: &CurrentState, id_or_name: &str) -> String {
     key.map_or_else(|| id_or_name.to_owned(), |key| key.id.clone())
 }
 
+fn bucket<'c>(current: &'c mut CurrentState, name: &str) -> &'c mut BucketSummary {
+    current.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap()
+}
+
 /// Simulates the effect of a step in the admin API.
 fn execute(current: &mut CurrentState, step: Edit) {
-    match step {
-        Edit::CreateKey(new) => current.keys.push(KeySummary {
+    if let Edit::CreateKey(new) = step {
+        current.keys.push(KeySummary {
             id: format!("TK{}", current.keys.len()),
             name: new.name,
             creates_buckets: new.creates_buckets,
             operator: new.operator,
             ..KeySummary::default()
-        }),
-        Edit::ChangeKey(id, permissions) => {
-            let key = current.keys.iter_mut().find(|key| key.id == id).unwrap();
-            key.creates_buckets = permissions.creates_buckets.unwrap_or(key.creates_buckets);
-            key.operator = permissions.operator.unwrap_or(key.operator);
-        }
-        Edit::CreateBucket(new) => current.buckets.push(BucketSummary {
-            owner: id(current, &new.owner),
-            id: new.name.clone(),
-            name: new.name,
-            ..BucketSummary::default()
-        }),
-        Edit::ChangePermission(name, permission) => {
-            let key = id(current, &permission.key);
-            let bucket = current.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
-            if key == "*" {
-                bucket.is_public = permission.change == RightChange::AllowRead;
-                bucket.public_through = Vec::from_iter(bucket.is_public.then_some(PublicThrough::Permission));
-                return;
-            }
-            let previous = bucket.rights.iter().position(|permission| permission.key == key);
-            let previous = previous.map(|index| bucket.rights.remove(index));
-            let writes = match permission.change {
-                RightChange::DenyAll => return,
-                RightChange::Own => {
-                    let key = std::mem::replace(&mut bucket.owner, key);
-                    return bucket.rights.push(permission_of(key, true));
-                }
-                RightChange::AllowRead => previous.is_some_and(|previous| previous.writes),
-                RightChange::AllowWrite => true,
-                RightChange::DenyWrite => false,
-            };
-            bucket.rights.push(permission_of(key, writes));
-        }
-        Edit::SetQuota(name, quota) => {
-            let bucket = current.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
-            bucket.quota = quota;
-        }
-        Edit::AddAlias(name, new) => {
-            let bucket = current.buckets.iter_mut().find(|bucket| bucket.name == name).unwrap();
-            bucket.aliases.push(new.alias);
-        }
-        Edit::Versioning(name, edit) => {
-            let state = current.versioning.entry(name).or_default();
-            match edit {
-                VersioningEdit::Status(status) => state.versioning = Some(status),
-                VersioningEdit::EnableLock(lock) | VersioningEdit::Retention(lock) => {
-                    (state.versioning, state.object_lock) = (Some(VersioningStatus::Enabled), Some(lock));
-                }
-            }
-        }
-        Edit::Stage(Change::Config { replication_factor, .. }) => {
-            current.layout.replication_factor = replication_factor.unwrap();
-        }
-        Edit::Stage(Change::Assign { node, zone, role, .. }) => {
-            let mut roles = current.layout.roles.iter_mut();
-            let current_role = roles.find(|current_role| current_role.id == node).unwrap();
-            current_role.zone = zone.unwrap_or(current_role.zone.clone());
-            current_role.role = role.unwrap_or(current_role.role);
-        }
-        other @ (Edit::Stage(_)
-        | Edit::StageShares(_)
-        | Edit::SetRedundancy(..)
-        | Edit::SetConsistency(..)
-        | Edit::ImportKey(..)
-        | Edit::ImportSecret(..)
-        | Edit::SaveSecret(..)
-        | Edit::Key(_)
-        | Edit::Federation(_)
-        | Edit::Policy(_)
-        | Edit::BlockPublicAccess(..)
-        | Edit::SetDocuments(..)) => {
-            panic!("{other:?} is not planned in these tests")
-        }
+        });
+    } else if let (Edit::Call(call), Some(permissions)) = (&step, step.body::<routes::SetKeyRights<'_>>()) {
+        let is_target = |key: &&mut KeySummary| routes::SetKeyRights { key: &key.id }.path() == call.request.path;
+        let key = current.keys.iter_mut().find(is_target).unwrap();
+        key.creates_buckets = permissions.creates_buckets.unwrap_or(key.creates_buckets);
+        key.operator = permissions.operator.unwrap_or(key.operator);
+    } else if let Some(new) = step.body::<routes::CreateBucket>() {
+        let owner = id(current, &new.owner);
+        current.buckets.push(BucketSummary { owner, id: new.name.clone(), name: new.name, ..BucketSummary::default() });
+    } else if let Some((name, permission)) = step.bucket_and_body::<routes::SetBucketRights<'_>>() {
+        let key = id(current, &permission.key);
+        change_permission(bucket(current, name), key, permission.change);
+    } else if let Some((name, quota)) = step.bucket_and_body::<routes::SetQuota<'_>>() {
+        bucket(current, name).quota = quota;
+    } else if let Some((name, new)) = step.bucket_and_body::<routes::AddAlias<'_>>() {
+        bucket(current, name).aliases.push(new.alias);
+    } else if let Some((name, new)) = step.bucket_and_body::<routes::SetVersioning<'_>>() {
+        current.versioning.entry(name.clone()).or_default().versioning = Some(new.versioning);
+    } else if let Some((name, lock)) = step.bucket_and_body::<routes::SetObjectLock<'_>>() {
+        let state = BucketVersioning { versioning: Some(VersioningStatus::Enabled), object_lock: Some(lock) };
+        current.versioning.insert(name.clone(), state);
+    } else if let Edit::Stage(ChangeRequest::Replicas(Change::Config { replication_factor, .. })) = step {
+        current.layout.replication_factor = replication_factor.unwrap();
+    } else if let Edit::Stage(ChangeRequest::Replicas(Change::Assign { node, zone, role, .. })) = step {
+        let current_role = current.layout.roles.iter_mut().find(|current_role| current_role.id == node).unwrap();
+        current_role.zone = zone.unwrap_or(current_role.zone.clone());
+        current_role.role = role.unwrap_or(current_role.role);
+    } else {
+        panic!("{step:?} is not planned in these tests");
     }
+}
+
+fn change_permission(bucket: &mut BucketSummary, key: String, change: RightChange) {
+    if key == "*" {
+        bucket.is_public = change == RightChange::AllowRead;
+        bucket.public_through = Vec::from_iter(bucket.is_public.then_some(PublicThrough::Permission));
+        return;
+    }
+    let previous = bucket.rights.iter().position(|permission| permission.key == key);
+    let previous = previous.map(|index| bucket.rights.remove(index));
+    let writes = match change {
+        RightChange::DenyAll => return,
+        RightChange::Own => {
+            let key = std::mem::replace(&mut bucket.owner, key);
+            return bucket.rights.push(permission_of(key, true));
+        }
+        RightChange::AllowRead => previous.is_some_and(|previous| previous.writes),
+        RightChange::AllowWrite => true,
+        RightChange::DenyWrite => false,
+    };
+    bucket.rights.push(permission_of(key, writes));
 }
 
 fn permission_of(key: String, writes: bool) -> RightSummary {

@@ -1,20 +1,13 @@
 //! Plans the changes to the versioning and Object Lock of a bucket.
 
-use trellis_admin::{BucketVersioning, DefaultRetention, ObjectLock, VersioningStatus};
+use trellis_admin::{BucketVersioning, DefaultRetention, NewVersioning, ObjectLock, VersioningStatus, routes};
 
-use super::file::{DeclaredBucket, DeclaredRetention};
-
-/// One request that changes versioning or Object Lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum VersioningEdit {
-    Status(VersioningStatus),
-    /// Also enables versioning.
-    EnableLock(ObjectLock),
-    Retention(ObjectLock),
-}
+use super::edit::Edit;
+use crate::bucket::versioning::retention as format_retention;
+use crate::declared::{DeclaredBucket, DeclaredRetention};
 
 /// The change that gives a bucket the declared state, or the reason why that is impossible.
-pub(super) fn plan(declared: &DeclaredBucket, current: BucketVersioning) -> Result<Option<VersioningEdit>, String> {
+pub(super) fn plan(declared: &DeclaredBucket, current: BucketVersioning) -> Result<Option<Edit>, String> {
     let name = &declared.name;
     if declared.object_lock == Some(false) && current.object_lock.is_some() {
         return Err(format!(
@@ -31,24 +24,27 @@ pub(super) fn plan(declared: &DeclaredBucket, current: BucketVersioning) -> Resu
                 "bucket {name} cannot have `versioning = false`, because Object Lock requires versioning; set it to true"
             ));
         }
-        return Ok(match current.object_lock {
-            None => Some(VersioningEdit::EnableLock(retention.unwrap_or_default())),
-            Some(current_lock) => {
-                retention.filter(|declared_lock| *declared_lock != current_lock).map(VersioningEdit::Retention)
-            }
-        });
+        let lock = retention.or(current.object_lock).unwrap_or_default();
+        let line = match current.object_lock {
+            // The request also enables versioning.
+            None => format!("+ bucket {name}: Object Lock and versioning (permanent), {}", format_retention(lock)),
+            Some(current_lock) if current_lock == lock => return Ok(None),
+            Some(_) => format!("~ bucket {name}: {}", format_retention(lock)),
+        };
+        return Ok(Some(Edit::in_bucket(name, line, routes::SetObjectLock { bucket: name }, &lock)));
     }
     if retention.is_some_and(|lock| lock.default_retention.is_some()) {
         return Err(format!(
             "bucket {name} needs Object Lock for its `default_retention`; add `object_lock = true`, which cannot be undone"
         ));
     }
-    let status = match (declared.versioning, current.versioning == Some(VersioningStatus::Enabled)) {
-        (Some(true), false) => Some(VersioningStatus::Enabled),
-        (Some(false), true) => Some(VersioningStatus::Suspended),
-        _ => None,
+    let versioning = match (declared.versioning, current.versioning == Some(VersioningStatus::Enabled)) {
+        (Some(true), false) => VersioningStatus::Enabled,
+        (Some(false), true) => VersioningStatus::Suspended,
+        _ => return Ok(None),
     };
-    Ok(status.map(VersioningEdit::Status))
+    let line = format!("~ bucket {name}: versioning {versioning}");
+    Ok(Some(Edit::in_bucket(name, line, routes::SetVersioning { bucket: name }, &NewVersioning { versioning })))
 }
 
 fn configuration(DeclaredRetention { mode, days, years }: DeclaredRetention) -> Result<ObjectLock, String> {

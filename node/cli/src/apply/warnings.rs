@@ -1,6 +1,6 @@
 //! Warns about the policies that buckets will have once a file is applied, and about declared keys that are disabled.
 
-use trellis_admin::{BucketDocuments, BucketReport, Client};
+use trellis_admin::{Client, routes};
 use trellis_s3api::front::document::Kind;
 use trellis_s3api::settings::access::policy_warnings;
 use trellis_s3api::settings::versioning::Versioning;
@@ -8,19 +8,20 @@ use trellis_s3api::settings::{Setting, SettingsChange};
 use trellis_store::KeyReport;
 
 use super::documents::bucket_with;
-use super::file::{DeclaredKey, DeclaredState};
+use super::edit::Edit;
 use super::inputs::Inputs;
-use super::plan::{CurrentState, Edit};
+use super::plan::CurrentState;
 use crate::CliResult;
 use crate::bucket::{access, warn_about_policy};
 use crate::credentials::policy::warn_about_denials;
+use crate::declared::{DeclaredKey, DeclaredState};
 use crate::terminal::output::note;
 
 /// Prints the warnings that depend on the result of all steps.
 pub(super) async fn print_after(node: &mut Client, steps: &[Edit]) -> CliResult {
     warn_about_denials(node).await;
     for step in steps {
-        if let Edit::SetQuota(bucket, quota) = step
+        if let Some((bucket, quota)) = step.bucket_and_body::<routes::SetQuota<'_>>()
             && quota.bytes.or(quota.objects).is_some()
         {
             access::warn_about_quota(node, bucket).await?;
@@ -32,7 +33,7 @@ pub(super) async fn print_after(node: &mut Client, steps: &[Edit]) -> CliResult 
 /// Prints a warning for each declared key that is disabled. Applying a file never enables a key, because a scheduled run
 /// would undo the response to an incident.
 pub(super) async fn print_disabled_keys(node: &mut Client, declared: &DeclaredState) -> CliResult {
-    let keys: Vec<KeyReport> = node.get("/v1/keys").await?;
+    let keys = node.send(routes::ListKeys).await?;
     for KeyReport { key, .. } in keys.iter().filter(|report| report.disabled) {
         let is_match = |declared: &DeclaredKey| key.has_global_name(&declared.name) || key.id == declared.name;
         if declared.key.iter().any(|declared| declared.disabled.is_none() && is_match(declared)) {
@@ -60,10 +61,10 @@ pub(super) async fn print(
         let mut is_versioned = bucket.versioning == Some(true) || bucket.object_lock == Some(true);
         let exists = current.buckets.iter().any(|existing| existing.name == *name);
         if exists && (policy.is_some() || is_versioned) {
-            let report: BucketReport = node.get(&format!("/v1/buckets/{name}")).await?;
+            let report = node.send(routes::GetBucket { bucket: name }).await?;
             is_versioned |= report.versioning.versioning.is_some();
             if declared_policy.is_none() && report.settings.iter().any(|setting| setting == Setting::Policy.name()) {
-                let stored: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
+                let stored = node.send(routes::GetDocuments { bucket: name }).await?;
                 policy = stored.documents.policy;
             }
         }

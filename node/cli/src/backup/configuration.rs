@@ -5,13 +5,12 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Component, Path};
 
-use trellis_admin::{BucketDocuments, BucketSummary, Client};
+use trellis_admin::{BucketSummary, Client, routes};
 use trellis_env::{Env, secret_file};
-use trellis_identity::Role;
 use trellis_mirror::backup::{Backup, Configuration, ExportedKey, Restore, Source, Stage};
 use trellis_s3api::object::hex;
-use trellis_store::KeySummary;
 
+use super::keys::{list_buckets, list_keys};
 use crate::CliResult;
 use crate::apply::deleted_keys::is_deleted;
 use crate::apply::restore::{ConfigurationTarget, Declaration};
@@ -30,7 +29,7 @@ pub(super) async fn connect(access_key: &str) -> Result<Result<Client, String>, 
     let Some(mut node) = node else {
         return Ok(Err("no node on this machine is accessible; run the command on a node with sudo, and set TRELLIS_CONFIG if necessary".to_owned()));
     };
-    let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
+    let keys = list_keys(&mut node).await?;
     Ok(if keys.iter().any(|key| key.id == access_key) {
         Ok(node)
     } else {
@@ -43,7 +42,7 @@ pub(super) async fn connect(access_key: &str) -> Result<Result<Client, String>, 
 
 /// The names of a cluster's roles, by their IDs.
 async fn roles(node: &mut Client) -> Result<BTreeMap<String, String>, Failure> {
-    let roles: Vec<Role> = node.get("/v1/roles").await?;
+    let roles = node.send(routes::ListRoles).await?;
     Ok(roles.into_iter().map(|role| (role.id, role.name)).collect())
 }
 
@@ -51,9 +50,8 @@ async fn roles(node: &mut Client) -> Result<BTreeMap<String, String>, Failure> {
 pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
     match connect(&source.profile.access_key).await? {
         Ok(mut node) => {
-            let buckets: Vec<BucketSummary> = node.get("/v1/buckets").await?;
-            for BucketSummary { name, .. } in buckets {
-                let documents: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
+            for BucketSummary { name, .. } in list_buckets(&mut node).await? {
+                let documents = node.send(routes::GetDocuments { bucket: &name }).await?;
                 source.paused_buckets.extend(documents.lifecycle_paused.then(|| name.clone()));
                 source.known_buckets.push(name);
             }
@@ -72,6 +70,9 @@ pub(super) async fn export(backup: &Backup, source: &mut Source) -> CliResult {
 }
 
 /// The tables of one kind in the configuration.
+///
+/// They are not parsed as a [`DeclaredState`](crate::declared::DeclaredState), which rejects unknown fields. A restore of objects
+/// needs the keys and policies even if a later release has written the snapshot.
 fn tables(files: &Configuration, kind: &str) -> Vec<toml::Value> {
     let export = files.get(EXPORT_FILE).and_then(|text| text.parse::<toml::Table>().ok());
     let tables = export.as_ref().and_then(|export| export.get(kind)?.as_array());

@@ -4,13 +4,13 @@
 use std::cmp::Reverse;
 use std::path::Path;
 
-use trellis_admin::{BucketSummary, Client};
+use trellis_admin::Client;
 use trellis_config::credentials;
 use trellis_config::membership::joining::CREDENTIALS_FILE;
 use trellis_mirror::backup::{Backup, Configuration};
 use trellis_store::{KeySummary, NewKey};
 
-use super::keys::{is_empty, is_first_key, is_usable, unused_name};
+use super::keys::{is_empty, is_first_key, is_usable, list_buckets, list_keys, unused_name};
 use super::private_file::{self, PrivateFile};
 use super::{configuration, local};
 use crate::CliResult;
@@ -61,8 +61,8 @@ async fn replacement(
     current: &NewKey,
 ) -> Result<Option<(KeySummary, String)>, Failure> {
     let mut secrets = configuration::secrets(files);
-    let mut keys: Vec<KeySummary> = node.get("/v1/keys").await?;
-    let buckets: Vec<BucketSummary> = node.get("/v1/buckets").await?;
+    let mut keys = list_keys(node).await?;
+    let buckets = list_buckets(node).await?;
     let id = current.id.as_str();
     match keys.iter().find(|key| key.id == id) {
         Some(_) if secrets.contains_key(id) => {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use trellis_admin::{BackupReport, Client, LinkState, NewRun, NodeStatus};
+use trellis_admin::{BackupReport, Client, LinkState, NewRun, NodeStatus, routes};
 
 use super::keys::unused_name;
 use crate::mirror::Failure;
@@ -21,7 +21,7 @@ pub(super) struct Records {
 
 impl Records {
     pub(super) async fn read(node: &mut Client) -> Result<Records, Failure> {
-        Ok(Records { backups: node.get("/v1/backups").await?, nodes: node.get("/v1/nodes").await? })
+        Ok(Records { backups: node.send(routes::ListBackups).await?, nodes: node.send(routes::ListNodes).await? })
     }
 
     fn this_node(&self) -> Option<&str> {
@@ -72,7 +72,7 @@ pub(super) fn has_stem(name: &str, stem: &str) -> bool {
 
 /// Names the backups that stop with the node whose ID starts with `id`. This must be the last use of the connection.
 pub(crate) async fn warn_of_stopping_backups(node: &mut Client, id: &str) {
-    let records = tokio::time::timeout(RECORDS_TIMEOUT, node.get::<Vec<BackupReport>>("/v1/backups"));
+    let records = tokio::time::timeout(RECORDS_TIMEOUT, node.send(routes::ListBackups));
     // The status reports these backups too, once it can read their records.
     let Ok(Ok(backups)) = records.await else { return };
     for backup in backups {

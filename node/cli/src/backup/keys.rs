@@ -2,15 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use trellis_admin::{
-    AttachmentChange, BucketSummary, Client, ClientError, ImportCheck, ImportState, KeySecret, NewKeyName,
+    AttachmentChange, BucketSummary, Client, ClientError, ImportCheck, ImportState, KeySecret, NewKeyName, routes,
 };
 use trellis_env::Env;
 use trellis_mirror::backup::Backup;
 use trellis_store::{KeyReport, KeySummary};
 
 use crate::start::first_start::is_first_key_name;
+
+pub(crate) async fn list_keys(node: &mut Client) -> Result<Vec<KeySummary>, ClientError> {
+    Ok(node.send(routes::ListKeys).await?.into_iter().map(|report| report.key).collect())
+}
+
+pub(crate) async fn list_buckets(node: &mut Client) -> Result<Vec<BucketSummary>, ClientError> {
+    Ok(node.send(routes::ListBuckets).await?.into_iter().map(|bucket| bucket.summary).collect())
+}
 
 /// Whether a key has the name that a node gives to the key of its first start.
 pub(crate) fn is_first_key(key: &KeySummary) -> bool {
@@ -35,13 +43,13 @@ pub(crate) fn unused_name(stem: &str, is_taken: impl Fn(&str) -> bool) -> String
 
 /// Creates a key without permissions, whose name no other key has.
 pub(super) async fn create(node: &mut Client, stem: &str) -> Result<KeySecret, ClientError> {
-    let keys: Vec<KeySummary> = node.get("/v1/keys").await?;
+    let keys = list_keys(node).await?;
     let request = NewKeyName {
         name: unused_name(stem, |name| keys.iter().any(|key| key.name == name)),
         creates_buckets: false,
         operator: false,
     };
-    node.post("/v1/keys", &request).await
+    node.call(routes::CreateKey, &request).await
 }
 
 /// Creates the owner for a missing bucket whose own one does not exist, and returns its ID.
@@ -63,14 +71,14 @@ pub(super) async fn allow(node: &mut Client, id: &str, policy: &str, actions: &[
         inline: Some(BTreeMap::from([(policy.to_owned(), document.to_string())])),
         ..AttachmentChange::default()
     };
-    let _: Value = node.post(&format!("/v1/keys/{id}/policies"), &change).await?;
+    node.call(routes::ChangeKeyPolicies { key: id }, &change).await?;
     Ok(())
 }
 
 /// Whether the cluster has a key with this ID and this secret.
 pub(super) async fn has_secret(node: &mut Client, id: &str, secret: &str) -> Result<bool, ClientError> {
     let check = ImportCheck { id: id.to_owned(), secret: secret.to_owned() };
-    match node.post::<ImportState>("/v1/keys/import/check", &check).await {
+    match node.call(routes::CheckKeyImport, &check).await {
         // The key was deleted, or no key can have these values.
         Err(ClientError::Refused(error)) if error.status < 500 => Ok(false),
         state => Ok(state? == ImportState::SameSecret),
@@ -79,7 +87,7 @@ pub(super) async fn has_secret(node: &mut Client, id: &str, secret: &str) -> Res
 
 /// Whether the cluster accepts requests that are signed with this ID and this secret.
 pub(super) async fn is_usable(node: &mut Client, id: &str, secret: &str) -> Result<bool, ClientError> {
-    let keys: Vec<KeyReport> = node.get("/v1/keys").await?;
+    let keys = node.send(routes::ListKeys).await?;
     let now_ms = Env::real().clock.wall_us() / 1000;
     let is_active = |report: &KeyReport| {
         !report.disabled && !report.key.suspended && report.key.ends_ms.is_none_or(|ends_ms| now_ms < ends_ms)

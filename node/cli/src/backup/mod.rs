@@ -19,7 +19,7 @@ mod this_node;
 use clap::Subcommand;
 use serde::Serialize;
 use serde_json::json;
-use trellis_admin::{BackupReport, check_backup_name};
+use trellis_admin::{BackupReport, check_backup_name, routes};
 use trellis_mirror::Report;
 use trellis_mirror::backup::Summary;
 
@@ -75,11 +75,11 @@ impl Backup {
             Backup::Stop(stop) => stop.run(),
 
             Backup::List { admin } => admin.with_node(async |mut node| {
-                let backups: Vec<BackupReport> = node.get("/v1/backups").await?;
+                let backups = node.send(routes::ListBackups).await?;
                 admin.print(&backups, |backups| format_list(backups))
             }),
             Backup::Forget { name, admin } => admin.with_node(async |mut node| {
-                node.delete(&format!("/v1/backups/{name}")).await?;
+                node.send(routes::ForgetBackup { backup: &name }).await?;
                 admin.print(&json!({ "name": name }), |_| format!("Removed the record of the backup {name}."))
             }),
         }

@@ -3,9 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-use trellis_admin::{BackupReport, BucketSummary, Client, CompleteRun, MaintenanceTask, NewRun, check_backup_name};
+use serde_json::Value;
+use trellis_admin::{
+    BackupReport, BucketSummary, Client, CompleteRun, MaintenanceResult, MaintenanceTask, NewRun, Request, Route,
+    check_backup_name, routes,
+};
 use trellis_env::Env;
 use trellis_mirror::backup::{Address, CheckReport, Damage, Recording};
 use trellis_mirror::{Location, Profile, Report, send_signed};
@@ -64,7 +68,7 @@ impl TaskResult<'_> {
     }
 
     /// The request that records the result. A warning of `earlier` damage stays until the newest snapshot is found intact.
-    fn request(&self, task: MaintenanceTask, earlier: Damage) -> Value {
+    fn request(&self, task: MaintenanceTask, earlier: Damage) -> MaintenanceResult {
         let warning = BackupReport::DAMAGE;
         let (succeeded, detail) = match self {
             TaskResult::Succeeded => (true, None),
@@ -83,7 +87,7 @@ impl TaskResult<'_> {
             }
             TaskResult::Checked(report) => (true, report.damage().map(|damage| format!("{OLD_DAMAGE}: {damage}"))),
         };
-        json!({ "task": task, "succeeded": succeeded, "detail": detail })
+        MaintenanceResult { task, succeeded, detail }
     }
 }
 
@@ -134,7 +138,7 @@ pub(super) async fn record_maintenance(
     let source = Location { profile: recording.profile, bucket: None };
     let arguments = RecordArgs { record: None, max_age: None, admin_url: recording.admin_url };
     // After a schedule has ended, its name can be given to another destination.
-    let records: Vec<BackupReport> = arguments.call(&source, "/v1/backups", None).await?;
+    let records = arguments.call(&source, routes::ListBackups, &()).await?;
     let mut named = records.iter().filter(|record| record.name == name);
     if let Some(record) = named.find(|record| !record.writes_to(&destination_of(address)))
         && let Some(other) = &record.destination
@@ -158,7 +162,7 @@ pub(super) async fn record_by_destination(
     let destination = destination_of(address);
     for record in records.own().filter(|record| record.writes_to(&destination)) {
         let body = result.request(task, recorded_damage(&records.backups, &record.name));
-        let () = node.post(&format!("/v1/backups/{}/maintenance", record.name), &body).await?;
+        node.call(routes::RecordMaintenance { backup: &record.name }, &body).await?;
     }
     Ok(())
 }
@@ -185,7 +189,7 @@ impl Run<'_> {
         let Some(Ok(record)) = &self.record else {
             return Damage::None;
         };
-        let records = block_on(self.arguments.call::<Vec<BackupReport>>(self.source, "/v1/backups", None));
+        let records = block_on(self.arguments.call(self.source, routes::ListBackups, &()));
         recorded_damage(&records.unwrap_or_default(), &record.name)
     }
 
@@ -194,9 +198,8 @@ impl Run<'_> {
         if self.arguments.admin_url.is_none() {
             return Vec::new();
         }
-        let buckets = self.arguments.call::<Vec<BucketSummary>>(self.source, "/v1/buckets", None);
-        let buckets = buckets.await.unwrap_or_default();
-        buckets.into_iter().map(|bucket| bucket.name).collect()
+        let buckets = self.arguments.call(self.source, routes::ListBuckets, &()).await.unwrap_or_default();
+        buckets.into_iter().map(|bucket| bucket.summary.name).collect()
     }
 
     /// Records the result of the check that is part of the run.
@@ -243,9 +246,8 @@ impl Run<'_> {
             if self.source.bucket.is_none() {
                 self.arguments.check_coverage(self.source, report, started_ms).await?;
             }
-            let route = format!("/v1/backups/{}/complete", record.name);
-            let run = json!(CompleteRun { started_ms });
-            self.arguments.call(self.source, &route, Some(run)).await
+            let route = routes::CompleteBackup { backup: &record.name };
+            self.arguments.call(self.source, route, &CompleteRun { started_ms }).await
         });
         recorded.as_ref().map_err(error)?;
         Ok(())
@@ -293,15 +295,15 @@ impl RecordArgs {
 
     async fn send_start(&self, source: &Location, stem: &str, destination: &str) -> Result<BackupReport, Failure> {
         let records = Records {
-            backups: self.call(source, "/v1/backups", None).await?,
+            backups: self.call(source, routes::ListBackups, &()).await?,
             nodes: match self.admin_url {
                 Some(_) => Vec::new(),
-                None => self.call(source, "/v1/nodes", None).await?,
+                None => self.call(source, routes::ListNodes, &()).await?,
             },
         };
         let name = check_backup_name(&records.name_for(stem, destination))?;
-        let run = json!(records.new_run(destination, self.max_age));
-        self.call(source, &format!("/v1/backups/{name}/start"), Some(run)).await
+        let run = records.new_run(destination, self.max_age);
+        self.call(source, routes::StartBackup { backup: &name }, &run).await
     }
 
     async fn send_result(
@@ -311,19 +313,18 @@ impl RecordArgs {
         task: MaintenanceTask,
         result: &TaskResult<'_>,
     ) -> CliResult {
-        let route = format!("/v1/backups/{name}/maintenance");
         // Another check can have found damage since this command started.
-        let records: Vec<BackupReport> = self.call(source, "/v1/backups", None).await?;
+        let records = self.call(source, routes::ListBackups, &()).await?;
         let body = result.request(task, recorded_damage(&records, name));
-        self.call(source, &route, Some(body)).await
+        self.call(source, routes::RecordMaintenance { backup: name }, &body).await
     }
 
     /// Fails if the run missed a bucket that existed at its start, because ListBuckets hides it from the source's key.
     async fn check_coverage(&self, source: &Location, report: &Report, started_ms: u64) -> CliResult {
-        let buckets: Vec<BucketSummary> = self.call(source, "/v1/buckets", None).await?;
+        let buckets = self.call(source, routes::ListBuckets, &()).await?.into_iter().map(|bucket| bucket.summary);
         let is_missing =
             |bucket: &BucketSummary| bucket.created_ms < started_ms && !report.buckets.contains(&bucket.name);
-        let missing: Vec<String> = buckets.into_iter().filter(is_missing).map(|bucket| bucket.name).collect();
+        let missing: Vec<String> = buckets.filter(is_missing).map(|bucket| bucket.name).collect();
         if missing.is_empty() {
             return Ok(());
         }
@@ -336,25 +337,19 @@ impl RecordArgs {
         .into())
     }
 
-    /// Sends a POST with this body to the admin API, or a GET if there is none. Each call has its own connection, because a
-    /// copy can take days.
-    async fn call<T: DeserializeOwned>(
-        &self,
-        source: &Location,
-        route: &str,
-        body: Option<Value>,
-    ) -> Result<T, Failure> {
+    /// Sends a request to the admin API. Each call has its own connection, because a copy can take days.
+    async fn call<R>(&self, source: &Location, route: R, body: &R::Body) -> Result<R::Response, Failure>
+    where
+        R: Route<Body: Serialize, Response: DeserializeOwned>,
+    {
         let Some(url) = &self.admin_url else {
             let mut node = Client::connect(&AdminArgs::default().data_dir()?).await?;
-            return Ok(match &body {
-                Some(body) => node.post(route, body).await?,
-                None => node.get(route).await?,
-            });
+            return Ok(node.call(route, body).await?);
         };
         let profile = local::load_profile(&source.profile)?;
-        let url = format!("{}{route}", url.trim_end_matches('/'));
-        let (method, body) = body.map_or(("GET", Vec::new()), |body| ("POST", body.to_string().into_bytes()));
-        let (status, response) = send_signed(&Env::real(), &profile, method, &url, body).await?;
+        let Request { method, path, body, .. } = Request::new(route, body);
+        let url = format!("{}{path}", url.trim_end_matches('/'));
+        let (status, response) = send_signed(&Env::real(), &profile, method.as_str(), &url, body.to_vec()).await?;
         if status != 200 {
             let error: Value = serde_json::from_slice(&response).unwrap_or_default();
             let message = error["message"].as_str().unwrap_or("check that --admin-url names the admin port");

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+use trellis_admin::routes;
 use trellis_mirror::backup::{self, Address, Backup, Place, RunStep, Scope, Selector, Stage, Unfinished, run_steps};
 use trellis_mirror::{Finding, Loss, Options, Profile};
 
@@ -170,7 +171,7 @@ impl Restore {
             }
             None => {
                 // Only the endpoint identifies the store, and the temporary key does not exist yet.
-                let endpoints = local::connect().await?.get("/v1/endpoints").await?;
+                let endpoints = local::connect().await?.send(routes::GetEndpoints).await?;
                 profile = local::profile("node", &endpoints, "unused", "unused")?;
                 Place::Store(&profile)
             }
@@ -189,7 +190,7 @@ impl Restore {
         is_interrupted: &Cell<bool>,
     ) -> CliResult {
         let mut node = local::connect().await?;
-        let endpoints = node.get("/v1/endpoints").await?;
+        let endpoints = node.send(routes::GetEndpoints).await?;
         // Restores of other objects have other keys, so they can run concurrently. A later snapshot keeps the key.
         let only = self.only.as_deref().unwrap_or_default().trim_end_matches('/');
         let scope = format!("{} {} {only}", self.dry_run, restore.summary.source);

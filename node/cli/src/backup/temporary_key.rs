@@ -9,10 +9,7 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use hyper::StatusCode;
-use serde_json::Value;
-use trellis_admin::{
-    BucketDocuments, BucketSummary, Client, ClientError, KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights,
-};
+use trellis_admin::{Client, ClientError, KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights, routes};
 use trellis_env::Env;
 use trellis_s3api::object::hex;
 use trellis_store::KeyReport;
@@ -66,7 +63,7 @@ impl TemporaryKey {
                 .into());
             }
             Some(KeyReport { key, .. }) => {
-                let KeySecret { id, secret, .. } = node.post(&format!("/v1/keys/{}/secret", key.id), &()).await?;
+                let KeySecret { id, secret, .. } = node.send(routes::RotateKey { key: &key.id }).await?;
                 TemporaryKey { id, secret, is_resumed: true }
             }
             None => TemporaryKey::create(node, &prefix).await?,
@@ -76,7 +73,7 @@ impl TemporaryKey {
         keys::allow(node, &key.id, "restore", &["s3:*"]).await?;
         // Only an operator can keep the modification times.
         let rights = NewKeyRights { creates_buckets: None, operator: Some(true) };
-        let _: Value = node.post(&format!("/v1/keys/{}/rights", key.id), &rights).await?;
+        node.call(routes::SetKeyRights { key: &key.id }, &rights).await?;
         Ok(key)
     }
 
@@ -87,7 +84,7 @@ impl TemporaryKey {
             key: NewKeyName { name: NAME.to_owned(), creates_buckets: false, operator: false },
         };
         Ok(TemporaryKey {
-            id: node.post("/v1/keys/import", &request).await?,
+            id: node.call(routes::ImportKey, &request).await?,
             secret: request.secret,
             is_resumed: false,
         })
@@ -95,7 +92,7 @@ impl TemporaryKey {
 
     async fn expire_after(&self, node: &mut Client, after_s: u64) -> Result<(), ClientError> {
         let end = NewKeyEnd { after_s: Some(after_s) };
-        let _: Value = node.post(&format!("/v1/keys/{}/end", self.id), &end).await?;
+        node.call(routes::SetKeyEnd { key: &self.id }, &end).await?;
         Ok(())
     }
 
@@ -131,11 +128,11 @@ impl TemporaryKey {
         let mut buckets = buckets.to_vec();
         if self.is_resumed {
             // The earlier run can have had other buckets.
-            let all: Vec<BucketSummary> = node.get("/v1/buckets").await?;
+            let all = keys::list_buckets(&mut node).await?;
             buckets = all.into_iter().map(|bucket| bucket.name).collect();
         }
         if !may_resume && !is_exempted(&mut node, &self.id, &buckets).await? {
-            return Ok(node.delete(&format!("/v1/keys/{}", self.id)).await?);
+            return Ok(node.send(routes::DeleteKey { key: &self.id }).await?);
         }
         self.expire_after(&mut node, 0).await?;
         note(format!(
@@ -150,7 +147,7 @@ impl TemporaryKey {
 /// The key whose ID has this prefix, or else an expired one that the policy of one of the buckets exempts. Without the latter,
 /// that policy could deny the restore.
 async fn find_earlier(node: &mut Client, prefix: &str, buckets: &[String]) -> Result<Option<KeyReport>, ClientError> {
-    let mut keys: Vec<KeyReport> = node.get("/v1/keys").await?;
+    let mut keys = node.send(routes::ListKeys).await?;
     keys.retain(|report| is_temporary_key(&report.key.id));
     if let Some(report) = keys.iter().find(|report| report.key.id.starts_with(prefix)) {
         return Ok(Some(report.clone()));
@@ -168,7 +165,7 @@ async fn find_earlier(node: &mut Client, prefix: &str, buckets: &[String]) -> Re
 /// Whether the policy of one of the buckets has this ID.
 async fn is_exempted(node: &mut Client, id: &str, buckets: &[String]) -> Result<bool, ClientError> {
     for bucket in buckets {
-        let stored: BucketDocuments = match node.get(&format!("/v1/buckets/{bucket}/documents")).await {
+        let stored = match node.send(routes::GetDocuments { bucket }).await {
             Err(ClientError::Refused(error)) if error.status == StatusCode::NOT_FOUND => continue,
             stored => stored?,
         };

@@ -2,10 +2,8 @@
 
 use std::io::{IsTerminal, stdin};
 
-use serde_json::Value;
-use trellis_admin::{BucketSummary, ListedBucket, NewBucket, Status};
+use trellis_admin::{BucketSummary, ListedBucket, NewBucket, routes};
 use trellis_mirror::backup::{Backup, Journal, Mark, RecordedBucket, Restore};
-use trellis_store::KeySummary;
 
 use super::{is_temporary_key, keys, local};
 use crate::CliResult;
@@ -22,7 +20,7 @@ pub(super) async fn confirm(
     without_settings: &[RecordedBucket],
 ) -> CliResult {
     let mut node = local::connect().await?;
-    let status: Status = node.get("/v1/status/brief").await?;
+    let status = node.send(routes::GetBriefStatus).await?;
     let this_node = status.nodes.iter().find(|node| node.id == status.id);
     let zone = this_node.filter(|node| !node.zone.is_empty());
     let zone = zone.map(|node| format!(" in zone {}", node.zone)).unwrap_or_default();
@@ -30,7 +28,7 @@ pub(super) async fn confirm(
     if is_confirmed {
         return Ok(());
     }
-    let buckets: Vec<ListedBucket> = node.get("/v1/buckets").await?;
+    let buckets = node.send(routes::ListBuckets).await?;
     let is_empty = |bucket: &ListedBucket| {
         keys::is_empty(&bucket.summary) && bucket.counts.is_some_and(|counts| counts.items == 0)
     };
@@ -74,8 +72,8 @@ fn has_name(bucket: &BucketSummary, name: &str) -> bool {
 /// Creates the buckets that the cluster is missing, because they would otherwise belong to the temporary key.
 pub(super) async fn create_buckets(backup: &Backup, restore: &Restore, journal: &Journal) -> CliResult {
     let mut node = local::connect().await?;
-    let existing: Vec<BucketSummary> = node.get("/v1/buckets").await?;
-    let owners: Vec<KeySummary> = node.get("/v1/keys").await?;
+    let existing = keys::list_buckets(&mut node).await?;
+    let owners = keys::list_keys(&mut node).await?;
     for bucket in restore.recorded_buckets() {
         let name = bucket.name;
         if existing.iter().any(|other| has_name(other, &name)) {
@@ -95,7 +93,7 @@ pub(super) async fn create_buckets(backup: &Backup, restore: &Restore, journal: 
             content_addressed: bucket.content_addressing.is_some(),
             allow_delete: bucket.content_addressing.is_some_and(|addressing| addressing.allow_delete),
         };
-        let created: Result<Value, _> = node.post("/v1/buckets", &request).await;
+        let created = node.call(routes::CreateBucket, &request).await;
         created.map_err(|error| format!("cannot create the bucket {}: {error}", request.name))?;
     }
     Ok(())

@@ -1,48 +1,46 @@
 //! Describes one bucket of a running cluster.
 
-use serde_json::{Value, json};
 use trellis_admin::{
-    BucketConfiguration, BucketDocuments, BucketRedundancy, BucketReport, BucketSummary, BucketVersioning, Client,
-    ClientError, ListedBucket, VersioningStatus,
+    BucketConfiguration, BucketRedundancy, BucketVersioning, Client, ClientError, DefaultRetention, Documents,
+    ListedBucket, VersioningStatus, routes,
 };
+use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::consistency::Consistency;
 use trellis_s3api::settings::exposure::PublicThrough;
+use trellis_s3api::settings::quota::Quota;
 use trellis_store::KeyReport;
 
 use super::cluster::References;
-use super::description::{Description, Table};
+use super::description::Description;
 use super::principals;
+use crate::declared::{DeclaredBucket, DeclaredConsistency, DeclaredQuota, DeclaredRetention, DocumentSource};
 
-/// The number of settings in a complete public access block.
-const BLOCK_SETTINGS: usize = 4;
-
-pub(super) async fn add(
+/// Returns `None` if the bucket is omitted.
+pub(super) async fn declare(
     node: &mut Client,
     listed: &ListedBucket,
     keys: &[KeyReport],
     references: &References,
     description: &mut Description,
-) -> Result<(), ClientError> {
+) -> Result<Option<DeclaredBucket>, ClientError> {
     let bucket = &listed.summary;
     let name = &listed.summary.name;
     let Some(owner) = references.get(&bucket.owner) else {
         description.omit(format!("bucket {name} is omitted, because its owner {} does not exist", bucket.owner));
-        return Ok(());
+        return Ok(None);
     };
-    let versioning: BucketVersioning = node.get(&format!("/v1/buckets/{name}")).await?;
-    let configuration: BucketConfiguration = node.get(&format!("/v1/buckets/{name}/configuration")).await?;
-    let stored: BucketDocuments = node.get(&format!("/v1/buckets/{name}/documents")).await?;
+    let report = node.send(routes::GetBucket { bucket: name }).await?;
+    let configuration = node.send(routes::GetConfiguration { bucket: name }).await?;
+    let stored = node.send(routes::GetDocuments { bucket: name }).await?;
     let mut omit = |what: String| description.omit(format!("bucket {name}: {what}"));
 
-    let mut table = Table::new("[[bucket]]");
-    table.set("name", name.as_str()).set("owner", owner.as_str());
     let mut readers = Vec::new();
     let mut writers = Vec::new();
     for permission in bucket.rights.iter().filter(|permission| permission.key != EVERYONE) {
         match (references.get(&permission.key), permission.writes) {
-            (Some(key), true) => writers.push(key.as_str()),
-            (Some(key), false) => readers.push(key.as_str()),
+            (Some(key), true) => writers.push(key.clone()),
+            (Some(key), false) => readers.push(key.clone()),
             (None, _) => omit(format!(
                 "the permission of the deleted or suspended key {} is omitted, so applying the file revokes it",
                 permission.key
@@ -51,42 +49,15 @@ pub(super) async fn add(
     }
     readers.sort_unstable();
     writers.sort_unstable();
-    table.set("read", readers).set("write", writers);
-    table.set("public", bucket.public_through.contains(&PublicThrough::Permission).then_some(true));
-    // Even an absent block is stated, because a new bucket would otherwise get the default one.
-    let block = match configuration.public_access_block.len() {
-        0 => json!(false),
-        BLOCK_SETTINGS => json!(true),
-        _ => json!(configuration.public_access_block),
-    };
-    table.set("block_public_access", block);
-    table.set("aliases", (!bucket.aliases.is_empty()).then(|| bucket.aliases.clone()));
-    let objects = bucket.quota.objects;
-    let bytes = bucket.quota.bytes.map(|bytes| format!("{bytes}B"));
-    let has_quota = objects.is_some() || bytes.is_some();
-    table.set("quota", has_quota.then(|| json!({ "objects": objects, "bytes": bytes })));
-    set_versioning(&mut table, bucket, versioning);
-    if listed.redundancy == BucketRedundancy::Coded {
-        // Without a code, the bucket has full copies, and another cluster would reject the setting.
-        let report: BucketReport = node.get(&format!("/v1/buckets/{name}")).await?;
-        table.set("redundancy", json!(report.erasure_code.map(|_| listed.redundancy)));
-    }
-    if bucket.consistency != Consistency::initial(bucket.content_addressing.is_some()) {
-        table.set("consistency", consistency(&bucket.consistency));
-    }
 
-    let documents = &stored.documents;
-    let policy = documents.policy.as_ref().and_then(|policy| {
-        let (text, stale_names) = principals::without_stale(policy, bucket, &stored.policy_keys, keys);
+    let Documents { policy, cors, lifecycle, website } = stored.documents;
+    let policy = policy.and_then(|policy| {
+        let (text, stale_names) = principals::without_stale(&policy, bucket, &stored.policy_keys, keys);
         for stale_name in stale_names {
             omit(format!("the principal {stale_name} is omitted from the policy, because that key no longer exists"));
         }
         text
     });
-    table.set("policy", policy).set("cors", documents.cors.clone());
-    table.set("website", documents.website.clone());
-    // Applying the rules would resume them.
-    table.set("lifecycle", documents.lifecycle.clone().filter(|_| !stored.lifecycle_paused));
     if stored.lifecycle_paused {
         omit("the lifecycle rules are omitted, because they are paused after a forced layout".to_owned());
     }
@@ -94,33 +65,55 @@ pub(super) async fn add(
     if !settings.is_empty() {
         omit(format!("`trellis mirror` copies these settings, which are omitted: {}", settings.join(", ")));
     }
-    description.add(table);
-    Ok(())
+
+    let Quota { objects, bytes } = bucket.quota;
+    let BucketVersioning { versioning, object_lock } = report.versioning;
+    let addressing = bucket.content_addressing;
+    // A content-addressed bucket has no versioning to declare.
+    let object_lock = object_lock.filter(|_| addressing.is_none());
+    let retention = object_lock.and_then(|lock| lock.default_retention);
+    let blocks = |setting: &str| configuration.public_access_block.iter().any(|name| name == setting);
+    // Without a code, the bucket has full copies, and another cluster would reject the setting.
+    let is_coded = listed.redundancy == BucketRedundancy::Coded && report.erasure_code.is_some();
+    let has_read_modes = bucket.consistency != Consistency::initial(addressing.is_some());
+    Ok(Some(DeclaredBucket {
+        name: name.clone(),
+        owner: owner.clone(),
+        read: Some(readers),
+        write: Some(writers),
+        public: bucket.public_through.contains(&PublicThrough::Permission).then_some(true),
+        // Even an absent block is stated, because a new bucket would otherwise get the default one.
+        block_public_access: Some(PublicAccessBlock::from_fn(blocks)),
+        quota: (bucket.quota != Quota::default()).then_some(DeclaredQuota { objects, bytes }),
+        aliases: bucket.aliases.clone(),
+        versioning: addressing.is_none().then_some(versioning == Some(VersioningStatus::Enabled)),
+        object_lock: object_lock.is_some().then_some(true),
+        default_retention: retention.map(declare_retention),
+        content_addressed: addressing.is_some().then_some(true),
+        allow_delete: addressing.map(|addressing| addressing.allow_delete),
+        consistency: has_read_modes.then(|| declare_consistency(bucket.consistency)),
+        redundancy: is_coded.then_some(BucketRedundancy::Coded),
+        policy: policy.map(DocumentSource::Text),
+        cors: cors.map(DocumentSource::Text),
+        // Applying the rules would resume them.
+        lifecycle: lifecycle.filter(|_| !stored.lifecycle_paused).map(DocumentSource::Text),
+        website: website.map(DocumentSource::Text),
+    }))
 }
 
-fn set_versioning(table: &mut Table, bucket: &BucketSummary, state: BucketVersioning) {
-    if let Some(addressing) = bucket.content_addressing {
-        table.set("content_addressed", true).set("allow_delete", addressing.allow_delete);
-        return;
-    }
-    table.set("versioning", state.versioning == Some(VersioningStatus::Enabled));
-    if let Some(lock) = state.object_lock {
-        table.set("object_lock", true).set("default_retention", json!(lock.default_retention));
-    }
+fn declare_retention(DefaultRetention { mode, days, years }: DefaultRetention) -> DeclaredRetention {
+    DeclaredRetention { mode: Some(mode), days, years }
 }
 
-fn consistency(modes: &Consistency) -> Value {
-    let offline = match modes.offline_s {
-        0 => "none".to_owned(),
-        seconds => format!("{seconds}s"),
-    };
-    json!({
-        "mode": modes.mode,
-        "per_request": modes.per_request,
-        "max_stale": format!("{}s", modes.max_stale_s),
-        "offline": offline,
-        "offline_signed": modes.offline_signed,
-    })
+fn declare_consistency(modes: Consistency) -> DeclaredConsistency {
+    let Consistency { mode, per_request, max_stale_s, offline_s, offline_signed } = modes;
+    DeclaredConsistency {
+        mode: Some(mode),
+        per_request,
+        max_stale: Some(max_stale_s),
+        offline: Some(offline_s),
+        offline_signed,
+    }
 }
 
 /// The names of the configured settings that `trellis apply` cannot declare.

@@ -1,18 +1,17 @@
 //! Describes a running cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
-use serde_json::json;
-use trellis_admin::layout::{LayoutReport, Role};
+use trellis_admin::layout::{CodeChoice, LayoutReport, Role, RoleReport};
 use trellis_admin::notify::DestinationReport;
-use trellis_admin::{
-    BandwidthReport, BucketSummary, Client, ClientError, ExportedCredentials, ListedBucket, Status, TokenSummary,
-};
-use trellis_store::{KeyReport, KeySummary, SecretSummary};
+use trellis_admin::{BandwidthReport, BucketSummary, Client, ClientError, ExportedCredentials, TokenSummary, routes};
+use trellis_store::{KeyReport, KeySummary};
 
-use super::description::{Description, Table};
+use super::description::Description;
 use super::{bucket, identity};
 use crate::backup::is_temporary_key;
+use crate::declared::{DeclaredEncryptionKey, DeclaredLayout, DeclaredNode, DeclaredState};
 
 /// The encryption key that every cluster has.
 const DEFAULT_ENCRYPTION_KEY: &str = "default";
@@ -26,10 +25,9 @@ pub(super) async fn describe(
     with_layout: bool,
 ) -> Result<Description, ClientError> {
     let mut description = Description::default();
-    let mut keys: Vec<KeyReport> = node.get("/v1/export/keys").await?;
-    let mut listed: Vec<ListedBucket> = node.get("/v1/buckets").await?;
-    let secrets: Option<ExportedCredentials> =
-        if with_secrets { Some(node.post("/v1/export/secrets", &()).await?) } else { None };
+    let mut keys = node.send(routes::ExportKeys).await?;
+    let mut listed = node.send(routes::ListBuckets).await?;
+    let secrets = if with_secrets { Some(node.send(routes::ExportSecrets).await?) } else { None };
     keys.retain(|report| !is_temporary_key(&report.key.id));
     keys.sort_by(|a, b| (&a.key.name, &a.key.id).cmp(&(&b.key.name, &b.key.id)));
     listed.sort_by(|a, b| a.summary.name.cmp(&b.summary.name));
@@ -48,27 +46,42 @@ pub(super) async fn describe(
     let reference = |report: &KeyReport| if report.role { report.key.name.clone() } else { report.key.id.clone() };
     let references: References = keys.iter().map(|report| (report.key.id.clone(), reference(report))).collect();
 
-    identity::add_policies_and_groups(node, &mut description).await?;
-    identity::add_providers(node, secrets.as_ref(), &mut description).await?;
-    identity::add_roles(node, &keys, &mut description).await?;
+    let policies = node.send(routes::ListPolicies).await?;
+    let groups = node.send(routes::ListGroups).await?;
+    let mut providers = Vec::new();
+    for provider in node.send(routes::ListProviders).await? {
+        providers.push(identity::declare_provider(provider, secrets.as_ref(), &mut description));
+    }
+    let roles = identity::declare_roles(node, &keys, &mut description).await?;
+    let mut declared_keys = Vec::new();
     for report in keys.iter().filter(|report| !report.role) {
-        let secret = secrets.as_ref().and_then(|secrets| secret_of(&report.key.id, secrets, &mut description));
-        let mut table = key_table(report, secret, &buckets);
-        identity::set_attachments(node, &report.key.id, &mut table).await?;
-        description.add(table);
+        let secret_file = secrets.as_ref().and_then(|secrets| add_secret(&report.key.id, secrets, &mut description));
+        let home = home_bucket(&report.key, &buckets).map(|bucket| bucket.name.as_str());
+        declared_keys.push(identity::declare_key(node, report, home, secret_file).await?);
     }
-    let encryption_keys: Vec<SecretSummary> = node.get("/v1/secrets").await?;
-    for key in encryption_keys.iter().filter(|key| key.name != DEFAULT_ENCRYPTION_KEY) {
-        let mut table = Table::new("[[encryption_key]]");
-        table.set("name", key.name.as_str());
-        description.add(table);
-    }
+    let mut encryption_keys = node.send(routes::ListEncryptionKeys).await?;
+    encryption_keys.retain(|key| key.name != DEFAULT_ENCRYPTION_KEY);
+    let mut declared_buckets = Vec::new();
     for entry in &listed {
-        bucket::add(node, entry, &keys, &references, &mut description).await?;
+        declared_buckets.extend(bucket::declare(node, entry, &keys, &references, &mut description).await?);
     }
-    if with_layout {
-        add_layout(&node.get("/v1/layout").await?, &mut description);
-    }
+    let (layout, nodes) = if with_layout {
+        declare_layout(&node.send(routes::GetLayout).await?)
+    } else {
+        (DeclaredLayout::default(), Vec::new())
+    };
+    description.add_state(&DeclaredState {
+        identify_keys_by_id: true,
+        encryption_key: encryption_keys.into_iter().map(|key| DeclaredEncryptionKey { name: key.name }).collect(),
+        policy: policies.iter().map(|policy| identity::declare_policy(&policy.name, &policy.document)).collect(),
+        group: groups.into_iter().map(identity::declare_group).collect(),
+        key: declared_keys,
+        provider: providers,
+        role: roles,
+        bucket: declared_buckets,
+        layout,
+        node: nodes,
+    });
     list_cluster_omissions(node, &mut description).await?;
     Ok(description)
 }
@@ -85,8 +98,9 @@ fn home_bucket<'b>(key: &KeySummary, buckets: &'b [BucketSummary]) -> Option<&'b
     buckets.iter().find(|bucket| key.is_for_bucket(&bucket.id))
 }
 
-fn secret_of<'s>(id: &str, secrets: &'s ExportedCredentials, description: &mut Description) -> Option<&'s str> {
-    let secret = secrets.keys.get(id).map(String::as_str);
+/// Adds the secret of a key, and returns the name of its file.
+fn add_secret(id: &str, secrets: &ExportedCredentials, description: &mut Description) -> Option<PathBuf> {
+    let secret = secrets.keys.get(id);
     if secret.is_none() {
         let cause = if secrets.exposed_keys.iter().any(|exposed| exposed == id) {
             "a revoked node may know it; rotate the key, and export again"
@@ -95,65 +109,53 @@ fn secret_of<'s>(id: &str, secrets: &'s ExportedCredentials, description: &mut D
         };
         description.omit(format!("the secret of key {id} is omitted, because {cause}"));
     }
-    secret
+    secret.map(|secret| description.add_secret(id, secret))
 }
 
-fn key_table(report: &KeyReport, secret: Option<&str>, buckets: &[BucketSummary]) -> Table {
-    let key = &report.key;
-    let home = home_bucket(&report.key, buckets);
-    // The name of a key whose bucket was deleted must not become a global name that policies refer to.
-    let name = key.qualified_name.as_ref().filter(|_| home.is_none()).unwrap_or(&key.name);
-    let mut table = Table::key(name, &key.id, secret);
-    table.set("bucket", home.map(|bucket| bucket.name.as_str()));
-    if key.parent.is_none() {
-        table.set("independent", home.map(|_| true));
-        table.set("create_buckets", key.creates_buckets).set("operator", key.operator);
-    }
-    identity::set_state(report, &mut table);
-    table
-}
-
-fn add_layout(layout: &LayoutReport, description: &mut Description) {
-    let mut table = Table::new("[layout]");
-    // Declaring a factor that is only limited by the number of nodes would keep it from growing.
-    if layout.replication_factor >= layout.desired_replication_factor {
-        table.set("replication_factor", layout.replication_factor);
-    }
-    table.set("zone_redundancy", json!(layout.zone_redundancy));
-    table.set("erasure_code", json!(layout.coding.erasure_code));
-    description.add(table);
-    for member in &layout.roles {
-        let mut table = Table::new("[[node]]");
-        table.set("name", member.id.as_str()).set("zone", member.zone.as_str());
-        match member.role {
-            Role::Storage { .. } if layout.coding.witness.as_ref() == Some(&member.id) => table.set("witness", true),
-            Role::Storage { capacity_bytes } | Role::Absent { capacity_bytes } => {
-                table.set("capacity", format!("{capacity_bytes}B"))
-            }
-            Role::Gateway => table.set("gateway", true),
-        };
-        table.set("tags", member.tags.clone());
-        description.add(table);
-    }
+fn declare_layout(layout: &LayoutReport) -> (DeclaredLayout, Vec<DeclaredNode>) {
+    let settings = DeclaredLayout {
+        // Declaring a factor that is only limited by the number of nodes would keep it from growing.
+        replication_factor: Some(layout.replication_factor)
+            .filter(|factor| *factor >= layout.desired_replication_factor),
+        zone_redundancy: Some(layout.zone_redundancy),
+        erasure_code: layout.coding.erasure_code.map(|code| CodeChoice(Some(code))),
+        allow_zone_loss: false,
+    };
+    let declare_node = |member: &RoleReport| {
+        let is_witness =
+            matches!(member.role, Role::Storage { .. }) && layout.coding.witness.as_ref() == Some(&member.id);
+        DeclaredNode {
+            name: member.id.clone(),
+            zone: Some(member.zone.clone()),
+            capacity: match member.role {
+                Role::Storage { capacity_bytes } | Role::Absent { capacity_bytes } => {
+                    (!is_witness).then_some(capacity_bytes)
+                }
+                Role::Gateway => None,
+            },
+            gateway: member.role == Role::Gateway,
+            witness: is_witness.then_some(true),
+            tags: Some(member.tags.clone()),
+        }
+    };
+    (settings, layout.roles.iter().map(declare_node).collect())
 }
 
 /// Lists the state of the cluster that `trellis apply` cannot declare.
 async fn list_cluster_omissions(node: &mut Client, description: &mut Description) -> Result<(), ClientError> {
-    let tokens: Vec<TokenSummary> = node.get("/v1/tokens").await?;
-    for TokenSummary { name, .. } in tokens {
+    for TokenSummary { name, .. } in node.send(routes::ListTokens).await? {
         description.omit(format!("token {name} is omitted; use `trellis token create` in another cluster"));
     }
-    let destinations: Vec<DestinationReport> = node.get("/v1/notifications").await?;
-    for DestinationReport { name, .. } in destinations {
+    for DestinationReport { name, .. } in node.send(routes::ListDestinations).await? {
         description.omit(format!(
             "the notification destination {name} is omitted; use `trellis notify add` in another cluster"
         ));
     }
-    let BandwidthReport { limits, .. } = node.get("/v1/bandwidth").await?;
+    let BandwidthReport { limits, .. } = node.send(routes::GetBandwidth).await?;
     if limits.default.is_some() || !limits.zones.is_empty() {
         description.omit("the limits on background traffic are omitted; see `trellis bandwidth show`");
     }
-    let status: Status = node.get("/v1/status/brief").await?;
+    let status = node.send(routes::GetBriefStatus).await?;
     if status.healing.is_some_and(|healing| healing.after_s.is_some()) {
         description.omit("the period of automatic re-replication is omitted; see `trellis status`");
     }

@@ -8,37 +8,85 @@ use std::path::{Path, PathBuf};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::Value;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use trellis_env::secret_file;
 
+use crate::declared::{
+    DeclaredBucket, DeclaredEncryptionKey, DeclaredGroup, DeclaredKey, DeclaredLayout, DeclaredNode, DeclaredPolicy,
+    DeclaredProvider, DeclaredRole, DeclaredState,
+};
 use crate::terminal::output::{counted, quoted};
 
 /// The first line of every generated file. Only a file that starts with it is replaced.
 const HEADER: &str = "# Generated for `trellis apply`.";
 const DIRECTORY_MODE: u32 = 0o700;
 const FILE_NAME_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
-/// The end of the year 9999, the latest time that RFC 3339 can express.
-const TIME_MAX_MS: u64 = 253_402_300_799_999;
 
 /// The tables of a file, in order.
 #[derive(Default)]
 pub(super) struct Description {
     tables: Vec<Table>,
+    /// The name and the content of each secret's file.
+    secrets: Vec<(String, String)>,
     omissions: Vec<String>,
 }
 
 /// A table such as `[[key]]`.
-pub(super) struct Table {
+struct Table {
     header: &'static str,
     fields: Vec<(String, Value)>,
-    secrets: Vec<SecretField>,
 }
 
-struct SecretField {
-    field: &'static str,
-    file_name: String,
-    value: String,
+/// A declaration that is written as one table.
+pub(super) trait Section: Serialize {
+    const HEADER: &str;
+    /// The fields that are written first, so that the exports of different releases can be compared. All others follow in
+    /// alphabetical order, so a new field needs no entry. The files of secrets come last.
+    const ORDER: &str = "name";
+}
+
+impl Section for DeclaredPolicy {
+    const HEADER: &str = "[[policy]]";
+}
+
+impl Section for DeclaredGroup {
+    const HEADER: &str = "[[group]]";
+}
+
+impl Section for DeclaredProvider {
+    const HEADER: &str = "[[provider]]";
+    const ORDER: &str = "name client_secret_file";
+}
+
+impl Section for DeclaredRole {
+    const HEADER: &str = "[[role]]";
+    const ORDER: &str =
+        "name id trust_policy max_duration_s create_buckets operator rate expires disabled policies groups inline";
+}
+
+impl Section for DeclaredKey {
+    const HEADER: &str = "[[key]]";
+    const ORDER: &str = "name id generate_secret bucket independent create_buckets operator rate expires disabled \
+                         policies groups inline";
+}
+
+impl Section for DeclaredEncryptionKey {
+    const HEADER: &str = "[[encryption_key]]";
+}
+
+impl Section for DeclaredBucket {
+    const HEADER: &str = "[[bucket]]";
+    const ORDER: &str = "name owner read write public block_public_access aliases quota content_addressed allow_delete \
+                         versioning object_lock default_retention redundancy consistency policy cors website";
+}
+
+impl Section for DeclaredLayout {
+    const HEADER: &str = "[layout]";
+    const ORDER: &str = "replication_factor zone_redundancy";
+}
+
+impl Section for DeclaredNode {
+    const HEADER: &str = "[[node]]";
+    const ORDER: &str = "name zone witness";
 }
 
 /// What was written.
@@ -52,44 +100,57 @@ pub(super) struct Summary {
     omissions: Vec<String>,
 }
 
-impl Table {
-    pub(super) fn new(header: &'static str) -> Table {
-        Table { header, fields: Vec::new(), secrets: Vec::new() }
-    }
-
-    /// Adds a field, unless its value is null.
-    pub(super) fn set(&mut self, field: &str, value: impl Into<Value>) -> &mut Table {
-        let value = value.into();
-        if !value.is_null() {
-            self.fields.push((field.to_owned(), value));
-        }
-        self
-    }
-
-    /// Adds a field that names a file with the secret. `name` must be unique in the description.
-    pub(super) fn set_secret(&mut self, field: &'static str, name: &str, value: &str) {
-        self.secrets.push(SecretField {
-            field,
-            file_name: utf8_percent_encode(name, FILE_NAME_ESCAPES).to_string(),
-            value: value.to_owned(),
-        });
-    }
-
-    /// A `[[key]]` with this secret. Without one, `trellis apply` generates a secret when it creates the key.
-    pub(super) fn key(name: &str, id: &str, secret: Option<&str>) -> Table {
-        let mut table = Table::new("[[key]]");
-        table.set("name", name).set("id", id);
-        match secret {
-            Some(secret) => table.set_secret("secret_file", id, secret),
-            None => _ = table.set("generate_secret", true),
-        }
-        table
-    }
-}
-
 impl Description {
-    pub(super) fn add(&mut self, table: Table) {
-        self.tables.push(table);
+    /// Adds a table for each declaration.
+    pub(super) fn add_state(&mut self, state: &DeclaredState) {
+        let DeclaredState {
+            identify_keys_by_id,
+            encryption_key,
+            policy,
+            group,
+            key,
+            provider,
+            role,
+            bucket,
+            layout,
+            node,
+        } = state;
+        assert!(identify_keys_by_id, "every generated file has this setting");
+        policy.iter().for_each(|policy| self.add(policy));
+        group.iter().for_each(|group| self.add(group));
+        provider.iter().for_each(|provider| self.add(provider));
+        role.iter().for_each(|role| self.add(role));
+        key.iter().for_each(|key| self.add(key));
+        encryption_key.iter().for_each(|key| self.add(key));
+        bucket.iter().for_each(|bucket| self.add(bucket));
+        if *layout != DeclaredLayout::default() {
+            self.add(layout);
+        }
+        node.iter().for_each(|node| self.add(node));
+    }
+
+    pub(super) fn add<S: Section>(&mut self, declaration: &S) {
+        self.add_in_order(declaration, S::ORDER);
+    }
+
+    /// Adds a table with `order` in place of [`Section::ORDER`].
+    pub(super) fn add_in_order<S: Section>(&mut self, declaration: &S, order: &str) {
+        let Ok(Value::Object(fields)) = serde_json::to_value(declaration) else {
+            panic!("a declaration is a struct, and its paths are ASCII");
+        };
+        let mut fields: Vec<(String, Value)> = fields.into_iter().filter(|(_, value)| !value.is_null()).collect();
+        fields.sort_by_cached_key(|(field, _)| {
+            let position = order.split(' ').position(|name| name == field);
+            (names_secret(field), position.unwrap_or(usize::MAX), field.clone())
+        });
+        self.tables.push(Table { header: S::HEADER, fields });
+    }
+
+    /// Adds a file with a secret, and returns the value for the field that names it. `name` must be unique in the description.
+    pub(super) fn add_secret(&mut self, name: &str, secret: &str) -> PathBuf {
+        let file_name = utf8_percent_encode(name, FILE_NAME_ESCAPES).to_string();
+        self.secrets.push((file_name.clone(), secret.to_owned()));
+        file_name.into()
     }
 
     /// Records something that the file does not reproduce.
@@ -109,10 +170,12 @@ impl Description {
         lines.extend(["", "identify_keys_by_id = true"].map(str::to_owned));
         for table in &self.tables {
             lines.extend([String::new(), table.header.to_owned()]);
-            let fields = table.fields.iter();
-            lines.extend(fields.map(|(field, value)| format!("{field} = {}", toml_value(value))));
-            for SecretField { field, file_name, .. } in &table.secrets {
-                lines.push(format!("{field} = {}", toml_string(&format!("{directory}/{file_name}"))));
+            for (field, value) in &table.fields {
+                let value = match value.as_str() {
+                    Some(file_name) if names_secret(field) => toml_string(&format!("{directory}/{file_name}")),
+                    Some(_) | None => toml_value(value),
+                };
+                lines.push(format!("{field} = {value}"));
             }
         }
         lines.join("\n") + "\n"
@@ -120,8 +183,7 @@ impl Description {
 
     /// The path and the content of each secret's file.
     pub(super) fn secret_files(&self, directory: &str) -> impl Iterator<Item = (String, String)> {
-        let secrets = self.tables.iter().flat_map(|table| &table.secrets);
-        secrets.map(move |secret| (format!("{directory}/{}", secret.file_name), secret.value.clone()))
+        self.secrets.iter().map(move |(file_name, secret)| (format!("{directory}/{file_name}"), secret.clone()))
     }
 
     /// Writes the secrets and then the file. Only their owner can read them.
@@ -132,24 +194,23 @@ impl Description {
             return Err(format!("cannot write {}; choose a name like cluster.toml", quoted(file)));
         };
         check_replaceable(file)?;
-        let secrets: Vec<&SecretField> = self.tables.iter().flat_map(|table| &table.secrets).collect();
-        if !secrets.is_empty() {
+        if !self.secrets.is_empty() {
             create_private_directory(&directory)
                 .map_err(|error| format!("cannot create the directory {}: {error}", quoted(&directory)))?;
         }
         let write =
             |path: &Path, text: &str| secret_file::write(path, text.as_bytes()).map_err(|error| error.to_string());
-        for secret in &secrets {
-            write(&directory.join(&secret.file_name), &format!("{}\n", secret.value))?;
+        for (file_name, secret) in &self.secrets {
+            write(&directory.join(file_name), &format!("{secret}\n"))?;
         }
         write(file, &self.render(directory_name))?;
         let count = |header: &str| self.tables.iter().filter(|table| table.header == header).count() as u64;
         Ok(Summary {
             file: file.to_owned(),
-            keys: count("[[key]]"),
-            buckets: count("[[bucket]]"),
-            policies: count("[[policy]]"),
-            secrets: (!secrets.is_empty()).then(|| directory.clone()),
+            keys: count(DeclaredKey::HEADER),
+            buckets: count(DeclaredBucket::HEADER),
+            policies: count(DeclaredPolicy::HEADER),
+            secrets: (!self.secrets.is_empty()).then(|| directory.clone()),
             omissions: self.omissions.clone(),
         })
     }
@@ -188,10 +249,9 @@ fn create_private_directory(path: &Path) -> std::io::Result<()> {
     std::fs::set_permissions(path, Permissions::from_mode(DIRECTORY_MODE))
 }
 
-/// Formats milliseconds since the Unix epoch as the value of `expires`.
-pub(super) fn format_time(unix_ms: u64) -> String {
-    let time = OffsetDateTime::UNIX_EPOCH + std::time::Duration::from_millis(unix_ms.min(TIME_MAX_MS));
-    time.format(&Rfc3339).expect("the year has four digits")
+/// Whether a field has the name of a secret's file. A generated file refers to no other files.
+fn names_secret(field: &str) -> bool {
+    field.ends_with("_file")
 }
 
 /// Formats a JSON value as TOML on one line, apart from multi-line strings. Null fields are omitted.
@@ -241,15 +301,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::transfer::identity::imported_key;
+
+    impl Section for Value {
+        const HEADER: &str = "[layout]";
+    }
 
     #[test]
     fn any_text_survives_as_a_value_a_field_name_and_a_comment() {
         for text in ["", "a\"b", "\"'''", "\"'", "'\"", "\n\"", "\"\r\n", "\\\"\t", "\u{7f}\u{0}ü", "a\n[[key]]"] {
             let mut description = Description::default();
-            let mut table = Table::new("[layout]");
             let value = json!({ text: [text, 1, true, {}] });
-            table.set("value", value.clone()).set("absent", Value::Null);
-            description.add(table);
+            description.add(&json!({ "value": value, "absent": null }));
             description.omit(text);
             assert_eq!(description.parsed()["layout"], json!({ "value": value }));
             assert!(description.parsed()["key"].is_null());
@@ -257,10 +320,19 @@ mod tests {
     }
 
     #[test]
+    fn field_that_the_order_omits_is_still_written() {
+        let mut description = Description::default();
+        description.add(&json!({ "a_file": "f", "b": 1, "c": 2, "name": "n" }));
+        let text = description.render("dir");
+        assert!(text.ends_with("[layout]\nname = \"n\"\nb = 1\nc = 2\na_file = \"dir/f\"\n"), "{text}");
+    }
+
+    #[test]
     fn secrets_are_private_and_only_generated_files_are_replaced() {
         let home = tempfile::tempdir().unwrap();
         let mut description = Description::default();
-        description.add(Table::key("app", "..a", Some("hidden")));
+        let key = imported_key("app", "..a", "hidden secret", &mut description);
+        description.add(&key);
         let path = |name: &str| home.path().join(name);
         let mode = |name: &str| path(name).metadata().unwrap().permissions().mode() & 0o777;
         for _ in 0..2 {

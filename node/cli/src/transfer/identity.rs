@@ -1,95 +1,190 @@
-//! Describes the policies, groups, roles and identity providers of a running cluster.
+//! Describes access keys, policies, groups, roles and identity providers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
-use serde_json::{Value, json};
-use trellis_admin::{Client, ClientError, ExportedCredentials, GroupReport, PolicyReport};
-use trellis_identity::Role;
+use serde_json::Value;
+use trellis_admin::{Client, ClientError, ExportedCredentials, GroupReport, check_key_secret, routes};
+use trellis_identity::{ProviderReport, ProviderSettings, Role};
+use trellis_s3api::bucket::Rate;
 use trellis_store::KeyReport;
 use trellis_store::access::identity::Attachments;
 
-use super::description::{Description, Table, format_time};
-use crate::credentials::key::url_encode;
+use super::description::Description;
+use crate::declared::{
+    DeclaredExpiry, DeclaredGroup, DeclaredKey, DeclaredPolicy, DeclaredProvider, DeclaredRate, DeclaredRole,
+    DocumentSource,
+};
 
 const TRUST_NOBODY: &str = r#"{"Statement":{"Effect":"Deny","Principal":{"AWS":"*"},"Action":"sts:AssumeRole"}}"#;
 
-pub(super) fn policy_table(name: &str, document: &str) -> Table {
-    let mut table = Table::new("[[policy]]");
-    table.set("name", name).set("document", document);
-    table
+pub(super) fn declare_policy(name: &str, document: &str) -> DeclaredPolicy {
+    DeclaredPolicy { name: name.to_owned(), document: DocumentSource::Text(document.to_owned()) }
 }
 
-pub(super) async fn add_policies_and_groups(
-    node: &mut Client,
-    description: &mut Description,
-) -> Result<(), ClientError> {
-    for policy in node.get::<Vec<PolicyReport>>("/v1/policies").await? {
-        description.add(policy_table(&policy.name, &policy.document));
-    }
-    for group in node.get::<Vec<GroupReport>>("/v1/groups").await? {
-        let mut table = Table::new("[[group]]");
-        table.set("name", group.name).set("policies", group.policies);
-        description.add(table);
-    }
-    Ok(())
+pub(super) fn declare_group(group: GroupReport) -> DeclaredGroup {
+    DeclaredGroup { name: group.name, policies: Some(group.policies) }
 }
 
-pub(super) async fn add_providers(
-    node: &mut Client,
+pub(super) fn declare_provider(
+    provider: ProviderReport,
     secrets: Option<&ExportedCredentials>,
     description: &mut Description,
-) -> Result<(), ClientError> {
-    for provider in node.get::<Vec<Value>>("/v1/providers").await? {
-        let name = provider["name"].as_str().unwrap_or_default();
-        let mut table = Table::new("[[provider]]");
-        table.set("name", name);
-        // The file has the settings under the same names.
-        for (field, value) in provider["settings"].as_object().into_iter().flatten() {
-            match field.as_str() {
-                "keys" => table.set(field, value.to_string()),
-                _ => table.set(field, value.clone()),
-            };
+) -> DeclaredProvider {
+    let name = &provider.name;
+    let mut secret_file = |kind: &str, has_secret: bool, values: Option<&BTreeMap<String, String>>| {
+        let secret = values.and_then(|values| values.get(name));
+        if secret.is_none() && has_secret {
+            description.omit(format!("provider {name}: `{kind}_file` is omitted; export with --secrets, or add it"));
         }
-        for (field, kind, values) in [
-            ("client_secret_file", "client_secret", secrets.map(|secrets| &secrets.client_secrets)),
-            ("bearer_token_file", "bearer_token", secrets.map(|secrets| &secrets.bearer_tokens)),
-        ] {
-            match values.and_then(|values| values.get(name)) {
-                // The ID of a key has no space, so this name is unique.
-                Some(secret) => table.set_secret(field, &format!("{name} {kind}"), secret),
-                None if provider[format!("has_{kind}")] == true => {
-                    description
-                        .omit(format!("provider {name}: `{field}` is omitted; export with --secrets, or add it"));
-                }
-                None => {}
-            }
-        }
-        description.add(table);
+        // The ID of a key has no space, so this name is unique.
+        secret.map(|secret| description.add_secret(&format!("{name} {kind}"), secret))
+    };
+    let ProviderSettings {
+        issuer,
+        audiences,
+        ca,
+        keys,
+        keys_url,
+        claims,
+        groups_claim,
+        groups,
+        roles,
+        default_role,
+        client_id,
+        redirect_uris,
+        scopes,
+    } = provider.settings;
+    DeclaredProvider {
+        name: name.clone(),
+        issuer,
+        audiences: Some(audiences),
+        ca,
+        ca_file: None,
+        keys: keys.map(|keys| keys.to_string()),
+        keys_file: None,
+        keys_url,
+        claims: Some(claims),
+        groups_claim,
+        groups: Some(groups),
+        roles: (!roles.is_empty()).then_some(roles),
+        default_role,
+        client_id,
+        redirect_uris: Some(redirect_uris),
+        scopes: Some(scopes),
+        client_secret_file: secret_file(
+            "client_secret",
+            provider.has_client_secret,
+            secrets.map(|all| &all.client_secrets),
+        ),
+        bearer_token_file: secret_file(
+            "bearer_token",
+            provider.has_bearer_token,
+            secrets.map(|all| &all.bearer_tokens),
+        ),
     }
-    Ok(())
 }
 
-pub(super) async fn add_roles(
+/// A key of this cluster. `home` is the bucket in whose namespace its name is. Without a secret, `trellis apply` generates one
+/// when it creates the key.
+pub(super) async fn declare_key(
+    node: &mut Client,
+    report: &KeyReport,
+    home: Option<&str>,
+    secret_file: Option<PathBuf>,
+) -> Result<DeclaredKey, ClientError> {
+    let key = &report.key;
+    let Attachments { policies, groups, inline, inherits_from, limit } =
+        node.send(routes::GetKeyPolicies { key: &key.id }).await?;
+    let Rate { requests, bytes } = key.rate;
+    let is_independent = key.parent.is_none();
+    Ok(DeclaredKey {
+        is_role: false,
+        role_id: None,
+        // The name of a key whose bucket was deleted must not become a global name that policies refer to.
+        name: key.qualified_name.as_ref().filter(|_| home.is_none()).unwrap_or(&key.name).clone(),
+        stored_name: None,
+        id: Some(key.id.clone()),
+        generate_secret: secret_file.is_none(),
+        secret_file,
+        bucket: home.map(str::to_owned),
+        independent: is_independent && home.is_some(),
+        expires: key.ends_ms.map(DeclaredExpiry::at),
+        rate: (!key.rate.is_unset()).then_some(DeclaredRate { requests, bytes }),
+        disabled: report.disabled.then_some(true),
+        create_buckets: is_independent.then_some(key.creates_buckets),
+        operator: is_independent.then_some(key.operator),
+        // Empty lists are included, so that a later export also detaches policies.
+        policies: Some(policies.into_iter().collect()),
+        groups: Some(groups.into_iter().collect()),
+        inline: Some(inline.into_iter().map(|(name, text)| (name, DocumentSource::Text(text))).collect()),
+        inherits_from,
+        limit: limit.map(DocumentSource::Text),
+    })
+}
+
+/// A key of another store, as yet without permissions. It gets a new secret if Trellis does not accept this one.
+pub(super) fn imported_key(name: &str, id: &str, secret: &str, description: &mut Description) -> DeclaredKey {
+    let secret_file = match check_key_secret(secret) {
+        Ok(_) => Some(description.add_secret(id, secret)),
+        Err(problem) => {
+            description.omit(format!("key {id} gets a new secret: {problem}"));
+            None
+        }
+    };
+    DeclaredKey {
+        is_role: false,
+        role_id: None,
+        name: name.to_owned(),
+        stored_name: None,
+        id: Some(id.to_owned()),
+        generate_secret: secret_file.is_none(),
+        secret_file,
+        bucket: None,
+        independent: false,
+        expires: None,
+        rate: None,
+        disabled: None,
+        create_buckets: Some(false),
+        operator: Some(false),
+        policies: None,
+        groups: None,
+        inline: None,
+        inherits_from: None,
+        limit: None,
+    }
+}
+
+pub(super) async fn declare_roles(
     node: &mut Client,
     keys: &[KeyReport],
     description: &mut Description,
-) -> Result<(), ClientError> {
-    let roles: Vec<Role> = node.get("/v1/roles").await?;
+) -> Result<Vec<DeclaredRole>, ClientError> {
+    let roles = node.send(routes::ListRoles).await?;
+    let mut declared = Vec::new();
     for report in keys {
         let Some(role) = roles.iter().find(|role| role.id == report.key.id) else {
             continue;
         };
-        let mut table = Table::new("[[role]]");
-        table.set("name", report.key.name.as_str());
-        table.set("id", role.id.as_str());
-        table.set("trust_policy", trust_policy(role, keys, description));
-        table.set("max_duration_s", role.max_duration_s);
-        table.set("create_buckets", report.key.creates_buckets).set("operator", report.key.operator);
-        set_state(report, &mut table);
-        set_attachments(node, &report.key.id, &mut table).await?;
-        description.add(table);
+        // A role is an access key that has no bucket and no parent, and that the store never lets inherit.
+        let key = declare_key(node, report, None, None).await?;
+        declared.push(DeclaredRole {
+            name: key.name,
+            id: key.id,
+            trust_policy: DocumentSource::Text(trust_policy(role, keys, description)),
+            max_duration_s: Some(role.max_duration_s),
+            create_buckets: key.create_buckets,
+            operator: key.operator,
+            policies: key.policies,
+            groups: key.groups,
+            inline: key.inline,
+            limit: key.limit,
+            expires: key.expires,
+            rate: key.rate,
+            disabled: key.disabled,
+        });
     }
-    Ok(())
+    Ok(declared)
 }
 
 /// The trust policy without the keys that were deleted since it was set.
@@ -117,23 +212,4 @@ pub(crate) fn without_principals(trust_policy: &str, names: &BTreeSet<String>) -
         return trust_policy.to_owned();
     }
     policy.map_or_else(|| TRUST_NOBODY.to_owned(), |policy| policy.to_string())
-}
-
-/// Adds the limits of a key or role.
-pub(super) fn set_state(report: &KeyReport, table: &mut Table) {
-    table.set("rate", (!report.key.rate.is_unset()).then(|| json!(report.key.rate)));
-    table.set("expires", report.key.ends_ms.map(format_time));
-    table.set("disabled", report.disabled.then_some(true));
-}
-
-/// Adds the policies of a key or role. Empty lists are included, so that a later export also detaches policies.
-pub(super) async fn set_attachments(node: &mut Client, id: &str, table: &mut Table) -> Result<(), ClientError> {
-    let attachments: Attachments = node.get(&format!("/v1/keys/{}/policies", url_encode(id))).await?;
-    table
-        .set("policies", json!(attachments.policies))
-        .set("groups", json!(attachments.groups))
-        .set("inline", json!(attachments.inline))
-        .set("inherits_from", attachments.inherits_from)
-        .set("limit", attachments.limit);
-    Ok(())
 }

@@ -10,11 +10,12 @@ use rawzip::{CompressionMethod, ZipArchive};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use trellis_admin::{check_key_id, check_key_secret};
+use trellis_admin::check_key_id;
 
-use super::description::{Description, Table};
-use super::identity::policy_table;
+use super::description::Description;
+use super::identity::{declare_policy, imported_key};
 use super::minio_policy::{self, ALLOW_ALL, DENY_ALL};
+use crate::declared::{DeclaredExpiry, DeclaredGroup, DeclaredKey, DocumentSource};
 
 /// The limit on the size of the archive, and on the total size of its files.
 const MAX_BYTES: usize = 64 << 20;
@@ -22,6 +23,8 @@ const MAX_BYTES: usize = 64 << 20;
 const ROOT_POLICY: &str = "minio-root";
 const POLICIES: &str = "policies.json";
 const USERS: &str = "users.json";
+/// The order of the fields of a service account, whose expiry follows the source of its permissions.
+const SERVICE_ACCOUNT_ORDER: &str = "name id generate_secret create_buckets operator disabled inherits_from policies";
 
 /// The files of an export, by name.
 type Files = BTreeMap<String, Vec<u8>>;
@@ -118,30 +121,20 @@ fn is_enabled(status: &str) -> bool {
     ["enabled", "on"].contains(&status)
 }
 
-/// The secret of a key, if Trellis accepts it.
-pub(super) fn usable_secret<'s>(id: &str, secret: &'s str, description: &mut Description) -> Option<&'s str> {
-    let problem = check_key_secret(secret).err();
-    if let Some(problem) = &problem {
-        description.omit(format!("key {id} gets a new secret: {problem}"));
-    }
-    problem.is_none().then_some(secret)
-}
-
 /// The name of a policy or group in Trellis, which cannot contain a slash.
 fn local_name(name: &str) -> String {
     name.replace('/', "%2F")
 }
 
-fn key_table(id: &str, secret: &str, is_active: bool, description: &mut Description) -> Option<Table> {
+fn declare_account(id: &str, secret: &str, is_active: bool, description: &mut Description) -> Option<DeclaredKey> {
     if let Err(problem) = check_key_id(id) {
         description.omit(format!("key {id} is omitted: {problem}"));
         return None;
     }
     // The name is the value of `${aws:username}`.
-    let mut table = Table::key(id, id, usable_secret(id, secret, description));
-    table.set("create_buckets", false).set("operator", false);
-    table.set("disabled", (!is_active).then_some(true));
-    Some(table)
+    let mut key = imported_key(id, id, secret, description);
+    key.disabled = (!is_active).then_some(true);
+    Some(key)
 }
 
 impl Mapping {
@@ -183,21 +176,19 @@ impl Export {
                     "group {name} is disabled, so its members are disabled, and its policies {names:?} are not attached"
                 ));
             }
-            let mut table = Table::new("[[group]]");
-            table.set("name", local_name(name)).set("policies", policies);
-            description.add(table);
+            description.add(&DeclaredGroup { name: local_name(name), policies: Some(policies) });
         }
         for (id, user) in &self.users {
             let is_member = |group: &Group| group.members.iter().flatten().any(|member| member == id);
             let groups = self.groups.iter().filter(|(_, group)| is_member(group));
             // MinIO denies everything to a member of a disabled group, regardless of the member's other policies.
             let is_active = is_enabled(&user.status) && groups.clone().all(|(_, group)| is_enabled(&group.status));
-            let Some(mut table) = key_table(id, &user.secret_key, is_active, &mut description) else {
+            let Some(mut key) = declare_account(id, &user.secret_key, is_active, &mut description) else {
                 continue;
             };
-            table.set("policies", attached(self.user_mappings.get(id)));
-            table.set("groups", groups.map(|(name, _)| local_name(name)).collect::<Vec<_>>());
-            description.add(table);
+            key.policies = Some(attached(self.user_mappings.get(id)));
+            key.groups = Some(groups.map(|(name, _)| local_name(name)).collect());
+            description.add(&key);
         }
         self.add_service_accounts(root_user, &mut description);
 
@@ -223,7 +214,7 @@ impl Export {
                 description.omit(format!("policy {name}: {loss}"));
             }
             if let Some(document) = conversion.document {
-                description.add(policy_table(&local_name(name), &document));
+                description.add(&declare_policy(&local_name(name), &document));
                 names.insert(name.as_str());
             }
         }
@@ -233,7 +224,7 @@ impl Export {
     fn add_service_accounts(&self, root_user: Option<&str>, description: &mut Description) {
         let is_of_root = |account: &ServiceAccount| Some(account.parent.as_str()) == root_user;
         if self.service_accounts.values().any(is_of_root) {
-            description.add(policy_table(ROOT_POLICY, ALLOW_ALL));
+            description.add(&declare_policy(ROOT_POLICY, ALLOW_ALL));
         }
         for (id, account) in &self.service_accounts {
             let parent = &account.parent;
@@ -245,19 +236,20 @@ impl Export {
                 ));
                 continue;
             }
-            let Some(mut table) = key_table(id, &account.secret_key, is_enabled(&account.status), description) else {
+            let Some(mut key) = declare_account(id, &account.secret_key, is_enabled(&account.status), description)
+            else {
                 continue;
             };
             if has_parent {
-                table.set("inherits_from", parent.as_str())
+                key.inherits_from = Some(parent.clone());
             } else {
-                table.set("policies", vec![ROOT_POLICY])
-            };
+                key.policies = Some(vec![ROOT_POLICY.to_owned()]);
+            }
             // MinIO writes the Unix epoch, or the zero time of Go, for an account that never expires.
             let is_set = |time: &&str| !time.starts_with("1970-01-01") && !time.starts_with("0001-");
-            table.set("expires", account.expiration.as_deref().filter(is_set).unwrap_or("never"));
-            table.set("limit", account.limit(id, description));
-            description.add(table);
+            key.expires = Some(DeclaredExpiry::imported(account.expiration.as_deref().filter(is_set)));
+            key.limit = account.limit(id, description).map(DocumentSource::Text);
+            description.add_in_order(&key, SERVICE_ACCOUNT_ORDER);
         }
     }
 }

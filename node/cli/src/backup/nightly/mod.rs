@@ -14,7 +14,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde::Serialize;
-use trellis_admin::BackupReport;
+use trellis_admin::{BackupReport, routes};
 use trellis_env::{Env, secret_file};
 use trellis_mirror::Options;
 use trellis_mirror::backup::{Address, Destination, InitReport, Key, Repository};
@@ -76,7 +76,7 @@ impl fmt::Display for Report {
 
 /// Sets up the backup. `given_key` is the value of `--key-file`, and `is_confirmed` that of `--yes`.
 pub(super) async fn set_up(address: &Address, given_key: Option<&Path>, is_confirmed: bool) -> Result<Report, Failure> {
-    let endpoints = local::connect().await?.get("/v1/endpoints").await?;
+    let endpoints = local::connect().await?.send(routes::GetEndpoints).await?;
     let data_dir = AdminArgs::default().data_dir()?;
     let user = User::owner_of(&data_dir.metadata()?);
     let address = &match address {
@@ -160,8 +160,7 @@ fn select_record(records: &Records, destination: &str) -> String {
 async fn register(records: &Records, name: &str, destination: &str) -> CliResult {
     if records.own().all(|record| record.name != name) {
         let run = records.new_run(destination, records.get(name).map(|record| record.max_age_s));
-        let route = format!("/v1/backups/{name}/start");
-        let _: BackupReport = local::connect().await?.post(&route, &run).await?;
+        local::connect().await?.call(routes::StartBackup { backup: name }, &run).await?;
     }
     Ok(())
 }

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use trellis_admin::{Client, Endpoints, KeySecret};
+use trellis_admin::{Client, Endpoints, KeySecret, routes};
 use trellis_mirror::Profile;
 use trellis_mirror::backup::Address;
-use trellis_store::KeySummary;
 
 use super::SOURCE;
 use crate::backup::keys;
@@ -135,11 +134,11 @@ impl Profiles {
         }
         // A key that merely has the right name could be anyone's, and must not get access to all buckets.
         let mut node = local::connect().await?;
-        let existing: Vec<KeySummary> = node.get("/v1/keys").await?;
+        let existing = keys::list_keys(&mut node).await?;
         let key = keys::create(&mut node, KEY_NAME).await?;
         if let Err(error) = self.add_source(&mut node, &key, endpoints, sections, user).await {
             // No file has its secret, so the key is of no use.
-            let _ = node.delete(&format!("/v1/keys/{}", key.id)).await;
+            let _ = node.send(routes::DeleteKey { key: &key.id }).await;
             return Err(error);
         }
         steps.push(format!("Created the read-only access key {}, and the profile {SOURCE} in {path}.", key.name));

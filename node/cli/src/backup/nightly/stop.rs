@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde::Serialize;
+use trellis_admin::routes;
 use trellis_mirror::backup::Address;
 
 use super::unit::{self, Unit};
@@ -79,7 +80,7 @@ async fn remove_records(destination: &str, had_timer: bool) -> Result<Vec<String
     let matching = nightly_records(&records).filter(|record| record.writes_to(destination));
     let names: Vec<String> = matching.map(|record| record.name.clone()).collect();
     for name in &names {
-        node.delete(&format!("/v1/backups/{name}")).await?;
+        node.send(routes::ForgetBackup { backup: name }).await?;
     }
     if names.is_empty() && records.get(RECORD).is_some_and(|record| record.destination.is_none()) {
         // It can be the record of another node, whose failures must stay visible.

@@ -24,9 +24,9 @@ use trellis_env::{Env, secret_file};
 use trellis_s3api::access::identity::IdentityPolicy;
 use trellis_s3api::settings::compatibility::Dialect;
 
-use super::description::{Description, Table};
-use super::identity::policy_table;
-use super::minio::usable_secret;
+use super::description::Description;
+use super::identity::{declare_policy, imported_key};
+use crate::declared::{DeclaredBucket, DeclaredExpiry, DeclaredQuota};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_MAX_BYTES: usize = 64 << 20;
@@ -260,15 +260,28 @@ fn convert(keys: &[Key], buckets: &[Bucket], owner: &str) -> Description {
                  does, run `trellis bucket allow {name} --everyone --read` on the new cluster"
             ));
         }
-        let mut table = Table::new("[[bucket]]");
-        table.set("name", name).set("owner", owner);
-        let aliases: Vec<&str> = names.into_iter().filter(|alias| *alias != name).collect();
-        table.set("aliases", (!aliases.is_empty()).then_some(aliases));
-        let objects = bucket.quotas.max_objects;
-        let bytes = bucket.quotas.max_size.map(|bytes| format!("{bytes}B"));
-        let has_quota = objects.is_some() || bytes.is_some();
-        table.set("quota", has_quota.then(|| json!({ "objects": objects, "bytes": bytes })));
-        description.add(table);
+        let quota = DeclaredQuota { objects: bucket.quotas.max_objects, bytes: bucket.quotas.max_size };
+        description.add(&DeclaredBucket {
+            name: name.to_owned(),
+            owner: owner.to_owned(),
+            read: None,
+            write: None,
+            public: None,
+            block_public_access: None,
+            quota: (quota != DeclaredQuota::default()).then_some(quota),
+            aliases: names.into_iter().filter(|alias| *alias != name).map(str::to_owned).collect(),
+            versioning: None,
+            object_lock: None,
+            default_retention: None,
+            content_addressed: None,
+            allow_delete: None,
+            consistency: None,
+            redundancy: None,
+            policy: None,
+            cors: None,
+            lifecycle: None,
+            website: None,
+        });
     }
     description
 }
@@ -299,10 +312,9 @@ fn add_key(key: &Key, owner: &str, description: &mut Description) {
         ));
     }
     let name = if check_key_name(&key.name).is_ok() && !has_name_of_owner { &key.name } else { id };
-    let secret = usable_secret(id, key.secret_access_key.as_deref().unwrap_or_default(), description);
-    let mut table = Table::key(name, id, secret);
-    table.set("create_buckets", key.permissions.create_bucket).set("operator", false);
-    table.set("expires", key.expiration.as_deref().unwrap_or("never"));
+    let mut declared = imported_key(name, id, key.secret_access_key.as_deref().unwrap_or_default(), description);
+    declared.create_buckets = Some(key.permissions.create_bucket);
+    declared.expires = Some(DeclaredExpiry::imported(key.expiration.as_deref()));
     for bucket in &key.buckets {
         for alias in bucket.local_aliases.iter().filter(|alias| !bucket.global_aliases.contains(alias)) {
             description.omit(format!(
@@ -315,7 +327,7 @@ fn add_key(key: &Key, owner: &str, description: &mut Description) {
         match IdentityPolicy::parse(&document) {
             Ok(_) => {
                 let name = format!("garage-{id}");
-                description.add(policy_table(&name, &document));
+                description.add(&declare_policy(&name, &document));
                 policies.push(name);
             }
             Err(problem) => description.omit(format!(
@@ -323,8 +335,8 @@ fn add_key(key: &Key, owner: &str, description: &mut Description) {
             )),
         }
     }
-    table.set("policies", policies);
-    description.add(table);
+    declared.policies = Some(policies);
+    description.add(&declared);
 }
 
 /// The policy that allows what a key's permissions allow, unless that is nothing.
