@@ -10,12 +10,15 @@ import argparse
 import hashlib
 import http.server
 import multiprocessing
+import sys
 import tempfile
 import urllib.parse
 from pathlib import Path
 from typing import ClassVar
 
-from mirror import BODY, ETAG, MIB, PAGE_ENTRIES, SyntheticStore, client_variables, run
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.benchmarks.mirror import BODY, ETAG, MIB, PAGE_ENTRIES, SyntheticStore, client_variables, run
 
 MODIFIED = "<LastModified>2026-01-01T00:00:00.001Z</LastModified>"
 REQUESTS = multiprocessing.Value("Q", 0)

@@ -11,7 +11,6 @@ With --cache-misses, it counts the misses of simulated first-level caches instea
 
 import argparse
 import contextlib
-import http.client
 import itertools
 import json
 import re
@@ -23,7 +22,9 @@ import urllib.parse
 from collections.abc import Iterator
 from pathlib import Path
 
-from harness import UNSIGNED_PAYLOAD, Credentials, read_variables, sha256
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.harness import Binary, Client, Credentials, Trellis
 
 BODY = bytes(range(256)) * 4
 OPERATIONS = ("PUT", "GET", "HEAD", "DELETE")
@@ -37,30 +38,25 @@ CACHE_OPTIONS = ("--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=
 CACHE_MISS_EVENTS = ("I1mr", "D1mr", "D1mw")
 
 
-class Client:
+class Workload:
     """Sends signed requests over one connection."""
 
     def __init__(self, port: int, credentials: Path) -> None:
-        self.credentials = Credentials.from_variables(read_variables(credentials))
+        self.client = Client(f"127.0.0.1:{port}", Credentials.load(credentials))
         self.session_headers: dict[str, str] = {}
-        self.host = f"127.0.0.1:{port}"
-        self.connection = http.client.HTTPConnection(self.host, timeout=60)
 
     def send(self, method: str, path: str, body: bytes | None = None, service: str = "s3") -> bytes:
-        payload = UNSIGNED_PAYLOAD if service == "s3" else sha256(body or b"")
-        headers = {"host": self.host} | self.session_headers
-        headers = self.credentials.sign(method, path, headers, payload, service=service)
-        self.connection.request(method, path, body, headers)
-        response = self.connection.getresponse()
-        content = response.read()
+        self.client.service = service
+        self.client.signs_body = service != "s3"
+        response = self.client.send(method, path, body, self.session_headers)
         if response.status >= 300:
-            sys.exit(f"{method} {path} returned {response.status}: {content.decode(errors='replace')}")
-        return content
+            sys.exit(f"{method} {path} returned {response.status}: {response.body.decode(errors='replace')}")
+        return response.body
 
     def start_session(self) -> None:
         form = urllib.parse.urlencode({"Action": "AssumeRole", "Policy": json.dumps(SESSION_POLICY)})
         fields = dict(re.findall(r"<(\w+)>([^<]+)", self.send("POST", "/", form.encode(), "sts").decode()))
-        self.credentials = Credentials(fields["AccessKeyId"], fields["SecretAccessKey"])
+        self.client.credentials = Credentials(fields["AccessKeyId"], fields["SecretAccessKey"])
         self.session_headers = {"x-amz-security-token": fields["SessionToken"]}
 
     def repeat(self, method: str, prefix: str, count: int) -> None:
@@ -69,22 +65,15 @@ class Client:
 
 
 @contextlib.contextmanager
-def cluster(binary: str, nodes: int, options: argparse.Namespace, directory: Path) -> Iterator[tuple[int, Client]]:
+def cluster(binary: str, nodes: int, options: argparse.Namespace, directory: Path) -> Iterator[tuple[int, Workload]]:
     """Runs `trellis dev` under callgrind, and yields its process ID and a client."""
     valgrind = ["valgrind", "--quiet", "--tool=callgrind", f"--callgrind-out-file={directory}/profile"]
     valgrind += CACHE_OPTIONS if options.cache_misses else ()
+    node = Trellis(Binary(binary, tuple(valgrind)), directory / "data")
     port = options.port
-    ports = ["--s3", f"127.0.0.1:{port}", "--admin", f"127.0.0.1:{port + 10}"]
-    command = [*valgrind, binary, "dev", "--nodes", str(nodes), "--data", f"{directory}/data", *ports]
-    with (directory / "log").open("w") as log:
-        server = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True)
-    try:
-        if not any("ready" in line for line in server.stdout or []):
-            sys.exit(f"{binary} did not start:\n{(directory / 'log').read_text()}")
-        yield server.pid, Client(port, directory / "data" / "credentials.env")
-    finally:
-        server.kill()
-        server.wait()
+    with node.start_dev("--nodes", nodes, "--s3", f"127.0.0.1:{port}", "--admin", f"127.0.0.1:{port + 10}") as server:
+        node.wait_for_dev(server)
+        yield server.pid, Workload(port, node.data / "credentials.env")
 
 
 def total(profile: Path) -> int:

@@ -27,8 +27,8 @@ start_node() {
   local binary=$1 nodes=$2 port
   shift 2
   # The reservation ends with this command, so it avoids the default range, in which other tests reserve their ports.
-  port=$(PYTHONPATH=${BASH_SOURCE[0]%/*}/.. python3 -B -c \
-    "import harness; print(harness.reserve_ports($nodes + 1, range(20_000, 30_000)).start)")
+  port=$(cd "${BASH_SOURCE[0]%/*}/../.." && python3 -B -c \
+    "from verification import harness; print(harness.reserve_ports($nodes + 1, range(20_000, 30_000)).start)")
   # shellcheck disable=SC2034
   console=http://127.0.0.1:$((port + nodes))/console/
   mkdir -p "$work/data"

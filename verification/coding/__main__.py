@@ -1,6 +1,6 @@
 """Tests erasure codes and a witness on real processes, whose nodes are killed, destroyed and restored.
 
-    PYTHONPATH=verification/upgrades python3 verification/coding target/debug/trellis 2+1 witness
+    python3 verification/coding target/debug/trellis 2+1 witness
 """
 
 import argparse
@@ -14,13 +14,15 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from client import Request
-from contents import BUCKET, MIB, Contents
-from full_node import run_full_node
-from harness import Stuck
-from nodes import TIMEOUT_S, Binary, Node, Violation, until
-from restore import DISASTERS, Restore
-from sites import CODES, Sites, block_files
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.coding.contents import BUCKET, MIB, Contents
+from verification.coding.full_node import run_full_node
+from verification.coding.restore import DISASTERS, Restore
+from verification.coding.sites import CODES, Sites, block_files
+from verification.harness import Stuck
+from verification.upgrades.client import Request
+from verification.upgrades.nodes import TIMEOUT_S, Node, Violation, binary_at, until
 
 SCENARIOS = [*CODES, "witness", "full-2+1", *DISASTERS]
 # The space that the block files may use beyond (k+m)/k, as a multiple of the data's size.
@@ -178,7 +180,7 @@ def main() -> int:
     for scenario in arguments.scenarios:
         with contextlib.ExitStack() as resources:
             directory = arguments.directory or Path(resources.enter_context(tempfile.TemporaryDirectory()))
-            sites = Sites(directory.resolve() / scenario, Binary(arguments.binary.resolve()), resources)
+            sites = Sites(directory.resolve() / scenario, binary_at(arguments.binary), resources)
             try:
                 if scenario == "witness":
                     run_witness(sites)

@@ -5,10 +5,11 @@ import hashlib
 import random
 from dataclasses import dataclass, field, replace
 
-from client import Client, Request, Response
-from nodes import Node
-from objects import SSE_C, SSE_S3
-from sites import Sites
+from verification.upgrades.client import Client, Request, Response
+from verification.upgrades.nodes import Node
+from verification.upgrades.objects import SSE_C, SSE_S3
+
+from .sites import Sites
 
 BUCKET = "data"
 MIB = 1 << 20

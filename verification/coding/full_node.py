@@ -3,10 +3,11 @@
 import subprocess
 from pathlib import Path
 
-from client import Request
-from contents import BUCKET, MIB, Contents
-from nodes import Node, Violation, until
-from sites import Sites, block_files
+from verification.upgrades.client import Request
+from verification.upgrades.nodes import Node, Violation, until
+
+from .contents import BUCKET, MIB, Contents
+from .sites import Sites, block_files
 
 # The default of `storage.min_free_bytes`, and space for a few blocks.
 SMALL_DISK_MIB = 256 + 3

@@ -6,10 +6,11 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
-from client import Request
-from contents import BUCKET, Contents, Version
-from nodes import PARTITIONS, Node, Violation, until
-from sites import Sites, block_files
+from verification.upgrades.client import Request
+from verification.upgrades.nodes import PARTITIONS, Node, Violation, until
+
+from .contents import BUCKET, Contents, Version
+from .sites import Sites, block_files
 
 LARGE_BYTES = 300_000
 SMALL_BYTES = 1_000
@@ -180,7 +181,7 @@ class Restore:
     def start_empty_node(self) -> None:
         """Reuses the configuration and the address of the newer node."""
         node = self.newer
-        node.id = node.must("node", "init").strip()
+        node.id = node.must("node", "init")
         node.start(node.binary)
         self.sites.nodes.append(node)
         connect = ["node", "connect", f"{node.id}@127.0.0.1:{node.peer_port}"]

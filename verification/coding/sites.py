@@ -7,17 +7,8 @@ import re
 import shutil
 from pathlib import Path
 
-from harness import read_variables
-from nodes import (
-    INITIAL_LAYOUT,
-    PARTITIONS,
-    TIMEOUT_S,
-    Binary,
-    Cluster,
-    Node,
-    Violation,
-    until,
-)
+from verification.harness import Binary, Process, Trellis, generate_cluster, read_variables
+from verification.upgrades.nodes import TIMEOUT_S, Cluster, Node, Violation, until
 
 BLOCK_FILE = re.compile("[0-9a-f]{64}")
 # The names of a block's copy and fragments have this many leading digits in common.
@@ -40,16 +31,16 @@ class Witness(Node):
 
     invitation = ""
 
-    def server_arguments(self) -> list[str]:
-        config = self.directory / "witness" / "trellis.toml"
-        if config.exists():
-            return ["server", "--config", str(config)]
-        config.parent.mkdir()
+    def start_server(self) -> Process:
+        server = Trellis(self.binary, self.data, config=self.directory / "witness" / "trellis.toml")
+        if server.config.exists():
+            return server.start()
+        server.config.parent.mkdir()
         options = (
-            f"--witness --zone cloud --yes --foreground --admin off --s3 127.0.0.1:{self.s3_port} "
+            f"--witness --zone cloud --yes --admin off --s3 127.0.0.1:{self.s3_port} "
             f"--links 127.0.0.1:{self.peer_port} --address 127.0.0.1:{self.peer_port}"
         )
-        return ["join", self.invitation, *options.split(), "--config", str(config), "--data", str(self.data)]
+        return server.set_up("join", self.invitation, *options.split())
 
 
 class Sites(Cluster):
@@ -61,7 +52,7 @@ class Sites(Cluster):
 
     def create(self, count: int) -> None:
         """Starts the storage nodes, and stages their roles on the first one."""
-        self.new.run("config", "generate", "--nodes", "1", "--folder", str(self.directory)).check_returncode()
+        generate_cluster(self.new, self.directory, 1)
         self.credentials = read_variables(self.directory / "credentials.env")
         first, *others = [self.add_node() for _ in range(count)]
         self.wait_until_connected()
@@ -72,9 +63,8 @@ class Sites(Cluster):
         """Starts a node without a role, unless it is the first."""
         self.created += 1
         node = Node(self.directory, self.created, self.new, self.resources)
-        node.id = node.must("node", "init" if self.nodes else "id").strip()
-        layout = INITIAL_LAYOUT.format(partitions=PARTITIONS, id=node.id, port=node.peer_port)
-        node.settings = self.settings = self.settings or f'[admin]\nlisten = "off"\n{layout}'
+        node.id = node.must("node", "init" if self.nodes else "id")
+        node.settings = self.settings = self.settings or f'[admin]\nlisten = "off"\n{node.layout_alone()}'
         node.start(self.new)
         address = f"{node.id}@127.0.0.1:{node.peer_port}"
         if self.nodes:
@@ -89,7 +79,7 @@ class Sites(Cluster):
         witness.start(self.new)
         self.nodes.append(witness)
         until("the layout has a witness", lambda: (first.query("layout", "show").get("coding") or {}).get("witness"))
-        witness.id = witness.must("node", "id").strip()
+        witness.id = witness.must("node", "id")
         self.wait_until_in_sync()
         return witness
 

@@ -1,6 +1,6 @@
 """Follows the main pages of the guide as a new user would, and runs their commands as they are written.
 
-    PYTHONPATH=verification/relays python3 verification/guide TRELLIS AWS
+    python3 verification/guide TRELLIS AWS
 
 The machines are isolated namespaces, with stand-ins for sudo, systemctl, docker and the notification service. Requires Linux, root,
 overlayfs, `ip`, `curl` and `openssl`. The exit status is 1 if a step fails.
@@ -18,12 +18,14 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from containers import start_container
-from harness import Process, Stuck
-from hosts import Host
-from machines import Failure, find, require, wait_until
-from network import Internet, enter_isolation, run
-from pages import REPOSITORY, Section, fill
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.guide.containers import start_container
+from verification.guide.hosts import Host
+from verification.guide.pages import REPOSITORY, Section, fill
+from verification.harness import Process, Stuck
+from verification.relays.machines import Failure, find, require, wait_until
+from verification.relays.network import Internet, enter_isolation, run
 
 CLUSTER, BACKUP, SCHEDULE = "deploy/cluster.md", "operate/backup.md", "operate/backup-schedule.md"
 NAME = "s3.example.org"

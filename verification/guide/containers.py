@@ -5,9 +5,10 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from hosts import PATH, Host
-from machines import wait_until
-from pages import REPOSITORY
+from verification.relays.machines import wait_until
+
+from .hosts import PATH, Host
+from .pages import REPOSITORY
 
 USER_ID = 390
 VOLUME = "/var/lib/trellis"

@@ -8,8 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from machines import TIMEOUT_S, require
-from network import Internet
+from verification.relays.machines import TIMEOUT_S, require
+from verification.relays.network import Internet
 
 # Only these directories differ between machines. `systemctl` is the stand-in from this directory.
 SETUP = """

@@ -4,7 +4,7 @@ import re
 import textwrap
 from pathlib import Path
 
-from machines import require
+from verification.relays.machines import require
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 

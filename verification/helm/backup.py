@@ -3,9 +3,10 @@
 import json
 import subprocess
 
-from control_plane import CORE, NAMESPACE, ControlPlane, Json, until
-from harness import Process
-from pod import BIN, Pod, expand, selects
+from verification.harness import Process
+
+from .control_plane import CORE, NAMESPACE, ControlPlane, Json, until
+from .pod import BIN, Pod, expand, selects
 
 OFFSITE = "10.1.0.1:3900"
 PROFILES = """

@@ -11,8 +11,8 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-import harness
-from harness import Process
+from verification import harness
+from verification.harness import Process
 
 Json = dict[str, Any]
 

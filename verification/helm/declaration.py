@@ -4,8 +4,8 @@ import re
 import shlex
 from pathlib import Path
 
-from control_plane import run
-from pod import Pod
+from .control_plane import run
+from .pod import Pod
 
 HEADING = "## Declare buckets, keys and policies\n"
 KUBECTL = """

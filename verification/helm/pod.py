@@ -7,8 +7,9 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from control_plane import CORE, NAMESPACE, TIMEOUT_S, ControlPlane, Json, run, until
-from harness import Process
+from verification.harness import Process
+
+from .control_plane import CORE, NAMESPACE, TIMEOUT_S, ControlPlane, Json, run, until
 
 BRIDGE = "pods"
 BIN = Path("/run/bin")

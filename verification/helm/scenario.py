@@ -9,11 +9,12 @@ import sys
 import time
 from pathlib import Path
 
-import backup
-import declaration
-from control_plane import CORE, NAMESPACE, ControlPlane, Json, run, until
-from pod import Host, Pod, selects
-from web_identity import WebIdentity
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.helm import backup, declaration
+from verification.helm.control_plane import CORE, NAMESPACE, ControlPlane, Json, run, until
+from verification.helm.pod import Host, Pod, selects
+from verification.helm.web_identity import WebIdentity
 
 CHART = "deploy/helm"
 VALUES = "verification/helm/all-features.yaml"

@@ -5,8 +5,9 @@ import os
 import subprocess
 from pathlib import Path
 
-from control_plane import CORE, NAMESPACE, SERVER, TIMEOUT_S, ControlPlane, run, until
-from harness import Process
+from verification.harness import Process
+
+from .control_plane import CORE, NAMESPACE, SERVER, TIMEOUT_S, ControlPlane, run, until
 
 ENDPOINT = "http://127.0.0.1:7900"
 # The SDK obtains its credentials by itself, from its environment.

@@ -9,16 +9,20 @@ import traceback
 from collections.abc import Callable
 from pathlib import Path
 
-import backup_format
-import behaviour
-import drill
-import garage
-import history
-import minio
-import ransomware
-import recovery
-import seaweed
-from processes import REPOSITORY, Workspace
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.migration import (
+    backup_format,
+    behaviour,
+    drill,
+    garage,
+    history,
+    minio,
+    ransomware,
+    recovery,
+    seaweed,
+)
+from verification.migration.processes import REPOSITORY, Workspace
 
 
 def alerts(workspace: Workspace) -> None:

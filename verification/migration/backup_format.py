@@ -10,13 +10,12 @@ import json
 from collections import defaultdict
 from typing import Any
 
-import contents
-import snapshot
-from clients import Account
-from drill import SECRET, created_key
-from processes import REPOSITORY, Workspace
-from read_backup import Repository
-from trellis import Cluster
+from . import contents, snapshot
+from .clients import Account
+from .drill import SECRET, created_key
+from .processes import REPOSITORY, Workspace
+from .read_backup import Repository
+from .trellis import Cluster
 
 ARCHIVE = REPOSITORY / "verification/tests/formats/backup-1.tar.gz"
 BUCKETS = ["objects", "history", "locked"]

@@ -12,11 +12,12 @@ from botocore.auth import S3SigV4Auth, SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.utils import calculate_md5
-from clients import Account
-from garage import TOKEN, Garage
-from minio import Minio
-from processes import REPOSITORY, TIMEOUT_S, Workspace
-from trellis import Cluster, mirror
+
+from .clients import Account
+from .garage import TOKEN, Garage
+from .minio import Minio
+from .processes import REPOSITORY, TIMEOUT_S, Workspace
+from .trellis import Cluster, mirror
 
 SECRET = "secret-of-a-user"
 PUBLIC = {"x-amz-acl": "public-read"}

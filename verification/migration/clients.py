@@ -16,7 +16,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from processes import TIMEOUT_S, Workspace
+
+from .processes import TIMEOUT_S, Workspace
 
 CONFIG = Config(
     s3={"addressing_style": "path"},

@@ -4,7 +4,7 @@ import datetime
 import random
 from typing import Any
 
-from clients import Account, status_of
+from .clients import Account, status_of
 
 MIB = 1 << 20
 AWKWARD_KEYS = [

@@ -5,16 +5,15 @@ import json
 import re
 import textwrap
 
-import contents
-import permissions
-import snapshot
-from clients import Account, status_of
-from garage import Garage
-from harness import kill
-from minio import Minio
-from processes import REPOSITORY, Workspace
-from seaweed import Seaweed
-from trellis import INCOMPLETE, Cluster
+from verification.harness import kill
+
+from . import contents, permissions, snapshot
+from .clients import Account, status_of
+from .garage import Garage
+from .minio import Minio
+from .processes import REPOSITORY, Workspace
+from .seaweed import Seaweed
+from .trellis import INCOMPLETE, Cluster
 
 BUCKETS = ["objects", "history", "locked", "blobs"]
 COMPLETED = 'trellis_backup_completed{backup="offsite"}'

@@ -8,43 +8,26 @@ import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
-import contents
-import permissions
-import snapshot
-from clients import Account, http, status_of
-from harness import reserve_ports
-from processes import Workspace, until
-from trellis import (
-    INCOMPLETE,
-    Cluster,
-    assert_nothing_to_copy,
-    kill_mirror,
-    loss_names,
-    mirror,
-)
+from verification import harness
+from verification.harness import reserve_ports
+
+from . import contents, permissions, snapshot
+from .clients import Account, http, status_of
+from .processes import Workspace, until
+from .trellis import INCOMPLETE, Cluster, assert_nothing_to_copy, kill_mirror, loss_names, mirror
 
 TOKEN = "admin-token"
-CONFIGURATION = """
-metadata_dir = "garage/meta"
-data_dir = "garage/data"
-replication_factor = 1
-rpc_bind_addr = "127.0.0.1:{0}"
-rpc_public_addr = "127.0.0.1:{0}"
-rpc_secret = "{secret}"
-s3_api = {{ s3_region = "garage", api_bind_addr = "127.0.0.1:{1}" }}
-k2v_api = {{ api_bind_addr = "127.0.0.1:{2}" }}
-admin = {{ api_bind_addr = "127.0.0.1:{3}", admin_token = "{token}" }}
-"""
 
 
 class Garage:
     def __init__(self, workspace: Workspace) -> None:
-        ports = reserve_ports(4)
-        self.url, self.k2v_url, self.admin_url = (f"http://127.0.0.1:{port}" for port in ports[1:])
-        (workspace.path / "garage.conf").write_text(
-            CONFIGURATION.format(*ports, secret=secrets.token_hex(32), token=TOKEN)
-        )
-        process = workspace.start("garage", "garage", "-c", "garage.conf", "server", variables={"RUST_LOG": "warn"})
+        rpc, s3, k2v, admin = (f"127.0.0.1:{port}" for port in reserve_ports(4))
+        self.url, self.k2v_url, self.admin_url = (f"http://{address}" for address in (s3, k2v, admin))
+        config = workspace.path / "garage.conf"
+        self.node = harness.Garage(workspace.binary("garage"), workspace.path / "garage", config=config)
+        settings = f'admin = {{ api_bind_addr = "{admin}", admin_token = "{TOKEN}" }}'
+        self.node.configure(s3=s3, rpc=rpc, k2v=k2v, secret=secrets.token_hex(32), region="garage", settings=settings)
+        process = workspace.cleanup.enter_context(self.node.start({"RUST_LOG": "warn"}))
         until("it serves", lambda: self.admin("GetClusterStatus"), process)
         (node,) = self.admin("GetClusterStatus")["nodes"]
         self.admin(
@@ -146,7 +129,7 @@ def import_keys(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
     cluster.apply_twice(file.name)
     # The mirror notices the bucket even if the warning is ignored.
     assert "buckets" in loss_names(mirror(workspace, "old new --dry-run", status=INCOMPLETE))
-    workspace.run("garage", "-c", "garage.conf", *grant.split())
+    old.node.run(*grant.split())
 
     commands, warnings = convert(old.admin_url, TOKEN, INCOMPLETE)
     assert not commands and old.account.key not in file.read_text(), commands

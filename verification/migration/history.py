@@ -10,11 +10,11 @@ from collections.abc import Callable
 from typing import Any
 
 import boto3
-import contents
-import snapshot
-from clients import CONFIG, Account, status_of
-from processes import TIMEOUT_S, Workspace, until
-from trellis import Cluster
+
+from . import contents, snapshot
+from .clients import CONFIG, Account, status_of
+from .processes import TIMEOUT_S, Workspace, until
+from .trellis import Cluster
 
 BUCKETS = ["objects", "history", "locked", "blobs", "blocked"]
 KEYS = ["plain", "plain/nested", "<a b+%20&", "x/../z", "\U0001f600", "sse-c", "sse-s3", "sse-kms"]

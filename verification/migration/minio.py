@@ -4,20 +4,13 @@ import base64
 import datetime
 import json
 
-import contents
-import permissions
-import snapshot
-from clients import Account, http, status_of
-from harness import reserve_ports
-from processes import Workspace, until
-from trellis import (
-    INCOMPLETE,
-    Cluster,
-    assert_nothing_to_copy,
-    kill_mirror,
-    loss_names,
-    mirror,
-)
+from verification import harness
+from verification.harness import Credentials, reserve_ports
+
+from . import contents, permissions, snapshot
+from .clients import Account, http, status_of
+from .processes import Workspace, until
+from .trellis import INCOMPLETE, Cluster, assert_nothing_to_copy, kill_mirror, loss_names, mirror
 
 BUCKETS = ["objects", "history", "locked"]
 KMS_KEY = "office"
@@ -55,14 +48,10 @@ class Minio:
         self.workspace = workspace
         (port,) = reserve_ports(1)
         self.account = Account(f"http://127.0.0.1:{port}", "root", "root-password")
-        variables = {
-            "MINIO_ROOT_USER": self.account.key,
-            "MINIO_ROOT_PASSWORD": self.account.secret,
-            "MINIO_BROWSER": "off",
-            "MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(bytes(32)).decode()}",
-        }
-        command = ["minio", "server", "minio", "--address", f"127.0.0.1:{port}", "--quiet"]
-        process = workspace.start("minio", *command, variables=variables)
+        node = harness.Minio(workspace.binary("minio"), workspace.path / "minio")
+        root = Credentials(self.account.key, self.account.secret)
+        variables = {"MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(bytes(32)).decode()}"}
+        process = workspace.cleanup.enter_context(node.start(f"127.0.0.1:{port}", root, "--quiet", variables=variables))
         until("it serves", lambda: http("GET", f"{self.account.url}/minio/health/cluster") is not None, process)
 
     def admin(self, command: str, *arguments: str) -> None:

@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Callable
 
-from clients import Account, status_of
+from .clients import Account, status_of
 
 # `prepare` creates these objects, and the requests leave them unchanged.
 KEYS = ["public/file", "users/anna/file", "secret/file"]

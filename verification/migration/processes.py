@@ -3,11 +3,10 @@
 import contextlib
 import functools
 import os
-import subprocess
 from pathlib import Path
 
-import harness
-from harness import Process
+from verification import harness
+from verification.harness import Binary, Process
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 TIMEOUT_S = 300
@@ -29,6 +28,9 @@ class Workspace:
             "AWS_CONFIG_FILE": str(self.profiles),
         }
 
+    def binary(self, name: str, variables: dict[str, str] | None = None) -> Binary:
+        return Binary(name, env=self.variables | (variables or {}), cwd=self.path, timeout_s=TIMEOUT_S)
+
     def run(self, *command: str, status: int = 0, variables: dict[str, str] | None = None) -> str:
         """Runs a command that must exit with this status, and returns its standard output."""
         return self.run_with_errors(*command, status=status, variables=variables)[0]
@@ -36,15 +38,12 @@ class Workspace:
     def run_with_errors(
         self, *command: str, status: int = 0, variables: dict[str, str] | None = None
     ) -> tuple[str, str]:
-        environment = self.variables | (variables or {})
-        result = subprocess.run(
-            command, cwd=self.path, env=environment, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
-        )
+        result = self.binary(command[0], variables).attempt(*command[1:])
         problem = f"{' '.join(command)} exited with {result.returncode}, not {status}"
         assert result.returncode == status, f"{problem}:\n{result.stdout}{result.stderr}"
         return result.stdout, result.stderr
 
     def start(self, name: str, *command: str, variables: dict[str, str] | None = None) -> Process:
         """Starts a process, which is killed at the end of the scenario."""
-        environment = self.variables | (variables or {})
-        return self.cleanup.enter_context(Process(command, self.path / f"{name}.log", environment, self.path))
+        process = self.binary(command[0], variables).start(*command[1:], log=self.path / f"{name}.log")
+        return self.cleanup.enter_context(process)

@@ -11,11 +11,12 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from clients import Account, http, status_of
-from drill import created_key, follow, manual_blocks
-from harness import reserve_ports
-from processes import Workspace, until
-from trellis import Cluster
+from verification.harness import reserve_ports
+
+from .clients import Account, http, status_of
+from .drill import created_key, follow, manual_blocks
+from .processes import Workspace, until
+from .trellis import Cluster
 
 BUCKET = "restic"
 YEAR = datetime.timedelta(days=365)

@@ -6,11 +6,12 @@ import shutil
 import subprocess
 from typing import Any
 
-from clients import http, status_of
-from drill import created_key
-from harness import kill
-from processes import TIMEOUT_S, Workspace
-from trellis import INCOMPLETE, Cluster
+from verification.harness import kill
+
+from .clients import http, status_of
+from .drill import created_key
+from .processes import TIMEOUT_S, Workspace
+from .trellis import INCOMPLETE, Cluster
 
 NOBODY = 65534
 

@@ -3,27 +3,27 @@
 import contextlib
 from concurrent.futures import ThreadPoolExecutor
 
-import snapshot
 from botocore.exceptions import BotoCoreError, ClientError
-from clients import Account
-from harness import reserve_ports
-from processes import Workspace, until
-from trellis import Cluster, mirror
+
+from verification import harness
+from verification.harness import reserve_ports
+
+from . import snapshot
+from .clients import Account
+from .processes import Workspace, until
+from .trellis import Cluster, mirror
 
 
 class Seaweed:
     def __init__(self, workspace: Workspace) -> None:
-        names = [f"{service}.port{kind}" for service in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
-        ports = dict(zip(names, reserve_ports(len(names)), strict=True))
-        self.account = Account(f"http://127.0.0.1:{ports['s3.port']}", "root", "root-password")
-        (workspace.path / "seaweed").mkdir()
-        command = (
-            "weed server -s3 -dir=seaweed -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -s3.port.iceberg=0 "
-            "-filer.localSocket=filer.sock -s3.localSocket=s3.sock -volume.max=200 -master.volumeSizeLimitMB=64"
-        )
-        options = [f"-{name}={port}" for name, port in ports.items()]
+        port = reserve_ports(harness.Seaweed.PORT_COUNT).start
+        self.account = Account(f"http://127.0.0.1:{port}", "root", "root-password")
+        node = harness.Seaweed(workspace.binary("weed"), workspace.path / "seaweed")
+        node.data.mkdir()
+        options = "-filer.localSocket=filer.sock -s3.localSocket=s3.sock -volume.max=200 -master.volumeSizeLimitMB=64"
         variables = {"AWS_ACCESS_KEY_ID": self.account.key, "AWS_SECRET_ACCESS_KEY": self.account.secret}
-        until("it serves", self.serves, workspace.start("seaweed", *command.split(), *options, variables=variables))
+        process = workspace.cleanup.enter_context(node.start(port, *options.split(), variables=variables))
+        until("it serves", self.serves, process)
 
     def serves(self) -> bool:
         """Whether a write succeeds. The S3 port responds before the volume server has joined."""

@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from botocore.exceptions import ClientError
-from clients import Account
-from contents import CUSTOMER_KEY, HEADERS, PARTITIONS
+
+from .clients import Account
+from .contents import CUSTOMER_KEY, HEADERS, PARTITIONS
 
 # The properties of a version, under the names that `trellis mirror` uses for their loss.
 Version = dict[str, object]

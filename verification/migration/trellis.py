@@ -5,9 +5,10 @@ import shutil
 from collections.abc import Callable
 from typing import Any
 
-from clients import Account, http
-from harness import kill, reserve_ports
-from processes import Workspace, until
+from verification.harness import kill, reserve_ports
+
+from .clients import Account, http
+from .processes import Workspace, until
 
 # The exit code of a mirror or an import that could not preserve everything.
 INCOMPLETE = 3

@@ -11,10 +11,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-import checks
-import scratch
-from sample import all_mutations, is_sampled, read_explanations
-from sites import Mutation
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.mutations import checks, scratch
+from verification.mutations.sample import all_mutations, is_sampled, read_explanations
+from verification.mutations.sites import Mutation
 
 SURVIVORS = scratch.HERE / "survivors.txt"
 SAMPLE_MIN = 100

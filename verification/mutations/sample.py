@@ -4,7 +4,7 @@ import hashlib
 import re
 from pathlib import Path
 
-from sites import Mutation, find_mutations
+from .sites import Mutation, find_mutations
 
 TEST_FILE = re.compile(r"(^|/|_)tests(/|\.rs$)")
 

@@ -6,7 +6,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from sites import Mutation, instrument
+from .sites import Mutation, instrument
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]

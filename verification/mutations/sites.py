@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from tokens import Token, flatten, line_of, parse
+from .tokens import Token, flatten, line_of, parse
 
 BOUNDARIES = {"<": ("<=", "lt", "le"), "<=": ("<", "le", "lt"), ">": (">=", "gt", "ge"), ">=": (">", "ge", "gt")}
 COMPARISONS = {*BOUNDARIES, "==", "!="}

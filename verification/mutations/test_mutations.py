@@ -5,14 +5,16 @@ import io
 import os
 import runpy
 import subprocess
+import sys
 import tempfile
 import unittest
 from pathlib import Path
 
-import checks
-import scratch
-from sample import is_sampled, read_explanations
-from sites import Mutation, find_mutations, instrument
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.mutations import checks, scratch
+from verification.mutations.sample import is_sampled, read_explanations
+from verification.mutations.sites import Mutation, find_mutations, instrument
 
 SOURCE = """
 pub fn clamp(value: u32, limit: u32) -> u32 {

@@ -15,11 +15,14 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from bench import Bench, Options
-from disk import FILE_SYSTEMS
-from scenarios import SCENARIOS
-from system import CLONE_NEWNET, libc, run, unshare_mounts
-from workload import Failure
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.harness import Binary
+from verification.harness.system import CLONE_NEWNET, libc, run, unshare_mounts
+from verification.power.bench import Bench, Options
+from verification.power.disk import FILE_SYSTEMS
+from verification.power.scenarios import SCENARIOS
+from verification.power.workload import Failure
 
 # The paths whose syncs each control omits: all, new blocks, their directories, the commit log and the index.
 CONTROLS = ("*", "*/blocks/incoming/*", "*/blocks/??/?", "*.log", "*.table")
@@ -81,8 +84,8 @@ def run_controls(trellis: Path, outer_namespace: int) -> bool:
         library = Path(work) / "omit_syncs.so"
         run("cc", "-Wall", "-Werror", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("omit_syncs.c"))
         for pattern in CONTROLS:
-            command = ["env", f"LD_PRELOAD={library}", f"OMIT_SYNCS={pattern}", trellis]
-            options = Options(command, previous=None, cuts=CONTROL_CUTS_MAX, has_default_settings=False)
+            binary = Binary(trellis, ("env", f"LD_PRELOAD={library}", f"OMIT_SYNCS={pattern}"))
+            options = Options(binary, previous=None, cuts=CONTROL_CUTS_MAX, has_default_settings=False)
             result = run_scenario("load", "ext4", options, outer_namespace, keep=None)
             # A failure before the first cut has another cause.
             is_detected = result.failure is not None and result.cuts > 0
@@ -102,7 +105,7 @@ def main() -> int:
     run("ip", "link", "set", "lo", "up")
     if arguments.controls:
         return 0 if run_controls(trellis, outer_namespace) else 1
-    options = Options([trellis], arguments.previous, arguments.cuts, arguments.default_settings)
+    options = Options(Binary(trellis), arguments.previous, arguments.cuts, arguments.default_settings)
     results = [
         run_scenario(scenario, file_system, options, outer_namespace, arguments.keep)
         for scenario, file_system in itertools.product(arguments.only, arguments.on)

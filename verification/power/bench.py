@@ -9,12 +9,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from client import CREDENTIALS, Client
-from disk import Disk, FileSystem
-from drive import VolatileDrive
-from program import Node, Program
-from system import GIB, run
-from workload import PLAIN, VERSIONED, Failure, Workload
+from verification.harness import Binary, generate_cluster
+from verification.harness.system import GIB, run
+
+from .client import CREDENTIALS, Client
+from .disk import Disk, FileSystem
+from .drive import VolatileDrive
+from .program import Node, Program
+from .workload import PLAIN, VERSIONED, Failure, Workload
 
 PORT = 3900
 # A cut follows this many flushes on average.
@@ -30,8 +32,7 @@ BUSY_SETTINGS = {
 
 
 class Options(NamedTuple):
-    # The command that runs Trellis.
-    trellis: Sequence[object]
+    trellis: Binary
     previous: Path | None
     cuts: int
     has_default_settings: bool
@@ -69,21 +70,18 @@ class Bench(contextlib.ExitStack):
             program.wait()
         self.workload.stop()
 
-    def create_cluster(self, directories: Sequence[Path], trellis: Sequence[object] = ()) -> list[Node]:
+    def create_cluster(self, directories: Sequence[Path], trellis: Binary | None = None) -> list[Node]:
         """Starts a node in each directory, and creates the buckets."""
         trellis = trellis or self.trellis
-        folder = self.work / "configuration"
-        run(*trellis, "config", "generate", "--nodes", len(directories), "--folder", folder)
-        credentials = f"AWS_ACCESS_KEY_ID={CREDENTIALS.key}\nAWS_SECRET_ACCESS_KEY={CREDENTIALS.secret}\n"
-        (folder / "credentials.env").write_text(credentials)
-        nodes = []
-        for number, directory in enumerate(directories, 1):
-            name = folder / f"node-{number}"
-            run("mv", name, directory / "data")
+        generated = generate_cluster(trellis, self.work / "configuration", len(directories), first_key=CREDENTIALS)
+        nodes: list[Node] = []
+        for files, directory in zip(generated, directories, strict=True):
+            run("mv", files.data, directory / "data")
             run("sync", "--file-system", directory)
-            name.symlink_to(directory / "data")
-            command = [*trellis, "server", "--config", name.with_suffix(".toml")]
-            nodes.append(Node(command, name.with_suffix(".log"), self.settings, PORT + number - 1))
+            files.data.symlink_to(directory / "data")
+            node = Node(trellis, files.log, self.settings, PORT + len(nodes))
+            node.arguments = ["server", "--config", files.config]
+            nodes.append(node)
         self.programs += nodes
         start(nodes)
         create_buckets()

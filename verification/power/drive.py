@@ -11,8 +11,8 @@ import select
 from multiprocessing.connection import Connection
 from typing import NamedTuple
 
-from emulated_drive import Drive
-from system import KIB
+from verification.harness.emulated_drive import Drive
+from verification.harness.system import KIB
 
 SECTOR_BYTES = 4 * KIB
 # The message with which a drive reports that it has paused at a flush.

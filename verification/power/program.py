@@ -1,16 +1,16 @@
 """A process of Trellis, and the syncs that it is waiting for."""
 
 import contextlib
-import os
 import platform
 import re
-import subprocess
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 from pathlib import Path
 
-from client import Client
-from workload import Failure
+from verification.harness import Binary, Process, Variables
+
+from .client import Client
+from .workload import Failure
 
 START_TIMEOUT_S = 90
 # The numbers of fsync and fdatasync.
@@ -20,18 +20,16 @@ SYNC_CALLS = {"x86_64": ("74", "75"), "aarch64": ("82", "83")}[platform.machine(
 class Program:
     """A command that can be started repeatedly. It exits with the test, even if that is killed."""
 
-    def __init__(self, command: Sequence[object], log: Path, variables: Mapping[str, object]) -> None:
-        self.command = list(command)
+    def __init__(self, binary: Binary, log: Path, variables: Variables) -> None:
+        self.binary = binary
+        self.arguments: list[object] = []
         self.log = log
-        self.variables = {"PATH": os.environ["PATH"]} | {name: str(value) for name, value in variables.items()}
-        self.process: subprocess.Popen[bytes] | None = None
+        self.variables = variables
+        self.process: Process | None = None
 
     def start(self) -> None:
-        command = ["setpriv", "--pdeathsig=KILL", *map(str, self.command)]
-        with self.log.open("wb") as log:
-            self.process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=self.variables
-            )
+        self.log.write_bytes(b"")
+        self.process = self.binary.isolated(self.variables).start(*self.arguments, log=self.log)
 
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None
@@ -68,8 +66,8 @@ class Program:
 
 
 class Node(Program):
-    def __init__(self, command: Sequence[object], log: Path, variables: Mapping[str, object], port: int) -> None:
-        super().__init__(command, log, variables)
+    def __init__(self, binary: Binary, log: Path, variables: Variables, port: int) -> None:
+        super().__init__(binary, log, variables)
         self.port = port
 
     def wait_until_ready(self, unless: Callable[[], bool] = lambda: False) -> bool:

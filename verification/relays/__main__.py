@@ -16,9 +16,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from harness import Stuck
-from machines import Failure, Machine, find, from_manual, require, wait_until
-from network import UPLINK_MBIT, Internet, enter_isolation
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.harness import Stuck
+from verification.relays.machines import Failure, Machine, find, from_manual, require, wait_until
+from verification.relays.network import UPLINK_MBIT, Internet, enter_isolation
 
 LARGE_BYTES = 48 << 20
 PAIRS = ("garden-home", "garden-office", "home-office")
@@ -49,7 +51,7 @@ class Scenario:
         return [self.home, self.office, self.garden]
 
     def invite(self) -> str:
-        return find(INVITATION, self.relay.run(from_manual("invite")))
+        return find(INVITATION, self.relay.node.run(*from_manual("invite")))
 
     def writes(self, machine: Machine) -> bool:
         return machine.request(self.key, f"photos/from-{machine.name}", "--upload-file", self.small)
@@ -87,11 +89,11 @@ class Scenario:
         for machine in self.homes():
             confirmation = ["--yes"] if machine is self.garden else []
             machine.start(from_manual(f"join LINE --zone {machine.name}", values) + confirmation)
-        self.relay.run(from_manual("layout assign relay --gateway"))
-        self.relay.run(from_manual("layout apply --wait"))
+        self.relay.node.run(*from_manual("layout assign relay --gateway"))
+        self.relay.node.run(*from_manual("layout apply --wait"))
         self.await_links(self.machines, "relay", set())
         self.await_tolerance(self.machines, 0)
-        print(self.home.run(["status"]))
+        print(self.home.node.run("status"))
         credentials = (self.relay.directory / "credentials.env").read_text()
         self.key = ":".join(find(rf"AWS_{name}=(\S+)", credentials) for name in ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY"))
 
@@ -101,7 +103,7 @@ class Scenario:
         self.download_large(self.office, "first")
 
     def keep_the_only_relay(self) -> None:
-        done = self.home.attempt(["node", "revoke", "relay", "--yes"])
+        done = self.home.node.attempt("node", "revoke", "relay", "--yes")
         require(done.returncode == 1 and "no relay" in done.stderr, f"the only relay was revoked: {done.stderr}")
 
     def replace_node(self) -> None:
@@ -109,9 +111,9 @@ class Scenario:
         self.garden.kill()
         self.garden = self.add_home("garden2")
         self.garden.start([*from_manual("join LINE --replace garden", {"LINE": self.invite()}), "--yes"])
-        self.garden.run(from_manual("wait"))
+        self.garden.node.run(*from_manual("wait"))
         forget = from_manual("node forget OLD_ID", {"OLD_ID": old_id})
-        wait_until("the old node is forgotten", lambda: self.garden.attempt(forget).returncode == 0)
+        wait_until("the old node is forgotten", lambda: self.garden.node.attempt(*forget).returncode == 0)
         wait_until("the new node has the data", lambda: self.garden.status()["storage"]["blocks_bytes"] >= LARGE_BYTES)
         self.download_large(self.garden, "first")
 
@@ -119,8 +121,8 @@ class Scenario:
         values = {"LINE": self.invite(), "relay2.example.org": self.internet.add_server("relay2")}
         second = self.machine("relay2")
         output = second.start(from_manual("join LINE --zone relay2 --address relay2.example.org", values))
-        second.run(from_manual("layout assign ID --gateway", {"ID": find(r"as node (\w+)", output)}))
-        second.run(from_manual("layout apply --wait"))
+        second.node.run(*from_manual("layout assign ID --gateway", {"ID": find(r"as node (\w+)", output)}))
+        second.node.run(*from_manual("layout apply --wait"))
         self.await_tolerance([*self.homes(), self.relay, second], 1)
 
     def lose_a_relay_during_an_upload(self) -> None:
@@ -143,7 +145,7 @@ class Scenario:
         def is_isolated() -> bool:
             return all(node["state"] != "connected" for node in self.office.status()["nodes"])
 
-        self.home.run(["node", "revoke", "office", "--yes"])
+        self.home.node.run("node", "revoke", "office", "--yes")
         wait_until("the revoked node has no connection", is_isolated)
         wait_until("the other sites write", lambda: self.writes(self.home) and self.writes(self.garden))
         require(not self.writes(self.office), "the revoked node can write")
@@ -179,7 +181,7 @@ def run_steps(scenario: Scenario) -> int:
     except (Failure, Stuck, subprocess.TimeoutExpired) as failure:
         for machine in scenario.machines:
             if machine.log.exists():
-                print(f"--- {machine.name}\n{machine.log.read_text()[-3000:]}\n{machine.attempt(['status']).stdout}")
+                print(f"--- {machine.name}\n{machine.log.read_text()[-3000:]}\n{machine.node.attempt('status').stdout}")
         print(f"FAIL {failure}")
         return 1
     finally:

@@ -2,13 +2,12 @@
 
 import json
 import re
-import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from harness import Process, kill, until
+from verification.harness import Binary, Process, Trellis, kill, until
 
 MANUAL = Path(__file__).parents[2] / "docs/deploy/relays.md"
 # This limit only ends a step that hangs.
@@ -49,15 +48,17 @@ class Machine:
 
     def __init__(self, binary: Path, directory: Path) -> None:
         self.name, self.directory, self.log = directory.name, directory, directory / "log"
-        self._binary = binary
+        inside = ("ip", "netns", "exec", self.name)
+        trellis = Binary(binary, inside, timeout_s=TIMEOUT_S)
+        self.node = Trellis(trellis, directory / "data", config=directory / "trellis.toml", log=self.log)
+        self._curl = Binary("curl", inside, timeout_s=TIMEOUT_S)
         self._process: Process | None = None
         directory.mkdir()
 
     def start(self, arguments: list[str]) -> str:
         """Runs `up` or `join` without systemd, and returns its output. The node keeps running."""
-        options = ["--foreground", "--config", str(self.directory / "trellis.toml")]
         self.log.unlink(missing_ok=True)
-        process = self._process = Process(self._trellis([*arguments, *options]), self.log)
+        process = self._process = self.node.set_up(*arguments)
         wait_until(f"{self.name} started", lambda: "Ctrl-C" in self.log.read_text() or process.poll() is not None)
         require("Press Ctrl-C" in self.log.read_text(), f"`trellis {arguments[0]}` failed on {self.name}")
         return self.log.read_text()
@@ -65,16 +66,8 @@ class Machine:
     def kill(self) -> None:
         kill(self._process)
 
-    def attempt(self, arguments: list[str]) -> subprocess.CompletedProcess[str]:
-        return capture(self._trellis(arguments))
-
-    def run(self, arguments: list[str]) -> str:
-        done = self.attempt(arguments)
-        require(done.returncode == 0, f"`trellis {' '.join(arguments)}` failed on {self.name}: {done.stderr}")
-        return done.stdout
-
     def status(self) -> Any:
-        return json.loads(self.run(["status", "--json"]))
+        return json.loads(self.node.run("status", "--json"))
 
     def relayed_links(self) -> dict[str, tuple[set[str], set[str]]]:
         """The relays in use and on standby for each pair of nodes, such as `home-office`. Nodes are named by zone."""
@@ -90,20 +83,8 @@ class Machine:
 
     def request(self, key: str, path: str, *options: str | Path) -> bool:
         """Sends one S3 request to this machine's node, and returns whether it succeeded."""
-        curl = ["curl", "--disable", "--silent", "--show-error", "--fail", "--noproxy", "*", "--user", key]
+        common = ["--disable", "--silent", "--show-error", "--fail", "--noproxy", "*", "--user", key]
         signing = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--header", "x-amz-content-sha256:UNSIGNED-PAYLOAD"]
-        done = capture(self._inside([*curl, *signing, *map(str, options), f"http://127.0.0.1:3900/{path}"]))
+        done = self._curl.attempt(*common, *signing, *options, f"http://127.0.0.1:3900/{path}")
         print(done.stderr, end="", flush=True)
         return done.returncode == 0
-
-    def _trellis(self, arguments: list[str]) -> list[str]:
-        return self._inside([str(self._binary), *arguments, "--data", str(self.directory / "data")])
-
-    def _inside(self, command: list[str]) -> list[str]:
-        return ["ip", "netns", "exec", self.name, *command]
-
-
-def capture(command: list[str]) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=TIMEOUT_S, check=False
-    )

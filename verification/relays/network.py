@@ -23,8 +23,8 @@ def enter_isolation() -> None:
     """Restarts this script in new namespaces. Nodes dial the addresses of their peers, so no real network may be reachable."""
     if not os.environ.get("NETWORK_ISOLATED"):
         namespaces = ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child"]
-        inherited = {name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ}
-        os.execvpe(namespaces[0], [*namespaces, sys.executable, "-B", *sys.argv], inherited | {"NETWORK_ISOLATED": "1"})
+        environment = {"PATH": os.environ["PATH"], "NETWORK_ISOLATED": "1"}
+        os.execvpe(namespaces[0], [*namespaces, sys.executable, "-B", *sys.argv], environment)
 
 
 def run(command: str, namespace: str | None = None, stdin: str | None = None) -> None:

@@ -26,8 +26,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness import Stuck, until
-from large_ranges import NODES, BenchmarkError, Client, Cluster, Traffic
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.harness import Stuck, until
+from verification.scale.large_ranges import NODES, BenchmarkError, Client, Cluster, Traffic
 
 BUCKET = "/aged"
 INLINE_MAX_BYTES = 16
@@ -94,7 +96,7 @@ def first_keys(cluster: Cluster, prefix: str) -> list[str]:
 
 def load(cluster: Cluster, objects: int, deleted_percent: int) -> None:
     progress = cluster.directory / "objects"
-    cluster.start(["eatmydata"] if shutil.which("eatmydata") else [])
+    cluster.start(("eatmydata",) if shutil.which("eatmydata") else ())
     if not progress.exists():
         with cluster.client("s3") as client:
             client.request("PUT", BUCKET)
@@ -121,7 +123,7 @@ class Benchmark:
         self.objects = int((cluster.directory / "objects").read_text())
 
     def query(self, node: int, *command: str) -> Any:
-        return json.loads(self.cluster.run(*command, "--json", "--data", str(self.cluster.data(node))))
+        return json.loads(self.cluster.nodes[node].run(*command, "--json"))
 
     def worker(self, node: int, name: str) -> Any:
         return next(worker for worker in self.query(node, "worker", "list") if worker["worker"] == name)
@@ -178,7 +180,7 @@ class Benchmark:
         def count_arrivals() -> int:
             nonlocal checked_at
             since, checked_at = checked_at - 1, time.time()
-            for segment in (self.cluster.data(3) / "rows/log").iterdir():
+            for segment in (self.cluster.nodes[3].data / "rows/log").iterdir():
                 try:
                     if segment.stat().st_mtime >= since:
                         arrived.update(re.findall(marker.encode() + rb"\d{8}", segment.read_bytes()))
@@ -201,7 +203,8 @@ class Benchmark:
     def space(self) -> None:
         put(self.cluster, self.keys("deleted"))
         names = [hashlib.blake2b(block_of(key), digest_size=32).hexdigest() for key in self.keys("deleted")]
-        files = [self.cluster.data(node) / "blocks" / name[:2] / name[2] / name for name in names for node in NODES]
+        nodes = self.cluster.nodes.values()
+        files = [node.data / "blocks" / name[:2] / name[2] / name for name in names for node in nodes]
         if not any(file.exists() for file in files):
             raise BenchmarkError(f"there is no block file such as {files[0]}")
         delete(self.cluster, self.keys("deleted"))
@@ -239,7 +242,7 @@ class Benchmark:
     def sweep(self) -> None:
         """A scrub also starts a sweep of the garbage collector."""
         before, started, runs = self.sent_bytes(), time.monotonic(), self.worker(1, "collector")["runs"]
-        self.cluster.run("repair", "scrub", "--wait", "--data", str(self.cluster.data(1)))
+        self.cluster.nodes[1].run("repair", "scrub", "--wait")
         self.wait("the sweep", lambda: self.is_collector_paused(1, runs), 5)
         seconds, sent_mb = time.monotonic() - started, (self.sent_bytes() - before) / 1e6
         report("Scrub and sweep of one node, with all traffic meanwhile", f"{seconds:.0f} s, {sent_mb:.1f} MB")

@@ -10,7 +10,6 @@ import argparse
 import asyncio
 import base64
 import hashlib
-import http.client
 import json
 import re
 import statistics
@@ -19,21 +18,16 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import (
-    Credentials,
-    Process,
-    Stuck,
-    canonical_query,
-    read_variables,
-    sha256,
-    until,
-)
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification import harness
+from verification.harness import Binary, Credentials, Process, Stuck, Trellis, generate_cluster, until, with_query
 
 NODES = range(1, 4)
 # The offsets of the first node's ports from --port. Peers connect to PEER, which is a relay to RELAYED after the restart.
@@ -49,29 +43,16 @@ class BenchmarkError(Exception):
     """A request failed, or its result is wrong."""
 
 
-class Client:
+class Client(harness.Client):
     """A keep-alive connection to the S3 or K2V port of the first node."""
 
-    def __init__(self, port: int, service: str, credentials: Credentials) -> None:
-        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)
-        self.service, self.credentials = service, credentials
-
-    def close(self) -> None:
-        self.connection.close()
-
     def request(self, method: str, path: str, query: dict[str, str] | None = None, body: bytes = b"") -> bytes:
-        parameters = canonical_query((query or {}).items())
-        headers = {
-            "content-md5": base64.b64encode(hashlib.md5(body).digest()).decode(),
-            "host": f"127.0.0.1:{self.connection.port}",
-        }
-        headers = self.credentials.sign(method, path, headers, sha256(body), query=parameters, service=self.service)
-        self.connection.request(method, f"{path}?{parameters}" if parameters else path, body, headers)
-        response = self.connection.getresponse()
-        content = response.read()
+        target = with_query(path, query)
+        digest = base64.b64encode(hashlib.md5(body).digest()).decode()
+        response = self.send(method, target, body, {"content-md5": digest})
         if response.status >= 300:
-            raise BenchmarkError(f"{method} {path}?{parameters}: {response.status} {content[:300]!r}")
-        return content
+            raise BenchmarkError(f"{method} {target}: {response.status} {response.body[:300]!r}")
+        return response.body
 
 
 @dataclass
@@ -85,33 +66,26 @@ class Traffic:
 class Cluster:
     def __init__(self, binary: Path, directory: Path, port: int, limits: str = "") -> None:
         """Creates the nodes, unless the directory already has them."""
-        self.binary, self.directory, self.port = binary, directory, port
+        self.binary, self.directory, self.port = Binary(binary, timeout_s=COMMAND_TIMEOUT_S), directory, port
         self.processes: list[Process] = []
-        self.configs = {node: directory / f"node-{node}.toml" for node in NODES}
-        if not self.configs[1].exists():
+        self.nodes = {node: Trellis(self.binary, directory / f"node-{node}") for node in NODES}
+        if not self.nodes[1].config.exists():
             offsets = {"s3": S3, "links": PEER, "k2v": K2V}
             listeners = [f"--{name}=127.0.0.1:{port + offset}" for name, offset in offsets.items()]
-            self.run("config", "generate", "--nodes", str(len(NODES)), "--folder", str(directory), *listeners)
-            for config in self.configs.values():
-                config.write_text(f"{config.read_text()}\n[limits]\n{limits}\n")
-        self.credentials = Credentials.from_variables(read_variables(directory / "credentials.env"))
-
-    def run(self, *arguments: str) -> bytes:
-        return subprocess.check_output([self.binary, *arguments], timeout=COMMAND_TIMEOUT_S)
-
-    def data(self, node: int) -> Path:
-        return self.directory / f"node-{node}"
+            for node in generate_cluster(self.binary, directory, len(NODES), *listeners):
+                node.add_settings(f"[limits]\n{limits}")
+        self.credentials = Credentials.load(directory / "credentials.env")
 
     def wait_for_sync(self) -> None:
-        self.run("wait", "--data", str(self.data(1)))
+        self.nodes[1].run("wait")
 
-    def client(self, service: str) -> "closing[Client]":
-        return closing(Client(self.port + (S3 if service == "s3" else K2V), service, self.credentials))
+    def client(self, service: str) -> Client:
+        host = f"127.0.0.1:{self.port + (S3 if service == 's3' else K2V)}"
+        return Client(host, self.credentials, service=service, timeout_s=TIMEOUT_S)
 
-    def start(self, wrapper: Sequence[str] = ()) -> None:
-        for node in NODES:
-            command = [*wrapper, str(self.binary), "server", "--config", str(self.configs[node])]
-            self.processes.append(Process(command, self.directory / "log"))
+    def start(self, wrapper: tuple[str, ...] = ()) -> None:
+        for node in self.nodes.values():
+            self.processes.append(Trellis(Binary(self.binary.path, wrapper), node.data, config=node.config).start())
         until("the cluster serves", self.serves, *self.processes, timeout_s=TIMEOUT_S, interval_s=0.2)
         self.wait_for_sync()
 
@@ -132,9 +106,9 @@ class Cluster:
         for node in NODES:
             public, private = (self.port + offset + node - 1 for offset in (PEER, RELAYED))
             relayed = f'listen = "127.0.0.1:{private}"\nadvertise = "127.0.0.1:{public}"'
-            text = self.configs[node].read_text().replace(f'listen = "127.0.0.1:{public}"', relayed)
-            self.configs[node] = self.directory / f"node-{node}-relayed.toml"
-            self.configs[node].write_text(text)
+            text = self.nodes[node].config.read_text().replace(f'listen = "127.0.0.1:{public}"', relayed)
+            self.nodes[node].config = self.directory / f"node-{node}-relayed.toml"
+            self.nodes[node].config.write_text(text)
             relaying = relay(public, private, round_trip_s / 2, traffic)
             threading.Thread(target=asyncio.run, args=[relaying], daemon=True).start()
         return traffic

@@ -6,7 +6,6 @@ Requires Linux, and `ss` from iproute2 for the traffic figures.
 """
 
 import argparse
-import http.client
 import json
 import os
 import random
@@ -22,14 +21,18 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness import (
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification import harness
+from verification.harness import (
+    Binary,
     Credentials,
     Process,
     Stuck,
+    Trellis,
     check_running,
-    read_variables,
+    generate_cluster,
     reserve_ports,
-    sha256,
     until,
 )
 
@@ -74,35 +77,28 @@ class Sent:
 
 class Cluster:
     def __init__(self, binary: Path, folder: Path, size: int, zones: int) -> None:
-        self.binary = binary
+        self.binary = Binary(binary, timeout_s=COMMAND_TIMEOUT_S)
         self.folder = folder
         self.size = size
         self.zones = zones
         self.first_port = reserve_ports(2 * size).start
         self.running: list[Node] = []
 
-    def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        command = [str(self.binary), *arguments]
-        return subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False)
-
     def generate(self, partitions: int | None) -> None:
-        options = ["--nodes", str(self.size), "--folder", str(self.folder), "--s3", f"{HOST}:{self.first_port}"]
+        options = ["--s3", f"{HOST}:{self.first_port}"]
         if partitions is not None:
             options += ["--partitions", str(partitions)]
-        result = self.command("config", "generate", *options)
-        if result.returncode != 0:
-            raise ClusterError(f"cannot generate the configuration: {result.stderr}")
+        generate_cluster(self.binary, self.folder, self.size, *options)
 
     def start(self, number: int) -> None:
         """Starts a node and waits until it listens, so that the TLS handshakes of all nodes do not coincide."""
-        config = self.folder / f"node-{number}.toml"
-        text = re.sub(r'"zone-(\d+)"', lambda found: f'"zone-{int(found[1]) % self.zones}"', config.read_text())
+        server = Trellis(self.binary, self.folder / f"node-{number}")
+        text = re.sub(r'"zone-(\d+)"', lambda found: f'"zone-{int(found[1]) % self.zones}"', server.config.read_text())
         if number < self.size:
             # Otherwise all nodes would compete to create the access key.
             text = re.sub(r"first_access_key_file = .*\n", "", text)
-        config.write_text(text)
-        process = Process([str(self.binary), "server", "--config", str(config)], config.with_suffix(".log"))
-        node = Node(number, number % self.zones, self.first_port + number - 1, config.with_suffix(""), process)
+        server.config.write_text(text)
+        node = Node(number, number % self.zones, self.first_port + number - 1, server.data, server.start())
         self.running.append(node)
         self.wait(f"node {number} listens", (node.data / "admin.sock").exists, 0.05)
 
@@ -120,7 +116,7 @@ class Cluster:
 
     def problem(self) -> str | None:
         """Why the status of the last running node does not show the expected cluster."""
-        result = self.command("status", "--json", "--data", str(self.running[-1].data))
+        result = Trellis(self.binary, self.running[-1].data).attempt("status", "--json")
         if result.returncode != 0:
             return f"the status is unavailable: {result.stderr.strip()}"
         status = json.loads(result.stdout)
@@ -156,7 +152,7 @@ class Cluster:
 
 class Client:
     def __init__(self, credentials: Path) -> None:
-        self.credentials = Credentials.from_variables(read_variables(credentials))
+        self.credentials = Credentials.load(credentials)
         self.requests = 0
         self.retries = 0
 
@@ -167,21 +163,12 @@ class Client:
             if attempt > 0:
                 self.retries += 1
                 time.sleep(attempt)
-            connection = http.client.HTTPConnection(HOST, node.s3_port, timeout=REQUEST_TIMEOUT_S)
-            headers = self.credentials.sign(method, path, {"host": f"{HOST}:{node.s3_port}"}, sha256(body))
-            try:
-                connection.request(method, path, body, headers)
-                response = connection.getresponse()
-                content = response.read()
-            except (OSError, http.client.HTTPException) as error:
-                problem = repr(error)
-                continue
-            finally:
-                connection.close()
-            if response.status == 200 or (attempt > 0 and b"BucketAlreadyOwnedByYou" in content):
-                return content
-            problem = f"{response.status} {content[:500]!r}"
-            if response.status < 500:
+            with harness.Client(f"{HOST}:{node.s3_port}", self.credentials, timeout_s=REQUEST_TIMEOUT_S) as client:
+                response = client.attempt(method, path, body)
+            if response.status == 200 or (attempt > 0 and b"BucketAlreadyOwnedByYou" in response.body):
+                return response.body
+            problem = f"{response.status} {response.body[:500]!r}"
+            if 0 < response.status < 500:
                 break
         raise ClusterError(f"{method} {path} failed on node {node.number}: {problem}")
 

@@ -12,7 +12,6 @@ import json
 import random
 import re
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
@@ -22,11 +21,12 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import TypeVar
 
-from harness import Stuck, until
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.harness import Binary, Stuck, Trellis
 
 BUCKET = "search"
 QUERY = 'tags.project = "moon"'
-START_TIMEOUT_S = 300
 # Like an SDK, the client retries a request that failed with status 503.
 REQUEST_ATTEMPTS = 10
 SEARCHES = 3
@@ -146,33 +146,32 @@ async def measure(endpoint: str, options: argparse.Namespace) -> None:
 def cluster(binary: str, nodes: int, parent: str | None) -> Iterator[str]:
     """Runs a cluster with a bucket that anonymous users can read and write, and yields its S3 endpoint."""
     with tempfile.TemporaryDirectory(dir=parent) as directory:
-        data = Path(directory, "data")
-        command = [binary, "dev", "--nodes", str(nodes), "--data", str(data), "--s3", "127.0.0.1:0", "--admin", "off"]
-        process = subprocess.Popen([*command, "--log", "error"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+        node = Trellis(Binary(binary), Path(directory, "data"))
+        process = node.start_dev("--nodes", nodes, "--s3", "127.0.0.1:0", "--admin", "off", "--log", "error")
         try:
-            files = [data / "endpoints.txt", data / "credentials.env"]
-            until("the cluster has started", lambda: all(map(Path.exists, files)), process, timeout_s=START_TIMEOUT_S)
-            create_bucket(binary, data)
-            yield (data / "endpoints.txt").read_text().split()[0]
+            node.wait_for_dev(process)
+            create_bucket(node)
+            yield (node.data / "endpoints.txt").read_text().split()[0]
+        except BenchmarkError:
+            print(node.log.read_text(), file=sys.stderr)
+            raise
         finally:
             process.terminate()
             process.wait()
 
 
-def create_bucket(binary: str, data: Path) -> None:
+def create_bucket(node: Trellis) -> None:
     statement = {
         "Effect": "Allow",
         "Principal": "*",
         "Action": ["s3:ListBucket", "s3:PutObject", "s3:PutObjectTagging", "s3:GetObjectTagging"],
         "Resource": [f"arn:aws:s3:::{BUCKET}", f"arn:aws:s3:::{BUCKET}/*"],
     }
-    (data.parent / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
-    file = data.parent / "cluster.toml"
+    (node.data.parent / "policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    file = node.data.parent / "cluster.toml"
     file.write_text(f'[[bucket]]\nname = "{BUCKET}"\nowner = "benchmark"\npolicy = "policy.json"\n')
-    for arguments in (["key", "create", "benchmark"], ["apply", str(file)]):
-        result = subprocess.run([binary, *arguments, "--data", str(data)], capture_output=True, text=True, check=False)
-        if result.returncode != 0:
-            raise BenchmarkError(f"trellis {arguments[0]}: {result.stderr}")
+    node.run("key", "create", "benchmark")
+    node.run("apply", file)
 
 
 def positive(text: str) -> int:

@@ -15,24 +15,19 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from operator import methodcaller
+from pathlib import Path
 
-from attributes import Attributes, VersionAttributes
-from client import Client
-from feature import Feature
-from harness import Stuck
-from keys import DisabledKeys, KeyPolicies, Sessions
-from nodes import Binary, Cluster, Node, Violation, run_check, until
-from objects import (
-    Coding,
-    Encryption,
-    Items,
-    LayoutChanges,
-    ReadModes,
-    Search,
-    Shards,
-)
-from races import Races
-from versions import Lifecycle, Locks, VersionLifecycle, Versions
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.harness import Binary, Stuck
+from verification.upgrades.attributes import Attributes, VersionAttributes
+from verification.upgrades.client import Client
+from verification.upgrades.feature import Feature
+from verification.upgrades.keys import DisabledKeys, KeyPolicies, Sessions
+from verification.upgrades.nodes import Cluster, Node, Violation, run_check, until
+from verification.upgrades.objects import Coding, Encryption, Items, LayoutChanges, ReadModes, Search, Shards
+from verification.upgrades.races import Races
+from verification.upgrades.versions import Lifecycle, Locks, VersionLifecycle, Versions
 
 # The pause between two steps of each client, which limits the CPU time.
 STEP_INTERVAL_S = 0.5

@@ -2,11 +2,11 @@
 
 from typing import NamedTuple
 
-from client import MARK_PREFIX, Client, Response
-from feature import Feature
-from nodes import Node, Violation
-from objects import SSE_S3
-from versions import ENABLE_VERSIONING
+from .client import MARK_PREFIX, Client, Response
+from .feature import Feature
+from .nodes import Node, Violation
+from .objects import SSE_S3
+from .versions import ENABLE_VERSIONING
 
 TAGGING = "<Tagging><TagSet><Tag><Key>change</Key><Value>{}</Value></Tag></TagSet></Tagging>"
 

@@ -1,13 +1,14 @@
-"""A minimal S3 and K2V client that reports which node served each request."""
+"""An S3 and K2V client that reports which node served each request."""
 
-import http.client
 import time
 import uuid
 from dataclasses import dataclass, field
 from xml.etree import ElementTree
 
-from harness import Credentials, Stuck, canonical_query, sha256
-from nodes import TIMEOUT_S, Cluster, Node, Violation
+from verification import harness
+from verification.harness import Credentials, Stuck, with_query
+
+from .nodes import TIMEOUT_S, Cluster, Node, Violation
 
 RESPONSE_TIMEOUT_S = 20
 # The start of the hidden headers with which a row identifies a change of its tags or its ACL.
@@ -62,21 +63,12 @@ class Client:
 
     def send_once(self, node: Node, request: Request) -> Response:
         host = f"127.0.0.1:{node.k2v_port if request.service == 'k2v' else node.s3_port}"
-        query = canonical_query(request.query.items())
-        response = Response(request, str(node), self.cluster.is_old(node), status=0)
-        connection = http.client.HTTPConnection(host, timeout=RESPONSE_TIMEOUT_S)
-        try:
-            target = f"{request.path}?{query}" if query else request.path
-            connection.request(request.method, target, request.body, self.signed_headers(request, host, query))
-            reply = connection.getresponse()
-            response.body, response.status = reply.read(), reply.status
-            response.headers = {name.lower(): value for name, value in reply.getheaders()}
-        except (OSError, http.client.HTTPException) as error:
-            response.body = repr(error).encode()
-        finally:
-            connection.close()
-        # The node may have been switched while the request was on its way.
-        response.server, response.is_old = str(node), self.cluster.is_old(node)
+        credentials = Credentials.from_variables(self.cluster.credentials | request.credentials)
+        target = with_query(request.path, request.query)
+        with harness.Client(host, credentials, service=request.service, timeout_s=RESPONSE_TIMEOUT_S) as client:
+            reply = client.attempt(request.method, target, request.body, request.headers)
+        # The node is described only now, because it may have been switched while the request was on its way.
+        response = Response(request, str(node), self.cluster.is_old(node), reply.status, reply.headers, reply.body)
         if MARK_PREFIX in (repr(response.headers).encode() + response.body).lower():
             raise Violation(f"{response} with the headers {response.headers}, which reveals a mark")
         return response
@@ -98,10 +90,3 @@ class Client:
 
     def after(self, node: Node) -> Node:
         return self.cluster.nodes[node.number % len(self.cluster.nodes)]
-
-    def signed_headers(self, request: Request, host: str, query: str) -> dict[str, str]:
-        """The headers with Signature Version 4. Paths must not need escaping."""
-        credentials = Credentials.from_variables(self.cluster.credentials | request.credentials)
-        headers = request.headers | {"host": host}
-        payload = sha256(request.body)
-        return credentials.sign(request.method, request.path, headers, payload, query=query, service=request.service)

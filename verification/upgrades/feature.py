@@ -5,8 +5,8 @@ import hashlib
 import itertools
 from collections import Counter
 
-from client import Client, Request, Response
-from nodes import Node, Violation
+from .client import Client, Request, Response
+from .nodes import Node, Violation
 
 # Larger than an object that is stored inline.
 BLOCK_OBJECT_BYTES = 70_000

@@ -2,9 +2,9 @@
 
 import json
 
-from client import Client, Request
-from feature import Feature
-from nodes import Node
+from .client import Client, Request
+from .feature import Feature
+from .nodes import Node
 
 
 class DisabledKeys(Feature):

@@ -9,12 +9,22 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-import harness
-from harness import Process, Stuck, kill, read_variables, reserve_ports
+from verification import harness
+from verification.harness import (
+    Binary,
+    Member,
+    Process,
+    Stuck,
+    Trellis,
+    generate_cluster,
+    initial_layout,
+    kill,
+    read_variables,
+    reserve_ports,
+)
 
 TIMEOUT_S = 60
 LOG_TAIL_LINES = 8
@@ -22,17 +32,6 @@ LOG_TAIL_LINES = 8
 PARTITIONS = 16
 # The length of a day for lifecycle rules. They are applied 24 times a day.
 LIFECYCLE_DAY_S = 4
-# `trellis dev` derives its initial layout from these values, so the other nodes must be configured with them.
-INITIAL_LAYOUT = """
-[initial_layout]
-replication_factor = 1
-partitions = {partitions}
-[[initial_layout.nodes]]
-id = "{id}"
-zone = "zone-1"
-capacity_bytes = 1099511627776
-address = "127.0.0.1:{port}"
-"""
 
 
 class Violation(Exception):
@@ -42,12 +41,8 @@ class Violation(Exception):
 until = functools.partial(harness.until, timeout_s=TIMEOUT_S)
 
 
-@dataclass(frozen=True)
-class Binary:
-    path: Path
-
-    def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run([self.path, *arguments], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+def binary_at(path: Path) -> Binary:
+    return Binary(path.resolve(), timeout_s=TIMEOUT_S)
 
 
 class Node:
@@ -67,35 +62,31 @@ class Node:
         resources.callback(self.kill)
 
     def __str__(self) -> str:
-        return f"node {self.number} ({self.binary.path.name})"
+        return f"node {self.number} ({Path(self.binary.path).name})"
 
     def start(self, binary: Binary) -> None:
         self.binary = binary
-        arguments = self.dev_arguments() if self.has_short_days else self.server_arguments()
-        self.process = Process([binary.path, *arguments], self.log)
+        self.process = self.start_dev() if self.has_short_days else self.start_server()
 
-    def dev_arguments(self) -> list[str]:
+    def start_dev(self) -> Process:
         listeners = ["--s3", f"127.0.0.1:{self.s3_port}", "--admin", "off", "--k2v", f"127.0.0.1:{self.k2v_port}"]
-        return [
-            "dev",
-            "--nodes",
-            "1",
-            "--data",
-            str(self.directory),
-            "--lifecycle-day",
-            str(LIFECYCLE_DAY_S),
-            *listeners,
-        ]
+        cluster = Trellis(self.binary, self.directory, log=self.log)
+        return cluster.start_dev("--nodes", 1, "--lifecycle-day", LIFECYCLE_DAY_S, *listeners)
 
-    def server_arguments(self) -> list[str]:
+    def start_server(self) -> Process:
         ports = {"s3": self.s3_port, "links": self.peer_port} | ({"k2v": self.k2v_port} if self.has_k2v else {})
         # Version 0.1.0 does not know `data_dir`.
         text = f'data_folder = "{self.data.name}"\ncluster_secret_file = "cluster.secret"\n'
         text += 'first_access_key_file = "credentials.env"\n' if self.number == 1 else ""
         text += "".join(f'[{table}]\nlisten = "127.0.0.1:{port}"\n' for table, port in ports.items())
-        config = self.directory / f"node-{self.number}.toml"
-        config.write_text(text + self.settings)
-        return ["server", "--config", str(config)]
+        server = Trellis(self.binary, self.data)
+        server.config.write_text(text + self.settings)
+        return server.start()
+
+    def layout_alone(self) -> str:
+        """The initial layout that `trellis dev` derives for this node. The other nodes must be configured with it."""
+        member = Member(self.id, "zone-1", f"127.0.0.1:{self.peer_port}", capacity_bytes=1 << 40)
+        return initial_layout([member], PARTITIONS)
 
     def stop(self) -> None:
         if self.process:
@@ -113,13 +104,10 @@ class Node:
 
     def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Runs a command of this node's version against it."""
-        return self.binary.run(*arguments, "--data", str(self.data))
+        return Trellis(self.binary, self.data).attempt(*arguments)
 
     def must(self, *arguments: str) -> str:
-        result = self.command(*arguments)
-        if result.returncode != 0:
-            raise Stuck(f"`trellis {' '.join(arguments)}` failed on {self}: {result.stderr.strip()}")
-        return result.stdout
+        return Trellis(self.binary, self.data).run(*arguments)
 
     def query(self, *arguments: str) -> Any:
         """The JSON output of a command, or an empty object if the node does not respond."""
@@ -143,14 +131,13 @@ class Cluster:
 
     def start(self) -> None:
         first = self.nodes[0]
-        generate = ["config", "generate", "--nodes", "4", "--folder", str(self.directory)]
-        self.old.run(*generate).check_returncode()
+        generate_cluster(self.old, self.directory, len(self.nodes))
         (self.directory / "nodes").write_text("1\n")
         (self.directory / "partitions").write_text(f"{PARTITIONS}\n")
         self.credentials = read_variables(self.directory / "credentials.env")
         for node in self.nodes:
-            node.id = node.must("node", "id").strip()
-            node.settings = INITIAL_LAYOUT.format(partitions=PARTITIONS, id=first.id, port=first.peer_port)
+            node.id = node.must("node", "id")
+            node.settings = first.layout_alone()
             node.start(self.old)
         self.wait_until_connected()
         for node, zone, capacity in zip(
@@ -209,7 +196,7 @@ def run_check(kind: type[C], check: Callable[[C], None], description: str, guara
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(2))
     with contextlib.ExitStack() as resources:
         directory = arguments.directory or Path(resources.enter_context(tempfile.TemporaryDirectory()))
-        cluster = kind(directory.resolve(), Binary(arguments.old.resolve()), Binary(arguments.new.resolve()), resources)
+        cluster = kind(directory.resolve(), binary_at(arguments.old), binary_at(arguments.new), resources)
         try:
             check(cluster)
         except (Violation, Stuck) as error:

@@ -4,9 +4,9 @@ import base64
 import json
 import os
 
-from client import Client, Request
-from feature import Feature, md5_base64
-from nodes import Node, Violation, until
+from .client import Client, Request
+from .feature import Feature, md5_base64
+from .nodes import Node, Violation, until
 
 CODED_OBJECT_BYTES = 300_000
 CUSTOMER_KEY = bytes(range(32))

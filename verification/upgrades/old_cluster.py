@@ -3,17 +3,11 @@
 import contextlib
 from pathlib import Path
 
-from harness import read_variables
-from nodes import PARTITIONS, Binary, Cluster, Node
+from verification.harness import Binary, Member, generate_cluster, initial_layout, read_variables
+
+from .nodes import PARTITIONS, Cluster, Node
 
 MEMBERS = 3
-MEMBER = """
-[[initial_layout.nodes]]
-id = "{node.id}"
-zone = "zone-{node.number}"
-capacity_bytes = 1_000_000_000_000
-address = "127.0.0.1:{node.peer_port}"
-"""
 
 
 class OldCluster(Cluster):
@@ -27,10 +21,11 @@ class OldCluster(Cluster):
         self.nodes = []
 
     def create(self, settings: str = "") -> None:
-        self.old.run("config", "generate", "--nodes", str(MEMBERS), "--folder", str(self.directory)).check_returncode()
+        generate_cluster(self.old, self.directory, MEMBERS)
         self.credentials = read_variables(self.directory / "credentials.env")
-        members = "".join(MEMBER.format(node=self.add_node("id")) for _ in range(MEMBERS))
-        layout = f"[initial_layout]\nreplication_factor = {MEMBERS}\npartitions = {PARTITIONS}\n{members}"
+        nodes = [self.add_node("id") for _ in range(MEMBERS)]
+        members = [Member(node.id, f"zone-{node.number}", f"127.0.0.1:{node.peer_port}", 10**12) for node in nodes]
+        layout = initial_layout(members, PARTITIONS)
         for node in self.nodes:
             node.settings = f'[admin]\nlisten = "off"\n{settings}{layout}'
             node.start(self.old)
@@ -40,7 +35,7 @@ class OldCluster(Cluster):
         """Adds a stopped node, whose ID is the output of `trellis node COMMAND`."""
         node = Node(self.directory, len(self.nodes) + 1, self.old, self.resources)
         node.has_k2v = False
-        node.id = node.must("node", command).strip()
+        node.id = node.must("node", command)
         self.nodes.append(node)
         return node
 

@@ -7,11 +7,14 @@ The exit status is 1 if the cluster broke a guarantee, and 2 if it got stuck.
 
 import functools
 import sys
+from pathlib import Path
 from typing import Any
 
-from client import Client, Request
-from nodes import Node, Violation, run_check, until
-from old_cluster import OldCluster
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.upgrades.client import Client, Request
+from verification.upgrades.nodes import Node, Violation, run_check, until
+from verification.upgrades.old_cluster import OldCluster
 
 # The number of digits by which messages name a node.
 SHORT_ID = 16

@@ -4,10 +4,10 @@ import hashlib
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
-from client import Response
-from feature import Feature
-from nodes import Node, Violation
-from versions import ENABLE_VERSIONING
+from .client import Response
+from .feature import Feature
+from .nodes import Node, Violation
+from .versions import ENABLE_VERSIONING
 
 
 class Races(Feature):

@@ -14,12 +14,15 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
-from client import Client, Request
-from feature import Feature
-from harness import Stuck
-from nodes import Node, Violation, run_check, until
-from old_cluster import OldCluster
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from verification.harness import Stuck
+from verification.upgrades.client import Client, Request
+from verification.upgrades.feature import Feature
+from verification.upgrades.nodes import Node, Violation, run_check, until
+from verification.upgrades.old_cluster import OldCluster
 
 NOTIFICATIONS = (
     b"<NotificationConfiguration><QueueConfiguration><Queue>arn:minio:sqs::receiver:webhook</Queue>"

@@ -3,9 +3,9 @@
 import time
 from dataclasses import dataclass
 
-from client import Client, Response
-from feature import Feature
-from nodes import LIFECYCLE_DAY_S, Node, Violation, until
+from .client import Client, Response
+from .feature import Feature
+from .nodes import LIFECYCLE_DAY_S, Node, Violation, until
 
 ENABLE_VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 ENABLE_LOCK = b"<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>"

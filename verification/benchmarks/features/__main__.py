@@ -35,12 +35,14 @@ from collections.abc import Collection, Iterator
 from functools import partial
 from pathlib import Path
 
-from bench import Bench
-from connection import HOST
-from groups import GROUPS
-from results import METRICS, STORES, GroupResult
-from targets import target_of
-from workspace import Options, Workspace
+sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+
+from verification.benchmarks.features.bench import Bench
+from verification.benchmarks.features.connection import HOST
+from verification.benchmarks.features.groups import GROUPS
+from verification.benchmarks.features.results import METRICS, STORES, GroupResult
+from verification.benchmarks.features.targets import target_of
+from verification.benchmarks.features.workspace import Options, Workspace
 
 PORTS_PER_STORE = 10
 PORT_COUNT = 300

@@ -10,12 +10,13 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple, Unpack
 
-from client import Query, Sending
-from connection import Failure, Request, Response
-from harness import Stuck
-from results import A_TENTH, GroupResult, Sample
-from stores import Store
-from workspace import Workspace
+from verification.harness import Stuck
+
+from .client import Query, Sending
+from .connection import Failure, Request, Response
+from .results import A_TENTH, GroupResult, Sample
+from .stores import Store
+from .workspace import Workspace
 
 ROUNDS = 3
 PAGE_ENTRIES = 1000

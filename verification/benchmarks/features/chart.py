@@ -3,8 +3,9 @@
 import math
 from collections.abc import Iterator, Mapping, Sequence
 
-from report import LINE_HEIGHT, MARGIN, STORES, number, text
-from results import PEER_NAMES, Comparison
+from verification.benchmarks.report import LINE_HEIGHT, MARGIN, STORES, number, text
+
+from .results import PEER_NAMES, Comparison
 
 # Horizontal positions in pixels. The two costs are aligned on their right ends.
 COST_X = 366

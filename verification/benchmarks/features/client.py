@@ -7,18 +7,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypedDict, Unpack
 
-from connection import (
-    HOST,
-    Bytes,
-    Connection,
-    Failure,
-    Request,
-    Response,
-    encode_request,
-)
-from contents import new_body
-from harness import Credentials, canonical_query
-from signing import Payload, Signer, encode_body, md5, payload_hash, payload_headers
+from verification.harness import Credentials, canonical_query
+
+from .connection import HOST, Bytes, Connection, Failure, Request, Response, encode_request
+from .contents import new_body
+from .signing import Payload, Signer, encode_body, md5, payload_hash, payload_headers
 
 SUCCESS = (200, 204, 206)
 DEFAULT_CLIENTS = 16

@@ -5,7 +5,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from system import KIB, MIB
+from verification.harness.system import KIB, MIB
 
 HOST = "127.0.0.1"
 TIMEOUT_S = 900

@@ -3,7 +3,7 @@
 import functools
 import random
 
-from system import MIB
+from verification.harness.system import MIB
 
 
 @functools.cache

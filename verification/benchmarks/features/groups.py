@@ -4,13 +4,9 @@ from collections.abc import Callable, Collection
 from functools import partial
 from typing import NamedTuple
 
-import growth
-import metadata
-import services
-import tools
-import transfers
-from bench import Bench
-from stores import Starter, Store, garage, minio, trellis, weed
+from . import growth, metadata, services, tools, transfers
+from .bench import Bench
+from .stores import Starter, Store, garage, minio, trellis, weed
 
 
 class Group(NamedTuple):

@@ -1,11 +1,12 @@
 """Workloads that run at two sizes, to detect a cost per unit that grows with the size."""
 
-from bench import ROUNDS, Bench
-from client import element
-from connection import Request
-from contents import new_keys
-from stores import FIRST_BUCKET, Store, trellis, trellis_dev
-from system import KIB, MIB
+from verification.harness.system import KIB, MIB
+
+from .bench import ROUNDS, Bench
+from .client import element
+from .connection import Request
+from .contents import new_keys
+from .stores import FIRST_BUCKET, Store, trellis, trellis_dev
 
 # The smallest size that S3 allows.
 PART_BYTES = 5 * MIB

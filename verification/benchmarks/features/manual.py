@@ -11,10 +11,12 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from chart import draw, format_ratio
-from groups import GROUPS
-from report import number, table
-from results import METRICS, PEER_NAMES, Comparison, GroupResult, read_results
+sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+
+from verification.benchmarks.features.chart import draw, format_ratio
+from verification.benchmarks.features.groups import GROUPS
+from verification.benchmarks.features.results import METRICS, PEER_NAMES, Comparison, GroupResult, read_results
+from verification.benchmarks.report import number, table
 
 UNITS = {"cpu": "Milliseconds of CPU time", "time": "Elapsed milliseconds"}
 

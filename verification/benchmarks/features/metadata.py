@@ -1,10 +1,11 @@
 """Workloads whose cost is in the metadata: listings, versions, tags, conditional writes and buckets."""
 
-from bench import ROUNDS, Bench
-from client import Query
-from contents import new_keys
-from stores import Store
-from system import KIB
+from verification.harness.system import KIB
+
+from .bench import ROUNDS, Bench
+from .client import Query
+from .contents import new_keys
+from .stores import Store
 
 TAGS = "<Tagging><TagSet><Tag><Key>project</Key><Value>moon</Value></Tag></TagSet></Tagging>"
 IF_ABSENT = {"if-none-match": "*"}

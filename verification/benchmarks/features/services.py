@@ -10,14 +10,15 @@ import threading
 import time
 from collections.abc import Iterator
 
-from bench import ROUNDS, Bench, Usage
-from client import element
-from connection import HOST, Failure
-from contents import new_keys
-from harness import Credentials, canonical_query
-from results import Sample
-from stores import WEBSITE_PORT, Starter, Store, garage, minio, trellis, trellis_dev
-from system import KIB
+from verification.harness import Credentials, canonical_query
+from verification.harness.system import KIB
+
+from .bench import ROUNDS, Bench, Usage
+from .client import element
+from .connection import HOST, Failure
+from .contents import new_keys
+from .results import Sample
+from .stores import WEBSITE_PORT, Starter, Store, garage, minio, trellis, trellis_dev
 
 POLICY_VERSION = "2012-10-17"
 WEBSITE = (

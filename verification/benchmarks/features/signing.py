@@ -1,4 +1,4 @@
-"""The encodings of a request's body, and the forms of Signature Version 4 that harness.py does not have."""
+"""The encodings of a request's body, and the forms of Signature Version 4 that the harness does not have."""
 
 import base64
 import enum
@@ -9,9 +9,10 @@ import time
 import zlib
 from collections.abc import Iterator, Mapping
 
-from connection import Bytes
-from harness import UNSIGNED_PAYLOAD, Credentials, canonical_query, sha256
-from system import KIB, MIB
+from verification.harness import UNSIGNED_PAYLOAD, Credentials, canonical_query, sha256
+from verification.harness.system import KIB, MIB
+
+from .connection import Bytes
 
 ALGORITHM = "AWS4-HMAC-SHA256"
 VALIDITY_S = 3600

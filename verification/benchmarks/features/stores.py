@@ -11,12 +11,24 @@ from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Self
 
-from client import Client
-from connection import HOST, Failure
-from harness import Process, kill, until
-from signing import b64
-from system import KIB
-from workspace import Variables, Workspace, command
+from verification.harness import (
+    Binary,
+    Garage,
+    Minio,
+    Process,
+    Seaweed,
+    Trellis,
+    Variables,
+    generate_cluster,
+    kill,
+    until,
+)
+from verification.harness.system import KIB
+
+from .client import Client
+from .connection import HOST, TIMEOUT_S, Failure
+from .signing import b64
+from .workspace import Workspace, environment
 
 WAIT_TIMEOUT_S = 300
 # The offset of the port for websites from the S3 port.
@@ -40,9 +52,9 @@ class Store(Client):
         super().__init__(next(workspace.ports), workspace.credentials, context)
         self.name = name
         self.directory = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=workspace.directory))
-        # The words before and after the arguments of an administrative command.
-        self.cli_prefix: list[object] = []
-        self.cli_suffix: list[object] = []
+        self.log = self.directory / "log"
+        # The node that runs administrative commands.
+        self.first_node: Trellis | Garage | None = None
         self._workspace = workspace
         self.processes: list[Process] = []
 
@@ -54,14 +66,18 @@ class Store(Client):
             self.kill_last_node()
         shutil.rmtree(self.directory, ignore_errors=True)
 
-    def spawn(self, *arguments: object, variables: Variables | None = None) -> None:
-        self.processes.append(self._workspace.spawn(arguments, self.directory, variables))
+    def binary(self, path: str | Path) -> Binary:
+        return Binary(path, env=environment(None), cwd=self.directory, timeout_s=TIMEOUT_S)
+
+    def add(self, process: Process) -> None:
+        self.processes.append(self._workspace.stack.enter_context(process))
 
     def kill_last_node(self) -> None:
         kill(self.processes.pop())
 
     def cli(self, *arguments: object, ok: Collection[int] = (0,)) -> str:
-        return command(*self.cli_prefix, *arguments, *self.cli_suffix, ok=ok)
+        assert self.first_node, f"{self.name} has no commands"
+        return self.first_node.run(*arguments, ok=ok)
 
     def until(self, description: str, condition: Callable[[], object], interval_s: float = 0.05) -> None:
         """Polls until the condition is true. A failed request counts as false."""
@@ -113,40 +129,30 @@ Starter = Callable[[Workspace], Store]
 def trellis(workspace: Workspace, *, nodes: int = 1, tls: bool = False, settings: str = "") -> Store:
     """`settings` is appended to each node's configuration, with the port in place of `{website_port}`."""
     store = Store(workspace, "trellis", tls)
-    binary = workspace.options.trellis
-    cluster = store.directory / "cluster"
-    command(binary, "config", "generate", "--nodes", nodes, "--folder", cluster, "--s3", store.host)
-    (cluster / "credentials.env").write_text(
-        f"AWS_ACCESS_KEY_ID={store.credentials.key}\nAWS_SECRET_ACCESS_KEY={store.credentials.secret}\n"
-    )
+    binary = store.binary(workspace.options.trellis)
+    directory = store.directory / "cluster"
+    cluster = generate_cluster(binary, directory, nodes, "--s3", store.host, first_key=store.credentials)
     variables = {}
     if tls:
         certificate, key = workspace.certificate
         variables = {"TRELLIS_CERTIFICATE_FILE": str(certificate), "TRELLIS_CERTIFICATE_KEY": str(key)}
-    for number in range(1, nodes + 1):
-        config = cluster / f"node-{number}.toml"
-        config.write_text(f"{config.read_text()}\n{settings.format(website_port=store.port + WEBSITE_PORT)}")
-        store.spawn(binary, "server", "--config", config, variables=variables)
-    store.cli_prefix = [binary]
-    store.cli_suffix = ["--data", cluster / "node-1"]
+    for node in cluster:
+        node.add_settings(settings.format(website_port=store.port + WEBSITE_PORT))
+        store.add(node.start(variables))
+    store.first_node = cluster[0]
     return store.wait_until_ready()
 
 
 def trellis_dev(workspace: Workspace, *arguments: object) -> Store:
     store = Store(workspace, "trellis")
-    variables = {"TRELLIS_ACCESS_KEY_ID": store.credentials.key, "TRELLIS_SECRET_ACCESS_KEY": store.credentials.secret}
-    options = ["--data", store.directory / "data", "--s3", store.host, *arguments]
-    store.spawn(workspace.options.trellis, "dev", *options, variables=variables)
+    node = Trellis(store.binary(workspace.options.trellis), store.directory / "data")
+    store.add(node.start_dev("--s3", store.host, *arguments, variables=store.credentials.as_first_key()))
     return store.wait_until_ready()
 
 
 def minio(workspace: Workspace, *, nodes: int = 1, tls: bool = False, settings: Variables | None = None) -> Store:
     store = Store(workspace, "minio", tls)
     variables = {
-        "MINIO_ROOT_USER": store.credentials.key,
-        "MINIO_ROOT_PASSWORD": store.credentials.secret,
-        "MINIO_UPDATE": "off",
-        "MINIO_BROWSER": "off",
         "MINIO_CI_CD": "on",  # Allows drives on the root file system.
         "MINIO_SCANNER_SPEED": "slowest",  # Keeps background work out of the rows.
         "MINIO_KMS_SECRET_KEY": f"default:{b64(bytes(range(32)))}",  # SSE-S3 requires a key.
@@ -155,43 +161,33 @@ def minio(workspace: Workspace, *, nodes: int = 1, tls: bool = False, settings: 
     certificates = workspace.certificate[0].parent if tls else store.directory / "certificates"
     if nodes == 1:
         addresses = [store.host]
-        drives = [f"{store.directory}/0"]
+        drives = []
     else:
         # The client and the other nodes reach a node at different addresses.
         addresses = [f":{store.port + node}" for node in range(nodes)]
         host = workspace.options.minio_host
         drives = [f"http://{host}{address}{store.directory}/{node}" for node, address in enumerate(addresses)]
-    for address in addresses:
-        store.spawn("minio", "server", "--certs-dir", certificates, "--address", address, *drives, variables=variables)
+    options = ("--certs-dir", certificates)
+    for number, address in enumerate(addresses):
+        server = Minio(store.binary("minio"), store.directory / str(number))
+        store.add(server.start(address, store.credentials, *options, drives=drives, variables=variables))
     return store.wait_until_ready()
 
 
 def garage(workspace: Workspace, *, compression_level: int | str = "none") -> Store:
     store = Store(workspace, "garage")
-    config = store.directory / "garage.toml"
-    config.write_text(f"""
-        metadata_dir = "{store.directory}/meta"
-        data_dir = "{store.directory}/data"
-        replication_factor = 1
-        compression_level = {json.dumps(compression_level)}
-        rpc_bind_addr = "{HOST}:{store.port + 1}"
-        rpc_public_addr = "{HOST}:{store.port + 1}"
-        rpc_secret = "{store.credentials.secret}"
-        [s3_api]
-        s3_region = "{store.credentials.region}"
-        api_bind_addr = "{store.host}"
-        [s3_web]
-        bind_addr = "{HOST}:{store.port + WEBSITE_PORT}"
-        root_domain = ".localhost"
-    """)
-    store.cli_prefix = ["garage", "-c", config]
-    store.spawn(*store.cli_prefix, "server", variables={"RUST_LOG": "garage=warn"})
-    store.until("Garage accepts commands", lambda: store.cli("status"))
-    node = store.cli("node", "id", "-q").partition("@")[0]
-    store.cli("layout", "assign", "-z", "home", "-c", "100G", node)
-    store.cli("layout", "apply", "--version", 1)
-    store.cli("key", "import", "--yes", store.credentials.key, store.credentials.secret)
-    store.cli("key", "allow", "--create-bucket", store.credentials.key)
+    node = Garage(store.binary("garage"), store.directory, config=store.directory / "garage.toml", log=store.log)
+    node.configure(
+        s3=store.host,
+        rpc=f"{HOST}:{store.port + 1}",
+        secret=store.credentials.secret,
+        website=f"{HOST}:{store.port + WEBSITE_PORT}",
+        settings=f"compression_level = {json.dumps(compression_level)}",
+    )
+    store.add(node.start({"RUST_LOG": "garage=warn"}))
+    node.create_layout({node.wait_for_id(store.processes[0]): "home"}, "100G")
+    node.import_key(store.credentials)
+    store.first_node = node
     return store.wait_until_ready()
 
 
@@ -203,23 +199,11 @@ def weed(workspace: Workspace, *, tls: bool = False) -> Store:
         "actions": ["Admin", "Read", "Write", "List", "Tagging"],
     }
     (store.directory / "s3.json").write_text(json.dumps({"identities": [identity]}))
-    options = [
-        f"-dir={store.directory}",
-        f"-ip={HOST}",
-        f"-ip.bind={HOST}",
-        "-s3",
-        "-s3.config=s3.json",
-        "-s3.port.iceberg=0",
-        "-master.telemetry=false",
-        "-volume.max=500",
-        "-master.volumeSizeLimitMB=1024",
-    ]
-    for index, server in enumerate(["s3", "master", "volume", "filer"]):
-        port = store.port + 2 * index
-        options += [f"-{server}.port={port}", f"-{server}.port.grpc={port + 1}"]
+    options = ["-s3.config=s3.json", "-volume.max=500", "-master.volumeSizeLimitMB=1024"]
     if tls:
         certificate, key = workspace.certificate
         options += [f"-s3.cert.file={certificate}", f"-s3.key.file={key}"]
+    node = Seaweed(store.binary("weed"), store.directory, log=store.log)
     # SeaweedFS writes its logs to TMPDIR.
-    store.spawn("weed", "server", *options, variables={"TMPDIR": str(store.directory)})
+    store.add(node.start(store.port, *options, variables={"TMPDIR": str(store.directory)}))
     return store.wait_until_ready()

@@ -5,12 +5,13 @@ import random
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench import Bench
-from contents import new_keys
-from signing import Payload
-from stores import FIRST_BUCKET, Store, trellis
-from system import KIB, MIB
-from workspace import command
+from verification.harness.system import KIB, MIB
+
+from .bench import Bench
+from .contents import new_keys
+from .signing import Payload
+from .stores import FIRST_BUCKET, Store, trellis
+from .workspace import command
 
 # Limits the memory for the bodies of small objects.
 BATCH_OBJECTS = 5000

@@ -7,14 +7,15 @@ import shutil
 import sys
 import time
 
-from bench import ROUNDS, Bench
-from client import Headers, element
-from connection import Failure, Request
-from contents import new_body, new_keys
-from signing import Payload, b64, crc32, md5
-from stores import Store
-from system import KIB, MIB
-from workspace import command
+from verification.harness.system import KIB, MIB
+
+from .bench import ROUNDS, Bench
+from .client import Headers, element
+from .connection import Failure, Request
+from .contents import new_body, new_keys
+from .signing import Payload, b64, crc32, md5
+from .stores import Store
+from .workspace import command
 
 # The default of the AWS CLI and boto3.
 PART_BYTES = 8 * MIB

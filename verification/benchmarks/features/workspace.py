@@ -3,20 +3,18 @@
 import contextlib
 import functools
 import os
-import secrets
 import subprocess
 import tempfile
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from connection import HOST, TIMEOUT_S, Failure
-from harness import Credentials, Process
+from verification.harness import Credentials, Variables
+
+from .connection import HOST, TIMEOUT_S, Failure
 
 # The caller's variables with these prefixes could change a store's settings, or direct a tool to a real account.
 FOREIGN_PREFIXES = ("AWS_", "GARAGE_", "MINIO_", "RCLONE_", "RESTIC_", "TRELLIS_", "WEED_")
-
-Variables = Mapping[str, str]
 
 
 @dataclass(frozen=True)
@@ -60,13 +58,8 @@ class Workspace:
         # Each item is the first of ten free ports.
         self.ports = ports
         self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="trellis-features-")))
-        # Garage accepts only keys of this form.
-        self.credentials = Credentials(f"GK{secrets.token_hex(12)}", secrets.token_hex(32))
-        self._stack = stack
-
-    def spawn(self, arguments: Sequence[object], directory: Path, variables: Variables | None) -> Process:
-        words = [str(argument) for argument in arguments]
-        return self._stack.enter_context(Process(words, directory / "log", environment(variables), directory))
+        self.credentials = Credentials.random()
+        self.stack = stack
 
     @functools.cached_property
     def certificate(self) -> tuple[Path, Path]:

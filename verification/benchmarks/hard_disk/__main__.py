@@ -25,12 +25,14 @@ import traceback
 from collections.abc import Mapping
 from pathlib import Path
 
-import manual
-from background import blocks, copies, idle
-from bench import Bench
-from foreground import calibrate, small_objects, stalls, wide_rows, writes
-from full import full_disk
-from servers import Garage, Minio, Server, Trellis
+sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+
+from verification.benchmarks.hard_disk import manual
+from verification.benchmarks.hard_disk.background import blocks, copies, idle
+from verification.benchmarks.hard_disk.bench import Bench
+from verification.benchmarks.hard_disk.foreground import calibrate, small_objects, stalls, wide_rows, writes
+from verification.benchmarks.hard_disk.full import full_disk
+from verification.benchmarks.hard_disk.servers import Garage, Minio, Server, Trellis
 
 SYSTEMS: dict[str, type[Server]] = {"trellis": Trellis, "garage": Garage, "minio": Minio}
 SCENARIOS = {

@@ -7,11 +7,12 @@ import time
 from collections.abc import Awaitable
 from typing import NamedTuple
 
-from bench import Bench
-from client import gets
-from disk import evict
-from servers import Trellis, make_all_cold, trellis_nodes
-from system import KIB
+from verification.harness.system import KIB
+
+from .bench import Bench
+from .client import gets
+from .disk import evict
+from .servers import Trellis, make_all_cold, trellis_nodes
 
 DAY_S = 86_400
 IDLE_S = 120

@@ -7,11 +7,13 @@ import time
 from collections.abc import AsyncIterator, Iterable
 from pathlib import Path
 
-from client import Listing, Request, failures, list_keys, send_all
-from disk import Disk
-from drive import Usage
-from servers import ADMIN_PORT, PEER_PORT, Server, Trellis
-from system import run, unshare_mounts
+from verification.harness import Binary, generate_cluster
+from verification.harness.system import unshare_mounts
+
+from .client import Listing, Request, failures, list_keys, send_all
+from .disk import Disk
+from .drive import Usage
+from .servers import ADMIN_PORT, PEER_PORT, Server, Trellis
 
 
 class Bench:
@@ -33,8 +35,7 @@ class Bench:
             generated = directory / "config"
             if self.is_trellis:
                 s3, links, admin = (f"127.0.0.1:{self.port + offset}" for offset in (0, PEER_PORT, ADMIN_PORT))
-                addresses = ("--s3", s3, "--links", links, "--admin", admin)
-                run(self.binary, "config", "generate", "--nodes", count, "--folder", generated, *addresses)
+                generate_cluster(Binary(self.binary), generated, count, "--s3", s3, "--links", links, "--admin", admin)
             for index in range(count):
                 disk = Disk(directory / f"disk-{index}", self.outer_namespace)
                 cleanup.callback(disk.close)

@@ -8,8 +8,8 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, Self
 
-from harness import UNSIGNED_PAYLOAD, Credentials, canonical_query
-from system import KIB, MIB
+from verification.harness import UNSIGNED_PAYLOAD, Credentials, canonical_query
+from verification.harness.system import KIB, MIB
 
 BUCKET = "/bench"
 NOISE = random.Random(0).randbytes(8 * MIB)

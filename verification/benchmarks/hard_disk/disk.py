@@ -7,8 +7,9 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from drive import DISK_BYTES, Counters, HardDrive, Usage
-from system import run
+from verification.harness.system import run
+
+from .drive import DISK_BYTES, Counters, HardDrive, Usage
 
 UNUSED = Usage()
 

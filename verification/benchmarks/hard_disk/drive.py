@@ -13,8 +13,8 @@ import itertools
 import time
 from typing import NamedTuple
 
-from emulated_drive import Drive
-from system import GIB, MIB
+from verification.harness.emulated_drive import Drive
+from verification.harness.system import GIB, MIB
 
 SEEK_S, BYTES_PER_S = 1 / 120, 150e6
 FLUSH_MIN_S, FLUSH_REGION_S, FLUSH_MAX_S = 0.010, 0.004, 0.030

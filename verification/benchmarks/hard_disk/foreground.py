@@ -7,22 +7,11 @@ import signal
 import time
 from collections.abc import Awaitable
 
-from bench import Bench
-from client import (
-    BUCKET,
-    Client,
-    Listing,
-    Request,
-    Response,
-    content,
-    failures,
-    gets,
-    new_keys,
-    puts,
-    send_all,
-)
-from servers import PROBE, Server, make_all_cold, trellis_nodes
-from system import KIB, MIB, run
+from verification.harness.system import KIB, MIB, run
+
+from .bench import Bench
+from .client import BUCKET, Client, Listing, Request, Response, content, failures, gets, new_keys, puts, send_all
+from .servers import PROBE, Server, make_all_cold, trellis_nodes
 
 SEARCH = {"x-trellis-query": "size > 32000"}
 WIDE_ROW = {"x-amz-meta-description": "x" * 400}

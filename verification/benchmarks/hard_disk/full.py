@@ -10,12 +10,13 @@ import random
 import signal
 from pathlib import Path
 
-from background import DAY_S, PARTITIONS
-from bench import Bench
-from client import Request, content, failures, gets, new_keys, send_all
-from drive import Usage
-from servers import Trellis, make_all_cold, trellis_nodes
-from system import MIB
+from verification.harness.system import MIB
+
+from .background import DAY_S, PARTITIONS
+from .bench import Bench
+from .client import Request, content, failures, gets, new_keys, send_all
+from .drive import Usage
+from .servers import Trellis, make_all_cold, trellis_nodes
 
 FULL_BLOCKS, FULL_DIRECTORIES = 8_000_000, 4096
 DIRECTORIES = 64

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import re
 import shutil
 import signal
@@ -11,21 +10,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from pathlib import Path
 
-from client import (
-    BUCKET,
-    Client,
-    Endpoint,
-    Fields,
-    Request,
-    failures,
-    new_keys,
-    puts,
-    send_all,
-)
-from disk import Disk, evict
-from drive import Usage
-from harness import Credentials, Process, read_variables
-from system import run
+from verification import harness
+from verification.harness import Binary, Credentials, Process
+
+from .client import BUCKET, Client, Endpoint, Fields, Request, failures, new_keys, puts, send_all
+from .disk import Disk, evict
+from .drive import Usage
 
 # The offsets of a server's other ports from its S3 port.
 PEER_PORT, ADMIN_PORT, METRICS_PORT = 5, 10, 15
@@ -34,20 +24,16 @@ PROBE = Request("GET", f"{BUCKET}/probe")
 
 class Server(ABC):
     def __init__(self, binary: Path, disk: Disk, port: int) -> None:
-        self.binary, self.disk = binary, disk
-        self.endpoint = Endpoint(port, Credentials("GK" + os.urandom(12).hex(), os.urandom(32).hex()))
+        self.binary = Binary(binary).isolated({"NO_COLOR": "1"})
+        self.disk = disk
+        self.endpoint = Endpoint(port, Credentials.random())
         self.data, self.log = disk.path / "data", disk.path.with_suffix(".log")
         self.config = disk.path.with_suffix(".toml")
         self.process: Process | None = None
 
     @abstractmethod
-    def prepare(self) -> tuple[list[str | Path], Fields]:
-        """Prepares a start, and returns its arguments and environment variables."""
-
     def start(self) -> None:
-        arguments, variables = self.prepare()
-        environment = {"PATH": os.environ["PATH"], "NO_COLOR": "1", **variables}
-        self.process = Process(["setpriv", "--pdeathsig", "KILL", self.binary, *arguments], self.log, environment)
+        """Sets `process`, and does not wait for it."""
 
     def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
         if self.process:
@@ -100,14 +86,19 @@ class Trellis(Server):
             text = text.replace("[initial_layout]\n", f"[initial_layout]\npartitions = {partitions}\n")
         port = self.endpoint.port
         self.config.write_text(f'{text}\n[metrics]\nlisten = "127.0.0.1:{port + METRICS_PORT}"\n{settings}\n')
-        self.endpoint = Endpoint(port, Credentials.from_variables(read_variables(generated / "credentials.env")))
+        self.endpoint = Endpoint(port, Credentials.load(generated / "credentials.env"))
 
     def prepare(self) -> tuple[list[str | Path], Fields]:
+        """The arguments and the environment variables of a start."""
         # The network threads of a two-core machine, wherever the benchmark runs.
         return ["server", "--config", self.config], {"TOKIO_WORKER_THREADS": "2"}
 
+    def start(self) -> None:
+        arguments, variables = self.prepare()
+        self.process = self.binary.start(*arguments, log=self.log, variables=variables)
+
     async def command(self, *arguments: object) -> str:
-        return await asyncio.to_thread(run, self.binary, *arguments, "--data", self.data)
+        return await asyncio.to_thread(harness.Trellis(self.binary, self.data).run, *arguments)
 
     async def metric(self, name: str) -> float:
         with Client(self.endpoint._replace(port=self.endpoint.port + METRICS_PORT)) as client:
@@ -124,47 +115,31 @@ class Trellis(Server):
 
 
 class Garage(Server):
-    def prepare(self) -> tuple[list[str | Path], Fields]:
+    def start(self) -> None:
         fsync = json.dumps(self.disk.is_emulated)  # Off only while test data is loaded.
-        port = self.endpoint.port
-        self.config.write_text(f"""
-            metadata_dir = "{self.data}/meta"
-            data_dir = "{self.data}/blocks"
-            db_engine = "lmdb"
-            metadata_fsync = {fsync}
-            data_fsync = {fsync}
-            compression_level = "none"
-            replication_factor = 1
-            rpc_bind_addr = "127.0.0.1:{port + PEER_PORT}"
-            rpc_public_addr = "127.0.0.1:{port + PEER_PORT}"
-            rpc_secret = "{self.endpoint.credentials.secret}"
-            [s3_api]
-            s3_region = "us-east-1"
-            api_bind_addr = "127.0.0.1:{port}"
-        """)
-        return ["-c", self.config, "server"], {"RUST_LOG": "warn"}
+        self.node = harness.Garage(self.binary, self.data, config=self.config, log=self.log)
+        self.node.configure(
+            s3=f"127.0.0.1:{self.endpoint.port}",
+            rpc=f"127.0.0.1:{self.endpoint.port + PEER_PORT}",
+            secret=self.endpoint.credentials.secret,
+            blocks="blocks",
+            settings=f'db_engine = "lmdb"\nmetadata_fsync = {fsync}\ndata_fsync = {fsync}\ncompression_level = "none"',
+        )
+        self.process = self.node.start({"RUST_LOG": "warn"})
 
     async def create_bucket(self) -> None:
-        await asyncio.sleep(5)
-        garage = (self.binary, "-c", self.config)
-        run(*garage, "layout", "assign", "-z", "a", "-c", "60G", run(*garage, "node", "id", "-q")[:16])
-        run(*garage, "layout", "apply", "--version", "1")
-        run(*garage, "key", "import", "--yes", self.endpoint.credentials.key, self.endpoint.credentials.secret)
-        run(*garage, "key", "allow", "--create-bucket", self.endpoint.credentials.key)
+        assert self.process, "the server has been started"
+        self.node.create_layout({self.node.wait_for_id(self.process): "a"}, "60G")
+        self.node.import_key(self.endpoint.credentials)
         await super().create_bucket()
 
 
 class Minio(Server):
-    def prepare(self) -> tuple[list[str | Path], Fields]:
-        environment = {
-            "HOME": str(self.disk.path.parent),
-            "MINIO_ROOT_USER": self.endpoint.credentials.key,
-            "MINIO_ROOT_PASSWORD": self.endpoint.credentials.secret,
-            "MINIO_UPDATE": "off",
-            "MINIO_BROWSER": "off",
-            "MINIO_CALLHOME_ENABLE": "off",
-        }
-        return ["server", "--quiet", "--address", f"127.0.0.1:{self.endpoint.port}", self.data], environment
+    def start(self) -> None:
+        node = harness.Minio(self.binary, self.data, log=self.log)
+        variables = {"HOME": str(self.disk.path.parent), "MINIO_CALLHOME_ENABLE": "off"}
+        address = f"127.0.0.1:{self.endpoint.port}"
+        self.process = node.start(address, self.endpoint.credentials, "--quiet", variables=variables)
 
 
 def trellis_nodes(servers: Iterable[Server]) -> list[Trellis]:

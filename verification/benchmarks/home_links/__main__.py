@@ -24,12 +24,11 @@ from enum import IntEnum
 from pathlib import Path
 from typing import NoReturn
 
-import background
-import coded
-import connectivity
-import transfers
-from bench import Bench, Options, Scenario
-from network import Links
+sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+
+from verification.benchmarks.home_links import background, coded, connectivity, transfers
+from verification.benchmarks.home_links.bench import Bench, Options, Scenario
+from verification.benchmarks.home_links.network import Links
 
 SCENARIOS: dict[str, Scenario] = {
     scenario.__name__.replace("_", "-"): scenario

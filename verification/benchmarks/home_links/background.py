@@ -3,10 +3,11 @@
 import math
 import time
 
-from bench import Bench
-from clusters import Node
-from network import SLOW_MBIT, WIRE, A, B, C, D, Meter
-from system import MIB
+from verification.harness.system import MIB
+
+from .bench import Bench
+from .clusters import Node
+from .network import SLOW_MBIT, WIRE, A, B, C, D, Meter
 
 MONTH_S = 30 * 86400
 

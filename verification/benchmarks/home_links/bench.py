@@ -10,10 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from clusters import Cluster, Garage, Node, Trellis
-from common import FAILURES, Action, now, seconds_until, succeeds
-from network import Links, Network
-from system import KIB, MIB
+from verification.harness.system import KIB, MIB
+
+from .clusters import Cluster, Garage, Node, Trellis
+from .common import FAILURES, Action, now, seconds_until, succeeds
+from .network import Links, Network
 
 PRELOAD_MBIT = 100
 # The factor by which time limits grow if timing is ignored. They then end only a scenario that hangs.

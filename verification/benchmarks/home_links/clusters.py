@@ -11,10 +11,13 @@ from typing import Any
 
 import boto3
 from botocore.config import Config
-from common import Action, succeeds
-from harness import Process, kill, until
-from network import A, B, C, Network, site_address
-from system import KIB, MIB, run
+
+from verification import harness
+from verification.harness import Binary, Credentials, Member, Process, create_secrets, initial_layout, kill, until
+from verification.harness.system import KIB, MIB
+
+from .common import Action, succeeds
+from .network import A, B, C, Network, site_address
 
 BUCKET, REGION = "bench", "us-east-1"
 START_TIMEOUT_S = 180
@@ -29,19 +32,17 @@ class Node:
         self.process: Process | None = None
         self._s3: Any = None
         self.port = cluster.port + 2 * number
-        self.endpoint, self.address = f"http://127.0.0.1:{self.port}", f"{site_address(site)}:{self.port + 1}"
+        self.host = f"127.0.0.1:{self.port}"
+        self.endpoint, self.address = f"http://{self.host}", f"{site_address(site)}:{self.port + 1}"
         self.zone = f"site-{site}"
         self.directory = cluster.directory / f"node-{number}"
         self.config, self.data = self.directory / "config.toml", self.directory / "data"
+        self.log = self.directory / "log"
         self.directory.mkdir()
         cluster.nodes.append(self)
 
     def enter(self) -> None:
         self.cluster.network.enter(self.site)
-
-    def start(self, *arguments: str | Path) -> None:
-        self.enter()
-        self.process = Process([self.cluster.binary, *arguments], self.directory / "log")
 
     def wait_until(self, condition: Action) -> None:
         """Waits for a step of the node's start. Raises RuntimeError if the node exits, or the step takes too long."""
@@ -98,7 +99,7 @@ class Cluster(ABC):
     """The nodes of one store, which has three replicas unless it has an erasure code."""
 
     def __init__(self, binary: str, port: int, settings: dict[str, str], network: Network, directory: Path) -> None:
-        self.binary, self.port, self.network, self.directory = binary, port, network, directory
+        self.binary, self.port, self.network, self.directory = Binary(binary), port, network, directory
         self.settings = dict(settings)
         self.nodes: list[Node] = []
         self.credentials = ("", "")
@@ -115,8 +116,8 @@ class Cluster(ABC):
     def assign(self, node: Node, replaces: Node | None = None) -> None:
         """Makes the node the successor of another, or else a gateway."""
 
-    def setting_lines(self) -> list[str]:
-        return [f"{key} = {value}" for key, value in self.settings.items()]
+    def setting_lines(self) -> str:
+        return "".join(f"{key} = {value}\n" for key, value in self.settings.items())
 
     def wait_until_serving(self, nodes: list[Node]) -> None:
         for node in nodes:
@@ -136,25 +137,23 @@ class Trellis(Cluster):
         """Starts one node for each fragment at these sites, and makes the bucket coded."""
         self._sites = sites
         first = self.start(partitions=16)[0]
-        self._command(first, "layout", "config", "--erasure-code", code)
-        self._command(first, "layout", "apply")
-        self._command(first, "wait")
-        self._command(first, "bucket", "redundancy", BUCKET, "coded", "--yes")
+        self._enter(first).run("layout", "config", "--erasure-code", code)
+        self._enter(first).run("layout", "apply")
+        self._enter(first).run("wait")
+        self._enter(first).run("bucket", "redundancy", BUCKET, "coded", "--yes")
         self.wait_until_serving(self.nodes)
         return self.nodes
 
     def start(self, partitions: int | None = None) -> list[Node]:
         self._partitions = partitions
-        run(self.binary, "config", "secret", self.directory / "secret")
-        key, secret = self.credentials = ("BENCH" + os.urandom(8).hex().upper(), os.urandom(20).hex())
-        (self.directory / "key").touch(0o600)
-        (self.directory / "key").write_text(f"AWS_ACCESS_KEY_ID={key}\nAWS_SECRET_ACCESS_KEY={secret}\n")
+        self.credentials = ("BENCH" + os.urandom(8).hex().upper(), os.urandom(20).hex())
+        create_secrets(self.binary, self.directory, Credentials(*self.credentials))
         nodes = [self._create(site) for site in self._sites]
         for node in nodes:
             self._launch(node)
         nodes[0].wait_until(lambda: succeeds(nodes[0].create_bucket))
         self.wait_until_serving(nodes)
-        succeeds(lambda: self._command(nodes[0], "wait"))
+        succeeds(lambda: self._enter(nodes[0]).run("wait"))
         return nodes
 
     def add(self, site: int) -> Node:
@@ -165,45 +164,27 @@ class Trellis(Cluster):
 
     def assign(self, node: Node, replaces: Node | None = None) -> None:
         first, role = self.nodes[0], ["--capacity", "100GB"] if replaces else ["--gateway"]
-        self._command(first, "layout", "assign", node.id, "--zone", node.zone, *role)
+        self._enter(first).run("layout", "assign", node.id, "--zone", node.zone, *role)
         if replaces:
-            self._command(first, "layout", "remove", replaces.id)
-        self._command(first, "layout", "apply")
+            self._enter(first).run("layout", "remove", replaces.id)
+        self._enter(first).run("layout", "apply")
 
-    def _command(self, node: Node, *arguments: object) -> str:
+    def _enter(self, node: Node) -> harness.Trellis:
         node.enter()
-        return run(self.binary, *arguments, "--data", node.data)
+        return harness.Trellis(self.binary, node.data, config=node.config, log=node.log)
 
     def _create(self, site: int) -> Node:
         node = Node(self, site)
-        self._command(node, "node", "init")
-        node.id = self._command(node, "node", "id")
+        self._enter(node).run("node", "init")
+        node.id = self._enter(node).run("node", "id")
         return node
 
     def _launch(self, node: Node) -> None:
-        lines = [
-            'data_dir = "data"',
-            'cluster_secret_file = "../secret"',
-            'first_access_key_file = "../key"',
-            'admin.listen = "off"',
-            f's3.listen = "127.0.0.1:{node.port}"',
-            f'links.listen = "0.0.0.0:{node.port + 1}"',
-            *self.setting_lines(),
-            "[initial_layout]",
-            f"replication_factor = {len(self._sites)}",
-        ]
-        if self._partitions:
-            lines.append(f"partitions = {self._partitions}")
-        for first in self.nodes[: len(self._sites)]:
-            lines += [
-                "[[initial_layout.nodes]]",
-                f'id = "{first.id}"',
-                f'zone = "{first.zone}"',
-                "capacity_bytes = 100_000_000_000",
-                f'address = "{first.address}"',
-            ]
-        node.config.write_text("\n".join(lines) + "\n")
-        node.start("server", "--config", node.config)
+        members = [Member(first.id, first.zone, first.address) for first in self.nodes[: len(self._sites)]]
+        settings = self.setting_lines() + initial_layout(members, self._partitions)
+        server = self._enter(node)
+        server.configure(self.directory, s3=node.host, links=f"0.0.0.0:{node.port + 1}", settings=settings)
+        node.process = server.start()
         node.connect()
 
 
@@ -214,15 +195,13 @@ class Garage(Cluster):
         """Garage always has 256 partitions."""
         nodes = [self._launch(site) for site in (A, B, C)]
         first = nodes[0]
-        for node in nodes:
-            self._command(first, "layout", "assign", "-z", node.zone, "-c", "100G", node.id)
-        self._command(first, "layout", "apply", "--version", 1)
+        self._enter(first).create_layout({node.id: node.zone for node in nodes}, "100G")
         time.sleep(15)  # A node that does not know the layout yet would miss the key.
-        first.wait_until(lambda: succeeds(lambda: self._command(first, "bucket", "create", BUCKET)))
-        created = self._command(first, "key", "create", "bench")
+        first.wait_until(lambda: succeeds(lambda: self._enter(first).run("bucket", "create", BUCKET)))
+        created = self._enter(first).run("key", "create", "bench")
         key, secret = re.findall(r"^(?:Key ID|Secret key): *(\S+)", created, re.MULTILINE)
         self.credentials = (key, secret)
-        self._command(first, "bucket", "allow", "--read", "--write", BUCKET, "--key", "bench")
+        self._enter(first).run("bucket", "allow", "--read", "--write", BUCKET, "--key", "bench")
         for node in nodes:
             node.connect()
         self.wait_until_serving(nodes)
@@ -235,33 +214,29 @@ class Garage(Cluster):
 
     def assign(self, node: Node, replaces: Node | None = None) -> None:
         first, role = self.nodes[0], ["-c", "100G"] if replaces else ["--gateway"]
-        self._command(first, "layout", "assign", "-z", node.zone, *role, node.id)
+        self._enter(first).run("layout", "assign", "-z", node.zone, *role, node.id)
         if replaces:
-            self._command(first, "layout", "remove", replaces.id)
-        self._command(first, "layout", "apply", "--version", 2)
+            self._enter(first).run("layout", "remove", replaces.id)
+        self._enter(first).run("layout", "apply", "--version", 2)
 
-    def _command(self, node: Node, *arguments: object) -> str:
+    def _enter(self, node: Node) -> harness.Garage:
         node.enter()
-        return run(self.binary, "-c", node.config, *arguments)
+        return harness.Garage(self.binary, node.data, config=node.config, log=node.log)
 
     def _launch(self, site: int) -> Node:
         node = Node(self, site)
-        lines = [
-            f'metadata_dir = "{node.data}/meta"',
-            f'data_dir = "{node.data}/blocks"',
-            "replication_factor = 3",
-            f'rpc_bind_addr = "0.0.0.0:{node.port + 1}"',
-            f'rpc_public_addr = "{node.address}"',
-            f'rpc_secret = "{self._secret}"',
-            *self.setting_lines(),
-            "[s3_api]",
-            f's3_region = "{REGION}"',
-            f'api_bind_addr = "127.0.0.1:{node.port}"',
-        ]
-        node.config.write_text("\n".join(lines) + "\n")
-        node.start("-c", node.config, "server")
-        node.wait_until(lambda: succeeds(lambda: self._command(node, "status")))
-        node.id = self._command(node, "node", "id", "-q").split("@")[0]
+        server = self._enter(node)
+        server.configure(
+            s3=node.host,
+            rpc=f"0.0.0.0:{node.port + 1}",
+            advertised=node.address,
+            secret=self._secret,
+            replicas=3,
+            blocks="blocks",
+            settings=self.setting_lines(),
+        )
+        node.process = server.start()
+        node.id = server.wait_for_id(node.process)
         for other in self.nodes[:-1]:
-            self._command(node, "node", "connect", f"{other.id}@{other.address}")
+            server.run("node", "connect", f"{other.id}@{other.address}")
         return node

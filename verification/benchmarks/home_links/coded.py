@@ -4,10 +4,11 @@ import math
 import os
 from collections.abc import Sequence
 
-from bench import Bench
-from clusters import Trellis
-from network import SITES, WIRE, A, B, C, Meter
-from system import MIB
+from verification.harness.system import MIB
+
+from .bench import Bench
+from .clusters import Trellis
+from .network import SITES, WIRE, A, B, C, Meter
 
 SIZE = 64 * MIB
 

@@ -4,11 +4,12 @@ import functools
 import os
 import time
 
-from bench import Bench
-from clusters import Node
-from common import succeeds
-from network import WIRE, A, B, C, D, Meter
-from system import MIB
+from verification.harness.system import MIB
+
+from .bench import Bench
+from .clusters import Node
+from .common import succeeds
+from .network import WIRE, A, B, C, D, Meter
 
 
 def measure_service(bench: Bench, nodes: list[Node]) -> None:

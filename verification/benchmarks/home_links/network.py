@@ -19,8 +19,9 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from common import now, seconds_until
-from system import CLONE_NEWNET, KIB, libc, run
+from verification.harness.system import CLONE_NEWNET, KIB, libc, run
+
+from .common import now, seconds_until
 
 SITES = range(6)
 A, B, C, D = SITES[:4]  # The sites after C are empty unless a scenario adds nodes to them.

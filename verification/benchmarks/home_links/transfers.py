@@ -11,12 +11,14 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from bench import Bench
 from boto3.s3.transfer import TransferConfig
-from clusters import BUCKET, REGION, Node
-from common import Action
-from network import SLOW_MBIT, WIRE, A, B, C, D, Meter, site_address
-from system import MIB
+
+from verification.harness.system import MIB
+
+from .bench import Bench
+from .clusters import BUCKET, REGION, Node
+from .common import Action
+from .network import SLOW_MBIT, WIRE, A, B, C, D, Meter, site_address
 
 TRANSFER = TransferConfig(preferred_transfer_client="classic")  # The default outside EC2.
 

@@ -16,9 +16,11 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from operations import Operations
-from programs import REQUIRED, Programs
-from stores import Garage, Store, Trellis
+sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+
+from verification.benchmarks.latency.operations import Operations
+from verification.benchmarks.latency.programs import REQUIRED, Programs
+from verification.benchmarks.latency.stores import Garage, Store, Trellis
 
 # Trellis keeps its caches valid for 20 seconds after their last use.
 PAUSE_S = 23

@@ -8,8 +8,9 @@ from functools import partial
 from typing import Any
 
 from botocore.exceptions import ClientError
-from delay import ROUND_TRIP_S
-from stores import NODES, Store, Trellis, concurrently
+
+from .delay import ROUND_TRIP_S
+from .stores import NODES, Store, Trellis, concurrently
 
 SMALL, LARGE = 1_000, 200_000
 # Replies that a request did not wait for, and work that it left to the background, must not slow down the next one.

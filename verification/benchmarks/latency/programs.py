@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from stores import REGION, Store, concurrently, download
-from system import run
+from verification.harness.system import run
+
+from .stores import REGION, Store, concurrently, download
 
 REQUIRED = ("aws", "rclone", "restic")
 ASSETS = range(20)
@@ -94,8 +95,8 @@ class Programs:
         variables = PASSWORD | {
             "PATH": os.environ["PATH"],
             "HOME": str(store.directory),
-            "AWS_ACCESS_KEY_ID": store.key,
-            "AWS_SECRET_ACCESS_KEY": store.secret,
+            "AWS_ACCESS_KEY_ID": store.credentials.key,
+            "AWS_SECRET_ACCESS_KEY": store.credentials.secret,
             "AWS_DEFAULT_REGION": REGION,
             "AWS_EC2_METADATA_DISABLED": "true",
             "AWS_ENDPOINT_URL": store.endpoint(node),
@@ -103,8 +104,8 @@ class Programs:
             "RCLONE_CONFIG_S3_PROVIDER": "Other",
             "RCLONE_CONFIG_S3_ENDPOINT": store.endpoint(node),
             "RCLONE_CONFIG_S3_REGION": REGION,
-            "RCLONE_CONFIG_S3_ACCESS_KEY_ID": store.key,
-            "RCLONE_CONFIG_S3_SECRET_ACCESS_KEY": store.secret,
+            "RCLONE_CONFIG_S3_ACCESS_KEY_ID": store.credentials.key,
+            "RCLONE_CONFIG_S3_SECRET_ACCESS_KEY": store.credentials.secret,
             "RESTIC_REPOSITORY": f"s3:{store.endpoint(node)}/restic",
         }
         run(*command.split(), env=variables, cwd=store.directory)

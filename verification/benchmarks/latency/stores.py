@@ -15,9 +15,12 @@ from typing import Any, TypeVar
 import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
-from delay import relays
-from harness import Process, reserve_ports, until
-from system import run
+
+from verification import harness
+from verification.harness import Binary, Credentials, Member, Process, reserve_ports, until
+from verification.harness.system import run
+
+from .delay import relays
 
 NODES = range(3)
 REGION = "us-east-1"
@@ -45,11 +48,10 @@ class Store(ABC):
 
     def __init__(self, binary: Path, directory: Path, stack: contextlib.ExitStack) -> None:
         self.name = type(self).__name__
-        self.binary, self.directory, self._stack = binary, directory / self.name, stack
+        self.binary, self.directory, self._stack = Binary(binary, env={}), directory / self.name, stack
         self.directory.mkdir()
         self.s3_ports, self.web_ports, self.peer_ports, self.relay_ports = (reserve_ports(len(NODES)) for _ in range(4))
-        # Garage accepts only keys of this form.
-        self.key, self.secret = f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
+        self.credentials = Credentials.random()
         self._processes: list[Process] = []
         self._last_used = [0.0 for _ in NODES]
         stack.enter_context(relays(dict(zip(self.relay_ports, self.peer_ports, strict=True))))
@@ -66,13 +68,14 @@ class Store(ABC):
     def create_website(self, bucket: str) -> None:
         """Creates a bucket that is served at BUCKET.localhost."""
 
-    def _config(self, node: int) -> Path:
-        return self.directory / f"node-{node}.toml"
+    def _addresses(self, node: int) -> list[str]:
+        """The addresses for S3, for websites and for peers, and that of the relay in front of the last."""
+        ranges = (self.s3_ports, self.web_ports, self.peer_ports, self.relay_ports)
+        return [f"127.0.0.1:{ports[node]}" for ports in ranges]
 
-    def _launch(self, node: int, *arguments: str | Path, preload: Path | None = None) -> None:
-        environment = {"LD_PRELOAD": str(preload)} if preload else {}
-        process = Process([self.binary, *arguments], self.directory / f"node-{node}.log", environment)
+    def _add(self, process: Process) -> Process:
         self._processes.append(self._stack.enter_context(process))
+        return process
 
     def _retry(self, description: str, action: Callable[[], object]) -> None:
         failures = (RuntimeError, BotoCoreError, ClientError)
@@ -93,8 +96,8 @@ class Store(ABC):
             service,
             REGION,
             endpoint_url=self.endpoint(node),
-            aws_access_key_id=key or self.key,
-            aws_secret_access_key=secret or self.secret,
+            aws_access_key_id=key or self.credentials.key,
+            aws_secret_access_key=secret or self.credentials.secret,
             aws_session_token=token,
             config=config,
         )
@@ -120,8 +123,8 @@ class Store(ABC):
 
 
 class Trellis(Store):
-    def command(self, *arguments: str | Path, node: int = 0) -> str:
-        return run(self.binary, *arguments, "--data", self.directory / f"node-{node}", env={})
+    def command(self, *arguments: str | Path) -> str:
+        return self._nodes[0].run(*arguments)
 
     def create_website(self, bucket: str) -> None:
         self.s3[0].create_bucket(Bucket=bucket)
@@ -129,32 +132,17 @@ class Trellis(Store):
         self.command("bucket", "allow", bucket, "--everyone", "--read")
 
     def _start(self) -> None:
-        run(self.binary, "config", "secret", self.directory / "secret")
-        (self.directory / "key").touch(0o600)
-        (self.directory / "key").write_text(f"AWS_ACCESS_KEY_ID={self.key}\nAWS_SECRET_ACCESS_KEY={self.secret}\n")
-        layout = ["[initial_layout]", "replication_factor = 3"]
-        for node in NODES:
-            self.command("node", "init", node=node)
-            layout += [
-                "[[initial_layout.nodes]]",
-                f'id = "{self.command("node", "id", node=node)}"',
-                f'zone = "site-{node}"',
-                "capacity_bytes = 100_000_000_000",
-                f'address = "127.0.0.1:{self.relay_ports[node]}"',
-            ]
-        for node in NODES:
-            settings = [
-                f'data_dir = "node-{node}"',
-                'cluster_secret_file = "secret"',
-                'first_access_key_file = "key"',
-                'admin.listen = "off"',
-                f's3.listen = "127.0.0.1:{self.s3_ports[node]}"',
-                f'website.listen = "127.0.0.1:{self.web_ports[node]}"',
-                f'links.listen = "127.0.0.1:{self.peer_ports[node]}"',
-                f'links.advertise = "127.0.0.1:{self.relay_ports[node]}"',
-            ]
-            self._config(node).write_text("\n".join([*settings, *layout, ""]))
-            self._launch(node, "server", "--config", self._config(node))
+        self._nodes = [harness.Trellis(self.binary, self.directory / f"node-{node}") for node in NODES]
+        harness.create_secrets(self.binary, self.directory, self.credentials)
+        members = []
+        for number, node in enumerate(self._nodes):
+            node.run("node", "init")
+            members.append(Member(node.run("node", "id"), f"site-{number}", f"127.0.0.1:{self.relay_ports[number]}"))
+        for number, node in enumerate(self._nodes):
+            s3, website, links, relay = self._addresses(number)
+            settings = f'website.listen = "{website}"\nlinks.advertise = "{relay}"\n{harness.initial_layout(members)}'
+            node.configure(self.directory, s3=s3, links=links, settings=settings)
+            self._add(node.start())
         self._retry("the cluster is healthy", lambda: self.command("wait", "--timeout", "10s"))
 
 
@@ -162,43 +150,29 @@ class Garage(Store):
     """With its defaults, except that Nagle's algorithm is disabled."""
 
     def create_website(self, bucket: str) -> None:
-        self._command(0, "bucket", "create", bucket)
-        self._command(0, "bucket", "allow", "--read", "--write", "--key", self.key, bucket)
-        self._command(0, "bucket", "website", "--allow", bucket)
-
-    def _command(self, node: int, *arguments: str) -> str:
-        return run(self.binary, "-c", self._config(node), *arguments, env={})
+        first = self._nodes[0]
+        first.run("bucket", "create", bucket)
+        first.run("bucket", "allow", "--read", "--write", "--key", self.credentials.key, bucket)
+        first.run("bucket", "website", "--allow", bucket)
 
     def _start(self) -> None:
+        self._nodes = [harness.Garage(self.binary, self.directory / f"node-{node}") for node in NODES]
         preload, secret = self.directory / "nodelay.so", secrets.token_hex(32)
         run("cc", "-shared", "-fPIC", "-O2", "-o", preload, Path(__file__).parents[1] / "nodelay.c", "-ldl")
-        addresses: list[str] = []
-        for node in NODES:
-            settings = [
-                f'metadata_dir = "{self.directory}/node-{node}/meta"',
-                f'data_dir = "{self.directory}/node-{node}/data"',
-                "replication_factor = 3",
-                f'rpc_secret = "{secret}"',
-                f'rpc_bind_addr = "127.0.0.1:{self.peer_ports[node]}"',
-                f'rpc_public_addr = "127.0.0.1:{self.relay_ports[node]}"',
-                f's3_api = {{ api_bind_addr = "127.0.0.1:{self.s3_ports[node]}", s3_region = "{REGION}" }}',
-                f's3_web = {{ bind_addr = "127.0.0.1:{self.web_ports[node]}", root_domain = ".localhost" }}',
-            ]
-            self._config(node).write_text("\n".join([*settings, ""]))
-            self._launch(node, "-c", self._config(node), "server", preload=preload)
-            self._retry("a node has started", functools.partial(self._command, node, "status"))
-            for address in addresses:
-                self._command(node, "node", "connect", address)
-            addresses.append(self._command(node, "node", "id", "-q"))
-        for node, address in enumerate(addresses):
-            self._command(0, "layout", "assign", "-z", f"site-{node}", "-c", "100G", address.split("@")[0])
-        self._command(0, "layout", "apply", "--version", "1")
+        members: list[Member] = []
+        for number, node in enumerate(self._nodes):
+            s3, website, rpc, relay = self._addresses(number)
+            node.configure(s3=s3, rpc=rpc, advertised=relay, secret=secret, website=website, replicas=3)
+            node_id = node.wait_for_id(self._add(node.start({"LD_PRELOAD": str(preload)})))
+            for other in members:
+                node.run("node", "connect", f"{other.id}@{other.address}")
+            members.append(Member(node_id, f"site-{number}", relay))
+        self._nodes[0].create_layout({member.id: member.zone for member in members}, "100G")
         # A node that does not know the layout yet would miss the key.
-        for node in NODES:
+        for node in self._nodes:
             self._retry("a node has the layout", functools.partial(self._require_layout, node))
-        self._command(0, "key", "import", "--yes", self.key, self.secret)
-        self._command(0, "key", "allow", "--create-bucket", self.key)
+        self._nodes[0].import_key(self.credentials)
 
-    def _require_layout(self, node: int) -> None:
-        if "layout version: 1" not in self._command(node, "layout", "show"):
+    def _require_layout(self, node: harness.Garage) -> None:
+        if "layout version: 1" not in node.run("layout", "show"):
             raise RuntimeError("the node has no layout")

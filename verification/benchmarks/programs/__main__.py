@@ -23,13 +23,15 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from connection import Failure
-from harness import Stuck, reserve_ports
-from report import table
-from routes import ROUTES, STORES, check_protocols, serving
-from tasks import PROGRAMS, Files, create_repository, run_tasks
-from timing import elapsed_s, idle_s
-from workspace import Options, Workspace
+sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+
+from verification.benchmarks.features.connection import Failure
+from verification.benchmarks.features.workspace import Options, Workspace
+from verification.benchmarks.programs.routes import ROUTES, STORES, check_protocols, serving
+from verification.benchmarks.programs.tasks import PROGRAMS, Files, create_repository, run_tasks
+from verification.benchmarks.programs.timing import elapsed_s, idle_s
+from verification.benchmarks.report import table
+from verification.harness import Stuck, reserve_ports
 
 PORT_COUNT = 100
 PORTS_PER_STORE = 10

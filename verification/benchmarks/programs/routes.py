@@ -8,12 +8,12 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from connection import Failure
-from harness import UNSIGNED_PAYLOAD
-from proxies import Proxy, Site, caddy, nginx, traefik
-from stores import FIRST_BUCKET, Store, minio, trellis
-from system import MIB
-from workspace import Workspace, command
+from verification.benchmarks.features.connection import Failure
+from verification.benchmarks.features.stores import FIRST_BUCKET, Store, minio, trellis
+from verification.benchmarks.features.workspace import Workspace, command
+from verification.harness import UNSIGNED_PAYLOAD
+from verification.harness.proxies import Proxy, Site, caddy, nginx, traefik
+from verification.harness.system import MIB
 
 STORES: dict[str, Callable[..., Store]] = {
     "trellis": partial(trellis, settings='[admin]\nlisten = "off"'),
@@ -69,7 +69,9 @@ def serving(workspace: Workspace, name: str, route: Route) -> Iterator[Endpoint]
         edits = {upstream: f"localhost:{store.port}" if route.has_tls else store.host}
         site = Site(store.directory, next(workspace.ports), certificate, key, edits, route.has_tls)
         home = dict.fromkeys(["HOME", "XDG_CONFIG_HOME", "XDG_DATA_HOME"], str(store.directory))
-        store.spawn(*route.proxy(site), variables=home | {"SSL_CERT_FILE": str(certificate)})
+        program, *arguments = route.proxy(site)
+        variables = home | {"SSL_CERT_FILE": str(certificate)}
+        store.add(store.binary(program).start(*arguments, log=store.log, variables=variables))
         endpoint = Endpoint(store, f"https://localhost:{site.port}", certificate)
         store.until("the proxy reaches the store", lambda: "AccessDenied" in endpoint.curl(f"/{FIRST_BUCKET}/key"))
         yield endpoint

@@ -11,11 +11,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from connection import Failure
-from harness import Process, check_running
-from routes import Endpoint
-from timing import Measure
-from workspace import command
+from verification.benchmarks.features.connection import Failure
+from verification.benchmarks.features.workspace import command
+from verification.harness import Process, check_running
+
+from .routes import Endpoint
+from .timing import Measure
 
 TIMEOUT_S = 300
 PASSWORD = {"RESTIC_PASSWORD": "benchmark"}

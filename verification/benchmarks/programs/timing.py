@@ -5,8 +5,8 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from harness import Process
-from stores import cpu_s
+from verification.benchmarks.features.stores import cpu_s
+from verification.harness import Process
 
 # Short enough to notice a delayed acknowledgement of TCP, which takes 40 ms.
 SAMPLE_INTERVAL_S = 0.015

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from client import TOKEN, Client, Request, post
+from .client import TOKEN, Client, Request, post
 
 ITEM = "/item?sort_key=s"
 BINARY, JSON = "application/octet-stream", "application/json"

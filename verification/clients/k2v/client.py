@@ -1,13 +1,13 @@
 """A minimal K2V client that can also send malformed requests."""
 
 import datetime
-import http.client
 import json
 import os
 from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, quote, urlsplit
 
-from harness import Credentials, canonical_query, sha256
+from verification import harness
+from verification.harness import Credentials, Response, canonical_query, sha256
 
 TOKEN = "x-garage-causality-token"
 TIMEOUT_S = 30
@@ -32,13 +32,6 @@ class Request:
 
 
 @dataclass(frozen=True)
-class Response:
-    status: int
-    headers: dict[str, str]
-    body: bytes
-
-
-@dataclass(frozen=True)
 class Client:
     s3_url: str
     k2v_url: str
@@ -59,14 +52,9 @@ class Client:
             raise RuntimeError(f"cannot create the bucket {self.bucket}: {response}")
 
     def send(self, request: Request) -> Response:
-        connect = http.client.HTTPSConnection if self.s3_url.startswith("https:") else http.client.HTTPConnection
-        connection = connect(self.host(request), timeout=TIMEOUT_S)
-        try:
-            connection.request(request.method, self.path(request), request.body, self.headers(request))
-            response = connection.getresponse()
-            return Response(response.status, {k.lower(): v for k, v in response.getheaders()}, response.read())
-        finally:
-            connection.close()
+        has_tls = self.s3_url.startswith("https:")
+        with harness.Client(self.host(request), has_tls=has_tls, timeout_s=TIMEOUT_S) as client:
+            return client.send(request.method, self.path(request), request.body, self.headers(request))
 
     def host(self, request: Request) -> str:
         return urlsplit(self.s3_url if request.service == "s3" else self.k2v_url).netloc

@@ -13,9 +13,12 @@ import sys
 import time
 from dataclasses import replace
 
-import garage
-from cases import CASES, JSON, Case
-from client import TOKEN, Client, Request, Response
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3]))
+
+from verification.clients.k2v import garage
+from verification.clients.k2v.cases import CASES, JSON, Case
+from verification.clients.k2v.client import TOKEN, Client, Request
+from verification.harness import Response
 
 MANUAL = pathlib.Path(__file__).resolve().parents[3] / "docs/reference/k2v-api.md"
 LAG_TIMEOUT_S = 10

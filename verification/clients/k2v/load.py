@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
-from client import Client, Request
+from .client import Client, Request
 
 MIB = 1 << 20
 # The bytes that a slow client transfers per second.

@@ -12,8 +12,10 @@ import time
 from dataclasses import replace
 from urllib.parse import quote, urlsplit
 
-from client import TIMEOUT_S, Client, Request, post
-from load import MIB, Message, exchange, http1, http2
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3]))
+
+from verification.clients.k2v.client import TIMEOUT_S, Client, Request, post
+from verification.clients.k2v.load import MIB, Message, exchange, http1, http2
 
 MEMORY_MAX_BYTES = 512 * MIB
 # XML escapes each of these characters with six.

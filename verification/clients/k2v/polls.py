@@ -9,7 +9,9 @@ import sys
 import time
 from urllib.parse import urlsplit
 
-from client import TIMEOUT_S, TOKEN, Client, Request, post
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3]))
+
+from verification.clients.k2v.client import TIMEOUT_S, TOKEN, Client, Request, post
 
 MEMORY_MAX_BYTES_PER_POLL = (100 << 20) // 10_000
 # Polls are opened in groups that fit into the listen queue.

@@ -14,7 +14,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import yaml
-from harness import Process, until
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+
+from verification.harness import Process, until
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 PAGE = (REPOSITORY / "docs/use/tests.md").read_text()

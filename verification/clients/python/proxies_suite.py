@@ -10,6 +10,7 @@ import http.client
 import os
 import ssl
 import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -20,8 +21,11 @@ from urllib.parse import urlsplit
 import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from harness import Process, reserve_ports, until
-from proxies import Edits, Proxy, Site, caddy, code_blocks, nginx, traefik
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+
+from verification.harness import Process, reserve_ports, until
+from verification.harness.proxies import Edits, Proxy, Site, caddy, code_blocks, nginx, traefik
 
 BUCKET = f"proxies-{os.environ['RUN']}"
 STORE = urlsplit(os.environ["AWS_ENDPOINT_URL"]).netloc

@@ -12,7 +12,7 @@ import struct
 from multiprocessing.process import BaseProcess
 from pathlib import Path
 
-from system import CLONE_NEWNS, KIB, MIB, libc
+from .system import CLONE_NEWNS, KIB, MIB, libc
 
 # The operations and flags of linux/fuse.h, which also defines the messages.
 GETATTR, OPEN, READ, WRITE, RELEASE, FSYNC, INIT = 3, 14, 15, 16, 18, 20, 26

@@ -1,14 +1,11 @@
-"""nginx, Caddy and Traefik with the configurations in the manual. Each listens on the loopback interface, as `localhost`.
-
-Each directory whose scripts import this module has a symbolic link to it.
-"""
+"""nginx, Caddy and Traefik with the configurations in the manual. Each listens on the loopback interface, as `localhost`."""
 
 import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-MANUAL = (Path(__file__).resolve().parents[1] / "docs/deploy/reverse-proxy.md").read_text()
+MANUAL = (Path(__file__).resolve().parents[2] / "docs/deploy/reverse-proxy.md").read_text()
 
 Edits = dict[str, str]
 

@@ -2,9 +2,9 @@
 
 import ctypes
 import os
-import subprocess
-from collections.abc import Mapping
 from pathlib import Path
+
+from .process import Binary, Variables
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 CLONE_NEWNS = 0x20000
@@ -13,13 +13,9 @@ CLONE_NEWNET = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
-def run(*command: object, env: Mapping[str, str] | None = None, cwd: Path | None = None) -> str:
-    """Returns the output of a command, or raises RuntimeError with it."""
-    words = [str(word) for word in command]
-    done = subprocess.run(words, env=env, cwd=cwd, capture_output=True, errors="replace", timeout=600, check=False)
-    if done.returncode:
-        raise RuntimeError(f"{' '.join(words)} failed: {done.stdout}{done.stderr}")
-    return done.stdout.strip()
+def run(program: str | Path, *arguments: object, env: Variables | None = None, cwd: Path | None = None) -> str:
+    """Returns the output of a command, or raises `CommandFailed` with it."""
+    return Binary(program, env=env, cwd=cwd).run(*arguments)
 
 
 def libc(function: str, *arguments: int | bytes) -> None:

@@ -1,1 +1,0 @@
-../../emulated_drive.py
