@@ -299,7 +299,7 @@ impl LossEstimator<'_> {
         let Some(BucketIndex { shards, has_been_coded, .. }) = index else {
             return (LossOutcome::Lost, Some(100));
         };
-        let (lost, unsynced, unverified) = if has_been_coded {
+        let (lost, unsynced, unverified) = if *has_been_coded {
             (&self.lost_coded, &self.unsynced_coded, &self.unverified_coded)
         } else {
             (&self.lost_copies, &self.unsynced, &self.unverified)
