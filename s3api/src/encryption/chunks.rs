@@ -189,7 +189,7 @@ impl<S: Stream<Item = Result<Bytes, StoreError>> + Unpin> Decryptor<S> {
             if index + 1 < chunks.end {
                 self.current = Some((key, index + 1));
             } else {
-                drop(self.ranges.pop_front())
+                self.ranges.pop_front();
             }
             let selected =
                 offset_in_chunk(requested.range.start)..offset_in_chunk(requested.range.end.min(requested.size));
