@@ -18,6 +18,7 @@ mod events_config;
 mod first_layout;
 mod folder;
 mod folder_disk_size;
+mod framing;
 mod gc_blocks_rate_limit;
 mod health_condition;
 mod health_lost;
