@@ -120,7 +120,11 @@ impl Coordinator {
         };
         let cause = (outcome == OnceOutcome::NoQuorum).then(|| quorum.unwritten_error());
         quorum.finish();
-        cause.filter(|cause| *cause != ClusterError::NoQuorum).map_or(Ok(outcome), Err)
+        match cause {
+            // A full or faulty disk tells the client more than the lack of a quorum does.
+            Some(cause) if cause != ClusterError::NoQuorum => Err(cause),
+            Some(_) | None => Ok(outcome),
+        }
     }
 }
 
