@@ -87,8 +87,7 @@ impl Cluster {
 
     async fn item_index(&self, node: usize, reverse: bool, limit: usize) -> Vec<(String, PartitionCounts)> {
         let mut entries = Vec::new();
-        let mut range = KeyRange::default();
-        range.reverse = reverse;
+        let mut range = KeyRange { reverse, ..KeyRange::default() };
         loop {
             let page = self.nodes[node].store.read_index(&self.bucket, &range, limit).await.unwrap();
             assert!(page.entries.len() <= limit);
