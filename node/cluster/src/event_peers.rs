@@ -1,8 +1,7 @@
 //! Queries between nodes about whether older events for a key are still queued ([`crate::events`]).
 
+use serde::{Deserialize, Serialize};
 use trellis_env::Boxed;
-use trellis_env::tags::message::EVENTS;
-use trellis_link::Message;
 use trellis_spec::events::OrderReply;
 use trellis_spec::quorum::NodeId;
 
@@ -11,18 +10,22 @@ use crate::coordinator::quorum::calls::Calls;
 use crate::events::{EventQuery, Nodes, QueryOutcome};
 use crate::layouts::active::in_use;
 use crate::replica::Replica;
-use crate::wire::{decode, message_of, tagged};
+use crate::replica::serve::Serve;
 
-/// Serves a peer's query about events, given without its tag.
-pub(crate) fn serve_events(replica: &Replica, encoded: &[u8]) -> Message {
-    let queries = decode::<Vec<EventQuery>>(encoded);
-    let replies = match (queries, &replica.events) {
-        (Ok(queries), None) => vec![OrderReply::Clear; queries.len()],
-        // A node whose row store has closed delivers no more events, so peers must not wait for it.
-        (Ok(queries), Some(events)) if replica.cells.check().is_ok() => events.serve_peer(&queries),
-        (Ok(_) | Err(_), _) => Vec::new(),
-    };
-    message_of(&replies)
+/// A batch of queries. The reply has one element for each, or is empty if the node delivers no more events.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct EventQueries(Vec<EventQuery>);
+
+impl Serve for EventQueries {
+    async fn serve(self, replica: &Replica) -> Option<Vec<OrderReply>> {
+        let EventQueries(queries) = self;
+        Some(match &replica.events {
+            None => vec![OrderReply::Clear; queries.len()],
+            Some(events) if replica.cells.check().is_ok() => events.serve_peer(&queries),
+            // A node whose row store has closed delivers no more events, so peers must not wait for it.
+            Some(_) => Vec::new(),
+        })
+    }
 }
 
 /// Gives the webhook sender access to the other nodes of the cluster.
@@ -52,9 +55,7 @@ impl Nodes for EventPeers {
 
     fn query<'a>(&'a self, node: NodeId, queries: &'a [EventQuery]) -> Boxed<'a, QueryOutcome> {
         Box::pin(async move {
-            let message = tagged(EVENTS, &queries);
-            let reply = self.calls.send_once(node, message).await;
-            let replies = reply.and_then(|reply| decode(&reply.head).ok());
+            let replies = self.calls.send_once(node, &EventQueries(queries.to_vec())).await;
             replies.map_or(QueryOutcome::NoReply, QueryOutcome::Replies)
         })
     }

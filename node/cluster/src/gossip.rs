@@ -11,19 +11,20 @@ mod rounds;
 
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
-use trellis_env::tags::message::GOSSIP;
 use trellis_link::Message;
 use trellis_spec::layout::{Announcement, Decree, Layout, LayoutHash, LayoutMark, LayoutVersion};
 use trellis_spec::quorum::NodeId;
 use trellis_spec::register::{Reply, Request};
 
 use crate::coordinator::quorum::calls::Calls;
+use crate::framing::PeerRequest;
 use crate::inventory::repair_state::ReplicaReport;
 use crate::layouts::epochs::Overruled;
 use crate::layouts::{LayoutSnapshot, Layouts, LayoutsError};
 use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
-use crate::wire::{decode, encode, message_of, tagged};
+use crate::replica::serve::Serve;
+use crate::wire::encode;
 pub use rounds::gossip_layouts;
 
 /// A request between nodes about layouts.
@@ -61,7 +62,7 @@ pub enum LayoutResponse {
 /// Extracts the request to an elector from a message, if it has one. Public for tools that inspect traffic between
 /// nodes.
 pub fn elector_request(message: &Message) -> Option<Request<Layout>> {
-    match decode(message.head.strip_prefix(&[GOSSIP])?).ok()? {
+    match LayoutRequest::from_message(message).ok()? {
         LayoutRequest::Elect(_, _, request) => Some(request),
         LayoutRequest::Gossip(_)
         | LayoutRequest::Evidence
@@ -72,7 +73,7 @@ pub fn elector_request(message: &Message) -> Option<Request<Layout>> {
 
 /// Extracts an elector's reply from a message, if it has one. Public for tools that inspect traffic between nodes.
 pub fn elector_reply(call_reply: &Message) -> Option<Reply<Layout>> {
-    match decode(&call_reply.head).ok()? {
+    match LayoutRequest::decode_reply(call_reply)? {
         LayoutResponse::Elector(reply) => Some(reply),
         LayoutResponse::Gossip(_)
         | LayoutResponse::Evidence(_)
@@ -240,27 +241,22 @@ impl Layouts {
     }
 }
 
+impl Serve for LayoutRequest {
+    async fn serve(self, replica: &Replica) -> Option<LayoutResponse> {
+        let response = LayoutServer { replica }.serve_request(self).await;
+        Some(response.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot apply a peer's layout message");
+            LayoutResponse::Nothing
+        }))
+    }
+}
+
 /// Serves the messages about layouts.
-pub(crate) struct LayoutServer<'a> {
-    pub replica: &'a Replica,
+struct LayoutServer<'a> {
+    replica: &'a Replica,
 }
 
 impl LayoutServer<'_> {
-    /// Serves a message about layouts, given without its tag.
-    pub(crate) async fn serve(&self, encoded: &[u8]) -> Message {
-        let response = match decode::<LayoutRequest>(encoded) {
-            Ok(request) => self.serve_request(request).await.unwrap_or_else(|error| {
-                tracing::error!(%error, "cannot apply a peer's layout message");
-                LayoutResponse::Nothing
-            }),
-            Err(error) => {
-                tracing::warn!(%error, "cannot decode a peer's layout request");
-                LayoutResponse::Nothing
-            }
-        };
-        message_of(&response)
-    }
-
     async fn serve_request(&self, request: LayoutRequest) -> Result<LayoutResponse, LayoutsError> {
         let layouts = self.replica.layouts();
         let response = match request {
@@ -397,8 +393,6 @@ impl Calls {
         }
         // A crash must not undo knowledge that has been sent.
         self.layouts().durable().await.ok()?;
-        let message = tagged(GOSSIP, request);
-        let call_reply = self.send_once(node, message).await?;
-        decode(&call_reply.head).ok()
+        self.send_once(node, request).await
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod event_peers;
 pub mod events;
 pub mod first_layout;
 pub mod folder;
+pub mod framing;
 pub mod gossip;
 pub mod health;
 pub mod inventory;
@@ -30,6 +31,7 @@ pub mod permit;
 pub mod replica;
 pub mod salvage;
 pub mod secrets;
+mod service;
 pub mod shards;
 pub mod trace;
 pub mod transition;
@@ -83,6 +85,7 @@ pub use inventory::conversion::{ConversionPause, ConversionReport};
 pub use inventory::copy_counter::CopyCounter;
 pub use inventory::corrupt::CorruptRows;
 pub use inventory::disks::{DiskContents, DiskProbe, DiskReport, DiskState};
+pub use inventory::handover::HandoverReport;
 pub use inventory::lost::{LostBlocks, PossibleHolders};
 pub use inventory::recovery::RecoveryStage;
 pub use inventory::repair_state::{RepairState, ReplicaReport};
@@ -92,7 +95,7 @@ pub use jobs::collector::{CollectionCounts, Collector, deleted_with_bucket};
 pub use jobs::comparison::Comparison;
 pub use jobs::conversion::{Conversion, Imported, announce_redundancy_change, import_block};
 pub use jobs::handover::{
-    HandoverReply, HandoverReport, free_retained, handover_of, query_handover, remove_departed_rows, retained_bytes,
+    HandoverReply, free_retained, handover_of, query_handover, remove_departed_rows, retained_bytes,
     retained_partitions,
 };
 pub use jobs::migration::{Gatekeeper, Migration};
@@ -115,7 +118,8 @@ pub use replica::relay::StoreFrom;
 pub use replica::rows::search::hit;
 pub use replica::versions::GATE_OP;
 pub use replica::versions::convert::version_of;
-pub use replica::{OFFER, Replica, ReplicaService};
+pub use replica::{OFFER, Replica};
+pub use service::ReplicaService;
 pub use transition::elect::{ElectError, ElectionResult, elect, force};
 pub use transition::first_layout::{forget_first_layout, is_untouched};
 pub use transition::surviving_rows::SurvivingRows;

@@ -2,19 +2,18 @@
 //! in handshakes, never in rows, which a node that is being revoked can still read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
-use trellis_env::tags::message::SECRET;
-use trellis_link::{Keychain, Message, PeerId};
+use trellis_link::{Message, PeerId};
 use trellis_spec::secret::{Disclosure, History, NodeKey, SecretId};
 
 use crate::coordinator::Coordinator;
-use crate::wire::{tagged, untagged};
+use crate::framing::PeerRequest;
+use crate::replica::serve::{PeerContext, ServePeer};
 
 /// How long a rotation resends a request to a member that is not connected. All nodes reconnect after a switch.
 pub const RECONNECT_TIME: Duration = Duration::from_secs(3);
@@ -35,25 +34,25 @@ pub(crate) enum SecretReply {
     Failed,
 }
 
-/// Serves a request with the tag [`SECRET`].
-pub(crate) async fn serve(keychain: Arc<Keychain>, from: PeerId, message: Message) -> Message {
-    let state = keychain.state();
-    let reply = match untagged(SECRET, &message) {
-        Some(SecretRequest::Store(proposal)) => match keychain.store_proposal(proposal).await {
-            Ok(true) => SecretReply::Stored,
-            Ok(false) => SecretReply::Failed,
-            Err(error) => {
-                tracing::error!(%error, "cannot take part in a rotation of the cluster secret");
-                SecretReply::Failed
+impl ServePeer for SecretRequest {
+    async fn serve_peer(self, context: &PeerContext) -> Option<SecretReply> {
+        let keychain = context.keychain.as_ref()?;
+        let state = keychain.state();
+        Some(match self {
+            SecretRequest::Store(proposal) => match keychain.store_proposal(proposal).await {
+                Ok(true) => SecretReply::Stored,
+                Ok(false) => SecretReply::Failed,
+                Err(error) => {
+                    tracing::error!(%error, "cannot take part in a rotation of the cluster secret");
+                    SecretReply::Failed
+                }
+            },
+            SecretRequest::Fetch(id) => {
+                SecretReply::Disclosure(state.secrets.disclose::<NodeRules>(id, &context.from.0))
             }
-        },
-        Some(SecretRequest::Fetch(id)) => SecretReply::Disclosure(state.secrets.disclose::<NodeRules>(id, &from.0)),
-        Some(SecretRequest::ListSwitched) => {
-            SecretReply::Switched(state.history().generation(), state.switched.clone())
-        }
-        None => SecretReply::Failed,
-    };
-    tagged(SECRET, &reply)
+            SecretRequest::ListSwitched => SecretReply::Switched(state.history().generation(), state.switched.clone()),
+        })
+    }
 }
 
 /// Sends a proposal to its members, and returns those on which it is durable.
@@ -104,7 +103,7 @@ async fn send_to_all(
     request: &SecretRequest,
     timeouts: (Duration, Duration),
 ) -> Vec<(NodeKey, SecretReply)> {
-    let message = tagged(SECRET, request);
+    let message = request.to_message();
     let mut calls = Vec::new();
     for member in members {
         calls.push(send(coordinator, *member, &message, timeouts));
@@ -125,7 +124,7 @@ async fn send(
     loop {
         let call = coordinator.calls.call_peer(PeerId(member), message.clone());
         if let Ok(Ok(reply)) = env.timeout(timeout, call).await {
-            return Some((member, untagged(SECRET, &reply)?));
+            return Some((member, SecretRequest::decode_reply(&reply)?));
         }
         if env.clock.monotonic() >= until {
             return None;

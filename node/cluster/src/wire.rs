@@ -11,7 +11,6 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use trellis_link::Message;
 use trellis_s3api::encryption::{is_authenticated, is_encrypted};
 use trellis_s3api::settings::Settings;
 use trellis_s3api::settings::versioning::Versioning;
@@ -230,26 +229,6 @@ pub(crate) fn encoded_bytes<T: Serialize>(value: &T) -> usize {
 /// Decodes a message or a row. Public for tools that inspect traffic between nodes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     decode_in_place(bytes)
-}
-
-/// A message that consists of a tag and an encoded value.
-pub(crate) fn tagged(tag: u8, value: &impl Serialize) -> Message {
-    head_only([&[tag][..], &encode(value)[..]].concat().into())
-}
-
-/// A message that consists of an encoded value.
-pub(crate) fn message_of(value: &impl Serialize) -> Message {
-    head_only(encode(value))
-}
-
-/// A message without a body.
-pub(crate) fn head_only(head: Bytes) -> Message {
-    Message { head, body: Bytes::new() }
-}
-
-/// Decodes a [`tagged`] message. Returns `None` for any other message.
-pub(crate) fn untagged<T: DeserializeOwned>(tag: u8, message: &Message) -> Option<T> {
-    decode(message.head.strip_prefix(&[tag])?).ok()
 }
 
 /// Like [`decode`], for a value that borrows from `bytes`.

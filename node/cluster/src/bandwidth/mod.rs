@@ -12,16 +12,12 @@ pub mod throughput;
 
 use std::cmp::Reverse;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_env::Env;
-use trellis_env::tags::message::BANDWIDTH;
-use trellis_link::Message;
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::quorum::NodeId;
 
-use crate::wire::{tagged, untagged};
 use budget::{Budget, TransferSize};
 pub use cache::LimitsCache;
 use throughput::{Samples, Throughput};
@@ -29,18 +25,18 @@ use throughput::{Samples, Throughput};
 /// A node reports only its busiest links, so that the report of a cluster grows linearly with its size.
 const REPORTED_LINKS_MAX: usize = 16;
 
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum BandwidthRequest {
-    /// Requests [`Bandwidth::configured`].
-    Configured,
-    /// Reserves a part of the uplink. The reply is the number of bytes that the transfer must wait for.
-    Reserve(Reservation),
-    /// Requests an [`UplinkReport`].
-    Report,
-    /// Reports this many reads for background work. The reply is the time for which the sender must then rest, so that
-    /// the work stays within its share of the receiver's disks.
-    ChargeReads(ReadKind, u32),
-}
+/// The query for [`Bandwidth::configured`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LimitQuery;
+
+/// The query for an [`UplinkReport`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UplinkQuery;
+
+/// Reports this many reads for background work. The reply is the time for which the sender must then rest, so that
+/// the work stays within its share of the receiver's disks.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ChargeReads(pub ReadKind, pub u32);
 
 /// What a background transfer reads at its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -50,7 +46,8 @@ pub(crate) enum ReadKind {
     Row,
 }
 
-/// The announcement of a background transfer to its sender.
+/// The announcement of a background transfer to its sender, which reserves a part of its uplink. The reply is the number
+/// of bytes that the transfer must wait for.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Reservation {
     pub bytes: u64,
@@ -117,20 +114,5 @@ impl Bandwidth {
         links.sort_by_key(|(_, link)| Reverse(link.sent_bytes_per_s));
         links.truncate(REPORTED_LINKS_MAX);
         UplinkReport { configured, links }
-    }
-
-    /// The reply to a message, if it is a [`BandwidthRequest`].
-    pub(crate) fn serve(
-        &self,
-        env: &Env,
-        message: &Message,
-        charge_reads: impl FnOnce(ReadKind, u32) -> Duration,
-    ) -> Option<Message> {
-        Some(match untagged::<BandwidthRequest>(BANDWIDTH, message)? {
-            BandwidthRequest::Configured => tagged(BANDWIDTH, &self.configured()),
-            BandwidthRequest::Reserve(reservation) => tagged(BANDWIDTH, &self.reserve(env, reservation)),
-            BandwidthRequest::Report => tagged(BANDWIDTH, &self.report()),
-            BandwidthRequest::ChargeReads(kind, reads) => tagged(BANDWIDTH, &charge_reads(kind, reads)),
-        })
     }
 }

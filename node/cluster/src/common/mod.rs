@@ -7,7 +7,6 @@ pub mod job;
 pub(crate) mod key_locks;
 pub mod keyspace;
 pub mod limits;
-pub(crate) mod private_states;
 pub mod reader;
 pub mod recorded;
 pub mod row_names;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use trellis_env::tags::message::BANDWIDTH;
 use trellis_env::{CollectTree, boxed};
 use trellis_locks::Mutex;
 use trellis_spec::layout::LayoutVersion;
@@ -16,7 +15,7 @@ use trellis_spec::quorum::NodeId;
 use super::Coordinator;
 use crate::bandwidth::budget::{Budget, TransferSize};
 use crate::bandwidth::limit::BandwidthLimits;
-use crate::bandwidth::{BandwidthRequest, ReadKind, Reservation};
+use crate::bandwidth::{ChargeReads, LimitQuery, ReadKind, Reservation};
 use crate::layouts::LayoutSnapshot;
 use crate::peers::active_layouts::active_layouts;
 
@@ -100,12 +99,7 @@ impl Coordinator {
     /// of disk time](crate::inventory::disk_share).
     #[boxed]
     pub(crate) async fn report_reads(&self, source: NodeId, kind: ReadKind, reads: u32) -> Duration {
-        if source == self.me() {
-            return self.replica.charge_reads(kind, reads);
-        }
-        let request = BandwidthRequest::ChargeReads(kind, reads);
-        let reply = self.calls.query(source, BANDWIDTH, &request, TIMEOUT).await;
-        reply.unwrap_or_default()
+        self.calls.query(source, ChargeReads(kind, reads), TIMEOUT).await.unwrap_or_default()
     }
 
     /// Charges `bytes` that background work has received from `node`, and waits until the limit allows more.
@@ -175,8 +169,7 @@ impl Coordinator {
         let account = self.account(sender);
         let mut cached = account.configured.lock().await;
         if self.env.clock.monotonic() >= cached.1 {
-            let request = BandwidthRequest::Configured;
-            let reply: Option<Option<u64>> = self.calls.query(sender, BANDWIDTH, &request, TIMEOUT).await;
+            let reply = self.calls.query(sender, LimitQuery, TIMEOUT).await;
             // Until the sender has reported a limit, this node's limit applies to it.
             *cached = (reply.unwrap_or(cached.0.or(own_limit)), self.env.clock.monotonic() + CONFIGURED_TTL);
         }
@@ -234,11 +227,7 @@ impl Coordinator {
 
     /// Adds a reservation to the sender's budget, and returns the number of bytes that the transfer must wait for.
     async fn send_reservation(&self, sender: NodeId, account: &Account, reservation: Reservation) -> u64 {
-        if sender == self.me() {
-            return self.replica.bandwidth.reserve(&self.env, reservation);
-        }
-        let request = BandwidthRequest::Reserve(reservation);
-        let reply: Option<u64> = self.calls.query(sender, BANDWIDTH, &request, TIMEOUT).await;
+        let reply = self.calls.query(sender, reservation, TIMEOUT).await;
         reply.unwrap_or_else(|| reservation.apply(&mut account.budget.lock(), &self.env))
     }
 }

@@ -4,17 +4,16 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use trellis_env::boxed;
-use trellis_env::tags::message::HANDOVER;
-use trellis_link::{Lane, Message};
+use trellis_link::Lane;
 use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::quorum::NodeId;
 
 use super::Coordinator;
 use super::routing::place::Place;
+use crate::framing::PeerRequest;
 use crate::replica::fencing::ReplicaError;
 use crate::replica::handover::{ContentId, HandoverCall, HandoverRequest};
-use crate::wire::tagged;
 
 impl Coordinator {
     /// The connected nodes that have left a partition at any time, and may have kept data of it. They include this
@@ -48,7 +47,7 @@ impl Coordinator {
             self.replica.may_serve_here().await.then_some(())?;
             self.replica.serve_handover(call, body).await
         } else {
-            let message = Message { body, ..tagged(HANDOVER, &call) };
+            let message = (call, body).to_message();
             self.pace_background_to(node, message.size_bytes() as u64).await;
             let pending_reply = self.calls.call_remote(node, Lane::Bulk, place.partition, message);
             let reply = self.calls.transfer(node, Lane::Bulk, self.block_timeout(), pending_reply);

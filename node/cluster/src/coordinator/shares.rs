@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use trellis_env::tags::message::SHARES;
 use trellis_env::{Boxed, boxed};
-use trellis_link::{Lane, Message};
+use trellis_link::Lane;
 use trellis_locks::Mutex;
 use trellis_spec::layout::Layout;
 use trellis_spec::peer::CallReply;
@@ -17,9 +16,10 @@ use trellis_spec::row::{Address, BlockName, BlockReference, BucketId, BucketStat
 use super::Coordinator;
 use super::routing::place::{Place, Target};
 use crate::blocks::block_store::BlockState;
+use crate::framing::PeerRequest;
 use crate::replica::ReplyWithBody;
 use crate::replica::shares::{ShareCall, ShareRequest};
-use crate::wire::{decode, is_coded, tagged};
+use crate::wire::{decode, is_coded};
 
 /// How long the setting of a bucket is cached. A stale setting only causes another conversion.
 const SETTING_TTL: Duration = Duration::from_secs(2);
@@ -116,7 +116,7 @@ impl Coordinator {
             return Box::pin(std::future::ready(failure));
         }
         if node != self.me() {
-            let message = Message { body, ..tagged(SHARES, &call) };
+            let message = (call, body).to_message();
             return self.calls.call_remote(node, Lane::Bulk, place.partition, message);
         }
         let replica = self.replica.clone();

@@ -4,28 +4,32 @@
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
-use trellis_link::Message;
 use trellis_spec::layout::LayoutVersion;
 
-use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
 use crate::coordinator::Coordinator;
 use crate::layouts::recovery::RecoveryState;
+use crate::replica::Replica;
+use crate::replica::serve::Serve;
 
-/// A node's reply to the query for its audit.
+/// The query for the result of a node's audit.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AuditQuery;
+
+/// The reply to [`AuditQuery`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AuditReply {
     /// The newest forced layout, if this node has no lost objects and has finished searching for them. Otherwise zero.
     audited: LayoutVersion,
 }
 
-impl StatusServer<'_> {
+impl Serve for AuditQuery {
     /// Uses the durable record, because the progress in memory is empty until the audit resumes after a restart.
-    pub(super) fn audit_reply(&self) -> Message {
-        let state = RecoveryState::open(self.replica.layouts().clone());
+    async fn serve(self, replica: &Replica) -> Option<AuditReply> {
+        let state = RecoveryState::open(replica.layouts().clone());
         let recovery = state.now();
         let audited =
             if recovery.is_pending() || state.needs_audit() { LayoutVersion::default() } else { recovery.forced };
-        encode_status(&AuditReply { audited })
+        Some(AuditReply { audited })
     }
 }
 
@@ -39,12 +43,8 @@ pub async fn poll_audits(coordinator: &Coordinator) {
         return;
     }
     let nodes = coordinator.layouts().now().storage_nodes();
-    let query = |node| async move {
-        let reply = coordinator.calls.status_reply(node, &Inquiry::Audit).await?;
-        decode_status(&reply).map(|reply: AuditReply| reply.audited)
-    };
-    let replies = join_all(nodes.into_iter().map(query)).await;
-    if replies.iter().all(|audited| *audited >= Some(forced)) {
+    let replies = join_all(nodes.into_iter().map(|node| coordinator.calls.ask(node, AuditQuery))).await;
+    if replies.into_iter().all(|reply| reply.is_some_and(|reply| reply.audited >= forced)) {
         progress.record_audited_everywhere(forced);
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use trellis_env::tags::message::BANDWIDTH;
 use trellis_env::{CollectTree, boxed};
 use trellis_link::fanout::until_tick;
 use trellis_spec::quorum::NodeId;
@@ -13,7 +12,7 @@ use trellis_spec::row::{Address, Row};
 
 use super::local::read_stale;
 use crate::bandwidth::limit::{BandwidthLimits, LIMITS_ENTRY};
-use crate::bandwidth::{BandwidthRequest, UplinkReport};
+use crate::bandwidth::{UplinkQuery, UplinkReport};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Target;
 
@@ -66,12 +65,6 @@ fn parse(row: Option<Row>) -> Option<BandwidthLimits> {
 
 /// Queries these nodes for their links. A report is `None` if the node does not reply.
 pub async fn uplink_reports(coordinator: &Coordinator, nodes: Vec<NodeId>) -> Vec<Option<UplinkReport>> {
-    let query = |node| async move {
-        if node == coordinator.me() {
-            return Some(coordinator.replica.bandwidth.report());
-        }
-        let request = BandwidthRequest::Report;
-        coordinator.calls.query::<UplinkReport>(node, BANDWIDTH, &request, REPLY_TIMEOUT).await
-    };
+    let query = |node| coordinator.calls.query(node, UplinkQuery, REPLY_TIMEOUT);
     join_all(nodes.into_iter().map(query)).await
 }

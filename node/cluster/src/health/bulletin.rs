@@ -1,20 +1,27 @@
 //! The query for a node's [bulletin](crate::inventory::bulletin).
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
-use trellis_link::Message;
 use trellis_spec::quorum::NodeId;
 
-use super::condition::{Inquiry, StatusServer, encode_status, status_with_body};
 use crate::coordinator::Coordinator;
+use crate::replica::Replica;
+use crate::replica::serve::Serve;
 
-impl StatusServer<'_> {
-    pub(super) fn bulletin_reply(&self, reload: bool) -> Message {
-        let board = &self.replica.repairs().bulletin;
-        if reload {
+#[derive(Serialize, Deserialize)]
+pub(crate) struct BulletinQuery {
+    /// Whether the destinations of notifications have changed.
+    reload: bool,
+}
+
+impl Serve for BulletinQuery {
+    async fn serve(self, replica: &Replica) -> Option<Bytes> {
+        let board = &replica.repairs().bulletin;
+        if self.reload {
             board.reload.notify_one();
         }
-        status_with_body(&(), board.read(&self.replica.env))
+        Some(board.read(&replica.env))
     }
 }
 
@@ -22,11 +29,5 @@ impl StatusServer<'_> {
 /// the node also reads the destinations again.
 #[boxed]
 pub async fn bulletin_of(coordinator: &Coordinator, node: NodeId, reload: bool) -> Bytes {
-    let calls = &coordinator.calls;
-    if node == calls.me {
-        return calls.own_status().bulletin_reply(reload).body;
-    }
-    let request = encode_status(&Inquiry::Bulletin { reload });
-    let reply = calls.send_once(node, request).await;
-    reply.map(|reply| reply.body).unwrap_or_default()
+    coordinator.calls.ask(node, BulletinQuery { reload }).await.unwrap_or_default()
 }

@@ -3,31 +3,24 @@
 //!
 //! They are JSON, so that later versions can add fields, which older versions ignore.
 
-use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
-use trellis_env::tags::message::CONDITION;
-use trellis_link::Message;
 use trellis_spec::layout::Partition;
 use trellis_spec::quorum::NodeId;
-use trellis_spec::row::VersionedKey;
 use trellis_storage::DATA_FORMAT;
 
 use crate::coordinator::quorum::calls::Calls;
 use crate::events::WebhookFault;
 use crate::inventory::conversion::ConversionReport;
-use crate::inventory::corrupt::LostKey;
 use crate::inventory::disks::{DiskReport, DiskState};
-use crate::inventory::lost::PossibleHolders;
 use crate::inventory::repair_state::assigned_partitions;
 use crate::inventory::workers::WorkProgress;
 use crate::jobs::handover::{retained_bytes, retained_partitions};
 use crate::peers::trust::PeerTrust;
 use crate::replica::Replica;
-use crate::wire::head_only;
+use crate::replica::serve::Serve;
 
-/// A status request to another node. The reply is that node's [`Condition`], unless noted otherwise.
+/// A request to which a node replies with its [`Condition`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Inquiry {
@@ -39,33 +32,6 @@ pub enum Inquiry {
     Missed(Vec<Partition>),
     /// A request to notify another node of missed writes, because the sender cannot reach it.
     MissedBy(NodeId, Vec<Partition>),
-    /// A query for the references to lost blocks, from this index on, which has a separate reply ([`super::losses::objects`]).
-    Lost(u64),
-    /// A query for the possible holders of unavailable blocks, which has a separate reply (`super::losses::unreadable`).
-    PossibleHolders,
-    /// Like `Lost`, for the blocks that only these nodes may have.
-    Unavailable(PossibleHolders, u64),
-    /// A query whether the node is joining, which has a separate reply ([`super::joining`]).
-    Joining,
-    /// A query for the node's observation for automatic re-replication, which has a separate reply ([`super::healing`]).
-    Healing,
-    /// A query for the data that the node has kept as a former owner, which has a separate reply ([`crate::jobs::handover`]).
-    Handover,
-    /// A query for the result of the node's audit after a forced layout, which has a separate reply ([`super::audits`]).
-    Audit,
-    /// A query for the node's traffic history, which has a separate reply ([`super::traffic`]).
-    Traffic,
-    /// A query for the keys that the node has recorded as missing after this one, which has a separate reply
-    /// ([`super::losses`]).
-    MissingKeys(Option<VersionedKey>),
-    /// A query for the node's corrupt rows without an intact copy after this one, which has a separate reply
-    /// (`super::losses::rows`).
-    LostRows(Option<LostKey>),
-    /// A query for the node's bulletin, which has a separate reply ([`super::bulletin`]).
-    Bulletin {
-        /// Whether the destinations of notifications have changed.
-        reload: bool,
-    },
 }
 
 /// The condition of a node, as reported by that node.
@@ -135,114 +101,50 @@ impl ConditionReply {
     }
 }
 
-/// Serves the [inquiries](Inquiry) about this node.
-pub(crate) struct StatusServer<'a> {
-    pub replica: &'a Replica,
-}
-
-impl StatusServer<'_> {
-    /// Serves an inquiry, given without its tag.
-    pub(crate) async fn serve(&self, request: &[u8]) -> Message {
-        // An unknown inquiry from a later version is treated as a query for the condition.
-        let inquiry = serde_json::from_slice(request).unwrap_or(Inquiry::Condition);
-        match inquiry {
-            Inquiry::Lost(from) => self.lost_page(&PossibleHolders::default(), from),
-            Inquiry::PossibleHolders => self.possible_holders_reply(),
-            Inquiry::Unavailable(holders, from) => self.lost_page(&holders, from),
-            Inquiry::Joining => self.joining_reply(),
-            Inquiry::MissingKeys(after) => self.missing_keys_page(after.as_ref()),
-            Inquiry::LostRows(after) => self.lost_rows_page(after.as_ref()),
-            Inquiry::Healing => self.healing_reply().await,
-            Inquiry::Bulletin { reload } => self.bulletin_reply(reload),
-            Inquiry::Handover => self.handover_reply(),
-            Inquiry::Audit => self.audit_reply(),
-            Inquiry::Traffic => self.traffic_reply(),
-            Inquiry::Condition | Inquiry::Probe | Inquiry::Missed(_) | Inquiry::MissedBy(..) => {
-                encode_status(&self.handle_inquiry(inquiry).await)
+impl Serve for Inquiry {
+    async fn serve(self, replica: &Replica) -> Option<Condition> {
+        match self {
+            Inquiry::Condition => {}
+            Inquiry::Probe => replica.repairs().probe.notify_one(),
+            Inquiry::Missed(partitions) => replica.repairs().missed(&partitions),
+            Inquiry::MissedBy(node, partitions) => {
+                for partition in partitions {
+                    replica.repairs().contact.misses.record_forwarded(node, partition);
+                }
             }
         }
-    }
-
-    async fn handle_inquiry(&self, inquiry: Inquiry) -> Condition {
-        if inquiry == Inquiry::Probe {
-            self.replica.repairs().probe.notify_one();
-        }
-        if let Inquiry::MissedBy(node, partitions) = &inquiry {
-            let misses = &self.replica.repairs().contact.misses;
-            for partition in partitions {
-                misses.record_forwarded(*node, *partition);
-            }
-        }
-        if let Inquiry::Missed(partitions) = inquiry {
-            self.replica.repairs().missed(&partitions);
-        }
-        let disks = match &self.replica.disks {
+        let disks = match &replica.disks {
             Some(probe) => probe().await,
             None => Vec::new(),
         };
-        let snapshot = self.replica.layouts().now();
-        let copies = &self.replica.repairs().copies;
+        let snapshot = replica.layouts().now();
+        let copies = &replica.repairs().copies;
         let assigned = assigned_partitions(&snapshot);
         let sizes = assigned.iter().filter_map(|partition| copies.size_of(*partition));
-        let conversion = self.replica.conversion_report();
-        Condition {
-            is_excluded: self.replica.peer_trust().is_some_and(PeerTrust::is_refused) || snapshot.fenced().is_some(),
-            wall_ms: Some(self.replica.env.clock.wall_us() / 1000),
+        let conversion = replica.conversion_report();
+        Some(Condition {
+            is_excluded: replica.peer_trust().is_some_and(PeerTrust::is_refused) || snapshot.fenced().is_some(),
+            wall_ms: Some(replica.env.clock.wall_us() / 1000),
             stored_bytes: Some(sizes.map(|count| count.amount.bytes).sum()),
             conversion: (conversion != ConversionReport::default()).then_some(conversion),
-            retained_bytes: retained_bytes(self.replica),
-            retained_partitions: retained_partitions(self.replica),
-            webhook_faults: self.replica.events.iter().flat_map(|queue| queue.faults()).collect(),
+            retained_bytes: retained_bytes(replica),
+            retained_partitions: retained_partitions(replica),
+            webhook_faults: replica.events.iter().flat_map(|queue| queue.faults()).collect(),
             uncompared: copies.uncompared(&assigned),
             without_capacity: copies.without_space(),
-            closed: self.replica.cells().check().err().map(|error| error.to_string()),
+            closed: replica.cells().check().err().map(|error| error.to_string()),
             disks,
             reads_format: Some(DATA_FORMAT),
-            data_format: Some(self.replica.rows_format()),
-            work: self.replica.repairs().workers.long_runs(&self.replica.env),
-        }
+            data_format: Some(replica.rows_format()),
+            work: replica.repairs().workers.long_runs(&replica.env),
+        })
     }
 }
 
 impl Calls {
-    pub(super) fn own_status(&self) -> StatusServer<'_> {
-        StatusServer { replica: &self.replica }
-    }
-
-    /// The reply of a node, which may be this one, to an inquiry.
-    pub(crate) async fn status_reply(&self, node: NodeId, inquiry: &Inquiry) -> Option<Message> {
-        let request = encode_status(inquiry);
-        if node == self.me {
-            return Some(Box::pin(self.own_status().serve(&request.head[1..])).await);
-        }
-        self.send_once(node, request).await
-    }
-
-    /// Sends an inquiry to a node, without retries.
+    /// Sends an inquiry to a node, which may be this one, without retries.
     #[boxed]
     pub async fn inquire(&self, node: NodeId, inquiry: &Inquiry) -> ConditionReply {
-        if node == self.me {
-            return ConditionReply::Condition(self.own_status().handle_inquiry(inquiry.clone()).await);
-        }
-        let reply = self.send_once(node, encode_status(inquiry)).await;
-        let condition = reply.and_then(|reply| decode_status(&reply));
-        condition.map_or(ConditionReply::Nothing, ConditionReply::Condition)
+        self.ask(node, inquiry.clone()).await.map_or(ConditionReply::Nothing, ConditionReply::Condition)
     }
-}
-
-/// Decodes a status message. Returns `None` for any other message.
-pub(crate) fn decode_status<T: DeserializeOwned>(message: &Message) -> Option<T> {
-    serde_json::from_slice(message.head.strip_prefix(&[CONDITION])?).ok()
-}
-
-/// A status message whose data does not fit into its head.
-pub(super) fn status_with_body(head: &impl Serialize, body: Bytes) -> Message {
-    let head = encode_status(head).head;
-    Message { head, body }
-}
-
-pub fn encode_status(value: &impl Serialize) -> Message {
-    let mut head = vec![CONDITION];
-    serde_json::to_writer(&mut head, value).expect("status messages have only string keys");
-    head_only(head.into())
 }

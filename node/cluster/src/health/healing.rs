@@ -7,22 +7,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
 use trellis_env::CollectTree;
 use trellis_env::seeded::NodeRules;
 use trellis_env::tags::layout_record;
 use trellis_env::tags::table::LAYOUTS;
-use trellis_link::{Message, PeerId};
+use trellis_link::PeerId;
 use trellis_spec::healing::{DiskSpace, Evidence, Observation, Sample, Timers};
 use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
 use trellis_storage::{Change, RowsError, SpaceClass};
 
-use super::condition::{Inquiry, StatusServer, encode_status, status_with_body};
 use crate::coordinator::Coordinator;
 use crate::inventory::disks::{DiskContents, DiskReport, DiskState};
 use crate::peers::trust::PeerTrust;
 use crate::permit::is_reconciled;
 use crate::replica::Replica;
+use crate::replica::serve::Serve;
 use crate::wire::{decode, encode};
 
 const TIMERS_KEY: &[u8] = &[LAYOUTS, layout_record::HEALING];
@@ -124,19 +125,21 @@ pub async fn collect_evidence(coordinator: &Coordinator) -> Evidence {
 }
 
 async fn query(coordinator: &Coordinator, node: NodeId) -> Option<Observation> {
+    // Only the query of a peer sets `was_queried`.
     if node == coordinator.me() {
         return Some(observe(&coordinator.replica).await);
     }
-    let reply = coordinator.calls.send_once(node, encode_status(&Inquiry::Healing)).await?;
-    serde_json::from_slice(&reply.body).ok()
+    coordinator.calls.send_once(node, &HealingQuery).await
 }
 
-impl StatusServer<'_> {
-    pub(super) async fn healing_reply(&self) -> Message {
-        let state = &self.replica.repairs().healing;
-        state.was_queried.store(true, Ordering::Relaxed);
-        let body = serde_json::to_vec(&observe(self.replica).await).expect("an observation has only numeric keys");
-        status_with_body(&(), body.into())
+/// The query for a node's [`Observation`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HealingQuery;
+
+impl Serve for HealingQuery {
+    async fn serve(self, replica: &Replica) -> Option<Observation> {
+        replica.repairs().healing.was_queried.store(true, Ordering::Relaxed);
+        Some(observe(replica).await)
     }
 }
 

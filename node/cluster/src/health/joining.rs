@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
-use trellis_link::Message;
-use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
-use super::condition::{Inquiry, StatusServer, decode_status, encode_status};
 use crate::coordinator::Coordinator;
+use crate::inventory::joining::JoiningState;
+use crate::replica::Replica;
+use crate::replica::serve::Serve;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Default)]
-struct OwnReply(Mutex<JoiningReply>);
+#[derive(Serialize, Deserialize)]
+pub(crate) struct JoiningQuery;
 
-/// The reply to [`Inquiry::Joining`].
+/// The reply to [`query_joining`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct JoiningReply {
     /// Whether the node has a confirmed request to join, or has finished one since it started.
@@ -26,27 +26,25 @@ pub struct JoiningReply {
     pub staged_roles: Vec<NodeId>,
 }
 
-impl StatusServer<'_> {
-    pub(super) fn joining_reply(&self) -> Message {
-        let reply = self.replica.private.get::<OwnReply>().0.lock().clone();
-        encode_status(&reply)
+impl Serve for JoiningQuery {
+    async fn serve(self, replica: &Replica) -> Option<JoiningReply> {
+        let JoiningState { is_joining, staged_roles } = replica.repairs().joining.lock().clone();
+        Some(JoiningReply { is_joining, staged_roles })
     }
 }
 
 /// Sets [`JoiningReply::is_joining`] in this node's reply.
 pub fn set_joining(coordinator: &Coordinator, is_joining: bool) {
-    coordinator.replica.private.get::<OwnReply>().0.lock().is_joining = is_joining;
+    coordinator.replica.repairs().joining.lock().is_joining = is_joining;
 }
 
 /// Sets [`JoiningReply::staged_roles`] in this node's reply.
 pub fn set_staged_roles(coordinator: &Coordinator, nodes: Vec<NodeId>) {
-    coordinator.replica.private.get::<OwnReply>().0.lock().staged_roles = nodes;
+    coordinator.replica.repairs().joining.lock().staged_roles = nodes;
 }
 
 /// Queries a node, which may be this one. `None` if it does not reply.
 #[boxed]
 pub async fn query_joining(coordinator: &Coordinator, node: NodeId) -> Option<JoiningReply> {
-    let reply = coordinator.calls.status_reply(node, &Inquiry::Joining);
-    let reply = coordinator.env.timeout(QUERY_TIMEOUT, reply).await.ok()??;
-    decode_status(&reply)
+    coordinator.calls.ask_within(node, JoiningQuery, QUERY_TIMEOUT).await
 }

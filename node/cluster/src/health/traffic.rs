@@ -4,20 +4,17 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use trellis_link::Message;
 use trellis_spec::layout::Member;
-use trellis_spec::quorum::NodeId;
 
-use super::condition::{Inquiry, StatusServer, encode_status, status_with_body};
 use crate::coordinator::Coordinator;
-use crate::coordinator::quorum::calls::Calls;
 use crate::inventory::traffic::Sample;
 use crate::replica::Replica;
+use crate::replica::serve::Serve;
 
 /// The time after which a node's history is left out.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The traffic history of one node. It is the JSON body of the reply to [`Inquiry::Traffic`].
+/// The traffic history of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeHistory {
     /// The version of Trellis on the node.
@@ -33,17 +30,13 @@ impl NodeHistory {
     }
 }
 
-impl StatusServer<'_> {
-    pub(super) fn traffic_reply(&self) -> Message {
-        let body = serde_json::to_vec(&NodeHistory::of(self.replica)).expect("a history has only string keys");
-        status_with_body(&(), body.into())
-    }
-}
+/// The query for a node's [`NodeHistory`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TrafficQuery;
 
-impl Calls {
-    async fn traffic_at(&self, node: NodeId) -> Option<NodeHistory> {
-        let reply = self.send_once(node, encode_status(&Inquiry::Traffic)).await?;
-        serde_json::from_slice(&reply.body).ok()
+impl Serve for TrafficQuery {
+    async fn serve(self, replica: &Replica) -> Option<NodeHistory> {
+        Some(NodeHistory::of(replica))
     }
 }
 
@@ -52,9 +45,8 @@ pub async fn traffic_of_peers(coordinator: &Coordinator) -> Vec<(Member, Option<
     let snapshot = coordinator.layouts().now();
     let peers = snapshot.members().filter(|member| member.id != snapshot.peer.me).cloned();
     let queries = peers.map(|member| async move {
-        let query = coordinator.calls.traffic_at(member.id);
-        let reply = coordinator.env.timeout(REPLY_TIMEOUT, query).await;
-        (member, reply.ok().flatten())
+        let history = coordinator.calls.ask_within(member.id, TrafficQuery, REPLY_TIMEOUT).await;
+        (member, history)
     });
     join_all(queries).await
 }

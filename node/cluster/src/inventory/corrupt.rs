@@ -24,7 +24,7 @@ pub struct CorruptRows {
 
 /// The key of a row, in a form that is the same on all replicas and in all shards.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum LostKey {
+pub(crate) enum LostKey {
     Register(RowKey),
     Item(RowKey),
 }

@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use trellis_env::Env;
 use trellis_link::fanout;
+use trellis_locks::Mutex;
 use trellis_spec::layout::{Layout, LayoutVersion, Partition};
 use trellis_spec::quorum::NodeId;
+use trellis_spec::row::BlockName;
 
 use super::bulletin::BulletinBoard;
 use super::contact::{COMPARE_DELAY, Contact};
@@ -21,7 +23,9 @@ use super::copy_counter::CopyCounter;
 use super::corrupt::Unrepaired;
 use super::disk_share::DiskShare;
 use super::due::{Due, Priority};
+use super::handover::HandoverState;
 use super::healing::HealingState;
+use super::joining::JoiningState;
 use super::reclaimable::ReclaimableSpace;
 use super::recovery::RecoveryProgress;
 use super::trees::SentTrees;
@@ -117,6 +121,11 @@ pub struct RepairState {
     pub probe: Notify,
     /// The state of the worker that notifies operators.
     pub bulletin: BulletinBoard,
+    pub(crate) handover: HandoverState,
+    pub(crate) joining: Mutex<JoiningState>,
+    /// The hash of the last state of each source of K2V items whose values did not fit, and whose deletions have been
+    /// imported.
+    pub(crate) unfit_sources: Mutex<BTreeMap<(Partition, NodeId), BlockName>>,
 }
 
 impl RepairState {

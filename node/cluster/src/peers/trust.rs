@@ -22,9 +22,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use trellis_env::seeded::{NodeFlaw, has_flaw};
-use trellis_env::tags::message::GREETING;
 use trellis_env::{CollectTree, Env};
-use trellis_link::{Lane, Message, Network, PeerId};
+use trellis_link::{Lane, Network, PeerId};
 use trellis_locks::{Mutex, MutexGuard};
 use trellis_spec::date::Trust;
 
@@ -33,8 +32,8 @@ use super::logs::{Greeting, PeerLogs};
 use super::refusal::Refusal;
 use crate::changes::Signal;
 use crate::common::limits::Limits;
-use crate::wire::{decode, message_of, tagged};
-pub(crate) use acceptance::{Standing, decode_recall, recall_query};
+use crate::framing::PeerRequest;
+pub(crate) use acceptance::Standing;
 use activity::Activity;
 pub use connections::TrustSnapshot;
 use rotation::{Greeter, Prompts, Report};
@@ -43,6 +42,10 @@ use rotation::{Greeter, Prompts, Report};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// A node counts as serving clients for this long after a client request.
 const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_secs(2);
+
+/// A greeting, and whether its sender is active, in which case the receiver greets it again soon.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GreetingRequest(Greeting, bool);
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GreetingReply {
@@ -267,15 +270,11 @@ impl PeerTrust {
         may_serve(&self.state())
     }
 
-    /// The reply to a message, if it is a greeting or the query that precedes one.
-    pub fn serve(&self, from: PeerId, message: &Message) -> Option<Message> {
-        if let Some(reply) = self.serve_recall(from, message) {
-            return Some(reply);
-        }
-        let encoded = message.head.strip_prefix(&[GREETING])?;
-        let greeting: Greeting = decode(encoded).ok()?;
+    /// Checks and records the commit position in a peer's greeting.
+    pub(crate) fn serve_greeting(&self, from: PeerId, request: &GreetingRequest) -> GreetingReply {
+        let GreetingRequest(greeting, is_active) = request;
         self.greet_unless_accepted(from);
-        if matches!(decode::<(Greeting, bool)>(encoded), Ok((_, true))) {
+        if *is_active {
             self.greet_soon(from);
         }
         // The peer has restarted, or a copy of its data directory has started. In the second case the original must
@@ -284,7 +283,7 @@ impl PeerTrust {
         if recorded.is_some_and(|recorded| recorded.incarnation != greeting.life) {
             self.record_activity();
         }
-        let missing = self.peer_logs().check_greeting(from, &greeting);
+        let missing = self.peer_logs().check_greeting(from, greeting);
         let missing = missing.filter(|_| !has_flaw(NodeFlaw::OldCopyUnnoticed));
         if let Some(missing) = missing {
             let ends_at = greeting.opened_at;
@@ -293,24 +292,22 @@ impl PeerTrust {
                 "a peer restarted with an older copy of its data directory"
             );
         }
-        let greeting_reply = GreetingReply {
+        GreetingReply {
             missing,
             wall_us: self.observe_clock(),
             is_serving: self.last_served.was_within(CLIENT_ACTIVITY_WINDOW, self.env.clock.monotonic()),
-        };
-        Some(message_of(&greeting_reply))
+        }
     }
 
     async fn greet_once(&self, network: Arc<dyn Network>, peer: PeerId, report: Report) -> Option<()> {
         let greeting = self.record_report(peer, report.commits);
-        let message = tagged(GREETING, &(greeting, report.is_active));
+        let message = GreetingRequest(greeting, report.is_active).to_message();
         let sent_at = self.env.clock.monotonic();
         let pending_reply = network.call(peer, Lane::Control, message);
         // This background call must not keep the network alive.
         drop(network);
         let result = self.env.timeout(REPLY_TIMEOUT, pending_reply).await;
-        let greeting_reply: Option<GreetingReply> =
-            result.ok().and_then(Result::ok).and_then(|reply| decode(&reply.head).ok());
+        let greeting_reply = result.ok().and_then(Result::ok).and_then(|reply| GreetingRequest::decode_reply(&reply));
         let wall_us = greeting_reply.as_ref().map(|greeting_reply| greeting_reply.wall_us);
         self.clock.on_reply(peer, sent_at, wall_us);
         // A peer with a wrong clock is greeted again soon, so that this node notices a correction even if the peer

@@ -9,7 +9,8 @@ use trellis_spec::row::BlockName;
 use trellis_storage::{BlocksError, Position};
 
 use super::Replica;
-use crate::bandwidth::ReadKind;
+use super::serve::Serve;
+use crate::bandwidth::{ChargeReads, LimitQuery, ReadKind, Reservation, UplinkQuery, UplinkReport};
 use crate::inventory::disk_share::DiskPermit;
 use crate::peers::trust::PeerTrust;
 
@@ -53,7 +54,7 @@ impl Replica {
     }
 
     /// Counts reads that another node has made for background work. Returns how long that node must rest.
-    pub(crate) fn charge_reads(&self, kind: ReadKind, reads: u32) -> Duration {
+    fn charge_reads(&self, kind: ReadKind, reads: u32) -> Duration {
         let share = &self.repairs.disk_share;
         let read_time = match kind {
             ReadKind::Block => share.block_read_time(),
@@ -76,5 +77,30 @@ impl Replica {
 
     fn are_clients_served(&self) -> bool {
         self.peer_trust().is_some_and(PeerTrust::cluster_serves_clients)
+    }
+}
+
+impl Serve for LimitQuery {
+    async fn serve(self, replica: &Replica) -> Option<Option<u64>> {
+        Some(replica.bandwidth.configured())
+    }
+}
+
+impl Serve for Reservation {
+    async fn serve(self, replica: &Replica) -> Option<u64> {
+        Some(replica.bandwidth.reserve(&replica.env, self))
+    }
+}
+
+impl Serve for UplinkQuery {
+    async fn serve(self, replica: &Replica) -> Option<UplinkReport> {
+        Some(replica.bandwidth.report())
+    }
+}
+
+impl Serve for ChargeReads {
+    async fn serve(self, replica: &Replica) -> Option<Duration> {
+        let ChargeReads(kind, reads) = self;
+        Some(replica.charge_reads(kind, reads))
     }
 }

@@ -5,8 +5,6 @@
 
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
-use trellis_env::tags::message::CHANGES;
-use trellis_link::Message;
 use trellis_spec::digest::comparison::DigestScope;
 use trellis_spec::digest::leaves::Digest;
 use trellis_spec::layout::{LayoutMark, Partition, View};
@@ -15,7 +13,8 @@ use trellis_storage::Position;
 use super::Replica;
 use super::digest::{BETWEEN_STEPS, Digests};
 use super::fencing::RequestContext;
-use crate::wire::{encode, tagged, untagged};
+use super::serve::Serve;
+use crate::wire::encode;
 
 /// The number of fingerprints that are computed before other tasks can run.
 const STEP_PARTITIONS: usize = 32;
@@ -39,18 +38,18 @@ pub(crate) fn digest_of(value: &impl Serialize) -> Digest {
     digest
 }
 
-impl Replica {
-    /// The reply to a message, if it is a [`ChangesRequest`].
-    pub(super) async fn serve_changes(&self, message: &Message) -> Option<Message> {
-        Some(match untagged::<ChangesRequest>(CHANGES, message)? {
-            ChangesRequest::Count => return None,
-            ChangesRequest::Fingerprints { view, newest, partitions, expected } => {
-                let fingerprints = self.fingerprints(view, newest, &partitions).await;
-                tagged(CHANGES, &Some(fingerprints).filter(|local| digest_of(local) != expected))
-            }
-        })
+impl Serve for ChangesRequest {
+    async fn serve(self, replica: &Replica) -> Option<Option<Fingerprints>> {
+        let ChangesRequest::Fingerprints { view, newest, partitions, expected } = self else {
+            return None;
+        };
+        let fingerprints = replica.fingerprints(view, newest, &partitions).await;
+        let is_different = digest_of(&fingerprints) != expected;
+        Some(is_different.then_some(fingerprints))
     }
+}
 
+impl Replica {
     /// The fingerprints of these partitions of rows under one view, once the state that they cover is durable.
     #[boxed]
     pub(crate) async fn fingerprints(&self, view: View, newest: LayoutMark, partitions: &[Partition]) -> Fingerprints {

@@ -22,6 +22,7 @@ use super::cells::body_digest;
 use super::fencing::{ReplicaError, RequestContext};
 use super::rows::corrupt::is_altered;
 use super::rows::lost::stands_for_lost_metadata;
+use super::serve::Serve;
 use super::{Replica, ReplyWithBody};
 use crate::common::keyspace::{CellsError, PartitionEpoch, physical};
 use crate::wire::encode;
@@ -101,6 +102,13 @@ pub(crate) fn owner_row(value: &Accepted<Row>) -> OwnerRow {
             OwnerRow::Bodiless(fingerprint(value), digest)
         }
         Some(_) | None => OwnerRow::Intact(fingerprint(value)),
+    }
+}
+
+impl Serve for (HandoverCall, Bytes) {
+    async fn serve(self, replica: &Replica) -> Option<ReplyWithBody> {
+        let (call, body) = self;
+        Some(replica.serve_handover(call, body).await)
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use trellis_env::Env;
 use trellis_env::seeded::NodeRules;
@@ -18,12 +19,35 @@ use trellis_spec::reservation::{Effect, Reservations};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 
-use super::Payload;
+use super::serve::Serve;
+use super::{Payload, Replica};
 use crate::common::limits::Limits;
 use crate::wire::{decode, encode};
 
 /// Ends the body of a write whose coordinator has reserved its stamp on some replica.
 pub const OFFER: &[u8] = b"offer";
+
+/// The release of the holds of an operation.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Release(pub HoldId);
+
+impl Serve for Release {
+    async fn serve(self, replica: &Replica) -> Option<()> {
+        replica.held_keys.release(self.0);
+        Some(())
+    }
+}
+
+/// The release of the reservations of a stamp.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Unreserve(pub Stamp);
+
+impl Serve for Unreserve {
+    async fn serve(self, replica: &Replica) -> Option<()> {
+        replica.held_keys.unreserve(self.0);
+        Some(())
+    }
+}
 
 /// The body of an offer, or of a reservation that has a priority. Holds that are younger than `priority` let it pass.
 pub(crate) fn offer_body(priority: Option<HoldId>) -> Bytes {

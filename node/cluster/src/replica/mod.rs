@@ -15,7 +15,7 @@ pub(crate) mod digest;
 pub(crate) mod fencing;
 mod formats;
 pub(crate) mod handover;
-mod holds;
+pub(crate) mod holds;
 pub mod items;
 mod page_slots;
 mod partitions;
@@ -25,7 +25,7 @@ mod reading;
 pub(crate) mod references;
 pub(crate) mod relay;
 pub mod rows;
-mod service;
+pub(crate) mod serve;
 pub mod shards;
 pub(crate) mod shares;
 mod step;
@@ -35,9 +35,8 @@ pub(crate) mod versions;
 pub use holds::OFFER;
 pub(crate) use holds::offer_body;
 pub use payload::Payload;
-pub use service::ReplicaService;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -62,7 +61,6 @@ use crate::blocks::block_store::BlockStore;
 use crate::common::disk_queue::DiskQueue;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::common::limits::Limits;
-use crate::common::private_states::PrivateStates;
 use crate::common::reader::RowReader;
 use crate::events::Queue;
 use crate::inventory::conversion::ConversionState;
@@ -100,6 +98,8 @@ pub struct Replica {
     items: Items,
     /// The keys whose writes are delayed in favour of a read, or of a write that has reserved its stamp.
     pub(crate) held_keys: HeldKeys,
+    /// Whether this node's operations place no holds.
+    pub(crate) holds_disabled: AtomicBool,
     page_slots: PageSlots,
     reader: RowReader,
     block_queue: DiskQueue,
@@ -108,8 +108,6 @@ pub struct Replica {
     repairs: RepairState,
     scan_locks: presence::ScanLocks,
     pub(crate) conversion: ConversionState,
-    /// The state that is private to a later module.
-    pub(crate) private: PrivateStates,
     /// The syncs that are pulling rows into this node.
     pub(crate) active_pulls: ActivePulls,
     pub limits: Limits,
@@ -155,12 +153,12 @@ impl Replica {
             layouts,
             cells: Cells::new(rows, Periods::of_age(limits.tombstone_age_us())).with_counters(has_counters),
             items: Items::new(),
+            holds_disabled: AtomicBool::new(false),
             page_slots: PageSlots::default(),
             shards: ShardState::default(),
             repairs: RepairState::default(),
             scan_locks: presence::ScanLocks::default(),
             conversion: ConversionState::default(),
-            private: PrivateStates::default(),
             active_pulls: ActivePulls::default(),
             limits,
             greatest_us,
@@ -339,7 +337,12 @@ impl Replica {
 
     /// Serves one request. If `holder` is set, the request [holds](trellis_spec::hold) its key, which delays other
     /// writes. Rare requests are boxed, because otherwise every call would allocate and copy the largest future.
-    async fn serve_holding(&self, envelope: Envelope, mut payload: Payload, holder: Option<HoldId>) -> ReplyWithBody {
+    pub(crate) async fn serve_holding(
+        &self,
+        envelope: Envelope,
+        mut payload: Payload,
+        holder: Option<HoldId>,
+    ) -> ReplyWithBody {
         let mut context = RequestContext::of(&envelope);
         let mut call = envelope.call;
         let mut header = None;

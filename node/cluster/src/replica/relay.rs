@@ -17,7 +17,8 @@ use trellis_storage::{Block, Urgency};
 use super::Replica;
 use super::fencing::{ReplicaError, RequestContext};
 use crate::coordinator::quorum::calls::Calls;
-use crate::wire::{decode, encode, tagged};
+use crate::framing::tagged;
+use crate::wire::{decode, encode};
 
 /// A request to store a block, without the data. The reply is a [`CallReply`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +36,7 @@ impl StoreFrom {
     }
 
     /// Serves the request. The reply is [`CallReply::NeedData`] if the fetch fails, and nothing is stored in that case.
-    pub(super) async fn serve(self, replica: &Arc<Replica>) -> CallReply {
+    pub(crate) async fn serve(self, replica: &Arc<Replica>) -> CallReply {
         match self.fetch_and_store(replica).await {
             Ok(reply) => reply,
             Err(rejection) => replica.reject(rejection).await.0,

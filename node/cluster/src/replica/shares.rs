@@ -13,6 +13,7 @@ use trellis_spec::share::Fragment;
 use trellis_storage::{Block, BlocksError, Position, WriteAdmission};
 
 use super::fencing::{ReplicaError, RequestContext};
+use super::serve::Serve;
 use super::{Replica, ReplyWithBody};
 use crate::blocks::block_store::BlockStoreError;
 use crate::blocks::conversions::SettingsHash;
@@ -88,6 +89,13 @@ impl Trim {
 /// job cannot change them without such a request.
 pub(crate) struct AdmittedChange<'a> {
     _disk: DiskPermit<'a>,
+}
+
+impl Serve for (ShareCall, Bytes) {
+    async fn serve(self, replica: &Replica) -> Option<ReplyWithBody> {
+        let (call, body) = self;
+        Some(replica.serve_share_call(call, body).await)
+    }
 }
 
 impl Replica {

@@ -10,7 +10,8 @@ use trellis_spec::quorum::{NodeId, Verdict, Vote};
 use super::elect::{ElectError, ElectionResult, can_trust_electors, check_force, run_election, store_elected};
 use crate::coordinator::Coordinator;
 use crate::peers::active_layouts::active_layouts;
-use crate::peers::trust::{PeerTrust, Standing, decode_recall, recall_query};
+use crate::peers::trust::acceptance::RecallQuery;
+use crate::peers::trust::{PeerTrust, Standing};
 
 /// The members of the active layouts that matter for an adoption.
 #[derive(Debug, Default)]
@@ -50,8 +51,8 @@ async fn standing_of(coordinator: &Coordinator, node: NodeId) -> Option<Standing
     if node == coordinator.me() {
         return coordinator.replica.peer_trust().map(PeerTrust::standing);
     }
-    let reply = coordinator.calls.send_once(node, recall_query()).await?;
-    Some(decode_recall(&reply)?.1)
+    let (_, standing) = coordinator.calls.send_once(node, &RecallQuery).await?;
+    Some(standing)
 }
 
 /// Whether these nodes cannot be replaced, because the others are no quorum of the electors or of some partition.

@@ -4,7 +4,8 @@
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use trellis_cluster::messages::{MessageVisitor, visit_messages};
+use trellis_cluster::framing::MessageVisitor;
+use trellis_cluster::messages::visit_messages;
 use trellis_cluster::wire::encode;
 use trellis_env::tags::message;
 use trellis_storage::StorageFault;
@@ -17,8 +18,16 @@ impl MessageVisitor for Checker {
         self.0.postcard::<T>(name);
     }
 
+    fn postcard_variant<T: Serialize + DeserializeOwned>(&mut self, name: &str, index: u8) {
+        self.0.postcard_variant::<T>(name, index);
+    }
+
     fn json<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
         self.0.json::<T>(name);
+    }
+
+    fn json_variant<T: Serialize + DeserializeOwned>(&mut self, name: &str, variant: &str) {
+        self.0.json_variant::<T>(name, variant);
     }
 }
 

@@ -40,11 +40,23 @@ impl Recording {
 
     /// Checks a message that is encoded with postcard. The lines omit its tag and the version of the encoding.
     pub fn postcard<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
-        let encode = |value: &T| const_hex::encode(postcard::to_vec(value).expect("all lengths are known"));
+        self.postcard_after::<T>(name, "");
+    }
+
+    /// Like [`Self::postcard`], for only the lines that have the variant of an enum with this index, whose content is `T`.
+    pub fn postcard_variant<T: Serialize + DeserializeOwned>(&mut self, name: &str, index: u8) {
+        self.postcard_after::<T>(name, &const_hex::encode([index]));
+    }
+
+    fn postcard_after<T: Serialize + DeserializeOwned>(&mut self, name: &str, prefix: &str) {
+        let encode = |value: &T| {
+            let bytes = postcard::to_vec(value).expect("all lengths are known");
+            format!("{prefix}{}", const_hex::encode(bytes))
+        };
         self.sampler.is_json = false;
         let samples = self.sampler.samples().iter().map(encode).collect();
-        self.check(name, samples, |recorded| {
-            let bytes = const_hex::decode(recorded).expect("the value is hexadecimal");
+        self.check(name, prefix, samples, |recorded| {
+            let bytes = const_hex::decode(&recorded[prefix.len()..]).expect("the value is hexadecimal");
             let value = postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
             Ok(encode(&value))
         });
@@ -52,12 +64,31 @@ impl Recording {
 
     /// Checks a message that is encoded as JSON. The order of its fields may change.
     pub fn json<T: Serialize + DeserializeOwned>(&mut self, name: &str) {
-        let encode = |value: &T| serde_json::to_string(value).expect("all keys are strings or numbers");
+        self.json_between::<T>(name, "", "");
+    }
+
+    /// Like [`Self::json`], for only the lines that have the variant of an enum with this name, whose content is `T`. A
+    /// unit struct stands for a variant without content.
+    pub fn json_variant<T: Serialize + DeserializeOwned>(&mut self, name: &str, variant: &str) {
+        let quoted = format!("\"{variant}\"");
+        if size_of::<T>() == 0 {
+            self.check(name, &quoted, vec![quoted.clone()], |_| Ok(quoted.clone()));
+        } else {
+            self.json_between::<T>(name, &format!("{{{quoted}:"), "}");
+        }
+    }
+
+    fn json_between<T: Serialize + DeserializeOwned>(&mut self, name: &str, prefix: &str, suffix: &str) {
+        let encode = |value: &T| {
+            let content = serde_json::to_string(value).expect("all keys are strings or numbers");
+            format!("{prefix}{content}{suffix}")
+        };
         let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
         self.sampler.is_json = true;
         let samples = self.sampler.samples().iter().map(encode).collect();
-        self.check(name, samples, |recorded| {
-            let value = serde_json::from_str(recorded).map_err(|error| error.to_string())?;
+        self.check(name, prefix, samples, |recorded| {
+            let content = &recorded[prefix.len()..recorded.len() - suffix.len()];
+            let value = serde_json::from_str(content).map_err(|error| error.to_string())?;
             let encoded = encode(&value);
             let is_same = parse(&encoded) == parse(recorded);
             Ok(if is_same { recorded.to_owned() } else { encoded })
@@ -66,7 +97,7 @@ impl Recording {
 
     /// Checks bytes that are not encoded with `serde`.
     pub fn bytes(&mut self, name: &str, bytes: &[u8]) {
-        self.check(name, vec![const_hex::encode(bytes)], |_| Ok(const_hex::encode(bytes)));
+        self.check(name, "", vec![const_hex::encode(bytes)], |_| Ok(const_hex::encode(bytes)));
     }
 
     /// Checks the order of fields and variants, and panics if any check has failed or any line was not checked.
@@ -87,8 +118,16 @@ impl Recording {
         assert!(self.missing.is_empty(), "lines to add:\n{}\n", self.missing.join("\n"));
     }
 
-    fn check(&mut self, name: &str, samples: Vec<String>, round_trip: impl Fn(&str) -> Result<String, String>) {
-        let lines: Vec<_> = self.unchecked.extract_if(.., |(other, _)| other == name).collect();
+    /// Checks the lines with this name whose value starts with `prefix`.
+    fn check(
+        &mut self,
+        name: &str,
+        prefix: &str,
+        samples: Vec<String>,
+        round_trip: impl Fn(&str) -> Result<String, String>,
+    ) {
+        let lines: Vec<_> =
+            self.unchecked.extract_if(.., |(other, value)| other == name && value.starts_with(prefix)).collect();
         if lines.is_empty() {
             self.missing.extend(samples.iter().map(|sample| format!("{name}: {sample}")));
         }

@@ -134,6 +134,10 @@ impl<'de> Deserializer<'de> for &mut Sampler {
         visitor.visit_unit()
     }
 
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_newtype_struct(self)
     }
@@ -188,5 +192,5 @@ impl<'de> Deserializer<'de> for &mut Sampler {
         visitor.visit_enum(Variant { generator: self, name: variants[index], index })
     }
 
-    forward_to_deserialize_any! { i8 i16 i32 i64 i128 u128 f32 f64 char str byte_buf unit_struct identifier ignored_any }
+    forward_to_deserialize_any! { i8 i16 i32 i64 i128 u128 f32 f64 char str byte_buf identifier ignored_any }
 }

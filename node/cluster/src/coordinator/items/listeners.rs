@@ -8,13 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use trellis_env::tags::message::WATCHES;
 use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
 use crate::coordinator::quorum::calls::Calls;
 use crate::replica::items::watches::{Fired, LISTED_MAX, Listen, WatchId};
-use crate::wire::{decode, tagged};
 
 /// The interval between two attempts to reach a replica that is offline.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -126,7 +124,7 @@ impl Listeners {
     /// Listens to a replica until no poll is waiting for it.
     async fn run(self, node: NodeId) {
         while let Some(listen) = self.next_request(node) {
-            let response = self.listen(node, listen).await;
+            let response = self.calls.ask(node, listen).await;
             let has_failed = response.is_none();
             self.on_response(node, response);
             if has_failed {
@@ -147,14 +145,6 @@ impl Listeners {
             finished: (session.finished).split_off(session.finished.len().saturating_sub(LISTED_MAX)),
             wait_ms: if session.is_offline { 0 } else { self.wait_ms },
         })
-    }
-
-    async fn listen(&self, node: NodeId, listen: Listen) -> Option<Fired> {
-        if node == self.calls.me {
-            return Some(self.calls.replica.items().listen(listen).await);
-        }
-        let message = tagged(WATCHES, &listen);
-        decode(&self.calls.send_once(node, message).await?.head).ok()
     }
 
     fn on_response(&self, node: NodeId, response: Option<Fired>) {

@@ -9,8 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use trellis_env::tags::message::HOLD;
 use trellis_env::{Boxed, CollectTree, Env};
 use trellis_link::{Lane, LinkError, Message, Network, PeerId};
@@ -25,10 +23,12 @@ use trellis_storage::StorageFault;
 use super::silence::Silence;
 use super::transfer::DeferredBytes;
 use crate::common::limits::Limits;
+use crate::framing::{PeerRequest, tagged};
 use crate::layouts::Layouts;
 use crate::peers::trust::PeerTrust;
+use crate::replica::serve::Serve;
 use crate::replica::{Payload, Replica, ReplyWithBody};
-use crate::wire::{decode, encode, encoded_bytes, tagged, untagged};
+use crate::wire::{decode, encode, encoded_bytes};
 
 /// Sends requests to nodes. Clones share their state.
 #[derive(Clone)]
@@ -263,25 +263,40 @@ impl Calls {
         }
     }
 
-    /// Sends a message once, and waits at most for the request deadline.
-    pub(crate) async fn send_once(&self, node: NodeId, message: Message) -> Option<Message> {
-        let call = self.call_peer(self.peer_of(node)?, message);
-        let reply = self.env.timeout(self.deadline, call).await.ok().and_then(Result::ok);
-        self.record_contact(node, reply.is_some());
-        reply
+    /// The reply of a node, which may be this one. A peer receives the request as by [`Self::send_once`].
+    pub(crate) async fn ask<R: Serve>(&self, node: NodeId, request: R) -> Option<R::Reply> {
+        if node == self.me {
+            return self.serve_locally(request).await;
+        }
+        self.send_once(node, &request).await
     }
 
-    /// Sends a tagged request once. Returns `None` without a valid reply within `timeout`, which
-    /// does not count as a sign that the node is unreachable.
-    pub(crate) async fn query<T: DeserializeOwned>(
-        &self,
-        node: NodeId,
-        tag: u8,
-        request: &(impl Serialize + Sync),
-        timeout: Duration,
-    ) -> Option<T> {
-        let call = self.call_peer(self.peer_of(node)?, tagged(tag, request));
-        untagged(tag, &self.env.timeout(timeout, call).await.ok()?.ok()?)
+    /// Like [`Self::ask`], but returns `None` after `timeout`.
+    pub(crate) async fn ask_within<R: Serve>(&self, node: NodeId, request: R, timeout: Duration) -> Option<R::Reply> {
+        self.env.timeout(timeout, self.ask(node, request)).await.ok()?
+    }
+
+    /// Sends a request to a peer once, and records whether it has replied. Returns `None` without a valid reply within the
+    /// request deadline.
+    pub(crate) async fn send_once<R: PeerRequest>(&self, node: NodeId, request: &R) -> Option<R::Reply> {
+        let call = self.call_peer(self.peer_of(node)?, request.to_message());
+        let reply = self.env.timeout(self.deadline, call).await.ok().and_then(Result::ok);
+        self.record_contact(node, reply.is_some());
+        R::decode_reply(&reply?)
+    }
+
+    /// The reply of a node, which may be this one. A peer receives the request once. Returns `None` without a valid reply
+    /// within `timeout`, which does not count as a sign that the peer is unreachable.
+    pub(crate) async fn query<R: Serve>(&self, node: NodeId, request: R, timeout: Duration) -> Option<R::Reply> {
+        if node == self.me {
+            return self.serve_locally(request).await;
+        }
+        let call = self.call_peer(self.peer_of(node)?, request.to_message());
+        R::decode_reply(&self.env.timeout(timeout, call).await.ok()?.ok()?)
+    }
+
+    fn serve_locally<R: Serve>(&self, request: R) -> Boxed<'_, Option<R::Reply>> {
+        Box::pin(request.serve(&self.replica))
     }
 
     /// Sends a message once to a peer that need not be in any layout.

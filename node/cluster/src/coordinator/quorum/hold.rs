@@ -8,7 +8,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_env::tags::message::RELEASE;
 use trellis_locks::Mutex;
 use trellis_spec::hold::{Escalation, HoldId, Retry};
 use trellis_spec::quorum::NodeId;
@@ -16,6 +15,7 @@ use trellis_spec::stamp::Stamp;
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Place;
+use crate::replica::holds::Release;
 
 /// An operation's option to hold its key. It costs nothing until it is placed, and is released when it is dropped.
 pub struct Hold<'a> {
@@ -48,15 +48,11 @@ pub(in crate::coordinator) struct NextTry {
     pub(in crate::coordinator) needs_backoff: bool,
 }
 
-#[derive(Default)]
-struct HoldsDisabled(AtomicBool);
-
 impl Coordinator {
     /// Makes reads retry as writers do. Replays of the model checker's scenarios need this, because its model of rows
     /// has no holds.
     pub fn disable_holds(&self) {
-        let is_disabled = self.replica.private.get::<HoldsDisabled>();
-        is_disabled.0.store(true, Ordering::Relaxed);
+        self.replica.holds_disabled.store(true, Ordering::Relaxed);
     }
 
     /// How long holders that come later still overtake a writer.
@@ -152,8 +148,7 @@ impl<'a> Hold<'a> {
     }
 
     fn is_enabled(&self) -> bool {
-        let is_disabled = self.coordinator.replica.private.get::<HoldsDisabled>();
-        !is_disabled.0.load(Ordering::Relaxed)
+        !self.coordinator.replica.holds_disabled.load(Ordering::Relaxed)
     }
 
     fn holder(&self) -> &Arc<Holder> {
@@ -183,7 +178,7 @@ impl Drop for Hold<'_> {
         let calls = coordinator.calls.clone();
         let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
         let send_releases = async move {
-            let release = |node| calls.query::<()>(node, RELEASE, &id, timeout);
+            let release = |node| calls.query(node, Release(id), timeout);
             join_all(nodes.into_iter().map(release)).await;
         };
         coordinator.env.spawner.spawn("release a hold", Box::pin(send_releases));

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use trellis_env::tags::message::UNRESERVE;
 use trellis_spec::quorum::NodeId;
 use trellis_spec::stamp::Stamp;
 
 use super::calls::Calls;
+use crate::replica::holds::Unreserve;
 
 /// A stamp that a replica was asked to reserve. It is released when this is dropped.
 pub(super) struct Reservation {
@@ -42,7 +42,7 @@ impl Drop for Reservation {
         let spawner = calls.env.spawner.clone();
         let timeout = Duration::from_millis(calls.replica.limits.request_deadline_ms);
         let send_release = async move {
-            calls.query::<()>(node, UNRESERVE, &stamp, timeout).await;
+            calls.query(node, Unreserve(stamp), timeout).await;
         };
         spawner.spawn("release a reservation", Box::pin(send_release));
     }

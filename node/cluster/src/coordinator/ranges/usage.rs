@@ -11,8 +11,6 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_env::tags::message::USAGE;
-use trellis_link::Message;
 use trellis_spec::layout::{Partition, View};
 use trellis_spec::quorum::{NodeId, ReplicaSets};
 use trellis_spec::row::{BucketId, ITEM_SHARDS, Placement};
@@ -23,11 +21,9 @@ use trellis_spec::usage::{Report, estimate, voters};
 use super::object_counts::counts_by_bucket;
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
-use crate::peers::trust::PeerTrust;
 use crate::replica::cells::counters::UsageCounters;
 use crate::replica::cells::object_counts::ObjectCounts;
 use crate::replica::rows::usage::{MapVersions, UsageReply, UsageRequest, WITH_COUNTS};
-use crate::wire::{decode, encode};
 
 /// The timeout for the replies of one round.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,28 +63,19 @@ pub(super) struct PartitionQuery {
 
 impl Calls {
     async fn query_usage(&self, node: NodeId, request: UsageRequest, with_counts: bool) -> UsageReply {
-        if node != self.me {
-            let head = [&[USAGE], &encode(&request)[..]].concat().into();
-            let body = Bytes::from_static(if with_counts { WITH_COUNTS } else { &[] });
-            let Some(reply) = self.send_once(node, Message { head, body }).await else {
-                return UsageReply::default();
-            };
-            let (versions, counts) = if with_counts {
-                decode(&reply.body).unwrap_or_default()
-            } else {
-                (decode(&reply.body).unwrap_or_default(), Vec::new())
-            };
-            return UsageReply { reports: decode(&reply.head).unwrap_or_default(), versions, counts };
+        if node == self.me && !self.may_report_own_usage().await {
+            return UsageReply::default();
         }
+        let body = Bytes::from_static(if with_counts { WITH_COUNTS } else { &[] });
+        self.ask(node, (request, body)).await.unwrap_or_default()
+    }
+
+    async fn may_report_own_usage(&self) -> bool {
         let is_trusted = match self.replica.peer_trust() {
-            Some(peer_trust) => !PeerTrust::is_refused(peer_trust) && peer_trust.is_accepted().await,
+            Some(peer_trust) => !peer_trust.is_refused() && peer_trust.is_accepted().await,
             None => true,
         };
-        if is_trusted && self.layouts().now().fenced().is_none() {
-            self.replica.rows().report_usage(&request, with_counts).await
-        } else {
-            UsageReply::default()
-        }
+        is_trusted && self.layouts().now().fenced().is_none()
     }
 }
 
@@ -255,7 +242,7 @@ impl Coordinator {
                     let highest = versions.entry(bucket).or_default();
                     *highest = version.max(*highest);
                 }
-                for (index, counts) in query_indexes.iter().zip(reply.counts) {
+                for (index, counts) in query_indexes.iter().zip(reply.counts.unwrap_or_default()) {
                     queries[*index].counts.extend(counts.map(|counts| (node, counts)));
                 }
                 for (index, counters) in query_indexes.into_iter().zip(reply.reports) {

@@ -17,18 +17,15 @@ use futures_util::future::{join_all, join3};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use trellis_env::{Boxed, boxed};
-use trellis_link::Message;
 use trellis_spec::layout::LayoutVersion;
-use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BucketId, VersionedKey};
 
 use crate::coordinator::Coordinator;
-use crate::coordinator::quorum::calls::Calls;
-use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status, status_with_body};
 use crate::inventory::corrupt::{LOST_ROWS_MAX, LostKey};
 use crate::inventory::lost::PossibleHolders;
 use crate::layouts::losses::{BucketDamage, LossRecords};
-use crate::wire::{decode, encode};
+use crate::replica::Replica;
+use crate::replica::serve::Serve;
 use keys::{bucket_name, is_missing};
 use objects::{LostObjects, LostVersion, REPORT_TIME, check_until, objects_needing};
 use rows::{LostRow, describe_rows, recorded_rows};
@@ -114,30 +111,22 @@ pub struct AffectedRange {
     pub has_surviving_replica: bool,
 }
 
+/// The query for the keys that a node has recorded as missing, after this one.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct MissingKeysQuery(Option<VersionedKey>);
+
+pub(crate) type MissingKeysPage = (PageHead, Vec<VersionedKey>);
+
 /// The JSON header of a page. The keys follow in the body of the message.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PageHead {
     missing_keys: usize,
 }
 
-impl StatusServer<'_> {
-    pub(in crate::health) fn missing_keys_page(&self, after: Option<&VersionedKey>) -> Message {
-        let keys = LossRecords::of(self.replica.layouts()).missing_keys(after, PAGE_KEYS);
-        let head = PageHead { missing_keys: keys.len() };
-        status_with_body(&head, encode(&keys))
-    }
-}
-
-impl Calls {
-    /// One page of the keys that a node has recorded as missing. `None` if the node does not reply.
-    async fn missing_keys_at(&self, node: NodeId, after: Option<VersionedKey>) -> Option<Vec<VersionedKey>> {
-        let reply = if node == self.me {
-            self.own_status().missing_keys_page(after.as_ref())
-        } else {
-            self.send_once(node, encode_status(&Inquiry::MissingKeys(after))).await?
-        };
-        decode_status::<PageHead>(&reply)?;
-        decode(&reply.body).ok()
+impl Serve for MissingKeysQuery {
+    async fn serve(self, replica: &Replica) -> Option<MissingKeysPage> {
+        let keys = LossRecords::of(replica.layouts()).missing_keys(self.0.as_ref(), PAGE_KEYS);
+        Some((PageHead { missing_keys: keys.len() }, keys))
     }
 }
 
@@ -206,10 +195,10 @@ async fn recorded_keys(coordinator: &Coordinator) -> BTreeSet<VersionedKey> {
     let queries = snapshot.members().cloned().map(|member| async move {
         let mut keys: Vec<VersionedKey> = Vec::new();
         while keys.len() <= KEYS_MAX {
-            let page = coordinator.calls.missing_keys_at(member.id, keys.last().cloned());
-            match coordinator.env.timeout(PAGE_TIMEOUT, page).await {
-                Ok(Some(page)) if !page.is_empty() => keys.extend(page),
-                Ok(_) | Err(_) => break,
+            let query = MissingKeysQuery(keys.last().cloned());
+            match coordinator.calls.ask_within(member.id, query, PAGE_TIMEOUT).await {
+                Some((_, page)) if !page.is_empty() => keys.extend(page),
+                Some(_) | None => break,
             }
         }
         keys

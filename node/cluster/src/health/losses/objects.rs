@@ -8,13 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use trellis_env::{Boxed, boxed};
-use trellis_link::Message;
 use trellis_locks::Mutex;
 use trellis_spec::layout::Member;
 use trellis_spec::quorum::NodeId;
@@ -25,9 +23,10 @@ use super::owners::{lost_object, lost_upload};
 use crate::coordinator::Coordinator;
 use crate::coordinator::quorum::calls::Calls;
 use crate::coordinator::rows::operations::ClusterError;
-use crate::health::condition::{Inquiry, StatusServer, decode_status, status_with_body};
 use crate::inventory::lost::{LostBlocks, PossibleHolders};
-use crate::wire::{decode, encode, encoded_bytes};
+use crate::replica::Replica;
+use crate::replica::serve::Serve;
+use crate::wire::encoded_bytes;
 
 /// The size limit of the references in one message. The last reference may exceed it.
 const PAGE_BYTES: usize = 256 << 10;
@@ -138,6 +137,16 @@ impl Reported {
     }
 }
 
+/// The query for the references to lost blocks, from this index on.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LostQuery(u64);
+
+/// Like [`LostQuery`], for the blocks that only these nodes may have.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct UnavailableQuery(PossibleHolders, u64);
+
+pub(crate) type ReferencePage = (PageHead, Vec<BlockReference>);
+
 /// The JSON header of a page. The references follow in the body of the message.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PageHead {
@@ -150,15 +159,20 @@ pub(crate) struct PageHead {
     remaining: u64,
 }
 
-impl StatusServer<'_> {
-    /// A page of the references to the blocks that only `holders` may have, starting at the index `from`.
-    pub(in crate::health) fn lost_page(&self, holders: &PossibleHolders, from: u64) -> Message {
-        let copies = &self.replica.repairs().copies;
-        copies.read_missing(holders, |records| page_of(&records, from))
+impl Serve for LostQuery {
+    async fn serve(self, replica: &Replica) -> Option<ReferencePage> {
+        UnavailableQuery(PossibleHolders::default(), self.0).serve(replica).await
     }
 }
 
-fn page_of(records: &[&LostBlocks], from: u64) -> Message {
+impl Serve for UnavailableQuery {
+    async fn serve(self, replica: &Replica) -> Option<ReferencePage> {
+        let UnavailableQuery(holders, from) = self;
+        Some(replica.repairs().copies.read_missing(&holders, |records| page_of(&records, from)))
+    }
+}
+
+fn page_of(records: &[&LostBlocks], from: u64) -> ReferencePage {
     let references = records.iter().flat_map(|record| record.references());
     let mut references = references.skip(usize::try_from(from).unwrap_or(usize::MAX));
     let mut page = Vec::new();
@@ -167,7 +181,7 @@ fn page_of(records: &[&LostBlocks], from: u64) -> Message {
         && let Some(reference) = references.next()
     {
         bytes += encoded_bytes(reference);
-        page.push(reference);
+        page.push(reference.clone());
     }
     let later = references.count() as u64;
     let omitted: u64 = records.iter().map(|record| record.omitted_references()).sum();
@@ -176,7 +190,7 @@ fn page_of(records: &[&LostBlocks], from: u64) -> Message {
         next: (later > 0).then(|| from + page.len() as u64),
         remaining: later + omitted,
     };
-    status_with_body(&head, encode(&page))
+    (head, page)
 }
 
 impl Calls {
@@ -186,17 +200,13 @@ impl Calls {
         let read_pages = async {
             let mut from = Some(0);
             while let Some(start) = from.take() {
-                let inquiry = if holders.is_empty() {
-                    Inquiry::Lost(start)
+                let page = if holders.is_empty() {
+                    self.ask(node, LostQuery(start)).await
                 } else {
-                    Inquiry::Unavailable(holders.clone(), start)
+                    self.ask(node, UnavailableQuery(holders.clone(), start)).await
                 };
-                let reply = self.status_reply(node, &inquiry).await;
-                let Some((head, body)) = reply.and_then(|reply| Some((decode_status::<PageHead>(&reply)?, reply.body)))
-                else {
-                    break;
-                };
-                reported.lock().add(decode_references(&body));
+                let Some((head, references)) = page else { break };
+                reported.lock().add(references);
                 remaining = head.remaining;
                 from = head.next.filter(|next| *next > start);
             }
@@ -229,10 +239,6 @@ pub(super) async fn check_until<'a, T>(
             None => return results,
         }
     }
-}
-
-fn decode_references(body: &Bytes) -> Vec<BlockReference> {
-    decode(body).unwrap_or_default()
 }
 
 /// Lists the objects and uploads that need a block which repairs found on no node. Examines at most `max` of them.

@@ -8,8 +8,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
-use trellis_link::Message;
-use trellis_spec::quorum::NodeId;
 use trellis_spec::row::{BucketId, VersionedKey, bucket_of};
 use trellis_spec::version::{RowId, VersionId};
 
@@ -17,10 +15,9 @@ use super::owners::version_text;
 use crate::common::item_keys::{bucket_in, names_in};
 use crate::common::row_names::{describe, describe_item};
 use crate::coordinator::Coordinator;
-use crate::coordinator::quorum::calls::Calls;
-use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status, status_with_body};
 use crate::inventory::corrupt::{LOST_ROWS_MAX, LostKey, LostRows};
-use crate::wire::{decode, encode};
+use crate::replica::Replica;
+use crate::replica::serve::Serve;
 
 /// The number of rows in one message.
 const PAGE_ROWS: usize = 64;
@@ -46,29 +43,22 @@ pub struct LostRow {
     pub is_confirmed: bool,
 }
 
+/// The query for a node's corrupt rows without an intact copy, after this one.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LostRowsQuery(Option<LostKey>);
+
+pub(crate) type LostRowsPage = (PageHead, LostRows);
+
 /// The JSON header of a page. The rows follow in the body of the message.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct PageHead {
     lost_rows: usize,
 }
 
-impl StatusServer<'_> {
-    pub(in crate::health) fn lost_rows_page(&self, after: Option<&LostKey>) -> Message {
-        let rows = self.replica.repairs().corrupt.lost_after(after, PAGE_ROWS);
-        status_with_body(&PageHead { lost_rows: rows.len() }, encode(&rows))
-    }
-}
-
-impl Calls {
-    /// One page of a node's lost rows. `None` if the node does not reply.
-    async fn lost_rows_at(&self, node: NodeId, after: Option<LostKey>) -> Option<LostRows> {
-        let reply = if node == self.me {
-            self.own_status().lost_rows_page(after.as_ref())
-        } else {
-            self.send_once(node, encode_status(&Inquiry::LostRows(after))).await?
-        };
-        decode_status::<PageHead>(&reply)?;
-        decode(&reply.body).ok()
+impl Serve for LostRowsQuery {
+    async fn serve(self, replica: &Replica) -> Option<LostRowsPage> {
+        let rows = replica.repairs().corrupt.lost_after(self.0.as_ref(), PAGE_ROWS);
+        Some((PageHead { lost_rows: rows.len() }, rows))
     }
 }
 
@@ -79,10 +69,10 @@ pub(super) async fn recorded_rows(coordinator: &Coordinator) -> LostRows {
     let queries = snapshot.members().cloned().map(|member| async move {
         let mut rows = LostRows::new();
         for _ in 0..=LOST_ROWS_MAX / PAGE_ROWS {
-            let page = (coordinator.calls).lost_rows_at(member.id, rows.keys().next_back().cloned());
-            match coordinator.env.timeout(PAGE_TIMEOUT, page).await {
-                Ok(Some(page)) if !page.is_empty() => rows.extend(page),
-                Ok(_) | Err(_) => break,
+            let query = LostRowsQuery(rows.keys().next_back().cloned());
+            match coordinator.calls.ask_within(member.id, query, PAGE_TIMEOUT).await {
+                Some((_, page)) if !page.is_empty() => rows.extend(page),
+                Some(_) | None => break,
             }
         }
         rows

@@ -7,17 +7,18 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use trellis_env::{CollectTree, boxed};
-use trellis_link::Message;
 use trellis_spec::quorum::NodeId;
 
 use super::objects::{LostObjects, objects_needing};
 use crate::coordinator::Coordinator;
 use crate::folder::NodeName;
-use crate::health::condition::{Inquiry, StatusServer, decode_status, encode_status};
+use crate::health::condition::Inquiry;
 use crate::health::reason::Reason;
 use crate::health::redundancy::Redundancy;
 use crate::inventory::disks::DiskState;
 use crate::inventory::lost::PossibleHolders;
+use crate::replica::Replica;
+use crate::replica::serve::Serve;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -43,17 +44,21 @@ pub struct NeededDisk {
     pub directory: Option<String>,
 }
 
-/// A node's reply to the query for the possible holders of a block.
+/// The query for the possible holders of the blocks that are unavailable to a node.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HoldersQuery;
+
+/// The reply to [`HoldersQuery`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HoldersReply {
     possible_holders: BTreeSet<PossibleHolders>,
 }
 
-impl StatusServer<'_> {
-    pub(in crate::health) fn possible_holders_reply(&self) -> Message {
-        let unavailable = self.replica.repairs().copies.unavailable();
+impl Serve for HoldersQuery {
+    async fn serve(self, replica: &Replica) -> Option<HoldersReply> {
+        let unavailable = replica.repairs().copies.unavailable();
         let possible_holders = unavailable.values().flat_map(|blocks| blocks.keys()).cloned().collect_tree();
-        encode_status(&HoldersReply { possible_holders })
+        Some(HoldersReply { possible_holders })
     }
 }
 
@@ -69,13 +74,9 @@ pub async fn possible_holders(coordinator: &Coordinator, survey: &Redundancy) ->
 /// The possible holders of the blocks that these nodes have failed to repair or to sync.
 #[boxed]
 async fn holders_known_to(coordinator: &Coordinator, nodes: BTreeSet<NodeId>) -> BTreeSet<PossibleHolders> {
-    let query = |node| async move {
-        let reply = coordinator.calls.status_reply(node, &Inquiry::PossibleHolders);
-        let reply = coordinator.env.timeout(QUERY_TIMEOUT, reply).await.ok()??;
-        decode_status(&reply).map(|reply: HoldersReply| reply.possible_holders)
-    };
-    let replies = join_all(nodes.into_iter().map(query)).await;
-    let mut all: BTreeSet<PossibleHolders> = replies.into_iter().flatten().flatten().collect_tree();
+    let query = |node| coordinator.calls.ask_within(node, HoldersQuery, QUERY_TIMEOUT);
+    let replies = join_all(nodes.into_iter().map(query)).await.into_iter().flatten();
+    let mut all: BTreeSet<PossibleHolders> = replies.flat_map(|reply| reply.possible_holders).collect_tree();
     // The next attempt can be minutes away, but the blocks are readable as soon as their nodes have returned.
     let nodes: BTreeSet<NodeId> = all.iter().flat_map(|holders| holders.unreachable.clone()).collect_tree();
     let check = |node| async move { is_out_of_service(coordinator, node).await.then_some(node) };
@@ -90,9 +91,7 @@ async fn is_out_of_service(coordinator: &Coordinator, node: NodeId) -> bool {
     if !coordinator.is_connected(node) {
         return true;
     }
-    let reply = coordinator.calls.inquire(node, &Inquiry::Condition);
-    let reply = coordinator.env.timeout(QUERY_TIMEOUT, reply).await.ok();
-    let condition = reply.as_ref().and_then(|reply| reply.condition());
+    let condition = coordinator.calls.ask_within(node, Inquiry::Condition, QUERY_TIMEOUT).await;
     condition.is_some_and(|condition| condition.is_excluded || condition.closed.is_some())
 }
 
@@ -131,10 +130,8 @@ pub(super) async fn unreadable_objects(
 
 /// The missing directories of a node, or a single unknown one.
 async fn needed_directories(coordinator: &Coordinator, node: NodeId) -> Vec<Option<String>> {
-    let reply = coordinator.calls.inquire(node, &Inquiry::Condition);
-    let reply = coordinator.env.timeout(QUERY_TIMEOUT, reply).await.ok();
-    let conditions = reply.iter().filter_map(|reply| reply.condition());
-    let disks = conditions.flat_map(|condition| &condition.disks);
+    let condition = coordinator.calls.ask_within(node, Inquiry::Condition, QUERY_TIMEOUT).await;
+    let disks = condition.iter().flat_map(|condition| &condition.disks);
     let missing = disks.filter(|disk| disk.state == DiskState::Offline);
     let directories: Vec<_> = missing.map(|disk| Some(disk.directory.clone())).collect();
     if directories.is_empty() { vec![None] } else { directories }

@@ -10,8 +10,6 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use trellis_env::boxed;
 use trellis_env::tags::garbage_record::{DROPPED, NOTICES};
-use trellis_env::tags::message::GARBAGE;
-use trellis_link::Message;
 use trellis_spec::block::RefersToBlocks;
 use trellis_spec::layout::{Partition, retains_permanently};
 use trellis_spec::peer::Peer;
@@ -27,7 +25,8 @@ use crate::coordinator::Coordinator;
 use crate::jobs::runner::Runner;
 use crate::replica::Replica;
 use crate::replica::changes::digest_of;
-use crate::wire::{decode, encode, tagged, untagged};
+use crate::replica::serve::Serve;
+use crate::wire::{decode, encode};
 
 /// The maximum interval between two deliveries. It is shorter than that of the rounds, because a recipient may be full.
 const DELIVERY_INTERVAL: Duration = Duration::from_secs(5);
@@ -52,24 +51,24 @@ pub(crate) enum Request {
     Lookups(Vec<Lookup>),
 }
 
-/// The reply to a message, unless it is malformed or cannot be stored.
-pub(crate) async fn serve(replica: &Replica, message: &Message) -> Option<Message> {
-    let mut found: Vec<bool> = Vec::new();
-    match untagged::<Request>(GARBAGE, message)? {
-        Request::Notice(notice) => {
-            retry_if_missed(replica, &notice);
-            let cells = replica.cells();
-            let batch = vec![stored(replica.layouts().now().peer.me, &notice)];
-            cells.ready().await.ok()?;
-            let store = || cells.rows.apply_within(batch.clone(), SpaceClass::Upkeep);
-            cells.durable(replica.read(store).await.ok()?).await.ok()?;
-        }
-        Request::Lookups(lookups) => {
-            let _permit = replica.repairs().disk_share.immediate_permit(&replica.env);
-            found = look_up(replica, &lookups).await;
+impl Serve for Request {
+    async fn serve(self, replica: &Replica) -> Option<Vec<bool>> {
+        match self {
+            Request::Notice(notice) => {
+                retry_if_missed(replica, &notice);
+                let cells = replica.cells();
+                let batch = vec![stored(replica.layouts().now().peer.me, &notice)];
+                cells.ready().await.ok()?;
+                let store = || cells.rows.apply_within(batch.clone(), SpaceClass::Upkeep);
+                cells.durable(replica.read(store).await.ok()?).await.ok()?;
+                Some(Vec::new())
+            }
+            Request::Lookups(lookups) => {
+                let _permit = replica.repairs().disk_share.immediate_permit(&replica.env);
+                Some(look_up(replica, &lookups).await)
+            }
         }
     }
-    Some(tagged(GARBAGE, &found))
 }
 
 /// Repeats the repairs that wait for a block, if a client has deleted or overwritten its object.
@@ -110,7 +109,7 @@ pub(super) fn is_named(replica: &Replica, (version, partition, key): &Lookup) ->
 #[boxed]
 pub(super) async fn send(coordinator: &Coordinator, node: NodeId, request: Request) -> Option<Vec<bool>> {
     let timeout = Duration::from_millis(coordinator.limits.request_deadline_ms);
-    coordinator.calls.query(node, GARBAGE, &request, timeout).await
+    coordinator.calls.query(node, request, timeout).await
 }
 
 fn prefix_of(recipient: NodeId) -> Bytes {

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trellis_env::tags::message::CHANGES;
 use trellis_env::{CollectTree, boxed};
 use trellis_spec::digest::comparison::{Comparison, DigestScope, Roots};
 use trellis_spec::digest::leaves::{Digest, LeafSet};
@@ -109,8 +108,7 @@ impl super::Comparison {
         };
         // The peer adopts the view, so a crash must not undo it here.
         self.coordinator.layouts().durable().await.ok()?;
-        let calls = &self.coordinator.calls;
-        let reply: Option<Fingerprints> = calls.query(node, CHANGES, &request, REPLY_TIMEOUT).await?;
+        let reply = self.coordinator.calls.query(node, request, REPLY_TIMEOUT).await?;
         Some((node, partitions.into_iter().zip(reply.unwrap_or(expected)).collect_tree()))
     }
 

@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Notify;
 use trellis_env::{CollectTree, boxed};
 use trellis_spec::block::BlockRecords;
 use trellis_spec::layout::{LayoutVersion, Partition, retains_permanently};
@@ -31,41 +30,39 @@ use crate::common::job::Job;
 use crate::common::keyspace::{CellsError, PartitionEpoch};
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Spread;
+use crate::inventory::handover::{HandoverReport, HandoverState};
 use crate::inventory::retries::{Attempt, Cause, RetrySchedule};
 use crate::layouts::LayoutSnapshot;
 use crate::permit::{Permit, Removal, is_left, may_run};
 use crate::replica::Replica;
 pub use departed::remove_departed_rows;
 use pass::Pass;
-use report::HandoverState;
-pub use report::{HandoverReply, HandoverReport, handover_of, query_handover};
+pub use report::{HandoverReply, handover_of, query_handover};
 pub use retention::{free_retained, retained_bytes, retained_partitions};
-
-/// Starts a round of the handover.
-#[derive(Default)]
-struct Wakeup(Notify);
 
 /// Starts a round of the handover, because the references, marks or retained blocks of this node have changed.
 pub(crate) fn wake(replica: &Replica) {
     // No node has left a partition under the first layout.
     if replica.layouts().now().newest() > LayoutVersion(1) {
-        replica.private.get::<Wakeup>().0.notify_one();
+        replica.repairs().handover.wakeup.notify_one();
     }
 }
 
 /// The job that removes the data of partitions that this node has left.
 pub(super) struct Handover {
     coordinator: Arc<Coordinator>,
-    state: Arc<HandoverState>,
     /// The epochs whose last check has kept data.
     rechecks: RetrySchedule<HandoverReport, PartitionEpoch>,
 }
 
 impl Handover {
     pub(super) fn new(coordinator: Arc<Coordinator>) -> Self {
-        let state = coordinator.replica.private.get();
         let rechecks = RetrySchedule::default();
-        Handover { coordinator, state, rechecks }
+        Handover { coordinator, rechecks }
+    }
+
+    fn state(&self) -> &HandoverState {
+        &self.coordinator.replica.repairs().handover
     }
 
     /// Leaves partitions whenever the knowledge of layouts changes or a recheck is due. Never returns.
@@ -75,7 +72,6 @@ impl Handover {
         let retry_delay = Duration::from_millis(coordinator.limits.sync_retry_delay_ms);
         // Runs continue while idle, to remove data that arrived after its partition was deleted.
         let idle_delay = Duration::from_millis(coordinator.limits.repair_interval_ms);
-        let wakeup = coordinator.replica.private.get::<Wakeup>();
         loop {
             let delay = if self.try_to_leave().await { idle_delay } else { retry_delay };
             let remaining = |waited: Duration| match self.rechecks.is_empty() {
@@ -90,7 +86,7 @@ impl Handover {
             tokio::select! {
                 biased;
                 () = runner.when(remaining) => {}
-                () = wakeup.0.notified() => {}
+                () = self.state().wakeup.notified() => {}
             }
         }
     }
@@ -103,7 +99,7 @@ impl Handover {
             Some(trust) if !trust.is_accepted().await => Err(Interrupted::NoQuorum),
             Some(_) | None => self.leave().await,
         };
-        self.state.set_offline(match result {
+        self.state().set_offline(match result {
             Err(Interrupted::NoQuorum) => self.offline_members(),
             Ok(()) | Err(_) => BTreeSet::new(),
         });
@@ -132,7 +128,6 @@ impl Handover {
 
     async fn leave_epochs(&self) -> Result<(), Interrupted> {
         let coordinator = &*self.coordinator;
-        let state = &self.state;
         let snapshot = coordinator.layouts().now();
         let mut reports = BTreeMap::new();
         let mut due = Vec::new();
@@ -152,7 +147,7 @@ impl Handover {
             }
             reports.insert(epoch, report);
         }
-        state.set_all(snapshot.newest(), reports);
+        self.state().set_all(snapshot.newest(), reports);
         self.rechecks.retain(&due);
         let attempt = coordinator.attempt();
         due.retain(|epoch| self.rechecks.check(*epoch, &attempt).is_ok());
@@ -202,7 +197,7 @@ impl Handover {
                 self.clear_if_empty(epoch.partition).await?;
                 report.is_checking = !self.block_records(epoch.partition).await?.is_empty();
             }
-            self.state.set(epoch, report);
+            self.state().set(epoch, report);
             coordinator.progress(Job::Handover).step();
         }
         result

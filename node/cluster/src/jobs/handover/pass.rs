@@ -8,10 +8,10 @@ use std::cmp::Reverse;
 use trellis_locks::Mutex;
 use trellis_spec::quorum::NodeId;
 
-use super::report::HandoverReport;
 use crate::bandwidth::ReadKind;
 use crate::coordinator::Coordinator;
 use crate::coordinator::routing::place::Place;
+use crate::inventory::handover::HandoverReport;
 
 /// One pass over data that this node no longer serves.
 pub(crate) struct Pass<'a> {

@@ -1,19 +1,17 @@
 //! Maintains the [retention](trellis_spec::block::retains_blocks) of blocks after a forced layout: records the partitions
 //! that this node has emptied, counts the retained bytes, and frees them at an operator's request.
 
-use std::collections::BTreeMap;
-
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
-use trellis_locks::Mutex;
 use trellis_spec::block::cleared_by_handover;
-use trellis_spec::layout::{Layout, LayoutVersion, Partition};
+use trellis_spec::layout::{Layout, Partition};
 use trellis_spec::peer::Peer;
 use trellis_spec::row::BlockName;
 
 use super::{Handover, wake};
 use crate::common::keyspace::CellsError;
 use crate::coordinator::Coordinator;
+use crate::inventory::handover::RetainedCount;
 use crate::layouts::LayoutSnapshot;
 use crate::permit::partitions_awaiting_references;
 use crate::replica::Replica;
@@ -22,20 +20,9 @@ const PAGE_BLOCKS: usize = 256;
 /// The number of referenced blocks of a partition that are measured. The others are assumed to have their average size.
 const SAMPLE_BLOCKS: usize = 32;
 
-/// The last count of each retained partition.
-#[derive(Default)]
-struct RetainedBytes(Mutex<BTreeMap<Partition, Count>>);
-
-#[derive(Clone, Copy, Default)]
-struct Count {
-    bytes: u64,
-    /// The newest layout at the time of the count; `None` if the partition has changed since.
-    layout: Option<LayoutVersion>,
-}
-
 /// The size of the block files that this node keeps only because of a forced layout; `None` if there are none.
 pub fn retained_bytes(replica: &Replica) -> Option<u64> {
-    let counts = replica.private.get::<RetainedBytes>().0.lock().clone();
+    let counts = replica.repairs().handover.retained.lock().clone();
     let retained = counts.iter().filter(|(partition, _)| replica.block_store().retains(**partition));
     let bytes: u64 = retained.map(|(_, count)| count.bytes).sum();
     (bytes > 0).then_some(bytes)
@@ -146,7 +133,7 @@ impl Handover {
     async fn end_retention(&self, partition: Partition) -> Result<(), CellsError> {
         let replica = &self.coordinator.replica;
         let store = replica.block_store();
-        replica.private.get::<RetainedBytes>().0.lock().remove(&partition);
+        self.state().retained.lock().remove(&partition);
         let mut after = None;
         while store.references().may_have_retained() {
             let page = replica.read(|| store.references().retained_after(partition, after, PAGE_BLOCKS));
@@ -164,14 +151,14 @@ impl Handover {
     /// Counts the bytes of a retained partition, unless the last count is current.
     async fn count_retained(&self, partition: Partition) -> Result<(), CellsError> {
         let replica = &self.coordinator.replica;
-        let counts = replica.private.get::<RetainedBytes>();
+        let counts = &self.state().retained;
         let snapshot = replica.layouts().now();
         let layout = Some(snapshot.newest());
         let has_changed = replica.block_store().references().take_retention_change(partition);
         // If this count fails, the next round repeats it.
-        let counted_under = counts.0.lock().entry(partition).or_default().layout.take();
+        let counted_under = counts.lock().entry(partition).or_default().layout.take();
         if !has_changed && counted_under == layout {
-            counts.0.lock().entry(partition).or_default().layout = layout;
+            counts.lock().entry(partition).or_default().layout = layout;
             return Ok(());
         }
         let mut bytes = self.recorded_bytes(partition).await?;
@@ -180,7 +167,7 @@ impl Handover {
         if !is_owner {
             bytes += self.referenced_bytes(partition).await?;
         }
-        counts.0.lock().insert(partition, Count { bytes, layout });
+        counts.lock().insert(partition, RetainedCount { bytes, layout });
         Ok(())
     }
 

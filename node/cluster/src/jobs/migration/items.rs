@@ -7,10 +7,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use trellis_env::boxed;
 use trellis_env::seeded::NodeRules;
 use trellis_link::Lane;
-use trellis_locks::Mutex;
 use trellis_spec::causal::rescue::{LostValues, Rescue};
 use trellis_spec::causal::sync::{Pull, SyncStep};
-use trellis_spec::layout::Partition;
 use trellis_spec::quorum::{NodeId, ReplicaSets, Verdict, Vote};
 use trellis_spec::row::{BlockName, RowKey};
 use trellis_storage::SpaceClass;
@@ -26,10 +24,6 @@ use crate::wire::encode;
 
 /// The values that sources could not supply, by item.
 type LostItems = BTreeMap<RowKey, LostValues>;
-
-/// The hash of the last state of each source whose values did not fit, and whose deletions have been imported.
-#[derive(Default)]
-struct UnfitSources(Mutex<BTreeMap<(Partition, NodeId), BlockName>>);
 
 impl<S: Scope> PartitionSync<'_, S> {
     /// Imports the items of a quorum of the sources. They are read one after another, so each item is transferred once.
@@ -211,16 +205,16 @@ impl<S: Scope> PartitionSync<'_, S> {
         lost: &mut LostItems,
     ) -> Result<bool, Interrupted> {
         // The source also sends the values that do not fit, so an unchanged source is not read again.
-        let unfit = self.coordinator.replica.private.get::<UnfitSources>();
+        let unfit = &self.coordinator.replica.repairs().unfit_sources;
         let source = (self.place.partition, node);
         let digest = BlockName::of(&encode(&state));
-        if self.is_repair_without_space() && unfit.0.lock().get(&source) == Some(&digest) {
+        if self.is_repair_without_space() && unfit.lock().get(&source) == Some(&digest) {
             return Err(Interrupted::Full);
         }
         let imported = self.import_pages(id, node, state, lost).await;
         if imported.as_ref().is_err_and(Interrupted::is_full) {
             match self.import_deletions(node).await {
-                Ok(()) => _ = unfit.0.lock().insert(source, digest),
+                Ok(()) => _ = unfit.lock().insert(source, digest),
                 Err(interrupted) => {
                     tracing::debug!(%interrupted, "cannot import the deletions of items; it will be retried");
                 }

@@ -4,11 +4,9 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use trellis_env::Env;
 use trellis_env::seeded::{NodeFlaw, NodeRules, has_flaw};
-use trellis_env::tags::message::RECALL;
 use trellis_link::{Lane, Message, Network, PeerId};
 use trellis_spec::incarnation::{
     Position, Start, adoption_at_rejection, applies_adoption, checks_before_report, was_reported,
@@ -18,16 +16,16 @@ use trellis_spec::layout::LayoutVersion;
 use super::rotation::Report;
 use super::{IncarnationState, PeerTrust, REPLY_TIMEOUT};
 use crate::common::limits::Limits;
+use crate::framing::PeerRequest;
 use crate::peers::history;
 use crate::peers::logs::{PeerLogs, persist_duplicate};
 use crate::peers::refusal::{Cause, Refusal};
-use crate::wire::{decode, head_only, tagged};
 
 /// The number of starts that the history always keeps. A restored snapshot may not know the newer nodes that would
 /// detect it, so acceptance by all known nodes does not prove that the data directory is current.
 const STARTS_KEPT: usize = 1_000;
 
-/// The state of the replying node, which follows the position in a reply to [`recall_query`].
+/// The state of the replying node, which follows the position in a [`RecallReply`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Standing {
     /// The last adoption that the node has applied, or zero.
@@ -36,13 +34,10 @@ pub(crate) struct Standing {
 }
 
 /// The query for the position that a peer has stored for this node.
-pub(crate) fn recall_query() -> Message {
-    head_only(Bytes::from_static(&[RECALL]))
-}
+#[derive(Default)]
+pub(crate) struct RecallQuery;
 
-pub(crate) fn decode_recall(reply: &Message) -> Option<(Option<Position>, Standing)> {
-    decode(reply.head.strip_prefix(&[RECALL])?).ok()
-}
+pub(crate) type RecallReply = (Option<Position>, Standing);
 
 /// The refusal that an earlier incarnation has recorded, if any.
 pub(super) fn recorded_refusal(logs: &PeerLogs) -> Refusal {
@@ -89,16 +84,13 @@ impl PeerTrust {
         self.changes.changed();
     }
 
-    /// The reply to a message, if it is a query for the position that this node has recorded for the sender.
-    pub(super) fn serve_recall(&self, from: PeerId, message: &Message) -> Option<Message> {
-        if message.head[..] != [RECALL] {
-            return None;
-        }
+    /// Reports the position that this node has recorded for a peer.
+    pub(crate) fn serve_recall(&self, from: PeerId) -> RecallReply {
         self.greet_unless_accepted(from);
         // An adoption clears the positions, so one that is read later is never from before the reported adoption.
         let standing = self.standing();
         let position = self.peer_logs().position_of(from);
-        Some(tagged(RECALL, &(position, standing)))
+        (position, standing)
     }
 
     pub(crate) fn standing(&self) -> Standing {
@@ -140,7 +132,7 @@ impl PeerTrust {
             let needs_check = is_later || !state.is_current_for(peer) || state.refusal.is_some();
             (state.unchecked.get(&peer).copied(), needs_check)
         };
-        let pending_reply = needs_check.then(|| network.call(peer, Lane::Control, recall_query()));
+        let pending_reply = needs_check.then(|| network.call(peer, Lane::Control, RecallQuery.to_message()));
         // Waiting for the reply must not prevent the network from being dropped at shutdown.
         let weak = Arc::downgrade(&network);
         drop(network);
@@ -165,7 +157,7 @@ impl PeerTrust {
 
     /// Stops serving unless the log contains the position in a peer's reply. Returns `None` if that is undecided.
     async fn check_stored_position(&self, peer: PeerId, reply: &Message) -> Option<()> {
-        let (stored, standing) = decode_recall(reply)?;
+        let (stored, standing) = RecallQuery::decode_reply(reply)?;
         let last = self.state().last_report(peer);
         let is_contained = |stored: &Position| {
             let logs = self.peer_logs();

@@ -20,7 +20,9 @@ use trellis_storage::Position;
 use super::ItemReplica;
 use crate::common::item_keys::{ItemRange, partition_prefix_of};
 use crate::layouts::LayoutSnapshot;
+use crate::replica::Replica;
 use crate::replica::fencing::RequestContext;
+use crate::replica::serve::Serve;
 
 /// A session is discarded when its coordinator has not used it for this long.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,6 +55,12 @@ pub struct Listen {
 pub struct Fired {
     pub nonce: u64,
     pub(crate) watches: Vec<u64>,
+}
+
+impl Serve for Listen {
+    async fn serve(self, replica: &Replica) -> Option<Fired> {
+        Some(replica.items().listen(self).await)
+    }
 }
 
 /// The subject of a watch.

@@ -12,9 +12,12 @@ use trellis_storage::Position;
 
 use super::RowReplica;
 use crate::common::keyspace::PartitionEpoch;
+use crate::framing::{Framing, FramingError, MessageVisitor};
+use crate::replica::Replica;
 use crate::replica::cells::counters::UsageCounters;
 use crate::replica::cells::object_counts::ObjectCounts;
 use crate::replica::fencing::{ReplicaError, RequestContext};
+use crate::replica::serve::Serve;
 use crate::wire::{decode, encode};
 
 /// A query for the usage of buckets, grouped by partition.
@@ -23,6 +26,9 @@ pub(crate) struct UsageRequest {
     pub newest: LayoutMark,
     pub partitions: Vec<(Partition, View, Vec<BucketId>)>,
 }
+
+/// A [`UsageRequest`] and its body, which is empty or [`WITH_COUNTS`].
+pub(crate) type UsageQuery = (UsageRequest, Bytes);
 
 /// The counters for each partition of a query; `None` if the replica cannot report them.
 pub(crate) type UsageReports = Vec<Option<Vec<UsageCounters>>>;
@@ -43,8 +49,50 @@ pub(crate) type CountReports = Vec<Option<Vec<ObjectCounts>>>;
 pub(crate) struct UsageReply {
     pub reports: UsageReports,
     pub versions: MapVersions,
-    /// Empty unless counts were requested.
-    pub counts: CountReports,
+    /// `None` unless counts were requested.
+    pub counts: Option<CountReports>,
+}
+
+impl UsageReply {
+    /// A reply without any reports, to a query with this body.
+    pub(crate) fn empty_for(body: &[u8]) -> Self {
+        UsageReply { counts: (body == WITH_COUNTS).then(Vec::new), ..UsageReply::default() }
+    }
+}
+
+/// The head has the reports, without a tag. The body has the versions and any counts, or is empty if there are neither.
+pub(crate) struct UsageFraming;
+
+impl Framing<UsageReply> for UsageFraming {
+    fn encode(&self, _: u8, reply: &UsageReply) -> Message {
+        let body = match &reply.counts {
+            Some(counts) => encode(&(&reply.versions, counts)),
+            None if reply.versions.is_empty() => Bytes::new(),
+            None => encode(&reply.versions),
+        };
+        Message { head: encode(&reply.reports), body }
+    }
+
+    fn decode(&self, _: u8, message: &Message) -> Result<UsageReply, FramingError> {
+        let reports = decode(&message.head)?;
+        // Even an empty list of counts has a length, so a body without counts does not decode as a pair.
+        Ok(match decode::<(MapVersions, CountReports)>(&message.body) {
+            Ok((versions, counts)) => UsageReply { reports, versions, counts: Some(counts) },
+            Err(_) => UsageReply { reports, versions: decode(&message.body).unwrap_or_default(), counts: None },
+        })
+    }
+
+    fn visit(&self, visitor: &mut impl MessageVisitor, name: &str) {
+        visitor.postcard::<UsageReports>(name);
+        visitor.postcard::<(MapVersions, CountReports)>(&format!("{name}-body"));
+    }
+}
+
+impl Serve for UsageQuery {
+    async fn serve(self, replica: &Replica) -> Option<UsageReply> {
+        let (request, body) = self;
+        Some(replica.rows().report_usage(&request, &body).await)
+    }
 }
 
 /// The report on the queried buckets of one partition.
@@ -54,26 +102,9 @@ struct PartitionUsage {
 }
 
 impl RowReplica<'_> {
-    /// Serves a peer's usage query, given without its tag.
-    pub(in crate::replica) async fn serve_usage(&self, encoded: &[u8], body: &[u8]) -> Message {
-        let with_counts = body == WITH_COUNTS;
-        let reply = match decode(encoded) {
-            Ok(request) => self.report_usage(&request, with_counts).await,
-            Err(_) => UsageReply::default(),
-        };
-        Message {
-            head: encode(&reply.reports),
-            body: match (with_counts, reply.versions.is_empty()) {
-                (true, _) => encode(&(reply.versions, reply.counts)),
-                (false, true) => Bytes::new(),
-                (false, false) => encode(&reply.versions),
-            },
-        }
-    }
-
-    pub(crate) async fn report_usage(&self, request: &UsageRequest, with_counts: bool) -> UsageReply {
-        let mut reply =
-            UsageReply { reports: UsageReports::with_capacity(request.partitions.len()), ..UsageReply::default() };
+    async fn report_usage(&self, request: &UsageRequest, body: &[u8]) -> UsageReply {
+        let mut reply = UsageReply::empty_for(body);
+        let with_counts = reply.counts.is_some();
         for (partition, view, buckets) in &request.partitions {
             let context = RequestContext::of_reader(*partition, *view, request.newest);
             let usage = self.usage_in(context, buckets, with_counts, &mut reply.versions).await;
@@ -81,8 +112,8 @@ impl RowReplica<'_> {
                 tracing::debug!(refused = %error, "rejected a bucket usage query");
                 None
             });
-            if with_counts {
-                reply.counts.push(usage.as_mut().and_then(|usage| usage.counts.take()));
+            if let Some(counts) = &mut reply.counts {
+                counts.push(usage.as_mut().and_then(|usage| usage.counts.take()));
             }
             reply.reports.push(usage.map(|usage| usage.counters));
         }
