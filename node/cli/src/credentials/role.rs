@@ -10,7 +10,7 @@ use trellis_admin::{Client, routes};
 use trellis_identity::{self as identity, NewRole, RoleChange, arn};
 use trellis_store::KeyReport;
 
-use super::provider::{self, pair, read_text};
+use super::provider::{pair, read_text};
 use crate::CliResult;
 use crate::terminal::admin::{AdminArgs, seconds};
 use crate::terminal::output::{fields, format_duration, note, table, utc_time};

@@ -43,7 +43,7 @@ pub(super) fn coding_notes(coding: &CodingReport) -> String {
 /// Describes each change of the code or of the witness.
 pub(crate) fn share_changes(changes: &ShareChanges) -> Vec<String> {
     let witnesses = changes.witnesses.iter().map(|(id, is_witness)| {
-        if is_witness {
+        if *is_witness {
             format!("node {} becomes the witness", short_id(id))
         } else {
             format!("node {} is no longer a witness", short_id(id))
