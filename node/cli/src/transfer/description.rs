@@ -39,8 +39,8 @@ struct Table {
 /// A declaration that is written as one table.
 pub(super) trait Section: Serialize {
     const HEADER: &str;
-    /// The fields that are written first, so that the exports of different releases can be compared. All others follow in
-    /// alphabetical order, so a new field needs no entry. The files of secrets come last.
+    /// The names of the first fields, separated by spaces. They keep the exports of different releases comparable. All other
+    /// fields follow in alphabetical order, so a new one needs no entry. The files of secrets come last.
     const ORDER: &str = "name";
 }
 
@@ -317,6 +317,15 @@ mod tests {
             assert_eq!(description.parsed()["layout"], json!({ "value": value }));
             assert!(description.parsed()["key"].is_null());
         }
+    }
+
+    /// The file has tables that 0.6.0 has exported.
+    #[test]
+    fn stored_export_is_written_again_unchanged() {
+        let stored = include_str!("export.toml");
+        let mut description = Description::default();
+        description.add_state(&toml::from_str(&stored.replace("cluster.secrets/", "")).unwrap());
+        assert_eq!(description.render("cluster.secrets"), stored);
     }
 
     #[test]
