@@ -14,7 +14,7 @@ use trellis_s3api::access::identity::{AdminAccess, Context, authorize_admin};
 use trellis_s3api::bucket::{AccessKey, Credential};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::front::ChangeLog;
-use trellis_s3api::portal::{PortalCaller, PortalError, PortalHandler, PortalRequest, RequestHead};
+use trellis_s3api::portal::{CredentialError, PortalCaller, PortalError, PortalHandler, PortalRequest, RequestHead};
 use trellis_s3api::session::Session;
 use trellis_s3api::store::ObjectStore;
 use trellis_store::{Arrival, KeySummary};
@@ -27,14 +27,12 @@ use crate::api::{response, routes};
 use crate::audit::{PendingRequest, PortAudit};
 use crate::client::Route;
 use crate::console;
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::outage::{OperatorKeyCache, is_diagnostic};
 use crate::sign_in::{self, SignIn};
-use crate::status::context::AdminContext;
 
 const CONSOLE: &str = "/console/";
-/// The start of the error for a key from before a revocation. The key's ID follows.
-const EXPOSED_KEY: &str = "a revoked node may know the secret of the access key ";
 
 /// The handler for all requests on the admin port other than S3 requests.
 #[derive(Clone)]
@@ -71,7 +69,7 @@ impl PortalHandler for AdminPages {
         request: &Parts,
         key: &AccessKey,
         stored: impl Future<Output = Result<Option<Credential>, StoreError>> + Send,
-    ) -> Result<Option<Credential>, StoreError> {
+    ) -> Result<Option<Credential>, CredentialError> {
         if !is_diagnostic(&request.method, request.uri.path()) {
             let credential = stored.await?;
             // This is checked for the very secret that verifies the signature, because the key may be rotated at any
@@ -79,12 +77,12 @@ impl PortalHandler for AdminPages {
             if let Some(credential) = credential.as_ref().filter(|_| request.method != Method::GET)
                 && self.0.store().is_exposed_key(key, Some(&credential.secret)).await?
             {
-                return Err(StoreError::InvalidRequest(exposed_key_error(key.as_str()).message));
+                return Err(CredentialError::Rejected(exposed_key_error(key.as_str()).message));
             }
             return Ok(credential);
         }
         let local_lookup = || self.1.find(&self.0, key).map(|(_, credential)| credential);
-        self.or_local(stored, local_lookup).await
+        Ok(self.or_local(stored, local_lookup).await?)
     }
 
     async fn answer(&self, request: Result<PortalRequest, PortalError>) -> Response<Bytes> {
@@ -257,7 +255,9 @@ impl AdminPages {
 }
 
 fn exposed_key_error(id: &str) -> AdminError {
-    AdminError::forbidden(format!("{EXPOSED_KEY}{id}, so it can only read; run `trellis key rotate {id}` on a node"))
+    AdminError::forbidden(format!(
+        "a revoked node may know the secret of the access key {id}, so it can only read; run `trellis key rotate {id}` on a node"
+    ))
 }
 
 fn exposed_session_error() -> AdminError {
@@ -266,7 +266,7 @@ fn exposed_session_error() -> AdminError {
     AdminError::forbidden(message)
 }
 
-/// Converts a failed authentication. The portal passes on only the message of [`exposed_key_error`].
+/// Converts a failed authentication.
 fn authentication_error(error: PortalError, audit: &mut Option<PendingRequest>) -> AdminError {
     if ["ExpiredToken", "InvalidToken"].contains(&error.code) {
         return AdminError::new(StatusCode::UNAUTHORIZED, error.message);
@@ -276,14 +276,10 @@ fn authentication_error(error: PortalError, audit: &mut Option<PendingRequest>) 
         let message = "the access key is disabled, has expired or does not exist; check it, or ask an operator";
         return AdminError::new(error.status, message);
     }
-    let exposed_key = error.message.strip_prefix(EXPOSED_KEY);
-    let Some((id, _)) = exposed_key.and_then(|rest| rest.split_once(',')) else {
-        return AdminError::new(error.status, error.message);
-    };
-    if let Some(audit) = audit {
-        audit.set_claimed_key(id);
+    if let Some((audit, key)) = audit.as_mut().zip(error.rejected_key) {
+        audit.set_claimed_key(&key);
     }
-    exposed_key_error(id)
+    AdminError::new(error.status, error.message)
 }
 
 fn concurrent_revocation_error() -> AdminError {

@@ -51,6 +51,8 @@ use crate::store::ObjectStore;
 const S3_PREFIX: &str = "/s3";
 const K2V_PREFIX: &str = "/k2v";
 const HASH_HEADER: &str = "x-amz-content-sha256";
+/// The field in which an error carries [`PortalError::rejected_key`] through the authentication.
+const REJECTED_KEY: &str = "RejectedKey";
 /// The maximum body size of an application request.
 pub const BODY_MAX_BYTES: u64 = 256 << 10;
 
@@ -108,6 +110,19 @@ pub struct PortalError {
     pub code: &'static str,
     /// A human-readable description.
     pub message: String,
+    /// The access key, if the application has [rejected](CredentialError::Rejected) it. Its signature was not verified.
+    pub rejected_key: Option<String>,
+}
+
+/// Why the application provides no credential for an access key.
+#[derive(Debug, thiserror::Error)]
+pub enum CredentialError {
+    /// The key may not sign this request, for this reason.
+    #[error("{0}")]
+    Rejected(String),
+    /// The key could not be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
 }
 
 /// The application's handler for requests outside the S3 and K2V prefixes.
@@ -145,8 +160,8 @@ pub trait PortalHandler: Clone + Send + Sync + 'static {
         _request: &Parts,
         _key: &AccessKey,
         stored: impl Future<Output = Result<Option<Credential>, StoreError>> + Send,
-    ) -> impl Future<Output = Result<Option<Credential>, StoreError>> + Send {
-        stored
+    ) -> impl Future<Output = Result<Option<Credential>, CredentialError>> + Send {
+        async { Ok(stored.await?) }
     }
 }
 
@@ -292,7 +307,12 @@ impl<P: PortalHandler> Portal<P> {
                 Some(credential)
             })
         });
-        let credential = self.handler.credential(head, &key, stored).await?;
+        let credential = self.handler.credential(head, &key, stored).await.map_err(|error| match error {
+            CredentialError::Rejected(reason) => {
+                S3Error::with(Code::AccessDenied, reason).field(REJECTED_KEY, key.as_str())
+            }
+            CredentialError::Store(error) => error.into(),
+        })?;
         let identity = found_identity.get().cloned().flatten();
         let signer = credential.map(|credential| Signer { credential, identity });
         Ok(signer.map(|signer| Verifier { signer, session: None }))
@@ -425,7 +445,13 @@ fn is_below(prefix: &str, path: &str) -> bool {
 }
 
 fn portal_error(error: S3Error) -> PortalError {
-    PortalError { status: error.code.status(), code: error.code.name(), message: error.message.into_owned() }
+    let rejected_key = error.fields.into_iter().find(|(name, _)| *name == REJECTED_KEY).map(|(_, key)| key);
+    PortalError {
+        status: error.code.status(),
+        code: error.code.name(),
+        message: error.message.into_owned(),
+        rejected_key,
+    }
 }
 
 impl<P: Clone> Clone for Portal<P> {

@@ -13,7 +13,7 @@ use trellis_s3api::bucket::{AccessKey, Credential};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::front::{S3ServerConfig, WallTime};
 use trellis_s3api::port::Port;
-use trellis_s3api::portal::{Portal, PortalError, PortalHandler, PortalRequest};
+use trellis_s3api::portal::{CredentialError, Portal, PortalError, PortalHandler, PortalRequest};
 use trellis_s3api_testing::memory::MemoryStore;
 
 use crate::common::{KEY, NOW, Request, Response, SECRET, Server};
@@ -47,7 +47,7 @@ impl PortalHandler for DeletingKey {
         _: &Parts,
         _: &AccessKey,
         stored: impl Future<Output = Result<Option<Credential>, StoreError>> + Send,
-    ) -> Result<Option<Credential>, StoreError> {
+    ) -> Result<Option<Credential>, CredentialError> {
         let is_deleted = self.0.swap(true, Ordering::Relaxed);
         Ok(stored.await?.filter(|_| !is_deleted))
     }
