@@ -16,7 +16,7 @@ use trellis_s3api::front::{BucketChange, ChangeLog};
 
 use crate::api::access::tokens::without_token_secret;
 use crate::api::dispatch::{Flag, Row};
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 
 /// The header in which the CLI reports the user who ran it with `sudo`.
 pub(crate) const SUDO_USER_HEADER: &str = "x-trellis-sudo-user";

@@ -18,6 +18,7 @@ mod api;
 mod audit;
 mod client;
 pub mod console;
+mod context;
 #[cfg(test)]
 pub(crate) mod encodings;
 mod error;
@@ -37,6 +38,7 @@ pub mod status;
 // The loom tests include some files of this crate, and supply their own `crate::sync`.
 use trellis_env::sync;
 
+pub use api::access::bucket_keys::{NewBucketKey, NewRight};
 pub use api::access::export::ExportedCredentials;
 pub use api::access::import::{
     ImportCheck, ImportState, ImportedBucketKey, ImportedSecret, KeyExpiry, NewImportedKey, check_key_id,
@@ -45,7 +47,7 @@ pub use api::access::import::{
 pub use api::access::key_names::{KeyRename, matching_keys};
 pub use api::access::key_policies::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange};
 pub use api::access::key_state::KeyDetails;
-pub use api::access::keys::check_key_name;
+pub use api::access::keys::{KeySecret, NewKeyEnd, NewKeyName, NewKeyRights, check_key_name};
 pub use api::access::me::{MyBucket, MyFolder, MyStorage, Profile};
 pub use api::access::permissions::{BucketAccess, EffectiveAccess, KeyPermission};
 pub use api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};
@@ -63,7 +65,7 @@ pub use api::buckets::shards::{MergeShards, SplitShard};
 pub use api::buckets::versioning::{
     BucketVersioning, DefaultRetention, NewVersioning, ObjectLock, RetentionMode, VersioningReport, VersioningStatus,
 };
-pub use api::buckets::{BucketReport, ListedBucket, NamedKey};
+pub use api::buckets::{BucketReport, BucketSummary, ListedBucket, NamedKey, NewAlias, NewBucket, RightSummary};
 pub use api::buckets::{alias_name, bucket_name};
 pub use api::operations::backups::{
     BackupReport, CompleteRun, MaintenanceResult, MaintenanceTask, NewRun, check_backup_name,
@@ -76,20 +78,20 @@ pub use api::operations::cluster_secret::{
 pub use api::operations::forget::{ForgetNode, ForgottenNode};
 pub use api::operations::healing::{NewHealingPeriod, NewHold};
 pub use api::operations::import_block::{BlockImport, ImportOutcome};
+pub use api::operations::nodes::{InvitationResponse, NewInvitation, NewNode};
 pub use api::operations::retained::FreedBlocks;
 pub use api::operations::secrets::NewSecret;
 pub use api::routes;
 pub use api::server::{AdminServer, serve};
 pub use client::{Client, ClientError, Request, Route};
+pub use context::{AdminContext, Endpoints, MeasuredDirectories, NodeComponents};
 pub use error::AdminError;
 pub use port::AdminPages;
 pub use size::binary_size;
 pub use socket::{SOCKET_FILE, SocketError};
+pub use status::assembly::serving::ServingReport;
+pub use status::assembly::simulated::{SimulatedStatus, evaluate_simulated, simulated_status};
 pub use status::backups::{BackupError, BackupStatus};
-pub use status::context::endpoints::Endpoints;
-pub use status::context::serving::ServingReport;
-pub use status::context::simulated::{SimulatedStatus, evaluate_simulated, simulated_status};
-pub use status::context::{AdminContext, MeasuredDirectories, NodeComponents};
 pub use status::health::{Cause, HealthReport, RedundancyReport, RedundancyState};
 pub use status::local::no_role::{NoRole, log_removal};
 pub use status::local::setup_variables::SetupVariables;
@@ -109,9 +111,5 @@ pub use status::verdict::next_step::{Diagnosis, NextStep};
 pub use status::verdict::problem::{Problem, ProblemCode, ProblemKind, Severity};
 pub use status::verdict::protection::Protection;
 pub use status::verdict::{Assessment, Verdict};
-pub use status::{
-    BlockDirectoryStatus, BucketSummary, HealthState, HealthStatus, InvitationResponse, KeySecret, LayoutStatus,
-    NewAlias, NewBucket, NewBucketKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewRight, NodeRole,
-    NodeStatus, RightSummary,
-};
+pub use status::{BlockDirectoryStatus, HealthState, HealthStatus, LayoutStatus, NodeRole, NodeStatus};
 pub use status::{DiskReportState, LinkState, NodeDisks, NodeWork, Status, StorageStatus};

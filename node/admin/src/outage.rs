@@ -13,7 +13,7 @@ use trellis_s3api::bucket::{AccessKey, BucketCreation, Credential, Secret};
 use trellis_store::KeySummary;
 
 use crate::api::dispatch::{Flag, Row};
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 
 /// How long after its last verification with a quorum a key is still accepted, on a node that stores no replica of the
 /// access keys.

@@ -10,9 +10,9 @@ use tokio::sync::Semaphore;
 use trellis_identity::{IdentityError, SignInChoice, SignInParameters, SignInRequest, SignInSession};
 use trellis_locks::Mutex;
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::port::PortCall;
-use crate::status::context::AdminContext;
 
 pub(crate) const BODY_MAX_BYTES: u64 = 8 << 10;
 

@@ -25,9 +25,9 @@ use super::running::runtime;
 use super::terminal::admin::{CONFIG_VARIABLE, SYSTEM_CONFIG, config_file, path_variable};
 use super::terminal::output::{bytes, counted, note, print, quoted};
 use super::{CliResult, audit};
-use crate::start::node::StartError;
-use crate::start::preflight;
-use crate::start::server::Listeners;
+use trellis_server::node::StartError;
+use trellis_server::preflight;
+use trellis_server::server::Listeners;
 
 /// The listen address of nodes that run on separate machines.
 const ALL_INTERFACES: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);

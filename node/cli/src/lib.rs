@@ -28,7 +28,6 @@ mod repair;
 mod running;
 mod salvage;
 mod shards;
-pub mod start;
 mod status;
 mod terminal;
 mod transfer;

@@ -10,7 +10,7 @@ use trellis_env::Env;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{counted, quoted};
 use super::{CliResult, audit};
-use crate::start::salvage::{self, Options, Report};
+use trellis_server::salvage::{self, Options, Report};
 
 /// Recover the readable data of a stopped single node whose commit log is damaged.
 ///

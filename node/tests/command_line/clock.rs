@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use trellis_cli::start::dev::{DevCluster, DevOptions};
-use trellis_cli::start::node::Settings;
 use trellis_env::{Boxed, Clock, Env};
+use trellis_server::dev::{DevCluster, DevOptions};
+use trellis_server::node::Settings;
 
 use super::support::{fails, json, ok, start_dev, text, trellis};
 

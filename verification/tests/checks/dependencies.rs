@@ -50,7 +50,7 @@ impl Rule {
 /// Any crate may depend on this one, unless its rule forbids that.
 const LOCKS: &str = "trellis-locks";
 
-const RULES: [Rule; 25] = [
+const RULES: [Rule; 26] = [
     Rule {
         package: "trellis-spec",
         external_only: Some(&["serde", "blake2"]),
@@ -165,8 +165,24 @@ const RULES: [Rule; 25] = [
     Rule::leaf("trellis-boxed", &["quote", "syn"]),
     Rule::leaf("trellis-commit", &[]),
     Rule {
+        package: "trellis-server",
+        internal: &[
+            "trellis-spec",
+            "trellis-s3api",
+            "trellis-env",
+            "trellis-storage",
+            "trellis-link",
+            "trellis-cluster",
+            "trellis-store",
+            "trellis-config",
+            "trellis-admin",
+        ],
+        ..DEFAULT
+    },
+    Rule {
         package: "trellis-cli",
         internal: &[
+            "trellis-server",
             "trellis-mirror",
             "trellis-spec",
             "trellis-s3api",
@@ -197,7 +213,7 @@ const RULES: [Rule; 25] = [
             "trellis-config",
             "trellis-identity",
         ],
-        test_only: &["trellis-admin", "trellis-testkit"],
+        test_only: &["trellis-admin", "trellis-server", "trellis-testkit"],
         ..DEFAULT
     },
     Rule {

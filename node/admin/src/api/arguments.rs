@@ -16,9 +16,9 @@ use trellis_s3api::bucket::BucketInfo;
 use super::access::key_names;
 use super::dispatch::{Call, Flag, Row, parameter_name, segments, unknown_route_error};
 use super::{buckets, percent_decode};
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::port::PortCall;
-use crate::status::context::AdminContext;
 
 /// A request, before it is converted to the arguments of its handler.
 pub(super) struct Input<'a> {

@@ -12,9 +12,9 @@ use super::arguments::Input;
 use super::routes::ROWS;
 use super::rules::{Access, authorize};
 use super::to_json;
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::port::PortCall;
-use crate::status::context::AdminContext;
 
 /// The circumstances of a request, which its listener has established.
 pub(crate) struct Call<'a> {

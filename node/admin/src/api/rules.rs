@@ -13,8 +13,8 @@ use super::buckets;
 use super::dispatch::{Flag, Row};
 use super::routes::{ListBuckets, SignIn};
 use crate::client::Route;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// Who may use a route. The admin socket meets every rule. Whatever the rule, a token of the scope `read` can use only GET.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -22,9 +22,9 @@ use super::dispatch::{Call, Flag, Row, dispatch};
 use super::operations::import_block::IMPORT_MAX_BYTES;
 use super::{percent_decode, response};
 use crate::audit::{PendingRequest, SUDO_USER_HEADER};
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::socket::{self, SOCKET_FILE, SocketError};
-use crate::status::context::AdminContext;
 
 /// The server on a node's admin socket. Dropping it stops the server.
 pub struct AdminServer {

@@ -16,9 +16,9 @@ use trellis_spec::quorum::NodeId;
 use super::messages::join_short_ids;
 use super::shares::adoption::warnings;
 use super::{Tolerance, election_error, internal_error, known_nodes, newest};
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::plan::draft_forced;
-use crate::status::context::AdminContext;
 
 /// A request to adopt restored data directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,8 +24,8 @@ use trellis_spec::share::Code;
 
 use super::shares::rules::{WITNESS_FACTOR, can_use_witness};
 use super::{Tolerance, newest};
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 const DEFAULT_FACTOR: u8 = 3;
 const ENTRY_KIND: &str = "replication-choice";

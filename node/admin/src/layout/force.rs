@@ -25,9 +25,9 @@ use super::shares::rules;
 use super::{
     Staged, bad_request, clear_applied, election_error, factor, internal_error, known_nodes, load_staged, newest,
 };
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::plan::{Draft, DraftError, Survivors, UnrecoverableBlocks, losses, unused_former_owners};
-use crate::status::context::AdminContext;
 use crate::status::health::Quorums;
 use crate::status::verdict::node_label;
 use crate::status::{LinkState, NodeRole, NodeStatus};

@@ -34,9 +34,9 @@ use trellis_link::PeerId;
 use trellis_spec::layout::assign::ZoneRedundancy;
 use trellis_spec::layout::{Knowledge, Layout, Member};
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::plan::Planned;
-use crate::status::context::AdminContext;
 use crate::status::peers::nodes::find_nodes;
 use crate::status::redundancy::transition::{active_versions, roles};
 use messages::{explain_candidate_error, explain_capacity, join_short_ids};

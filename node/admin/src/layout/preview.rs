@@ -20,12 +20,12 @@ use super::report::{OfflinePolicy, Placement, Preview, PreviewNode, PreviewZone}
 use super::shares::{CodingReport, rules};
 use super::staged::Staged;
 use super::{Tolerance, factor, internal_error, known_nodes, newest};
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::plan::{
     CapacityCheck, CapacityError, DiskCheck, Draft, DraftError, PartitionSizes, Planned, Planner, RateLimits,
     RetainedNode, RetainedNodeReason,
 };
-use crate::status::context::AdminContext;
 use crate::status::redundancy::transition::Role;
 
 /// How long a preview waits for the current bandwidth limits, after which it uses the last known ones.

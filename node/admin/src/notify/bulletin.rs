@@ -9,7 +9,7 @@ use trellis_cluster::inventory::bulletin::BulletinBoard;
 use trellis_env::CollectTree;
 
 use super::schedule::{Notice, Shared};
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 use crate::status::peers::links::node_id;
 use crate::status::{NodeRole, NodeStatus};
 

@@ -14,8 +14,8 @@ use super::message::{self, DestinationKind};
 use super::schedule::Update;
 use crate::api::arguments::Verbatim;
 use crate::api::to_json;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The kind of the entries that store the destinations.
 const ENTRY_KIND: &str = "notify";

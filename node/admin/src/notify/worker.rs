@@ -19,7 +19,7 @@ use super::message::DestinationKind;
 use super::migrations::Migrations;
 use super::schedule::{Ledger, Notice, Round, Schedule, Update};
 use crate::api::to_json;
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 use crate::status::peers::links::node_id;
 use crate::status::redundancy::survey::Survey;
 use crate::status::{NodeRole, NodeStatus};

@@ -1,13 +1,11 @@
-//! Status reports, and the request and response types of the admin API.
+//! Status reports.
 //!
 //! The types are serialised as JSON and are also read by other versions of the CLI, so their field and variant names
 //! must not change. The submodules gather the data for the reports.
 
+pub(crate) mod assembly;
 pub(crate) mod backups;
-mod bucket;
-pub(crate) mod context;
 pub(crate) mod health;
-mod keys;
 pub(crate) mod local;
 pub(crate) mod peers;
 pub mod redundancy;
@@ -19,15 +17,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use trellis_cluster::events::WebhookStatus;
-use trellis_cluster::folder::NodeName;
 use trellis_cluster::{DiskReport, LostObjects, Missing, WorkProgress};
 use trellis_spec::layout::assign::Role;
 use trellis_storage::{DirectoryState, WriteAdmission};
-use trellis_store::{BucketMove, RightChange};
+use trellis_store::BucketMove;
 
 use backups::BackupStatus;
-pub use bucket::BucketSummary;
-pub use keys::{KeySecret, NewKeyEnd, NewKeyName, NewKeyRights};
 use local::no_role::NoRole;
 use peers::links::LinkStatus;
 use peers::mismatch::{ClusterSetting, SettingMismatch};
@@ -366,98 +361,4 @@ pub struct BlockDirectoryStatus {
     /// The state of the directory.
     #[serde(flatten)]
     pub how: DirectoryState,
-}
-
-/// The permissions in a bucket of an access key other than the owner.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Right"))]
-pub struct RightSummary {
-    /// The access key ID.
-    pub key: String,
-    /// The name of the access key.
-    pub name: String,
-    /// Whether the key may write and delete objects, in addition to reading and listing them.
-    pub writes: bool,
-    /// Whether the key has been deleted, so that the permission has no effect. Omitted if false.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub deleted: bool,
-}
-
-/// A change to the permissions of an access key in a bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewRight {
-    /// The ID or unique name of the access key, or `*` for everyone.
-    pub key: String,
-    /// The change to apply.
-    pub change: RightChange,
-}
-
-/// An additional name for a bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewAlias {
-    /// The alias: a valid bucket name or, for a website, a domain name that starts with `xn--`.
-    pub alias: String,
-}
-
-/// A request to create a bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewBucket {
-    /// The name of the bucket.
-    pub name: String,
-    /// The ID or unique name of the access key that will own the bucket.
-    pub owner: String,
-    /// Whether every key must end in the SHA-256 of its object. This cannot be changed later.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub content_addressed: bool,
-    /// Whether objects can be deleted from the content-addressed bucket. This cannot be changed later.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub allow_delete: bool,
-}
-
-/// A request to create an access key that can use only one bucket.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewBucketKey {
-    /// The name of the access key.
-    pub name: String,
-    /// Whether the key may write and delete objects, in addition to reading and listing them.
-    #[serde(default)]
-    pub writes: bool,
-}
-
-/// A node and the address at which it can be reached.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewNode {
-    /// The node ID, as printed by `trellis node id`.
-    pub id: NodeName,
-    /// The address, as `HOST:PORT`.
-    pub address: String,
-}
-
-/// A request to create an invitation for new nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct NewInvitation {
-    /// The number of nodes that can join with the invitation.
-    pub machines: u32,
-    /// The lifetime of the invitation, in seconds.
-    pub valid_s: u64,
-}
-
-/// An invitation for new nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Invitation"))]
-pub struct InvitationResponse {
-    /// The argument for `trellis join`.
-    pub invitation: String,
 }

@@ -10,7 +10,7 @@ use trellis_env::Env;
 use trellis_mirror::backup::Backup;
 use trellis_store::{KeyReport, KeySummary};
 
-use crate::start::first_start::is_first_key_name;
+use trellis_server::first_start::is_first_key_name;
 
 pub(crate) async fn list_keys(node: &mut Client) -> Result<Vec<KeySummary>, ClientError> {
     Ok(node.send(routes::ListKeys).await?.into_iter().map(|report| report.key).collect())

@@ -27,8 +27,8 @@ use super::running::reload::Reloads;
 use super::running::server::{Server, serve};
 use super::running::{Signals, runtime};
 use super::terminal::output::{Messages, exit_with};
-use crate::start::node::StartError;
-use crate::start::server::ServerError;
+use trellis_server::node::StartError;
+use trellis_server::server::ServerError;
 use volume::Volume;
 
 /// The argument that `deploy/container/start` puts before the container's command. It is not a subcommand, because

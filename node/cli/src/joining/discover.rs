@@ -21,9 +21,9 @@ use trellis_link::ClusterSecret;
 use super::inheritance::NOT_INHERITED;
 use super::with_port;
 use crate::running::{LogOptions, Signals, runtime};
-use crate::start::peer_listener;
 use crate::terminal::output::print_verbatim;
 use crate::{CliResult, audit};
+use trellis_server::peer_listener;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 

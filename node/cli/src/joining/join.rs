@@ -26,10 +26,10 @@ use trellis_link::joining::send_request;
 use super::proposal::Proposal;
 use super::{MachineOptions, inheritance, not_serving, reachability, wait_until};
 use crate::running::runtime;
-use crate::start::first_start::FirstStart;
 use crate::terminal::admin::exit_with_usage_error;
 use crate::terminal::output::{Messages, counted, print_line, short_id};
 use crate::{CliResult, audit};
+use trellis_server::first_start::FirstStart;
 
 /// How long the inviting node may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);

@@ -31,9 +31,9 @@ use super::running::reload::Reloads;
 use super::running::{LogOptions, Signals};
 use super::terminal::admin::{SYSTEM_CONFIG, default_data};
 use super::terminal::output::{note, print_error, print_line, quoted};
-use crate::start::{doubtful_variables, server};
 use listeners::ListenOptions;
 use service::sudo;
+use trellis_server::{doubtful_variables, server};
 
 pub(super) use discover::Discover;
 pub(super) use invite::Invite;

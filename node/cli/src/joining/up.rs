@@ -13,10 +13,10 @@ use trellis_env::Env;
 
 use super::{INVITATION_WARNING, MachineOptions, not_serving, options, reachability, sudo, wait_until};
 use crate::running::runtime;
-use crate::start::first_start::FirstStart;
-use crate::start::provisional::Provisional;
 use crate::terminal::output::{Messages, note, print_line};
 use crate::{CliResult, audit};
+use trellis_server::first_start::FirstStart;
+use trellis_server::provisional::Provisional;
 
 /// How long the printed invitation is valid.
 const INVITATION_VALID_S: u64 = 24 * 3600;

@@ -13,7 +13,7 @@ use trellis_env::logging::{self, BadFilter, LogFormat};
 use trellis_storage::RowsError;
 
 use crate::CliResult;
-pub(super) use crate::start::runtime::runtime;
+pub(super) use trellis_server::runtime::runtime;
 
 /// The logging options.
 #[derive(Debug, Args)]

@@ -6,7 +6,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use trellis_env::Env;
 use trellis_s3api::front::WallTime;
 
-use crate::start::node::Node;
+use trellis_server::node::Node;
 
 /// The SIGHUP signals of the process.
 pub(crate) struct Reloads(Signal);

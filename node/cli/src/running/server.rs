@@ -12,8 +12,8 @@ use trellis_env::{Env, boxed};
 use super::reload::Reloads;
 use super::{LogOptions, Signals, runtime};
 use crate::CliResult;
-use crate::start::{first_start, server};
 use crate::terminal::admin::{CONFIG_VARIABLE, config_file};
+use trellis_server::{first_start, server};
 
 /// Run one node of a cluster.
 ///

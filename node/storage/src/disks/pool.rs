@@ -2,7 +2,7 @@
 //!
 //! A pool starts with one thread. When the last idle thread takes a job, it starts another, up to the limit. Callers
 //! never start threads, because a thread inherits its parent's nice value, and download threads have a lower priority
-//! (`node/cli/src/start/runtime.rs`).
+//! (`node/server/src/runtime.rs`).
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};

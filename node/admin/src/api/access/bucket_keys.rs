@@ -1,20 +1,45 @@
 //! Permissions in a bucket, and access keys that are created for one bucket.
 
 use hyper::StatusCode;
+use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{AccessKey, BucketInfo, EVERYONE};
 use trellis_s3api::object::hex;
 use trellis_store::{KeyReport, KeyRights, KeySummary, RightChange};
 
 use super::key_names;
 use super::key_state::{self, KeyState};
+use super::keys::KeySecret;
 use super::keys::check_key_name;
 use crate::api::actor::Actor;
 use crate::api::arguments::KeyId;
+use crate::api::buckets::BucketSummary;
 use crate::api::buckets::{self, exposure};
 use crate::api::dispatch::Call;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
-use crate::status::{BucketSummary, KeySecret, NewBucketKey, NewRight};
+
+/// A change to the permissions of an access key in a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewRight {
+    /// The ID or unique name of the access key, or `*` for everyone.
+    pub key: String,
+    /// The change to apply.
+    pub change: RightChange,
+}
+
+/// A request to create an access key that can use only one bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewBucketKey {
+    /// The name of the access key.
+    pub name: String,
+    /// Whether the key may write and delete objects, in addition to reading and listing them.
+    #[serde(default)]
+    pub writes: bool,
+}
 
 /// Changes the permissions of a key, or of everyone.
 pub(crate) async fn change_permission(

@@ -9,8 +9,8 @@ use trellis_s3api::access::survey::Directory;
 use trellis_s3api::store::ObjectStore;
 use trellis_store::KeyReport;
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// An access key or a role.
 pub(super) struct Principal {

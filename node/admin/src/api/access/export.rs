@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use trellis_s3api::error::StoreError;
 use trellis_store::KeyReport;
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The secrets that applications and identity providers share with the cluster.
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_store::{ImportOutcome, KeyRights, KeySummary, NewKey, Provenance};
 
+use super::keys::NewKeyName;
 use super::keys::check_key_name;
 use crate::api::arguments::KeyId;
 use crate::api::buckets;
 use crate::api::dispatch::Call;
 use crate::error::AdminError;
-use crate::status::NewKeyName;
 
 /// The allowed lengths of an access key ID and of a secret. They cover the IDs and secrets of other services: at least
 /// 3 and 8 bytes in MinIO, 20 and 40 in AWS, and 26 and 64 in Garage.

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use trellis_store::{KeyError, KeySummary};
 
 use super::keys::check_key_name;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// A request to rename an access key.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -14,8 +14,8 @@ use trellis_store::access::identity::Attachments;
 use super::key_names;
 use super::policies::edit_list;
 use crate::api::arguments::KeyId;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The action with which a check refers to the admin API.
 pub const ADMIN_ACTION: &str = "admin:*";

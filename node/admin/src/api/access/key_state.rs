@@ -10,8 +10,8 @@ use super::permissions::{self, KeyPermission};
 use crate::api::actor::Actor;
 use crate::api::arguments::KeyId;
 use crate::api::dispatch::Call;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// An access key with everything that it can use or has created.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

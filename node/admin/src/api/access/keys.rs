@@ -1,5 +1,6 @@
 //! Routes that list, create, change and delete access keys.
 
+use serde::{Deserialize, Serialize};
 use trellis_identity::RoleChange;
 use trellis_s3api::bucket::Rate;
 use trellis_s3api::error::StoreError;
@@ -8,11 +9,63 @@ use trellis_store::{KeyError, KeyReport, KeyRights, KeySummary};
 use super::import::KeyExpiry;
 use crate::api::arguments::KeyId;
 use crate::api::dispatch::Call;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
-use crate::status::{KeySecret, NewKeyEnd, NewKeyName, NewKeyRights};
 
 const KEY_NAME_MAX_BYTES: usize = 256;
+
+/// A request to create an access key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NewKey"))]
+#[serde(deny_unknown_fields)]
+pub struct NewKeyName {
+    /// The name of the access key.
+    pub name: String,
+    /// Whether the key may create buckets; true if omitted.
+    #[serde(default = "default_true")]
+    pub creates_buckets: bool,
+    /// Whether the key has full access to the admin API; false if omitted.
+    #[serde(default)]
+    pub operator: bool,
+}
+
+fn default_true() -> bool {
+    true
+}
+
+/// A change to the global permissions of an access key. At least one field is required.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "KeyRights"))]
+#[serde(deny_unknown_fields)]
+pub struct NewKeyRights {
+    /// Whether the key may create buckets. Unchanged if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creates_buckets: Option<bool>,
+    /// Whether the key has full access to the admin API. Unchanged if omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operator: Option<bool>,
+}
+
+/// The expiry of an access key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "KeyEnd"))]
+#[serde(deny_unknown_fields)]
+pub struct NewKeyEnd {
+    /// The number of seconds from now until the key expires. If null or omitted, the key never expires.
+    pub after_s: Option<u64>,
+}
+
+/// An access key that was just created or rotated. Its secret is not shown again.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct KeySecret {
+    /// The access key ID.
+    pub id: String,
+    /// The name of the access key.
+    pub name: String,
+    /// The secret access key.
+    pub secret: String,
+}
 
 /// Validates the name of an access key.
 pub fn check_key_name(name: &str) -> Result<(), AdminError> {

@@ -18,8 +18,8 @@ use super::tokens::{Scope, TokenSummary};
 use crate::api::actor::Actor;
 use crate::api::dispatch::Call;
 use crate::api::rules::unauthenticated_error;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The caller's permissions in a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

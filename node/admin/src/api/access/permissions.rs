@@ -16,8 +16,8 @@ use trellis_s3api::settings::{Setting, Settings};
 use trellis_store::ObjectGrants;
 
 use super::callers::{self, Principal};
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The permissions of one access key or role in one bucket. Public access is not included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

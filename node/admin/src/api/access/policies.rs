@@ -9,8 +9,8 @@ use trellis_s3api::access::survey::Directory;
 use trellis_store::access::identity::{Attachments, Group, IdentityError};
 
 use super::callers;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// A policy for access keys, roles and groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,8 +11,8 @@ use trellis_spec::secret::History;
 use crate::api::arguments::Verbatim;
 use crate::api::operations::cluster_secret::OutdatedCredential;
 use crate::api::to_json;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The kind of the entries that store tokens. An entry is a small named record that is replicated like an access key.
 const ENTRY_KIND: &str = "token";

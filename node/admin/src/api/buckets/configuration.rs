@@ -11,8 +11,8 @@ use trellis_s3api::settings::encryption::Defaults;
 use trellis_s3api::tags::Tags;
 
 use super::documents::Documents;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The settings of a bucket whose content its description does not include.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,8 +6,8 @@ use trellis_s3api::settings::consistency::Consistency;
 use trellis_s3api::store::{ObjectStore, Origin};
 
 use crate::api::buckets::{self, BucketReport};
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// Replaces the entire read mode configuration.
 pub(crate) async fn set(

@@ -7,8 +7,8 @@ use trellis_s3api::object::ObjectKey;
 use trellis_s3api::object::version::VersionId;
 
 use crate::api::buckets;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// A request to discard a version whose metadata is lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,8 +11,8 @@ use trellis_s3api::settings::access::{keys_in_policy, policy_warnings};
 use trellis_s3api::settings::exposure::rejects_public_policies;
 use trellis_s3api::store::{ObjectStore, Origin};
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// Documents of a bucket. In a request, an empty string removes a document, and an omitted one stays unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

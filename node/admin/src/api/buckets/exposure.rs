@@ -9,11 +9,11 @@ use trellis_s3api::settings::exposure::{
 };
 use trellis_store::{PublicObjects, RightChange};
 
+use super::BucketSummary;
 use crate::api::access::permissions::{EffectiveAccess, anonymous_access};
 use crate::api::buckets;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::BucketSummary;
-use crate::status::context::AdminContext;
 
 /// Everything that makes a bucket or its objects public.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

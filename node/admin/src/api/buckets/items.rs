@@ -12,8 +12,8 @@ use trellis_s3api::object::hex;
 use trellis_s3api::store::items::{ItemKey, ItemStore, ItemWrite, KeyRange, Tombstones};
 use trellis_store::ClusterStore;
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The limits of one request. They are small enough that it ends before the client's timeout, even between distant
 /// sites.

@@ -10,6 +10,7 @@ pub(crate) mod purge;
 pub(crate) mod redundancy;
 pub(crate) mod search;
 pub(crate) mod shards;
+mod summary;
 pub(crate) mod versioning;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,9 +37,35 @@ use super::arguments::Verbatim;
 use super::buckets::redundancy::BucketRedundancy;
 use super::buckets::versioning::BucketVersioning;
 use super::dispatch::Call;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
-use crate::status::{BucketSummary, NewAlias, NewBucket, RightSummary};
+pub use summary::{BucketSummary, RightSummary};
+
+/// A request to create a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewBucket {
+    /// The name of the bucket.
+    pub name: String,
+    /// The ID or unique name of the access key that will own the bucket.
+    pub owner: String,
+    /// Whether every key must end in the SHA-256 of its object. This cannot be changed later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub content_addressed: bool,
+    /// Whether objects can be deleted from the content-addressed bucket. This cannot be changed later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_delete: bool,
+}
+
+/// An additional name for a bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewAlias {
+    /// The alias: a valid bucket name or, for a website, a domain name that starts with `xn--`.
+    pub alias: String,
+}
 
 /// The names of access keys, by ID.
 struct KeyNames(BTreeMap<String, String>);

@@ -25,8 +25,8 @@ use trellis_s3api::store::versions::DeleteObject;
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::ClusterStore;
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The number of objects that one request deletes. It is small enough that the request ends before the client's
 /// timeout, even between distant sites.

@@ -15,10 +15,10 @@ use trellis_store::buckets::redundancy::check_codable;
 
 use crate::api::arguments::Verbatim;
 use crate::api::buckets;
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::size::binary_size;
 use crate::status::NodeStatus;
-use crate::status::context::AdminContext;
 use crate::status::redundancy::writes::free_for_blocks;
 use crate::status::verdict::node_label;
 

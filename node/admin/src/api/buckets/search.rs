@@ -11,8 +11,8 @@ use trellis_s3api::store::listing::PAGE_MAX_ENTRIES;
 use trellis_s3api::store::search::{FoundObject, Search};
 use trellis_s3api::tags::Tags;
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// A request for one page of a search.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

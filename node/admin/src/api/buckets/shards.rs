@@ -8,8 +8,8 @@ use trellis_s3api::object::{KEY_MAX_BYTES, ObjectKey};
 use trellis_spec::shard::ShardMap;
 use trellis_store::{ShardError, ShardReport};
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// A request to split a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,8 +11,8 @@ use trellis_s3api::settings::{Setting, Settings, SettingsChange};
 use trellis_s3api::store::{ObjectStore, Origin};
 use trellis_store::{RestorePage, RestoreRequest};
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The versioning state and the Object Lock configuration of a bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,8 +11,8 @@ mod tests;
 use bytes::Bytes;
 
 use super::dispatch::ResponseBody;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 const DOCUMENT: &str = include_str!("../../../../../deploy/openapi.json");
 

@@ -12,8 +12,8 @@ use trellis_spec::row::Blob;
 
 use crate::api::arguments::{Input, Parameter, Verbatim};
 use crate::api::to_json;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The kind of the entries that store the records.
 const ENTRY_KIND: &str = "backup";

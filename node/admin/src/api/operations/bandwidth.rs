@@ -10,9 +10,9 @@ use trellis_spec::register::OpId;
 use trellis_spec::row::Blob;
 
 use crate::api::to_json;
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::status::NodeStatus;
-use crate::status::context::AdminContext;
 use crate::status::peers::links::{LinkStatus, links, node_id};
 
 /// The limits on background traffic, and the throughput of the links between nodes.

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use time::Date;
 use time::macros::format_description;
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 use crate::status::local::clock::utc_date;
 
 const HOUR_S: i64 = 3600;

@@ -17,9 +17,9 @@ use trellis_store::RotationError;
 
 use super::forget::find_node;
 use crate::api::access::tokens;
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::layout::short_id;
-use crate::status::context::AdminContext;
 
 /// A request to preview a rotation of the cluster secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

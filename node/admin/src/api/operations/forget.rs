@@ -8,9 +8,9 @@ use trellis_cluster::in_use;
 use trellis_env::CollectTree;
 use trellis_spec::layout::{Knowledge, Layout};
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
 use crate::layout::{StagedError, find, short_id};
-use crate::status::context::AdminContext;
 use crate::status::local::no_role::NoRole;
 
 /// A request to remove a node from the list of known nodes.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 use crate::status::redundancy::healing::HealingReport;
 
 const YEAR_S: u64 = 365 * 86_400;

@@ -8,8 +8,8 @@ use trellis_cluster::{Imported, import_block};
 use trellis_env::boxed;
 use trellis_storage::{BLOCK_MAX_BYTES, BlockName};
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The maximum size of a request: a copy and the fragments of all codes, in Base64.
 pub(crate) const IMPORT_MAX_BYTES: usize = 11 * BLOCK_MAX_BYTES;

@@ -1,10 +1,42 @@
 //! Routes that list nodes, connect to them, and invite new ones.
 
+use serde::{Deserialize, Serialize};
+use trellis_cluster::folder::NodeName;
 use trellis_config::membership::Hint;
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
-use crate::status::{InvitationResponse, NewInvitation, NewNode, NodeStatus};
+use crate::status::NodeStatus;
+
+/// A node and the address at which it can be reached.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewNode {
+    /// The node ID, as printed by `trellis node id`.
+    pub id: NodeName,
+    /// The address, as `HOST:PORT`.
+    pub address: String,
+}
+
+/// A request to create an invitation for new nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewInvitation {
+    /// The number of nodes that can join with the invitation.
+    pub machines: u32,
+    /// The lifetime of the invitation, in seconds.
+    pub valid_s: u64,
+}
+
+/// An invitation for new nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Invitation"))]
+pub struct InvitationResponse {
+    /// The argument for `trellis join`.
+    pub invitation: String,
+}
 
 pub(crate) fn list(context: &AdminContext) -> Result<Vec<NodeStatus>, AdminError> {
     Ok(context.nodes())

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use trellis_cluster::{Coordinator, compare_now};
 use trellis_spec::layout::Layout;
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 pub(crate) fn compare(context: &AdminContext) -> Result<(), AdminError> {
     compare_now(&storage_coordinator(context)?.replica);

@@ -2,10 +2,10 @@
 
 use trellis_cluster::{LossReport, WorkerReport, report_losses};
 
+use crate::context::AdminContext;
+use crate::context::Endpoints;
 use crate::error::AdminError;
 use crate::status::Status;
-use crate::status::context::AdminContext;
-use crate::status::context::endpoints::Endpoints;
 use crate::status::local::workers::{self, ListedWorker};
 use crate::status::peers::settings::{self, NodeListeners};
 

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The retained blocks that a node has passed to garbage collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

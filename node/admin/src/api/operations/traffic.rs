@@ -4,8 +4,8 @@ use serde::Serialize;
 use trellis_cluster::folder::NodeName;
 use trellis_cluster::{INTERVAL_MS, INTERVALS, NodeHistory, Sample, traffic_of_peers};
 
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 
 /// The S3 and K2V requests of the last hour, summed over all nodes that reported them.
 #[derive(Debug, Serialize)]

@@ -23,8 +23,8 @@ use super::{
     publish_staged, stage_separately,
 };
 use crate::ProblemKind;
+use crate::context::AdminContext;
 use crate::error::AdminError;
-use crate::status::context::AdminContext;
 use crate::status::local::no_role::NoRole;
 use crate::status::peers::links::node_id;
 use crate::status::{LinkState, NodeRole, NodeStatus};

@@ -3,7 +3,7 @@
 use trellis_config::variables::{ADDRESS, JOIN, ZONE};
 use trellis_link::PeerId;
 
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 use crate::status::verdict::problem::{Problem, ProblemCode};
 
 /// The values with which the container has started. Each is a problem while the node's state contradicts it.

@@ -11,7 +11,7 @@ use trellis_link::PeerId;
 use trellis_s3api::bucket::BucketName;
 use trellis_storage::matches_host_mount;
 
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 use crate::status::verdict::problem::{Problem, ProblemCode};
 
 /// The interval between checks for new warnings.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::{self as cluster, ConditionReply, Job, Redundancy, WorkerError, WorkerReport, WorkerState};
 use trellis_spec::quorum::NodeId;
 
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 use crate::status::{LinkState, NodeWork};
 
 /// A worker, with the jobs that are listed under it.

@@ -3,7 +3,7 @@
 use trellis_config::membership::MissingConnection;
 use trellis_link::PeerId;
 
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 use crate::status::verdict::node_label;
 use crate::status::verdict::problem::{Problem, ProblemCode};
 use crate::status::{NodeRole, NodeStatus};

@@ -7,8 +7,8 @@ use trellis_cluster::bandwidth::throughput::Throughput;
 use trellis_cluster::folder::NodeName;
 use trellis_spec::quorum::NodeId;
 
+use crate::context::AdminContext;
 use crate::status::NodeStatus;
-use crate::status::context::AdminContext;
 
 /// How long the status waits for the current limits, after which it shows the last known ones.
 const LIMITS_TIMEOUT: Duration = Duration::from_millis(500);

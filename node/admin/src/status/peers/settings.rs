@@ -6,7 +6,7 @@ use serde::Serialize;
 use trellis_cluster::folder::NodeName;
 use trellis_link::PeerId;
 
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 use crate::status::verdict::node_label;
 use crate::status::verdict::problem::{Problem, ProblemCode};
 use crate::status::{LinkState, NodeStatus};

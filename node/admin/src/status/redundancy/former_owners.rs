@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use trellis_cluster::{HandoverReply, HandoverReport, query_handover};
 use trellis_spec::quorum::NodeId;
 
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 use crate::status::local::no_role::NoRole;
 use crate::status::peers::links::node_id;
 use crate::status::redundancy::survey::Survey;

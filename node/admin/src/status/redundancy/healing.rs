@@ -9,8 +9,8 @@ use trellis_spec::layout::Layout;
 use trellis_spec::layout::assign::Role;
 use trellis_spec::quorum::NodeId;
 
+use crate::context::AdminContext;
 use crate::layout::short_id;
-use crate::status::context::AdminContext;
 use crate::status::peers::links::node_id;
 
 /// The settings and the progress of automatic re-replication.

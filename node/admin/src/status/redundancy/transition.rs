@@ -15,7 +15,7 @@ use trellis_link::PeerId;
 use trellis_spec::layout::{Layout, Member, assign};
 use trellis_spec::quorum::NodeId;
 
-use crate::status::context::AdminContext;
+use crate::context::AdminContext;
 
 /// The state of the migration to the current layout, as shown by `trellis layout apply --wait`, `trellis layout
 /// history` and `trellis status`.

@@ -16,10 +16,10 @@ use std::time::Duration;
 use trellis_cluster::inventory::reclaimable::WaitReason;
 use trellis_storage::{BlockDirectoryInfo, DirectoryState, Inodes, Rows, WriteAdmission};
 
-use super::context::NodeComponents;
 use super::storage::disks::{inodes, write_admission};
 use super::storage::sampler::Sampler;
 use super::{BlockDirectoryStatus, ReclaimableSpace, StorageStatus};
+use crate::context::NodeComponents;
 
 /// How long a caller waits for a measurement before it gets the previous one.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -23,13 +23,13 @@ use trellis_s3api::front::ANY_REGION;
 
 use super::{LogOptions, Signals, runtime};
 use crate::CliResult;
-use crate::start::dev::{DevCluster, DevOptions, NODES_MAX, S3_PORT};
-use crate::start::dev_space;
-use crate::start::node::Settings;
 use crate::terminal::admin::{DATA_VARIABLE, default_data, exit_with_usage_error, path_variable};
 use crate::terminal::durations::{SECONDS, count_or_duration};
 use crate::terminal::output::{Exit, note, print_line, quoted};
 use command::Supervisor;
+use trellis_server::dev::{DevCluster, DevOptions, NODES_MAX, S3_PORT};
+use trellis_server::dev_space;
+use trellis_server::node::Settings;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
