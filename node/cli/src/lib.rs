@@ -40,7 +40,6 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use completions::man;
 use credentials::{group, key, policy, secret, token};
 use running::{dev, server};
 use terminal::output::{Exit, exit_with, print_error};
@@ -116,7 +115,7 @@ enum Command {
     Notify(notify::Notify),
     Wait(wait::Wait),
     Completions(completions::Completions),
-    Man(man::Man),
+    Man(completions::Man),
 }
 
 /// The result of a command. An error's message states the problem and the next step.

@@ -117,7 +117,7 @@ pub use replica::items::message::empty_summary_reply;
 pub use replica::relay::StoreFrom;
 pub use replica::rows::search::hit;
 pub use replica::versions::GATE_OP;
-pub use replica::versions::convert::version_of;
+pub use replica::versions::version_of;
 pub use replica::{OFFER, Replica};
 pub use service::ReplicaService;
 pub use transition::elect::{ElectError, ElectionResult, elect, force};

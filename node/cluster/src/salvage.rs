@@ -41,7 +41,7 @@ use crate::replica::cells::counters::COUNTED_AT;
 use crate::replica::cells::live_mut;
 use crate::replica::items::tables::{ITEM_TABLES, item_of};
 use crate::replica::rows::corrupt::register_of;
-use crate::replica::versions::keys::mark_of;
+use crate::replica::versions::mark_of;
 use crate::wire::{CONTENT_ADDRESSING_FIELD, decode, encode, encode_settings, shard_map_in};
 
 /// The number of keys that are read in one step.

@@ -7,26 +7,23 @@
 //! before the connection closes.
 //!
 //! Each side verifies the other's hello, so both can log the reason for a failure. After a rotation of the secret, a
-//! further exchange follows (`generations`).
-
-mod error;
-mod generations;
+//! further exchange follows.
 
 use std::io;
 use std::sync::Arc;
 
 use aws_lc_rs::hmac;
 use rustls::server::Acceptor;
+use rustls::{AlertDescription, CertificateError, OtherError};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
-use trellis_spec::secret::{History, Secret};
+use trellis_env::Env;
+use trellis_env::seeded::NodeRules;
+use trellis_spec::secret::{Admission, History, Secret};
 
-use crate::tls::{self, Credentials};
-use crate::{Keychain, Lane, PeerId};
-pub use error::HandshakeError;
-use generations::Evidence;
-pub use generations::catch_up;
+use crate::tls::{self, Credentials, UnexpectedKey};
+use crate::{Identity, Keychain, Lane, PeerId, joining, tcp};
 
 /// The version of the hello, which must be equal on both sides. The version of later messages is negotiated by ALPN.
 pub(crate) const PROTOCOL_VERSION: u16 = 7;
@@ -407,5 +404,298 @@ fn prepare(socket: TcpStream) -> io::Result<BufReader<TcpStream>> {
     Ok(BufReader::with_capacity(READ_AHEAD_BYTES, socket))
 }
 
+// The reasons for which a handshake fails.
+
+/// The reason why a connection to or from a peer was not established. At most hellos were exchanged.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum HandshakeError {
+    /// The TCP connection failed or closed early, or a rotation of the cluster secret has excluded the peer.
+    #[error("connection failed: {0}")]
+    Io(String),
+    /// The handshake did not finish in time.
+    #[error("handshake timed out")]
+    TimedOut,
+    /// The other side's key is not that of the expected peer. Holds the presented key, if it is an ed25519 key.
+    #[error("a different node responded at this address{}", .0.map(|key| format!(": {key:.16}")).unwrap_or_default())]
+    WrongKey(Option<PeerId>),
+    /// The other side aborted the TLS handshake because it rejected a key.
+    #[error("the peer expects a different node at this address: {0}")]
+    Refused(String),
+    /// The other side does not use a compatible TLS configuration.
+    #[error("TLS failed: {0}; use the port for peer connections, not the S3 port")]
+    Tls(String),
+    /// The other side is not a Trellis node, or its version uses an unknown hello.
+    #[error("the peer sent an invalid handshake message")]
+    Malformed,
+    /// The other side shares no link version with this node. It has proved that it owns this key, but not that it knows
+    /// the cluster secret.
+    #[error("node {0:.16} runs a version of Trellis that is too old; upgrade that node to 0.6.0 or to this version")]
+    TooOld(PeerId),
+    /// The other side uses a different protocol version.
+    #[error("protocol version differs: ours is {ours}, theirs {theirs}; run the same Trellis version on all nodes")]
+    VersionDiffers {
+        /// This node's version.
+        ours: u16,
+        /// The peer's version.
+        theirs: u16,
+    },
+    /// The other side has a different cluster secret.
+    #[error("cluster secret differs; copy the file specified by cluster_secret_file from one node to the other")]
+    SecretDiffers,
+    /// The other side has a different initial layout.
+    #[error(
+        "cluster layout differs: our hash starts with {ours}, theirs with {theirs}; [initial_layout] must be \
+         identical on all nodes, except for addresses"
+    )]
+    ClusterDiffers {
+        /// The first digits of this node's cluster hash.
+        ours: String,
+        /// The first digits of the peer's cluster hash.
+        theirs: String,
+    },
+}
+
+impl HandshakeError {
+    /// Whether the expected node responded, but differs in a cluster-wide setting. Trying another address cannot help.
+    pub(crate) fn is_disagreement(&self) -> bool {
+        match self {
+            HandshakeError::TooOld(_)
+            | HandshakeError::VersionDiffers { .. }
+            | HandshakeError::SecretDiffers
+            | HandshakeError::ClusterDiffers { .. } => true,
+            HandshakeError::Io(_)
+            | HandshakeError::TimedOut
+            | HandshakeError::WrongKey(_)
+            | HandshakeError::Refused(_)
+            | HandshakeError::Tls(_)
+            | HandshakeError::Malformed => false,
+        }
+    }
+}
+
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> Self {
+        let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        match tls {
+            Some(rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(presented)))) => {
+                Self::WrongKey(presented.downcast_ref().map(|UnexpectedKey(key)| *key))
+            }
+            Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented) => Self::WrongKey(None),
+            Some(rustls::Error::AlertReceived(alert)) if is_key_rejection(*alert) => {
+                Self::Refused(format!("{alert:?}"))
+            }
+            Some(other) => Self::Tls(other.to_string()),
+            None => Self::Io(error.to_string()),
+        }
+    }
+}
+
+/// Whether the alert means that the other side rejected the presented key. Other alerts are unrelated to a node's
+/// identity.
+fn is_key_rejection(alert: AlertDescription) -> bool {
+    matches!(
+        alert,
+        AlertDescription::AccessDenied
+            | AlertDescription::BadCertificate
+            | AlertDescription::CertificateRequired
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::UnknownCA
+            | AlertDescription::UnsupportedCertificate
+    )
+}
+
+// The end of a handshake in which either side has a rotated secret (`trellis_spec::secret`).
+//
+// After the hellos, each side sends one length-prefixed message: its history if the peer is entitled to it and lacks
+// it, and otherwise an empty one. A connection is used only once both sides have the same history, and is closed when
+// either side switches again. A node therefore never receives data that is encrypted under a secret that it lacks.
+
+/// The maximum size of an encoded history, which allows for thousands of members.
+const HISTORY_MAX_BYTES: usize = 256 << 10;
+
+/// What a peer's hello has shown.
+struct Evidence {
+    pub peer: PeerId,
+    /// The secret of this node's history that the peer has proved.
+    pub proven: Option<Secret>,
+    pub is_rotated: bool,
+    pub is_same_cluster: bool,
+}
+
+impl Handshaker {
+    /// Brings both sides to the same history, and returns its generation. `history` is the one of this node's hello.
+    async fn agree_on_history(
+        &self,
+        stream: &mut Stream,
+        history: &History,
+        evidence: Evidence,
+    ) -> Result<u32, HandshakeError> {
+        let reject = |reason: &str| Err(HandshakeError::Io(reason.to_owned()));
+        let admission = history.admit::<NodeRules>(&evidence.peer.0, evidence.proven, evidence.is_rotated);
+        let offer = match admission {
+            Admission::Update => postcard::to_vec(history).expect("writing to a vector cannot fail"),
+            Admission::Serve | Admission::UnknownSecret | Admission::NotMember | Admission::Revoked => Vec::new(),
+        };
+        let received = match joining::write(stream, &offer).await {
+            Ok(()) => joining::read_up_to(stream, HISTORY_MAX_BYTES).await,
+            Err(error) => Err(error),
+        };
+        match admission {
+            Admission::Revoked => reject("the node was revoked"),
+            Admission::NotMember => reject(
+                "the peer has an earlier cluster secret, and was left out of the rotation; if you trust that node, \
+                 configure it with the current secret",
+            ),
+            Admission::Update => Ok(received.map(|_| history.generation())?),
+            Admission::Serve | Admission::UnknownSecret => {
+                let received = received?;
+                if received.is_empty() {
+                    let is_equal = admission == Admission::Serve && history.is_rotated() == evidence.is_rotated;
+                    return is_equal.then(|| history.generation()).ok_or(HandshakeError::SecretDiffers);
+                }
+                let next: History = postcard::from_bytes(&received).map_err(|_| HandshakeError::Malformed)?;
+                // The peer is authenticated by the secrets in the history, so it must be later than the hello's.
+                let generation = next.generation();
+                let knows_secret = next.generation_of(history.current()).is_some();
+                if !evidence.is_same_cluster || !knows_secret || generation <= history.generation() {
+                    return Err(HandshakeError::SecretDiffers);
+                }
+                match self.keychain.switch(next).await {
+                    Ok(true) => Ok(generation),
+                    Ok(false) => Err(HandshakeError::SecretDiffers),
+                    Err(error) => reject(&error.to_string()),
+                }
+            }
+        }
+    }
+}
+
+/// Performs one handshake with a node of `cluster`, so that `keychain` receives its history if it is entitled to it.
+pub async fn catch_up(
+    env: &Env,
+    (identity, keychain): (&Identity, &Arc<Keychain>),
+    cluster: [u8; 32],
+    (peer, address): (PeerId, &str),
+) -> Result<(), HandshakeError> {
+    let handshaker = Handshaker { credentials: Credentials::new(identity), keychain: Arc::clone(keychain), cluster };
+    let socket = tcp::connect(env, address).await?;
+    let dialing = handshaker.dial(Direction::Forward, socket, peer, Lane::Bulk);
+    dialing.await.map(drop)
+}
+
 #[cfg(test)]
-mod tests;
+mod tests {
+    use proptest::prelude::{Just, any, prop_assert, prop_assert_eq, prop_oneof, proptest};
+
+    use super::*;
+    use crate::identity::{ClusterSecret, Identity};
+    use crate::tls::{decode_key, encode_key};
+
+    // Tests of the [hello](super) with which each side of a connection proves the cluster secret.
+
+    const BINDING: [u8; 32] = [7; 32];
+
+    fn handshaker(secret: u8, cluster: u8) -> Handshaker {
+        let credentials = Credentials::new(&Identity::generate());
+        Handshaker {
+            credentials,
+            keychain: Keychain::in_memory(&ClusterSecret::new([secret; 32])),
+            cluster: [cluster; 32],
+        }
+    }
+
+    fn secret_of(handshaker: &Handshaker) -> Secret {
+        handshaker.keychain.state().history().current()
+    }
+
+    fn hello(from: &Handshaker, role: Role, binding: &[u8; 32]) -> [u8; HELLO_BYTES] {
+        let claims = encode_claims(Lane::Bulk, &from.cluster);
+        let proof = hmac::sign(&key(secret_of(from)), &proof_input(role, binding, &claims));
+        [claims.as_slice(), proof.as_ref()].concat().try_into().unwrap()
+    }
+
+    proptest! {
+        #[test]
+        fn claims_round_trip(
+            cluster in any::<[u8; 32]>(),
+            lane in prop_oneof![Just(Lane::Control), Just(Lane::Bulk)],
+            prefix_len in 0..HELLO_BYTES - PROOF_BYTES,
+        ) {
+            let encoded = encode_claims(lane, &cluster);
+            let decoded = decode_claims(&encoded).unwrap();
+            prop_assert_eq!((decoded.magic, decoded.version, decoded.cluster), (MAGIC, PROTOCOL_VERSION, cluster));
+            prop_assert_eq!(decode_lane(decoded.lane), Some(lane));
+            prop_assert!(decode_claims(&encoded[..prefix_len]).is_none());
+        }
+
+        #[test]
+        fn public_key_round_trips(key in any::<[u8; 32]>(), prefix_len in 0..44_usize) {
+            let encoded = encode_key(PeerId(key));
+            prop_assert_eq!(decode_key(&encoded), Some(PeerId(key)));
+            prop_assert_eq!(decode_key(&encoded[..prefix_len]), None);
+        }
+    }
+
+    #[test]
+    fn proof_is_bound_to_secret_session_and_role() {
+        let ours = handshaker(1, 1);
+        assert_eq!(
+            ours.verify_hello(
+                secret_of(&ours),
+                &hello(&handshaker(1, 1), Role::Dials, &BINDING),
+                Role::Dials,
+                &BINDING
+            ),
+            Ok(Lane::Bulk)
+        );
+        let rejected = [
+            (hello(&handshaker(2, 1), Role::Dials, &BINDING), "another secret"),
+            (hello(&handshaker(1, 1), Role::Dials, &[8; 32]), "another session"),
+            (hello(&handshaker(1, 1), Role::Listens, &BINDING), "our own proof sent back"),
+        ];
+        for (hello, case) in rejected {
+            assert_eq!(
+                ours.verify_hello(secret_of(&ours), &hello, Role::Dials, &BINDING),
+                Err(HandshakeError::SecretDiffers),
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
+    fn hello_with_any_modified_byte_is_rejected() {
+        let ours = handshaker(1, 1);
+        for position in 0..HELLO_BYTES {
+            let mut hello = hello(&handshaker(1, 1), Role::Dials, &BINDING);
+            hello[position] ^= 1;
+            assert!(ours.verify_hello(secret_of(&ours), &hello, Role::Dials, &BINDING).is_err(), "byte {position}");
+        }
+    }
+
+    #[test]
+    fn only_certificate_alerts_count_as_key_rejection() {
+        let from_alert = |alert| HandshakeError::from(io::Error::other(rustls::Error::AlertReceived(alert)));
+        for error in [CertificateError::ApplicationVerificationFailure, other_key()] {
+            assert!(matches!(from_alert(error.into()), HandshakeError::Refused(_)));
+        }
+        for alert in [AlertDescription::ProtocolVersion, AlertDescription::HandshakeFailure] {
+            assert!(matches!(from_alert(alert), HandshakeError::Tls(_)));
+        }
+    }
+
+    fn other_key() -> CertificateError {
+        CertificateError::Other(OtherError(Arc::new(UnexpectedKey(PeerId([1; 32])))))
+    }
+
+    #[test]
+    fn cluster_and_version_mismatches_report_both_values() {
+        let ours = handshaker(1, 1);
+        let other_cluster = hello(&handshaker(1, 2), Role::Dials, &BINDING);
+        let mismatch = HandshakeError::ClusterDiffers { ours: "01010101".into(), theirs: "02020202".into() };
+        assert_eq!(ours.verify_hello(secret_of(&ours), &other_cluster, Role::Dials, &BINDING), Err(mismatch));
+        let mut other_version = hello(&handshaker(1, 1), Role::Dials, &BINDING);
+        other_version[MAGIC.len()] = 9;
+        let mismatch = HandshakeError::VersionDiffers { ours: PROTOCOL_VERSION, theirs: 9 };
+        assert_eq!(ours.verify_hello(secret_of(&ours), &other_version, Role::Dials, &BINDING), Err(mismatch));
+    }
+}

@@ -87,7 +87,7 @@ pub use data::restore::{
 pub use data::versions::locked::LockedVersion;
 pub use encryption::keyring::{SecretError, SecretSummary};
 pub use encryption::secret_evidence::SecretEvidence;
-pub use events::webhooks::WebhookProgress;
+pub use events::WebhookProgress;
 pub use workers::shards::ShardError;
 pub use workers::shards::report::{BucketMove, MoveStage, ShardMove};
 pub use workers::shards::report::{ShardReport, ShardSummary};

@@ -4,7 +4,7 @@ use trellis_link::PeerId;
 use trellis_strategies::Recording;
 
 use super::connectivity::UnreachablePeer;
-use super::discovery::announcement::Announcement;
+use super::discovery::Announcement;
 use super::joining::{JoinReply, JoinRequest};
 use super::peer_settings::Report;
 use super::{ContactsReply, ContactsRequest};

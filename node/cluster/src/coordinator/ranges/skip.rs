@@ -29,7 +29,7 @@ use crate::coordinator::routing::place::{Place, Spread};
 use crate::coordinator::versions::{KeyCommand, KeyOutcome};
 use crate::replica::cells::summary::Span;
 use crate::replica::fencing::CORRUPT_ROW;
-use crate::replica::versions::keys::after_version;
+use crate::replica::versions::after_version;
 
 /// The maximum number of tombstones that one round trip skips. A replica that has to read them takes about a second.
 const SKIPPED_MAX: u64 = 1 << 20;

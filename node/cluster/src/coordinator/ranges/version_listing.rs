@@ -29,7 +29,7 @@ use crate::replica::cells::summary::summarize;
 use crate::replica::rows::abridged::{Abridgement, omitted_in};
 use crate::replica::rows::incomplete;
 use crate::replica::rows::search::hit;
-use crate::replica::versions::convert::map_version;
+use crate::replica::versions::map_version;
 
 /// A page of keys.
 pub struct KeyPage<T> {

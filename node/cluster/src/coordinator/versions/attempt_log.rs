@@ -22,7 +22,7 @@ use crate::coordinator::rows::conditional::Swapped;
 use crate::coordinator::rows::operations::ClusterError;
 use crate::coordinator::{Contention, Coordinator};
 use crate::permit::{Permit, Removal};
-use crate::replica::versions::convert::version_of;
+use crate::replica::versions::version_of;
 
 /// How often an append is repeated after a concurrent one.
 const APPEND_TRIES: usize = 5;

@@ -24,7 +24,7 @@ use crate::coordinator::routing::place::{Place, Spread};
 use crate::health::losses::keys::bucket_name;
 use crate::replica::handover::{ContentId, HandoverRequest, Report, Subject, fingerprint};
 use crate::replica::rows::lost::stands_for_lost_metadata;
-use crate::replica::versions::corrupt::row_with_copy;
+use crate::replica::versions::row_with_copy;
 use crate::wire::{decode, shard_map_in};
 
 /// The number of places at which a row is looked for: its partition, its shard, and the same for its version's row.

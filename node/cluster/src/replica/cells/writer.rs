@@ -28,7 +28,7 @@ use crate::common::running_total::{ExclusiveGuard, ScanProgress};
 use crate::replica::rows::corrupt::Ceilings;
 use crate::replica::rows::tombstone_runs::RunCache;
 use crate::replica::shards::sizes::Sizes;
-use crate::replica::versions::keys::mark_of;
+use crate::replica::versions::mark_of;
 use crate::wire::{encode, format_for};
 
 /// The number of rows in one step of a scan, which bounds the delay for clients.

@@ -25,7 +25,7 @@ use crate::common::keyspace::{CellsError, PREFIX_BYTES, PartitionEpoch, epoch_of
 use crate::replica::Replica;
 use crate::replica::cells::writer::Writer;
 use crate::replica::cells::{body_digest, live_mut};
-use crate::replica::versions::corrupt::row_with_copy;
+use crate::replica::versions::row_with_copy;
 use crate::wire::{decode, encode};
 
 /// A ceiling is this far above the stamp that raised it. It is well below the clock skew that replicas accept.

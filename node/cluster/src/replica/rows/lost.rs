@@ -20,7 +20,7 @@ use crate::common::keyspace::{CellsError, PartitionEpoch, physical, unconditiona
 use crate::replica::cells::loss_marker;
 use crate::replica::cells::writer::{Mark, RowChange};
 use crate::replica::fencing::{ReplicaError, RequestContext};
-use crate::replica::versions::convert::row_of;
+use crate::replica::versions::row_of;
 
 /// The metadata that clients see in place of corrupt metadata.
 pub(crate) fn unknown_object(now_ms: u64) -> Object {

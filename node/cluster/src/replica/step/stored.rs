@@ -20,8 +20,7 @@ use crate::layouts::LayoutSnapshot;
 use crate::replica::Replica;
 use crate::replica::cells::writer::{PartitionState, Writer};
 use crate::replica::fencing::unreadable;
-use crate::replica::versions::convert::row_of;
-use crate::replica::versions::keys::{after_version, mark_of};
+use crate::replica::versions::{after_version, mark_of, row_of};
 use crate::wire::DecodeError;
 
 /// The sizes of the first and of later steps of the search for the newest version.
