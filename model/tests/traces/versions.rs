@@ -52,13 +52,13 @@ fn replays_as(version: u8, entry: Entry) -> bool {
 
 #[test]
 fn resent_write_back_is_rejected() {
-    assert!(!replays_as(8, interrupted_read::<ResendsWriteBacks>()));
-    assert!(replays_as(8, interrupted_read::<Sound>()));
+    assert!(!replays_as(9, interrupted_read::<ResendsWriteBacks>()));
+    assert!(replays_as(9, interrupted_read::<Sound>()));
 }
 
 #[test]
 fn trace_of_another_version_is_rejected() {
-    assert!(!replays_as(7, interrupted_read::<Sound>()));
+    assert!(!replays_as(8, interrupted_read::<Sound>()));
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Enforces the dependencies between crates that `ARCHITECTURE.md` allows, and that `spec` stays pure.
 
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde::Deserialize;
+
+use crate::tidy::root;
 
 #[derive(Deserialize)]
 struct Metadata {
@@ -50,7 +51,7 @@ impl Rule {
 /// Any crate may depend on this one, unless its rule forbids that.
 const LOCKS: &str = "trellis-locks";
 
-const RULES: [Rule; 26] = [
+const RULES: [Rule; 27] = [
     Rule {
         package: "trellis-spec",
         external_only: Some(&["serde", "blake2"]),
@@ -164,6 +165,7 @@ const RULES: [Rule; 26] = [
     Rule::leaf("trellis-mincore", &["libc", "memmap2", "rustix"]),
     Rule::leaf("trellis-boxed", &["quote", "syn"]),
     Rule::leaf("trellis-commit", &[]),
+    Rule::leaf("trellis-repository", &[]),
     Rule {
         package: "trellis-server",
         internal: &[
@@ -266,13 +268,9 @@ fn missing_attributes(root_file: &str) -> Vec<&'static str> {
     attributes.into_iter().filter(|attribute| !root_file.lines().any(|line| line.trim() == *attribute)).collect()
 }
 
-fn workspace() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
-
 fn packages() -> Vec<Package> {
     let arguments = ["metadata", "--offline", "--no-deps", "--format-version", "1"];
-    let output = Command::new(env!("CARGO")).args(arguments).current_dir(workspace()).output().unwrap();
+    let output = Command::new(env!("CARGO")).args(arguments).current_dir(root()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     serde_json::from_slice::<Metadata>(&output.stdout).unwrap().packages
 }
@@ -287,7 +285,7 @@ fn crates_have_only_allowed_dependencies() {
 
 #[test]
 fn spec_needs_no_operating_system() {
-    let root_file = std::fs::read_to_string(workspace().join("spec/src/lib.rs")).unwrap();
+    let root_file = std::fs::read_to_string(root().join("spec/src/lib.rs")).unwrap();
     assert_eq!(missing_attributes(&root_file), Vec::<&str>::new());
 }
 

@@ -178,7 +178,7 @@ pub(crate) fn anchors(page: &str) -> Vec<String> {
 }
 
 pub(crate) fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().to_owned()
 }
 
 /// Collects every text file below a directory, with its path relative to the root.
@@ -202,7 +202,10 @@ fn the_repository_is_tidy() {
     let root = root();
     let mut text_files = Vec::new();
     collect_text_files(&root, &root, &mut text_files);
-    assert!(text_files.iter().any(|(path, _)| path == "verification/tests/checks/tidy.rs"), "the walk misses files");
+    assert!(
+        text_files.iter().any(|(path, _)| path == "verification/repository/tests/checks/tidy.rs"),
+        "the walk misses files"
+    );
     let problems: Vec<String> = text_files.iter().flat_map(|(path, text)| problems_of(path, text, &root)).collect();
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     for (path, reason) in LONG_FILES.into_iter().chain(SKIPPED_FIELD_FILES) {
