@@ -2,7 +2,7 @@
 //!
 //! `trellis status`, `trellis wait`, the console, the metrics, the strict probe and notifications all use this one list.
 //! It is a pure function of [`Status`] and [`Facts`]. The readiness probes compute only its first entry, the reason why
-//! the node does not serve (`context/serving.rs`).
+//! the node does not serve (`assembly/serving.rs`).
 //!
 //! In the status, `odd` is a setting in which this node differs from the others, and `storage.write_admission` is the
 //! set of writes that it accepts.

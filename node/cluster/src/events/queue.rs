@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `x`, number | A change that is about to be made ([`ChangeIntent`]). |
 //! | `w`, webhook name, 0, stamp of the change, number | An event that is queued for that webhook. |
-//! | `l`, webhook name, eight zeros | The time of the [last loss](super::faults) of that webhook. |
+//! | `l`, webhook name, eight zeros | The time of the last loss of that webhook. |
 //!
 //! The values are JSON, so that later versions can add fields. Events from older versions have no stamp in their keys,
 //! and sort first.
