@@ -92,8 +92,8 @@ macro_rules! messages {
     };
 }
 
-// A row has the tag, who may send the request, the request and the reply with their framings, and the name under which
-// `tests/unit/messages.txt` records the reply. The handler is the request's implementation of `Serve` or `ServePeer`.
+// Each row reads `TAG, access rule: Request as framing => Reply as framing, "name"`. The name identifies the reply in
+// `tests/unit/messages.txt`. The handler is the request's implementation of `Serve` or `ServePeer`.
 messages! {
     GREETING, AnyPeer: GreetingRequest as Tagged => GreetingReply as Untagged, "reply";
     RECALL, AnyPeer: RecallQuery as TagOnly => RecallReply as Tagged, "reply";

@@ -208,6 +208,7 @@ async fn record_requests(simulation: Simulation) -> Vec<String> {
     EventPeers::new(&coordinator).query(server, &[]).await;
     let trust = trust_depending_on(&env, SERVER);
     trust.start_greeting(&network, Arc::new(|| 0), Duration::from_secs(60));
+    // The greeting runs in a task of its own. Time is simulated, so it passes only once that task has sent its requests.
     simulation.sleep(Duration::from_millis(100)).await;
 
     recording.lines.lock().clone()
