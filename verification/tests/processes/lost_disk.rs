@@ -247,8 +247,9 @@ async fn corrupt_block_files(fixture: &mut Fixture) {
     let status_text = String::from_utf8(fixture.run(&["status"]).stdout).unwrap();
     assert!(status_text.contains("1 corrupt blocks found"), "{status_text}");
 
-    // The loss of all blocks is detected and repaired automatically.
-    fs::remove_dir_all(&directory).unwrap();
+    // The loss of all blocks is detected and repaired automatically. Until the node notices that its marker is gone, it
+    // can create a file in a directory that is about to be removed, so the removal may have to be repeated.
+    assert!(poll(|| fs::remove_dir_all(&directory).is_ok()), "{:?} remain", file_names(&directory));
     fixture.wait_until("the loss is detected", |status| !is_full(status));
     check_all(&mut session, "first").await;
     fixture.wait_until("all are copied again", are_restored);
