@@ -32,7 +32,7 @@ use clap::Args;
 use rustix::fs::{Access, access};
 use serde_json::{Value, json};
 use trellis_admin::layout::{self, Change, ChangeRequest, Preview, StagedReport};
-use trellis_admin::{BucketRedundancy, Client, ClientError, ImportCheck, ImportedSecret, routes};
+use trellis_admin::{BucketRedundancy, BucketVersioning, Client, ClientError, ImportCheck, ImportedSecret, routes};
 
 use super::CliResult;
 use super::backup::keys::list_keys;
@@ -169,7 +169,8 @@ async fn read_current_state(
     let exists = |name: &String| current.buckets.iter().any(|existing| existing.name == *name);
     for bucket in declared.bucket.iter().filter(|bucket| exists(&bucket.name)) {
         if bucket.versioning.or(bucket.object_lock).is_some() || bucket.default_retention.is_some() {
-            let state = node.send(routes::GetBucket { bucket: &bucket.name }).await?.versioning;
+            let stored = node.send(routes::GetConfiguration { bucket: &bucket.name }).await?;
+            let state = BucketVersioning { versioning: stored.versioning, object_lock: stored.object_lock };
             current.versioning.insert(bucket.name.clone(), state);
         }
         if inputs.documents.contains_key(&bucket.name) {

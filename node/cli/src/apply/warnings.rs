@@ -61,10 +61,9 @@ pub(super) async fn print(
         let mut is_versioned = bucket.versioning == Some(true) || bucket.object_lock == Some(true);
         let exists = current.buckets.iter().any(|existing| existing.name == *name);
         if exists && (policy.is_some() || is_versioned) {
-            let report = node.send(routes::GetBucket { bucket: name }).await?;
-            is_versioned |= report.versioning.versioning.is_some();
-            if declared_policy.is_none() && report.settings.iter().any(|setting| setting == Setting::Policy.name()) {
-                let stored = node.send(routes::GetDocuments { bucket: name }).await?;
+            let stored = node.send(routes::GetConfiguration { bucket: name }).await?;
+            is_versioned |= stored.versioning.is_some();
+            if declared_policy.is_none() {
                 policy = stored.documents.policy;
             }
         }

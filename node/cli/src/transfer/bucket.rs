@@ -1,36 +1,40 @@
 //! Describes one bucket of a running cluster.
 
 use trellis_admin::{
-    BucketConfiguration, BucketRedundancy, BucketVersioning, Client, ClientError, DefaultRetention, Documents,
-    ListedBucket, VersioningStatus, routes,
+    BucketConfiguration, BucketRedundancy, Client, ClientError, DefaultRetention, Documents, ListedBucket,
+    VersioningStatus, routes,
 };
 use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::EVERYONE;
 use trellis_s3api::settings::consistency::Consistency;
 use trellis_s3api::settings::exposure::PublicThrough;
 use trellis_s3api::settings::quota::Quota;
-use trellis_store::KeyReport;
 
-use super::cluster::References;
+use super::cluster::Keys;
 use super::description::Description;
 use super::principals;
 use crate::declared::{DeclaredBucket, DeclaredConsistency, DeclaredQuota, DeclaredRetention, DocumentSource};
 
-/// Returns `None` if the bucket is omitted.
+/// Returns `None` if the bucket is omitted. `has_code` is whether the layout has an erasure code.
 pub(super) async fn declare(
     node: &mut Client,
     listed: &ListedBucket,
-    keys: &[KeyReport],
-    references: &References,
+    keys: &Keys<'_>,
+    has_code: bool,
     description: &mut Description,
 ) -> Result<Option<DeclaredBucket>, ClientError> {
     let bucket = &listed.summary;
     let name = &listed.summary.name;
-    let Some(owner) = references.get(&bucket.owner) else {
+    // A role gets a new ID in another cluster.
+    let reference = |id: &String| {
+        let report = keys.get(id)?;
+        Some(if report.role { report.key.name.clone() } else { id.clone() })
+    };
+    let Some(owner) = reference(&bucket.owner) else {
         description.omit(format!("bucket {name} is omitted, because its owner {} does not exist", bucket.owner));
         return Ok(None);
     };
-    let report = node.send(routes::GetBucket { bucket: name }).await?;
+    // Unlike `GetBucket`, these routes do not list all keys and bucket names.
     let configuration = node.send(routes::GetConfiguration { bucket: name }).await?;
     let stored = node.send(routes::GetDocuments { bucket: name }).await?;
     let mut omit = |what: String| description.omit(format!("bucket {name}: {what}"));
@@ -38,9 +42,9 @@ pub(super) async fn declare(
     let mut readers = Vec::new();
     let mut writers = Vec::new();
     for permission in bucket.rights.iter().filter(|permission| permission.key != EVERYONE) {
-        match (references.get(&permission.key), permission.writes) {
-            (Some(key), true) => writers.push(key.clone()),
-            (Some(key), false) => readers.push(key.clone()),
+        match (reference(&permission.key), permission.writes) {
+            (Some(key), true) => writers.push(key),
+            (Some(key), false) => readers.push(key),
             (None, _) => omit(format!(
                 "the permission of the deleted or suspended key {} is omitted, so applying the file revokes it",
                 permission.key
@@ -67,18 +71,17 @@ pub(super) async fn declare(
     }
 
     let Quota { objects, bytes } = bucket.quota;
-    let BucketVersioning { versioning, object_lock } = report.versioning;
     let addressing = bucket.content_addressing;
     // A content-addressed bucket has no versioning to declare.
-    let object_lock = object_lock.filter(|_| addressing.is_none());
+    let object_lock = configuration.object_lock.filter(|_| addressing.is_none());
     let retention = object_lock.and_then(|lock| lock.default_retention);
     let blocks = |setting: &str| configuration.public_access_block.iter().any(|name| name == setting);
     // Without a code, the bucket has full copies, and another cluster would reject the setting.
-    let is_coded = listed.redundancy == BucketRedundancy::Coded && report.erasure_code.is_some();
+    let is_coded = listed.redundancy == BucketRedundancy::Coded && has_code;
     let has_read_modes = bucket.consistency != Consistency::initial(addressing.is_some());
     Ok(Some(DeclaredBucket {
         name: name.clone(),
-        owner: owner.clone(),
+        owner,
         read: Some(readers),
         write: Some(writers),
         public: bucket.public_through.contains(&PublicThrough::Permission).then_some(true),
@@ -86,7 +89,7 @@ pub(super) async fn declare(
         block_public_access: Some(PublicAccessBlock::from_fn(blocks)),
         quota: (bucket.quota != Quota::default()).then_some(DeclaredQuota { objects, bytes }),
         aliases: bucket.aliases.clone(),
-        versioning: addressing.is_none().then_some(versioning == Some(VersioningStatus::Enabled)),
+        versioning: addressing.is_none().then_some(configuration.versioning == Some(VersioningStatus::Enabled)),
         object_lock: object_lock.is_some().then_some(true),
         default_retention: retention.map(declare_retention),
         content_addressed: addressing.is_some().then_some(true),

@@ -16,8 +16,10 @@ use crate::declared::{DeclaredEncryptionKey, DeclaredLayout, DeclaredNode, Decla
 /// The encryption key that every cluster has.
 const DEFAULT_ENCRYPTION_KEY: &str = "default";
 
-/// How the file refers to each key and role that it declares, by ID.
-pub(super) type References = BTreeMap<String, String>;
+/// The keys and roles that the file declares, by ID.
+pub(super) type Keys<'k> = BTreeMap<&'k String, &'k KeyReport>;
+/// The buckets, by ID.
+type Buckets<'b> = BTreeMap<&'b String, &'b BucketSummary>;
 
 pub(super) async fn describe(
     node: &mut Client,
@@ -31,7 +33,7 @@ pub(super) async fn describe(
     keys.retain(|report| !is_temporary_key(&report.key.id));
     keys.sort_by(|a, b| (&a.key.name, &a.key.id).cmp(&(&b.key.name, &b.key.id)));
     listed.sort_by(|a, b| a.summary.name.cmp(&b.summary.name));
-    let buckets: Vec<BucketSummary> = listed.iter().map(|bucket| bucket.summary.clone()).collect();
+    let buckets: Buckets<'_> = listed.iter().map(|bucket| (&bucket.summary.id, &bucket.summary)).collect();
     let ids: BTreeSet<String> = keys.iter().map(|report| report.key.id.clone()).collect();
     keys.retain(|report| {
         let cause = match &report.inherits_from {
@@ -42,9 +44,7 @@ pub(super) async fn describe(
         description.omit(format!("key {} is omitted, because {cause}", report.key.id));
         false
     });
-    // A role gets a new ID in another cluster.
-    let reference = |report: &KeyReport| if report.role { report.key.name.clone() } else { report.key.id.clone() };
-    let references: References = keys.iter().map(|report| (report.key.id.clone(), reference(report))).collect();
+    let keys_by_id: Keys<'_> = keys.iter().map(|report| (&report.key.id, report)).collect();
 
     let policies = node.send(routes::ListPolicies).await?;
     let groups = node.send(routes::ListGroups).await?;
@@ -61,15 +61,13 @@ pub(super) async fn describe(
     }
     let mut encryption_keys = node.send(routes::ListEncryptionKeys).await?;
     encryption_keys.retain(|key| key.name != DEFAULT_ENCRYPTION_KEY);
+    let layout = node.send(routes::GetLayout).await?;
+    let has_code = layout.coding.erasure_code.is_some();
     let mut declared_buckets = Vec::new();
     for entry in &listed {
-        declared_buckets.extend(bucket::declare(node, entry, &keys, &references, &mut description).await?);
+        declared_buckets.extend(bucket::declare(node, entry, &keys_by_id, has_code, &mut description).await?);
     }
-    let (layout, nodes) = if with_layout {
-        declare_layout(&node.send(routes::GetLayout).await?)
-    } else {
-        (DeclaredLayout::default(), Vec::new())
-    };
+    let (layout, nodes) = if with_layout { declare_layout(&layout) } else { (DeclaredLayout::default(), Vec::new()) };
     description.add_state(&DeclaredState {
         identify_keys_by_id: true,
         encryption_key: encryption_keys.into_iter().map(|key| DeclaredEncryptionKey { name: key.name }).collect(),
@@ -87,15 +85,15 @@ pub(super) async fn describe(
 }
 
 /// Whether the key is a child that has stopped working. Declaring it would make it a child of the present owner.
-fn is_orphan(key: &KeySummary, buckets: &[BucketSummary]) -> bool {
+fn is_orphan(key: &KeySummary, buckets: &Buckets<'_>) -> bool {
     let has_owner = |parent: &String| home_bucket(key, buckets).is_some_and(|bucket| bucket.owner == *parent);
     key.parent.as_ref().is_some_and(|parent| !has_owner(parent))
 }
 
 /// The bucket in whose namespace the key's name is, if that still exists.
-fn home_bucket<'b>(key: &KeySummary, buckets: &'b [BucketSummary]) -> Option<&'b BucketSummary> {
+fn home_bucket<'b>(key: &KeySummary, buckets: &Buckets<'b>) -> Option<&'b BucketSummary> {
     key.qualified_name.as_ref()?;
-    buckets.iter().find(|bucket| key.is_for_bucket(&bucket.id))
+    buckets.get(key.bucket_id.as_ref()?).copied()
 }
 
 /// Adds the secret of a key, and returns the name of its file.

@@ -11,10 +11,11 @@ use trellis_s3api::settings::encryption::Defaults;
 use trellis_s3api::tags::Tags;
 
 use super::documents::Documents;
+use super::versioning::{BucketVersioning, ObjectLock, VersioningStatus};
 use crate::context::AdminContext;
 use crate::error::AdminError;
 
-/// The settings of a bucket whose content its description does not include.
+/// The content of the settings of a bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BucketConfiguration {
@@ -36,6 +37,12 @@ pub struct BucketConfiguration {
     pub public_access_block: Vec<String>,
     /// The tags of the bucket.
     pub tags: BTreeMap<String, String>,
+    /// The versioning state. Null if the bucket has never had versioning.
+    // A response without this field must not be taken for that of an unversioned bucket.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub versioning: Option<VersioningStatus>,
+    /// The Object Lock configuration. Null if the bucket does not have Object Lock.
+    pub object_lock: Option<ObjectLock>,
 }
 
 /// A grant in the ACL of a bucket.
@@ -48,6 +55,7 @@ pub struct BucketGrant {
     pub permission: String,
 }
 
+/// Reads only this bucket, because an export requests it for every bucket.
 #[boxed]
 pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<BucketConfiguration, AdminError> {
     let store = context.store();
@@ -58,6 +66,7 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
     let tags = settings.get(Setting::Tagging).and_then(Tags::decode).unwrap_or_default();
     let block = settings.get(Setting::PublicAccessBlock).unwrap_or_default();
     let grant = |(grantee, permission): (String, &str)| BucketGrant { grantee, permission: permission.to_owned() };
+    let BucketVersioning { versioning, object_lock } = BucketVersioning::of(&settings);
     Ok(BucketConfiguration {
         documents: Documents::from_fn(|kind| text(kind.setting())),
         lifecycle_paused,
@@ -68,5 +77,7 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
         acl: acl_grants(bucket, &settings).into_iter().map(grant).collect(),
         public_access_block: block.split_terminator(',').map(str::to_owned).collect(),
         tags: tags.iter().map(|tag| (tag.key.clone(), tag.value.clone())).collect_tree(),
+        versioning,
+        object_lock,
     })
 }
