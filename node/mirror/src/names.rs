@@ -9,31 +9,40 @@ use crate::loss::Loss;
 use crate::settings::Stores;
 
 /// Whether both stores have this bucket under another name too, which the run copies. Fails if that is proven only for the
-/// destination.
-pub(crate) fn is_alias(source: &Bucket, destination: &Bucket, stores: Stores<'_>) -> Result<bool> {
+/// destination, or if a migration would copy one of its buckets a second time. Only Trellis `keeps_times`.
+pub(crate) fn is_alias(source: &Bucket, destination: &Bucket, keeps_times: bool, stores: Stores<'_>) -> Result<bool> {
+    let session = &source.client.session;
+    let [from, to] = [source, destination].map(|bucket| &bucket.client.profile.name);
     let name = &source.name;
     // Only Garage lists aliases, each with its bucket's creation time in milliseconds. The times of other stores can be too
     // coarse to identify a bucket.
     let created = stores.source.get(name).filter(|time| !time.is_empty());
     let created = created.filter(|_| source.dialect == Some(Dialect::Garage));
     let Some(own_name) = &destination.alias_of else {
-        let mut others = stores.source.iter().filter(|(other, _)| *other != name);
-        if !destination.exists
-            && let Some((other, _)) = others.find(|(_, time)| Some(*time) == created)
-        {
-            source.client.session.note(&format!(
-                "{name} seems to be an alias of {other} in the source, but becomes a separate bucket, because the \
-                 destination has no such alias."
-            ));
+        let twins = stores.source.iter().filter(|(other, time)| *other != name && Some(*time) == created);
+        let twins: Vec<&String> = twins.map(|(other, _)| other).collect();
+        if destination.exists || twins.is_empty() {
+            return Ok(false);
         }
+        // A second bucket would take the name that the next import needs for the alias.
+        let is_migration = keeps_times && !session.options.backup;
+        if is_migration && let Some(other) = twins.iter().find(|other| stores.destination.contains_key(**other)) {
+            return Err(Error::Other(format!(
+                "not copied, because it seems to be an alias of {other}, which {to} has without this alias; repeat \
+                 `trellis import garage` and apply its file, or run `trellis mirror {from}/{name} {to}` for a separate bucket"
+            )));
+        }
+        session.note_bucket(
+            name,
+            "Names that seem to be aliases of one bucket in the source become separate buckets, because the destination \
+             has no such alias.",
+        );
         return Ok(false);
     };
     if created.is_some() && created == stores.source.get(own_name) {
-        let note = format!("{name} is an alias of {own_name} in both stores, so the bucket is copied only once.");
-        source.client.session.note(&note);
+        session.note_bucket(own_name, "A bucket with the same aliases in both stores is copied only once.");
         return Ok(true);
     }
-    let [from, to] = [source, destination].map(|bucket| &bucket.client.profile.name);
     Err(Error::Other(format!(
         "not copied, because it is an alias of {own_name} in {to}, but not in {from}, so two buckets might be merged; remove \
          the alias, or run `trellis mirror {from}/{name} {to}/{own_name}` if that is intended"
@@ -51,7 +60,10 @@ pub(crate) async fn report_unlisted(source: &Client, destination: &Client, store
     // Garage has no key that sees everything. `trellis import` reads its admin API, and so creates even the hidden buckets.
     let is_migration = !session.options.backup && is_garage(source, stores).await?;
     let key = &source.profile.access_key;
-    let mut others = Vec::new();
+    let note = format!(
+        "Nothing is copied into a bucket of the destination that the key of {} does not list.",
+        source.profile.name
+    );
     for name in unlisted {
         if is_migration && !has_objects(destination, name).await? {
             let detail = format!(
@@ -60,15 +72,8 @@ pub(crate) async fn report_unlisted(source: &Client, destination: &Client, store
             );
             session.lose(Loss::Buckets, name, None, detail);
         } else {
-            others.push(name);
+            session.note_bucket(name, &note);
         }
-    }
-    if !others.is_empty() {
-        session.note(&format!(
-            "The key of {} does not list these buckets of the destination, so nothing was copied into them: {}.",
-            source.profile.name,
-            others.join(", ")
-        ));
     }
     Ok(())
 }

@@ -1,11 +1,15 @@
 //! The result and the progress of a run.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::Serialize;
 
 use crate::loss::Loss;
 
 /// The number of failures, of changes, and of examples of each loss, that a report keeps.
 const FINDINGS_MAX: usize = 100;
+/// The number of buckets that a note names.
+const NAMED_BUCKETS_MAX: usize = 10;
 
 /// The result of a run. In a dry run, the counts are those that a real run would have.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -26,6 +30,9 @@ pub struct Report {
     pub failures: Vec<Finding>,
     /// Differences that are not losses, and limits of the run.
     pub notes: Vec<String>,
+    /// All buckets of each note that concerns particular ones, by the note's text without their names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub note_buckets: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// The work of a run.
@@ -114,6 +121,24 @@ impl Report {
     pub(crate) fn add_note(&mut self, note: &str) {
         if !self.notes.iter().any(|existing| existing == note) {
             self.notes.push(note.to_owned());
+        }
+    }
+
+    /// Adds a bucket to a note, which appears once however many buckets it concerns.
+    pub(crate) fn add_bucket_note(&mut self, note: &str, bucket: &str) {
+        let buckets = self.note_buckets.entry(note.to_owned()).or_default();
+        buckets.insert(bucket.to_owned());
+        let names: Vec<&str> = buckets.iter().take(NAMED_BUCKETS_MAX).map(String::as_str).collect();
+        let names = names.join(", ");
+        let start = format!("{note} This concerns ");
+        let text = match buckets.len() {
+            1 => format!("{start}bucket {names}."),
+            count @ ..=NAMED_BUCKETS_MAX => format!("{start}{count} buckets: {names}."),
+            count => format!("{start}{count} buckets, which --json lists. The first are {names}."),
+        };
+        match self.notes.iter_mut().find(|existing| existing.starts_with(&start)) {
+            Some(existing) => *existing = text,
+            None => self.notes.push(text),
         }
     }
 }

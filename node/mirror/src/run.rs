@@ -187,7 +187,7 @@ impl Mirror {
         if !source.exists {
             return Err(Error::Other(format!("{} has no such bucket", self.source.profile.name)));
         }
-        if !stores.is_single_bucket && names::is_alias(&source, &destination, stores)? {
+        if !stores.is_single_bucket && names::is_alias(&source, &destination, keeps_times, stores)? {
             return Ok(None);
         }
         let visible = if options.verify { Some(source.list_current().await?) } else { None };

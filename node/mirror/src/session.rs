@@ -102,6 +102,11 @@ impl Session {
         self.report().add_note(note);
     }
 
+    /// Adds a note that can concern many buckets, and so must not contain the name of this one.
+    pub(crate) fn note_bucket(&self, bucket: &str, note: &str) {
+        self.report().add_bucket_note(note, bucket);
+    }
+
     /// In the dry run of a restore, reports the copy of a version, or else a change of an object's attributes.
     pub(crate) fn preview(&self, bucket: &str, key: &str, copied: Option<&Entry>) {
         let Some(preview) = self.preview.lock().filter(|_| self.options.dry_run) else {

@@ -94,7 +94,6 @@ impl Job {
                 }
                 original => original.is_some_and(|original| original.is_equivalent(&existing)),
             };
-            let name = &destination.name;
             let query = setting.query;
             let is_public = serde_json::from_slice(&existing.to_bytes()).is_ok_and(|policy| allows_everyone(&policy));
             if is_copy || is_public {
@@ -108,12 +107,12 @@ impl Job {
                     destination.remove(setting)
                 };
                 is_done &= self.write_setting(call).await?;
-                self.session.note(&format!(
-                    "The {query} setting of the backup {name} is removed, because it is public or a copy."
+                self.note_bucket(&format!(
+                    "The {query} setting of the backup is removed, because it is public or a copy."
                 ));
             } else {
-                self.session.note(&format!(
-                    "The backup {name} keeps its {query} setting. Remove it if it is an outdated copy."
+                self.note_bucket(&format!(
+                    "The backup keeps its {query} setting. Remove it if it is an outdated copy."
                 ));
             }
         }

@@ -46,14 +46,13 @@ impl Job {
         let tags = self.destination_marks.tags.as_ref();
         let mode = tags.and_then(|tags| tags.get(TAG)).cloned();
         let obstacle = match &mode {
-            Some(mode) => (mode != dialect.name()).then_some("its tag trellis-compatibility has another value"),
-            None => (!self.is_destination_trellis()).then_some("the destination is not known to be Trellis"),
+            Some(mode) => (mode != dialect.name()).then_some("the tag trellis-compatibility has another value"),
+            None => (!self.is_destination_trellis()).then_some("that store is not known to be Trellis"),
         };
         if let Some(obstacle) = obstacle {
-            self.session.note(&format!(
-                "The source ignores ACLs and the leading slash of a key. In {}, an upload with public-read can fail or \
-                 publish an object, and the slash can be part of the key, because {obstacle}.",
-                self.destination.name
+            self.note_bucket(&format!(
+                "The source ignores ACLs and the leading slash of a key. In the destination, an upload with public-read can \
+                 fail or publish an object, and the slash can be part of the key, because {obstacle}."
             ));
             return Ok(());
         }
@@ -99,11 +98,10 @@ impl Job {
     pub(super) async fn note_implicit_website_access(&self) -> Result<()> {
         let is_migration = self.source_dialect() == Some(Dialect::Garage) && self.is_destination_trellis();
         if is_migration && Value::of(&self.source_setting(WEBSITE).await?).is_some() {
-            let name = &self.destination.name;
-            self.session.note(&format!(
-                "The website of {name} serves only public objects. To publish all its objects, as Garage does, run \
-                 `trellis bucket allow {name} --everyone --read`."
-            ));
+            self.note_bucket(
+                "Unlike in Garage, a website serves only public objects. Applying the final file of `trellis import garage` \
+                 publishes them, as does `trellis bucket allow BUCKET --everyone --read`.",
+            );
         }
         Ok(())
     }
@@ -148,20 +146,16 @@ impl Job {
 
     /// Converts the source's policy, and reports how its effect differs from that in MinIO.
     pub(super) fn convert_minio_policy(&self, policy: &str) -> Option<String> {
-        let name = &self.destination.name;
         let converted = minio_policy::convert(policy);
-        self.session.note(&if converted.as_deref() == Some(policy) {
-            format!("Unlike on MinIO, signed requests can also do what the policy of {name} allows to everyone.")
+        self.note_bucket(if converted.as_deref() == Some(policy) {
+            "Unlike on MinIO, signed requests can also do what a bucket policy allows to everyone."
         } else {
-            format!(
-                "The policy of {name} is restricted to anonymous requests, because MinIO ignores it for all others."
-            )
+            "The bucket policy is restricted to anonymous requests, because MinIO ignores it for all others."
         });
         if converted.is_some() && self.source.is_versioned() {
-            self.session.note(&format!(
-                "Unlike on MinIO, anonymous requests for versions in {name} need their own actions, such as \
-                 s3:GetObjectVersion."
-            ));
+            self.note_bucket(
+                "Unlike on MinIO, anonymous requests for versions need their own actions, such as s3:GetObjectVersion.",
+            );
         }
         converted
     }
@@ -210,9 +204,10 @@ impl Job {
         }
         if let Some(existing) = reading.document() {
             if !content.leaves().iter().all(|leaf| existing.leaves().contains(leaf)) {
-                let bucket = &self.destination.name;
                 let name = setting.query;
-                self.session.note(&format!("{bucket} keeps its own setting {name}, so it can differ from the source."));
+                self.note_bucket(&format!(
+                    "The destination keeps its own setting {name}, which can differ from the source."
+                ));
             }
             return Ok(true);
         }

@@ -215,11 +215,14 @@ impl Job {
     /// Reports a website that is not applied, because it could serve objects that the source's policy withholds.
     pub(crate) async fn postpone_website(&self) -> Result<()> {
         if Value::of(&self.source_setting(WEBSITE).await?).is_some() {
-            let name = &self.destination.name;
-            let note = format!("The website of {name} is applied only together with the bucket policy.");
-            self.session.note(&note);
+            self.note_bucket("A website is applied only together with the bucket policy.");
         }
         Ok(())
+    }
+
+    /// Adds a note on the destination bucket.
+    fn note_bucket(&self, note: &str) {
+        self.session.note_bucket(&self.destination.name, note);
     }
 
     pub(crate) fn lose_setting(&self, setting: Subresource, detail: &str) {

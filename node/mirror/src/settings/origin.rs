@@ -57,7 +57,7 @@ impl Job {
             if stores.is_single_bucket {
                 return Err(Error::Other(format!("{from} is the backup of {to}; to restore it, omit --backup")));
             }
-            self.session.note(&format!("{from} is skipped, because it is the backup of {to}."));
+            self.note_bucket("A source bucket is skipped if it is the backup of its destination.");
             return Ok(false);
         }
         let is_confirmed = stores.is_single_bucket && self.options().overwrite;

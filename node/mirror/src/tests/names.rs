@@ -1,7 +1,7 @@
 //! Runs over all buckets, with aliases and with buckets that the source hides.
 
 use hyper::Method;
-use trellis_s3api::object::import::BUCKET_NAME;
+use trellis_s3api::object::import::{BUCKET_NAME, INSPECT, KEEPS_TIMES};
 
 use super::restores::has_note;
 use super::stores;
@@ -43,7 +43,7 @@ async fn bucket_that_only_the_destination_lists_is_named_and_is_a_loss_if_garage
         let options = || with(|options| options.backup = is_backup);
         let report = mirror(&hiding, &destination.profile, options()).await;
         assert_eq!(losses(&report), is_loss.then_some("buckets").as_slice());
-        assert_eq!(has_note(&report, "copied into them: thesis."), !is_loss, "{report:#?}");
+        assert_eq!(has_note(&report, "does not list. This concerns bucket thesis."), !is_loss, "{report:#?}");
         if is_loss {
             let detail = &report.losses[0].examples[0].detail;
             assert!(detail.contains("allow --read --owner thesis --key source"), "{detail}");
@@ -81,7 +81,7 @@ async fn alias_is_skipped_only_if_it_is_one_in_both_stores() {
         assert_eq!(report.counts.versions, 0, "{report:#?}");
         assert_eq!(report.complete, is_skipped, "{report:#?}");
         if is_skipped {
-            assert!(has_note(&report, "www is an alias of photos") && report.counts.buckets == 1);
+            assert!(has_note(&report, "only once. This concerns bucket photos.") && report.counts.buckets == 1);
         } else {
             assert!(report.failures[0].detail.contains("might be merged"), "{report:#?}");
         }
@@ -95,5 +95,32 @@ async fn alias_that_the_destination_lacks_is_copied_with_a_note() {
     let garage = source.behind_proxy(source_fault(true, listing!("photos" "001", "www" "001")));
     let report = mirror(&garage.await, &destination.profile, options()).await;
     assert_eq!(report.counts.buckets, 2, "{report:#?}");
-    assert!(has_note(&report, "www seems to be an alias of photos"), "{report:#?}");
+    assert!(has_note(&report, "no such alias. This concerns 2 buckets: photos, www."), "{report:#?}");
+}
+
+#[tokio::test]
+async fn new_alias_of_a_migrated_bucket_becomes_a_separate_bucket_only_in_a_backup() {
+    let source = Store::with_bucket("source", false).await;
+    let destination = Store::with_new_bucket("destination").await;
+    source.add_bucket("album", true).await;
+    let trellis = destination.behind_proxy(|_, uri| Fault::Header(INSPECT, KEEPS_TIMES).only_if(uri == "/")).await;
+    let garage = source.behind_proxy(source_fault(true, listing!("album" "001", "photos" "001"))).await;
+    let report = mirror(&garage, &trellis, options()).await;
+    assert_eq!((report.failure_count, report.counts.buckets), (1, 1), "{report:#?}");
+    assert!(report.failures[0].detail.contains("seems to be an alias of photos"), "{report:#?}");
+    let report = mirror(&garage, &trellis, with(|options| options.backup = true)).await;
+    assert_eq!((report.failure_count, report.counts.buckets), (0, 2), "{report:#?}");
+}
+
+#[tokio::test]
+async fn note_on_many_buckets_appears_once_with_their_number() {
+    let (source, destination) = stores(false).await;
+    for number in 10..22 {
+        destination.add_bucket(&format!("site-{number}"), true).await;
+    }
+    let report = mirror(&source.profile, &destination.profile, options()).await;
+    let notes: Vec<&String> = report.notes.iter().filter(|note| note.contains("site-")).collect();
+    assert_eq!(notes.len(), 1, "{report:#?}");
+    assert!(notes[0].contains("concerns 12 buckets") && notes[0].ends_with("site-18, site-19."), "{report:#?}");
+    assert_eq!(report.note_buckets.values().flatten().count(), 12);
 }
