@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::fs::{DirBuilder, Permissions};
+use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -22,15 +23,17 @@ const DIRECTORY_MODE: u32 = 0o700;
 const FILE_NAME_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
 
 /// The tables of a file, in order.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Description {
     tables: Vec<Table>,
     /// The name and the content of each secret's file.
     secrets: Vec<(String, String)>,
     omissions: Vec<String>,
+    comments: Vec<String>,
 }
 
 /// A table such as `[[key]]`.
+#[derive(Clone)]
 struct Table {
     header: &'static str,
     fields: Vec<(String, Value)>,
@@ -155,8 +158,12 @@ impl Description {
 
     /// Records something that the file does not reproduce.
     pub(super) fn omit(&mut self, omission: impl Into<String>) {
-        // Names from other stores must not end a comment or control the terminal.
-        self.omissions.push(omission.into().replace(char::is_control, "\u{fffd}"));
+        self.omissions.push(printable(&omission.into()));
+    }
+
+    /// Adds a line to the header.
+    pub(super) fn comment(&mut self, line: &str) {
+        self.comments.push(printable(line));
     }
 
     pub(super) fn omissions(&self) -> &[String] {
@@ -166,6 +173,7 @@ impl Description {
     /// The text of the file. `directory` is the path of the secrets, relative to the file.
     pub(super) fn render(&self, directory: &str) -> String {
         let mut lines = vec![HEADER.to_owned()];
+        lines.extend(self.comments.iter().map(|comment| format!("# {comment}")));
         lines.extend(self.omissions.iter().map(|omission| format!("# Warning: {omission}")));
         lines.extend(["", "identify_keys_by_id = true"].map(str::to_owned));
         for table in &self.tables {
@@ -188,11 +196,7 @@ impl Description {
 
     /// Writes the secrets and then the file. Only their owner can read them.
     pub(super) fn write(&self, file: &Path) -> Result<Summary, String> {
-        let directory = file.with_extension("secrets");
-        let directory_name = directory.file_name().and_then(|name| name.to_str());
-        let Some(directory_name) = directory_name.filter(|_| directory != file) else {
-            return Err(format!("cannot write {}; choose a name like cluster.toml", quoted(file)));
-        };
+        let (directory, directory_name) = secrets_directory(file)?;
         check_replaceable(file)?;
         if !self.secrets.is_empty() {
             create_private_directory(&directory)
@@ -203,7 +207,7 @@ impl Description {
         for (file_name, secret) in &self.secrets {
             write(&directory.join(file_name), &format!("{secret}\n"))?;
         }
-        write(file, &self.render(directory_name))?;
+        write(file, &self.render(&directory_name))?;
         let count = |header: &str| self.tables.iter().filter(|table| table.header == header).count() as u64;
         Ok(Summary {
             file: file.to_owned(),
@@ -213,6 +217,13 @@ impl Description {
             secrets: (!self.secrets.is_empty()).then(|| directory.clone()),
             omissions: self.omissions.clone(),
         })
+    }
+
+    /// Writes only the file. It uses the secrets that were written with `sibling`, which is in the same directory.
+    pub(super) fn write_beside(&self, file: &Path, sibling: &Path) -> Result<(), String> {
+        let (_, directory_name) = secrets_directory(sibling)?;
+        check_replaceable(file)?;
+        secret_file::write(file, self.render(&directory_name).as_bytes()).map_err(|error| error.to_string())
     }
 }
 
@@ -229,8 +240,31 @@ impl fmt::Display for Summary {
     }
 }
 
+/// Names from other stores must not end a comment or control the terminal.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+/// The path and the name of the directory for the secrets of a file.
+fn secrets_directory(file: &Path) -> Result<(PathBuf, String), String> {
+    let directory = file.with_extension("secrets");
+    let name = directory.file_name().and_then(|name| name.to_str()).filter(|_| directory != file).map(str::to_owned);
+    let name = name.ok_or_else(|| format!("cannot write {}; choose a name like cluster.toml", quoted(file)))?;
+    Ok((directory, name))
+}
+
+/// The declarations in the generated file that is about to be replaced, if there is one.
+pub(super) fn read_earlier(file: &Path) -> Result<DeclaredState, String> {
+    check_replaceable(file)?;
+    let declared = match std::fs::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(DeclaredState::default()),
+        result => result.map_err(|error| error.to_string()).and_then(|bytes| DeclaredState::parse(&bytes)),
+    };
+    declared.map_err(|problem| format!("cannot read the names in {}; correct or delete it: {problem}", quoted(file)))
+}
+
 /// Protects a file that was written by hand, and anything that is not a regular file.
-fn check_replaceable(file: &Path) -> Result<(), String> {
+pub(super) fn check_replaceable(file: &Path) -> Result<(), String> {
     let Ok(metadata) = file.symlink_metadata() else {
         return Ok(());
     };
@@ -314,6 +348,7 @@ mod tests {
             let value = json!({ text: [text, 1, true, {}] });
             description.add(&json!({ "value": value, "absent": null }));
             description.omit(text);
+            description.comment(text);
             assert_eq!(description.parsed()["layout"], json!({ "value": value }));
             assert!(description.parsed()["key"].is_null());
         }

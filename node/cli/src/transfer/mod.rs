@@ -20,6 +20,7 @@ use super::CliResult;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{Exit, note, print_line, print_verbatim, quoted};
 use description::Description;
+use garage::Conversion;
 
 /// The exit code of an import that omitted something, as for a loss in `trellis mirror`.
 const INCOMPLETE: u8 = 3;
@@ -74,8 +75,8 @@ impl Export {
 
 /// Convert the credentials and permissions of MinIO or Garage to a file for `trellis apply`.
 ///
-/// The secrets are written to a directory named like the file, with the extension `.secrets`. No key gets more access than it had.
-/// The exit code is 3 if something could not be converted; the file then contains the rest.
+/// The secrets are written to a directory named like the file, with the extension `.secrets`. The file gives no key more access
+/// than it had. The exit code is 3 if something could not be converted; the file then contains the rest.
 #[derive(Debug, Subcommand)]
 pub(super) enum Import {
     /// Convert the users, service accounts, groups and policies from `mc admin cluster iam export`.
@@ -95,20 +96,24 @@ Example:
         root_user: Option<String>,
     },
     /// Convert the keys, permissions, buckets, aliases and quotas from Garage's admin API, version 1 or 2.
+    ///
+    /// A second file, with the extension `.final.toml`, also transfers the buckets to their owners and publishes the websites.
+    /// Apply it after the last mirror.
     #[command(after_help = "\
 Example:
-  trellis import garage http://garage.example.org:3903 garage.toml --token-file admin.token --owner first --source-key GK31c2…
-  trellis apply garage.toml --diff
-  trellis apply garage.toml")]
+  trellis import garage http://garage.example.org:3903 garage.toml --token-file admin.token --owner migration --source-key GK31c2…
+  trellis apply garage.toml --for-restore
+
+docs/deploy/migrate.md has all steps.")]
     Garage {
         /// The URL of the admin API.
         url: String,
-        /// The file to write. It can replace an earlier import.
+        /// The file to write. It can replace an earlier import, whose names for buckets and keys it keeps.
         file: PathBuf,
         /// A file that contains the admin token.
         #[arg(long, value_name = "FILE")]
         token_file: PathBuf,
-        /// The access key in Trellis that will own the buckets, by name or ID. Use the same key for `trellis mirror`.
+        /// The access key in Trellis that owns the buckets during the move, by name or ID. Use the same key for `trellis mirror`.
         #[arg(long, value_name = "KEY")]
         owner: String,
         /// The ID of the Garage key that `trellis mirror` will use. Prints the commands that grant it every bucket.
@@ -124,14 +129,40 @@ Example:
 
 impl Import {
     pub(super) fn run(self) -> CliResult {
+        let (Import::Minio { file, .. } | Import::Garage { file, .. }) = &self;
+        if file == Path::new("-") {
+            return Err(
+                "an import cannot go to standard output, because its secrets need a directory; specify a file".into()
+            );
+        }
         match self {
             Import::Minio { archive, file, root_user } => {
-                finish_import(&minio::describe(&archive, root_user.as_deref())?, &file, None)
+                let description = minio::describe(&archive, root_user.as_deref())?;
+                let summary = description.write(&file)?;
+                print_omissions(&description);
+                print_line(format!("{summary}\n{}", apply_advice(&file, "")));
+                require_complete(&description)
             }
             Import::Garage { url, file, token_file, owner, source_key, ca_file } => {
+                let earlier = description::read_earlier(&file)?;
+                let final_file = file.with_extension("final.toml");
+                // The two files must not come from different imports.
+                description::check_replaceable(&final_file)?;
                 let inventory = garage::read(&url, &token_file, ca_file.as_deref())?;
-                let (description, advice) = inventory.describe(&owner, source_key.as_deref())?;
-                finish_import(&description, &file, Some(&advice))
+                let Conversion { initial, handover, advice } =
+                    inventory.describe(&owner, source_key.as_deref(), &earlier)?;
+                let summary = initial.write(&file)?;
+                handover.description.write_beside(&final_file, &file)?;
+                print_omissions(&initial);
+                handover.warning.iter().for_each(|warning| note(format!("warning: {warning}")));
+                print_line(format!("{summary}\n{}\n\n{advice}\n", apply_advice(&file, " --for-restore")));
+                let final_file = quoted(&final_file);
+                print_line(format!(
+                    "Also wrote {final_file}. {}\nAfter the last mirror, repeat the import, review that file, and apply it:\n  \
+                     trellis apply {final_file}",
+                    handover.effects
+                ));
+                require_complete(&initial)
             }
         }
     }
@@ -147,18 +178,14 @@ pub(super) async fn export_files(node: &mut Client) -> Result<(Configuration, Ve
     Ok((files, omissions))
 }
 
-/// `advice` concerns the mirror that follows.
-fn finish_import(description: &Description, file: &Path, advice: Option<&str>) -> CliResult {
-    let summary = description.write(file)?;
-    print_omissions(description);
-    let file = quoted(file);
-    print_line(format!(
-        "{summary}\nNo cluster has been changed yet. Preview the changes, and then make them:\n  \
-         trellis apply {file} --diff\n  trellis apply {file}"
-    ));
-    if let Some(advice) = advice {
-        print_line(format!("\n{advice}"));
-    }
+fn apply_advice(file: &Path, options: &str) -> String {
+    let command = format!("trellis apply {}{options}", quoted(file));
+    format!(
+        "No cluster has been changed yet. Preview the changes, and then make them:\n  {command} --diff\n  {command}"
+    )
+}
+
+fn require_complete(description: &Description) -> CliResult {
     if description.omissions().is_empty() { Ok(()) } else { Err(Exit(INCOMPLETE).into()) }
 }
 

@@ -4,8 +4,10 @@
 //! example, a Trellis key with write permission can publish an object with an ACL. Each key therefore gets a policy that
 //! lists its actions.
 
+mod handover;
 mod source_key;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
@@ -26,7 +28,8 @@ use trellis_s3api::settings::compatibility::Dialect;
 
 use super::description::Description;
 use super::identity::{declare_policy, imported_key};
-use crate::declared::{DeclaredBucket, DeclaredExpiry, DeclaredQuota};
+use crate::declared::{DeclaredBucket, DeclaredExpiry, DeclaredQuota, DeclaredState};
+use handover::Handover;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_MAX_BYTES: usize = 64 << 20;
@@ -142,6 +145,15 @@ pub(super) struct Inventory {
     buckets: Vec<Bucket>,
 }
 
+/// The two files of an import.
+pub(super) struct Conversion {
+    /// The state for the mirror: all buckets are private, and belong to its key.
+    pub(super) initial: Description,
+    pub(super) handover: Handover,
+    /// What the user must know or do before the mirror.
+    pub(super) advice: String,
+}
+
 pub(super) fn read(url: &str, token_file: &Path, ca_file: Option<&Path>) -> Result<Inventory, Failure> {
     let authorities = match url.split_once("://") {
         Some(("http", _)) => Authorities::None,
@@ -170,28 +182,105 @@ pub(super) fn read(url: &str, token_file: &Path, ca_file: Option<&Path>) -> Resu
 }
 
 impl Inventory {
-    /// Returns the description, and what the user must know or do before a mirror with the key `source_key`.
-    pub(super) fn describe(mut self, owner: &str, source_key: Option<&str>) -> Result<(Description, String), Failure> {
-        let Some(id) = source_key else {
-            let advice = "`trellis mirror` sees only the buckets that its Garage key has been granted. Repeat the import with \
-                          --source-key ID to get the commands that grant it every bucket.";
-            return Ok((convert(&self.keys, &self.buckets, owner), advice.to_owned()));
+    /// `source_key` is the ID of the mirror's key in Garage, and `earlier` the file of the previous import.
+    pub(super) fn describe(
+        mut self,
+        owner: &str,
+        source_key: Option<&str>,
+        earlier: &DeclaredState,
+    ) -> Result<Conversion, Failure> {
+        self.keep_names(earlier);
+        let mut initial = Description::default();
+        let advice = match source_key {
+            Some(id) => self.check_source_key(id, owner, &mut initial)?,
+            None => {
+                "`trellis mirror` sees only the buckets that its Garage key has been granted. Repeat the import with \
+                     --source-key ID to get the commands that grant it every bucket."
+                    .to_owned()
+            }
         };
+        for key in &self.keys {
+            add_key(key, owner, &mut initial);
+        }
+        self.omit_names(&mut initial);
+        let handover = Handover::new(initial.clone(), &self, owner);
+        for declared in self.buckets.iter().filter_map(|bucket| declare_bucket(bucket, owner)) {
+            initial.add(&declared);
+        }
+        Ok(Conversion { initial, handover, advice })
+    }
+
+    /// Gives keys their earlier names, and sorts the aliases of each bucket with its earlier name first. The cluster may
+    /// already have these names, and can rename neither a key nor a bucket.
+    fn keep_names(&mut self, earlier: &DeclaredState) {
+        let bucket_names: BTreeSet<&String> = earlier.bucket.iter().map(|bucket| &bucket.name).collect();
+        let key_names: BTreeMap<&String, &String> =
+            earlier.key.iter().filter_map(|key| Some((key.id.as_ref()?, key.name_in_cluster()))).collect();
+        let sort = |aliases: &mut [String]| aliases.sort_by_key(|alias| (!bucket_names.contains(alias), alias.clone()));
+        for bucket in &mut self.buckets {
+            sort(&mut bucket.global_aliases);
+        }
+        for key in &mut self.keys {
+            if let Some(name) = key_names.get(&key.access_key_id) {
+                key.name.clone_from(name);
+            }
+            for bucket in &mut key.buckets {
+                sort(&mut bucket.global_aliases);
+            }
+        }
+    }
+
+    /// Reports the buckets that the mirror's key cannot copy, removes that key, and returns the advice.
+    fn check_source_key(&mut self, id: &str, owner: &str, description: &mut Description) -> Result<String, Failure> {
         let index = self.keys.iter().position(|key| key.access_key_id == id);
         let index =
             index.ok_or_else(|| format!("Garage has no key with the ID {id:?}; `garage key list` shows the IDs"))?;
-        let obstacles = source_key::obstacles(&self.keys[index], &self.keys, &self.buckets);
-        let mut advice = source_key::advice(id, &obstacles);
+        let commands = source_key::check(&self.keys[index], &self.keys, &self.buckets, description);
+        let mut advice = source_key::advice(id, &commands);
         // The key is about to own every bucket, which is no permission to carry over.
         if id != owner {
             self.keys.remove(index);
             advice.insert_str(0, &format!("The file omits the source key {id}.\n"));
         }
-        let mut description = convert(&self.keys, &self.buckets, owner);
-        for obstacle in obstacles {
-            description.omit(obstacle.warning);
+        Ok(advice)
+    }
+
+    /// Reports the aliases that Trellis cannot have, and the buckets that are left without a name.
+    fn omit_names(&self, description: &mut Description) {
+        let mut local = Vec::new();
+        for key in &self.keys {
+            for bucket in &key.buckets {
+                let aliases = bucket.local_aliases.iter().filter(|alias| !bucket.global_aliases.contains(alias));
+                local.extend(aliases.map(|alias| format!("{alias} of key {}", key.access_key_id)));
+            }
         }
-        Ok((description, advice))
+        if let Some(aliases) = enumerate("local alias", "local aliases", &local) {
+            description.omit(format!("the file omits {aliases}; applications must use a global name of their bucket"));
+        }
+        let global = self.buckets.iter().flat_map(|bucket| &bucket.global_aliases);
+        let invalid: Vec<&String> = global.filter(|alias| alias_name(alias).is_err()).collect();
+        if let Some(aliases) = enumerate("alias", "aliases", &invalid) {
+            description.omit(format!("the file omits {aliases}, because an alias must be a valid bucket name"));
+        }
+        let unnamed = self.buckets.iter().filter(|bucket| own_name(&bucket.global_aliases).is_none());
+        let unnamed: Vec<&String> = unnamed.map(|bucket| &bucket.id).collect();
+        if let Some(buckets) = enumerate("bucket", "buckets", &unnamed) {
+            description.omit(format!(
+                "the file omits {buckets} with all permissions, because a bucket needs a global alias that is a valid \
+                 name; add one with `garage bucket alias`"
+            ));
+        }
+    }
+}
+
+/// Formats the subjects of a message as "bucket a" or "2 buckets (a, b)", if there are any.
+fn enumerate(singular: &str, plural: &str, names: &[impl AsRef<str>]) -> Option<String> {
+    let mut names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
+    names.sort_unstable();
+    match names[..] {
+        [] => None,
+        [name] => Some(format!("{singular} {name}")),
+        _ => Some(format!("{} {plural} ({})", names.len(), names.join(", "))),
     }
 }
 
@@ -236,67 +325,41 @@ impl AdminApi {
     }
 }
 
-fn convert(keys: &[Key], buckets: &[Bucket], owner: &str) -> Description {
-    let mut description = Description::default();
-    for key in keys {
-        add_key(key, owner, &mut description);
-    }
-    for bucket in buckets {
-        let names = valid_names(&bucket.global_aliases);
-        for alias in bucket.global_aliases.iter().filter(|alias| !names.contains(&alias.as_str())) {
-            description.omit(format!("the alias {alias} is omitted, because it is not a valid bucket name"));
-        }
-        let Some(name) = own_name(&bucket.global_aliases) else {
-            description.omit(format!(
-                "bucket {} and its permissions are omitted, because it has no global alias that is a valid bucket name; add \
-                 one with `garage bucket alias`",
-                bucket.id
-            ));
-            continue;
-        };
-        if bucket.website_access {
-            description.omit(format!(
-                "bucket {name} stays private, so its website will serve nothing; to publish all its objects, as Garage \
-                 does, run `trellis bucket allow {name} --everyone --read` on the new cluster"
-            ));
-        }
-        let quota = DeclaredQuota { objects: bucket.quotas.max_objects, bytes: bucket.quotas.max_size };
-        description.add(&DeclaredBucket {
-            name: name.to_owned(),
-            owner: owner.to_owned(),
-            read: None,
-            write: None,
-            public: None,
-            block_public_access: None,
-            quota: (quota != DeclaredQuota::default()).then_some(quota),
-            aliases: names.into_iter().filter(|alias| *alias != name).map(str::to_owned).collect(),
-            versioning: None,
-            object_lock: None,
-            default_retention: None,
-            content_addressed: None,
-            allow_delete: None,
-            consistency: None,
-            redundancy: None,
-            policy: None,
-            cors: None,
-            lifecycle: None,
-            website: None,
-        });
-    }
-    description
+/// A private bucket of `owner`, unless it has no usable name.
+fn declare_bucket(bucket: &Bucket, owner: &str) -> Option<DeclaredBucket> {
+    let name = own_name(&bucket.global_aliases)?;
+    let quota = DeclaredQuota { objects: bucket.quotas.max_objects, bytes: bucket.quotas.max_size };
+    Some(DeclaredBucket {
+        name: name.to_owned(),
+        owner: owner.to_owned(),
+        read: None,
+        write: None,
+        public: None,
+        block_public_access: None,
+        quota: (quota != DeclaredQuota::default()).then_some(quota),
+        aliases: valid_names(&bucket.global_aliases).filter(|alias| *alias != name).map(str::to_owned).collect(),
+        versioning: None,
+        object_lock: None,
+        default_retention: None,
+        content_addressed: None,
+        allow_delete: None,
+        consistency: None,
+        redundancy: None,
+        policy: None,
+        cors: None,
+        lifecycle: None,
+        website: None,
+    })
 }
 
-/// The usable global aliases of a bucket, in order.
-fn valid_names(aliases: &[String]) -> Vec<&str> {
-    let mut names: Vec<&str> = aliases.iter().map(String::as_str).collect();
-    names.retain(|name| alias_name(name).is_ok());
-    names.sort_unstable();
-    names
+/// The usable global aliases of a bucket.
+fn valid_names(aliases: &[String]) -> impl Iterator<Item = &str> {
+    aliases.iter().map(String::as_str).filter(|name| alias_name(name).is_ok())
 }
 
-/// The global alias that becomes the name of a bucket.
+/// The global alias that becomes the name of a bucket, in the order of [`Inventory::keep_names`].
 fn own_name(aliases: &[String]) -> Option<&str> {
-    valid_names(aliases).into_iter().find(|name| bucket_name(name).is_ok())
+    valid_names(aliases).find(|name| bucket_name(name).is_ok())
 }
 
 fn add_key(key: &Key, owner: &str, description: &mut Description) {
@@ -315,13 +378,6 @@ fn add_key(key: &Key, owner: &str, description: &mut Description) {
     let mut declared = imported_key(name, id, key.secret_access_key.as_deref().unwrap_or_default(), description);
     declared.create_buckets = Some(key.permissions.create_bucket);
     declared.expires = Some(DeclaredExpiry::imported(key.expiration.as_deref()));
-    for bucket in &key.buckets {
-        for alias in bucket.local_aliases.iter().filter(|alias| !bucket.global_aliases.contains(alias)) {
-            description.omit(format!(
-                "the local alias {alias} of key {id} is omitted; its application must use a global name of the bucket"
-            ));
-        }
-    }
     let mut policies = Vec::new();
     if let Some(document) = policy(key) {
         match IdentityPolicy::parse(&document) {
@@ -331,7 +387,8 @@ fn add_key(key: &Key, owner: &str, description: &mut Description) {
                 policies.push(name);
             }
             Err(problem) => description.omit(format!(
-                "the permissions of key {id} are omitted ({problem}); grant them with `trellis bucket allow`"
+                "the permissions of key {id} are omitted ({problem}); grant them with `trellis bucket allow` after you \
+                 have applied the final file"
             )),
         }
     }
@@ -365,39 +422,4 @@ fn policy(key: &Key) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn international_domain_name_stays_an_alias() {
-        let bucket = json!({ "id": "1", "globalAliases": ["zoo", "xn--mller-kva.example"], "quotas": {} });
-        let description = convert(&[], &[serde_json::from_value(bucket).unwrap()], "admin");
-        let parsed = description.parsed();
-        assert_eq!(parsed["bucket"][0]["name"], "zoo");
-        assert_eq!(parsed["bucket"][0]["aliases"][0], "xn--mller-kva.example");
-    }
-
-    #[test]
-    fn website_is_named_but_not_published() {
-        let buckets = json!([
-            { "id": "1", "globalAliases": ["blog"], "quotas": {}, "websiteAccess": true },
-            { "id": "2", "globalAliases": ["photos"], "quotas": {}, "websiteAccess": false },
-        ]);
-        let buckets: Vec<Bucket> = serde_json::from_value(buckets).unwrap();
-        let description = convert(&[], &buckets, "admin");
-        assert!(description.parsed()["bucket"][0].get("public").is_none());
-        assert_eq!(description.omissions().len(), 1);
-        assert!(description.omissions()[0].contains("trellis bucket allow blog --everyone --read"));
-    }
-
-    #[test]
-    fn key_with_the_name_of_the_owner_does_not_become_the_owner() {
-        let key = json!({
-            "accessKeyId": "GK1", "name": "admin", "secretAccessKey": "hidden secret",
-            "permissions": { "createBucket": false }, "buckets": [],
-        });
-        let description = convert(&[serde_json::from_value(key).unwrap()], &[], "admin");
-        assert_eq!(description.parsed()["key"][0]["name"], "GK1");
-        assert_eq!(description.omissions().len(), 1);
-    }
-}
+mod tests;
