@@ -58,7 +58,7 @@ BUCKET_POLICIES = {
 PAGE = "docs/reference/migration.md"
 # The differences that may occur, each with the words that describe it in the report, or in the page that it links to.
 MINIO_DIFFERENCES = {
-    r"(home|outsider) public: (get|head|read missing key).* 403 -> .*": "what the policy of public allows to everyone",
+    r"(home|outsider) public: (get|head|read missing key).* 403 -> .*": "to everyone. This concerns bucket public.",
     r"anonymous \w+: get version .* -> 403": "An anonymous request for a version",
     r"limited private: (put with tags|copy) 200 -> 403": "a `Deny` of an action on tags",
     r"(reader|home) \w+: read \w+ ACL .*": "Reading or setting an ACL",

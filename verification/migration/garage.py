@@ -1,6 +1,7 @@
-"""Moves everything from Garage into Trellis, and back out."""
+"""Moves everything from Garage into Trellis, with the steps of docs/deploy/migrate.md, and back out."""
 
 import datetime
+import functools
 import json
 import re
 import secrets
@@ -17,6 +18,7 @@ from .processes import Workspace, until
 from .trellis import INCOMPLETE, Cluster, assert_nothing_to_copy, kill_mirror, loss_names, mirror
 
 TOKEN = "admin-token"
+MIRROR = "old new --sse-c-key-file customer.key"
 
 
 class Garage:
@@ -72,12 +74,14 @@ class Garage:
         self.admin(f"UpdateBucket?id={self.buckets['shared']}", {"quotas": {"maxSize": 10**7, "maxObjects": 100}})
         self.admin("AddBucketAlias", {"bucketId": self.buckets["shared"], "globalAlias": "shared-alias"})
 
-    def add_hidden_bucket(self) -> None:
-        """Creates a bucket that only its member can see."""
+    def add_hidden_bucket(self) -> Account:
+        """Creates a website that only its member can see through S3, and returns that member."""
         member = self.create_key("member")
         self.buckets["thesis"] = self.admin("CreateBucket", {"globalAlias": "thesis"})["id"]
         self.allow(member, "thesis", "read write owner")
         member.s3.put_object(Bucket="thesis", Key="draft", Body=b"the only copy")
+        member.s3.put_bucket_website(Bucket="thesis", WebsiteConfiguration={"IndexDocument": {"Suffix": "draft"}})
+        return member
 
     def add_keys(self) -> dict[str, Account]:
         """Creates keys with the same name, by their permissions in the bucket `shared`."""
@@ -114,34 +118,46 @@ def version_1_proxy(workspace: Workspace, admin_url: str) -> str:
     return f"http://127.0.0.1:{server.server_port}"
 
 
-def import_keys(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
-    def convert(url: str, token: str, status: int) -> tuple[list[str], str]:
-        """Returns the commands for Garage, and the warnings."""
-        (workspace.path / "token").write_text(token)
-        command = f"trellis import garage {url} garage.toml --token-file token --owner new"
-        output, warnings = workspace.run_with_errors(*command.split(), "--source-key", old.account.key, status=status)
-        return re.findall(r"^  garage (.*)", output, re.MULTILINE), warnings
+def convert(
+    workspace: Workspace, old: Garage, status: int = INCOMPLETE, url: str = "", file: str = "garage.toml"
+) -> tuple[str, str]:
+    """Runs the import, and returns its output and its warnings."""
+    command = f"trellis import garage {url or old.admin_url} {file} --token-file token --owner migration"
+    return workspace.run_with_errors(*command.split(), "--source-key", old.account.key, status=status)
 
-    file = workspace.path / "garage.toml"
-    assert "token" in convert(old.admin_url, "wrong", status=1)[1] and not file.exists()
-    (grant,), warnings = convert(old.admin_url, TOKEN, INCOMPLETE)
+
+def import_keys(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
+    file, final, token = (workspace.path / name for name in ("garage.toml", "garage.final.toml", "token"))
+    token.write_text("wrong")
+    assert "token" in convert(workspace, old, status=1)[1]
+    token.write_text(TOKEN)
+    assert "standard output" in convert(workspace, old, status=1, file="-")[1]
+    final.write_text("# written by hand")
+    assert final.name in convert(workspace, old, status=1)[1]
+    assert final.read_text() == "# written by hand" and not file.exists()
+    final.unlink()
+
+    output, warnings = convert(workspace, old)
+    (grant,) = re.findall(r"^  garage (.*)", output, re.MULTILINE)
     assert "permission in bucket thesis" in warnings, warnings
-    cluster.apply_twice(file.name)
+    cluster.apply_twice(f"{file.name} --for-restore")
     # The mirror notices the bucket even if the warning is ignored.
     assert "buckets" in loss_names(mirror(workspace, "old new --dry-run", status=INCOMPLETE))
     old.node.run(*grant.split())
 
-    commands, warnings = convert(old.admin_url, TOKEN, INCOMPLETE)
-    assert not commands and old.account.key not in file.read_text(), commands
+    output, warnings = convert(workspace, old)
+    texts = [file.read_text(), final.read_text()]
+    assert "\n  garage " not in output and not any(old.account.key in text for text in texts), output
     assert len(warnings.splitlines()) == 2 and "local alias mine" in warnings, warnings
-    assert "trellis bucket allow objects --everyone --read" in warnings, warnings
-    text = file.read_text()
-    convert(version_1_proxy(workspace, old.admin_url), TOKEN, INCOMPLETE)
-    assert file.read_text() == text, "the two versions of the admin API give different files"
-    cluster.run(f"apply {file.name} --diff")
-    assert not cluster.json("bucket show objects")["is_public"]
+    assert "leaves bucket objects with the key migration" in warnings, warnings
+    assert "publishes 2 websites (objects, thesis)" in output, output
+    assert final.stat().st_mode & 0o777 == 0o600
+    convert(workspace, old, url=version_1_proxy(workspace, old.admin_url))
+    assert [file.read_text(), final.read_text()] == texts, "the two versions of the admin API give different files"
+    cluster.run(f"apply {file.name} --for-restore --diff")
+    assert not any(bucket["is_public"] for bucket in cluster.json("bucket list"))
     bucket = cluster.json("bucket show shared")
-    assert (bucket["aliases"], bucket["quota"]) == (["shared-alias"], {"objects": 100, "bytes": 10**7}), bucket
+    assert bucket["aliases"] == ["shared-alias"] and not any(bucket["quota"].values()), bucket
 
 
 def move_objects_in(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
@@ -154,6 +170,8 @@ def move_objects_in(workspace: Workspace, old: Garage, cluster: Cluster) -> None
     )
     report = mirror(workspace, "old new", status=INCOMPLETE)
     assert loss_names(report) == {"customer-keys"}, report["losses"]
+    (note,) = (note for note in report["notes"] if "website" in note)
+    assert "2 buckets: objects, thesis" in note, note
     snapshot.assert_no_unreported_difference(
         snapshot.take(old.account, buckets), snapshot.take(cluster.account, buckets), report
     )
@@ -161,11 +179,11 @@ def move_objects_in(workspace: Workspace, old: Garage, cluster: Cluster) -> None
     contents.change_item(old.account, "objects")
     old.account.s3.put_object(Bucket="objects", Key="plain", Body=b"other")
     (workspace.path / "customer.key").write_text(contents.CUSTOMER_KEY["SSECustomerKey"])
-    report = mirror(workspace, "old new --sse-c-key-file customer.key")
+    report = mirror(workspace, MIRROR)
     assert (report["counts"]["versions"], report["counts"]["items"]) == (2, 1), report["counts"]
     snapshot.assert_identical(snapshot.take(old.account, buckets), snapshot.take(cluster.account, buckets))
-    assert_nothing_to_copy(workspace, "old new --sse-c-key-file customer.key", report)
-    report = mirror(workspace, "old new --sse-c-key-file customer.key --verify --dry-run --delete")
+    assert_nothing_to_copy(workspace, MIRROR, report)
+    report = mirror(workspace, f"{MIRROR} --verify --dry-run --delete")
     assert "shared-alias" in report["buckets"] and report["counts"]["buckets"] == len(buckets), report
 
     # What a client has written to the new store survives a run, even if the old store has changed since.
@@ -173,11 +191,57 @@ def move_objects_in(workspace: Workspace, old: Garage, cluster: Cluster) -> None
     s3.put_object(Bucket="objects", Key="plain", Body=b"live")
     old.account.s3.put_object(Bucket="objects", Key="plain", Body=b"later")
     live = snapshot.take(cluster.account, buckets)
-    (loss,) = mirror(workspace, "old new --sse-c-key-file customer.key", status=INCOMPLETE)["losses"]
+    (loss,) = mirror(workspace, MIRROR, status=INCOMPLETE)["losses"]
     assert (loss["name"], loss["count"]) == ("conflicts", 2), loss
     snapshot.assert_identical(live, snapshot.take(cluster.account, buckets))
-    mirror(workspace, "old new --sse-c-key-file customer.key --overwrite")
+    mirror(workspace, f"{MIRROR} --overwrite")
     snapshot.assert_identical(snapshot.take(old.account, buckets), snapshot.take(cluster.account, buckets))
+
+
+def copy_last_changes(workspace: Workspace, old: Garage, member: Account, cluster: Cluster) -> None:
+    """Garage has a new alias, which sorts before the name of its bucket, and a key has a new name."""
+    old.admin("AddBucketAlias", {"bucketId": old.buckets["thesis"], "globalAlias": "anna.example.org"})
+    old.admin(f"UpdateKey?id={member.key}", {"name": "anna"})
+    member.s3.put_object(Bucket="thesis", Key="draft", Body=b"the last draft")
+    (failure,) = mirror(workspace, MIRROR, status=1)["failures"]
+    assert "repeat `trellis import garage`" in failure["detail"], failure
+    convert(workspace, old)
+    cluster.run("apply garage.toml --for-restore")
+    mirror(workspace, f"{MIRROR} --delete --verify")
+
+
+def hand_over(workspace: Workspace, old: Garage, member: Account, reader: Account, cluster: Cluster) -> None:
+    def visit(host: str, path: str = "") -> bytes:
+        return http("GET", f"{cluster.website_url}/{path}", {"Host": host})
+
+    s3 = cluster.account.with_key(member.key, member.secret).s3
+    assert status_of(lambda: visit("anna.example.org")) == 403
+    assert status_of(lambda: s3.get_bucket_acl(Bucket="thesis")) == 403
+    # This site is closed after the last mirror.
+    old.account.s3.delete_bucket_website(Bucket="objects")
+    # The website that remains is no omission.
+    alias = {"bucketId": old.buckets["shared"], "accessKeyId": reader.key, "localAlias": "mine"}
+    old.admin("RemoveBucketAlias", alias)
+    convert(workspace, old, status=0)
+    cluster.apply_twice("garage.final.toml")
+
+    assert visit("anna.example.org") == b"the last draft"
+    assert status_of(lambda: visit("objects", "plain")) == 403
+    for path in ("objects/plain", f"shared/{permissions.KEYS[0]}"):
+        assert status_of(functools.partial(http, "GET", f"{cluster.account.url}/{path}")) == 403
+    assert s3.get_bucket_acl(Bucket="thesis")["Owner"]["ID"] == member.key
+    s3.put_object(Bucket="thesis", Key="draft", Body=b"published")
+    assert status_of(lambda: s3.list_objects_v2(Bucket="shared")) == 403
+    assert cluster.account.with_key(reader.key, reader.secret).s3.list_objects_v2(Bucket="shared")["Contents"]
+    assert cluster.json("bucket show shared")["quota"] == {"objects": 100, "bytes": 10**7}
+    assert status_of(lambda: cluster.account.s3.put_object(Bucket="thesis", Key="late", Body=b"")) == 403
+
+    # No key of Garage evidently owns this bucket.
+    cluster.run("key delete migration", status=1)
+    cluster.run(f"bucket allow objects --key {cluster.name} --owner")
+    cluster.run("key delete migration")
+    assert status_of(cluster.account.s3.list_buckets) == 403
+    assert visit("anna.example.org") == b"published"
 
 
 def check_keys(old: Garage, accounts: dict[str, Account], cluster: Cluster) -> None:
@@ -209,7 +273,7 @@ def move_out(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
         s3.put_object(Bucket="objects", Key=key, Body=b"not for Garage")
     contents.add_history(s3, "objects")
     old.create_bucket("out")
-    arguments = "new/objects old/out"
+    arguments = "operator/objects old/out"
     report = mirror(workspace, arguments, status=INCOMPLETE)
     assert loss_names(report) == {"modification-times", "versions", "tags", "keys", "bucket-settings"}, report["losses"]
     assert not old.admin(f"UpdateBucket?id={old.buckets['out']}", {})["websiteAccess"], "the private site is published"
@@ -222,12 +286,17 @@ def move_out(workspace: Workspace, old: Garage, cluster: Cluster) -> None:
 
 def run(workspace: Workspace) -> None:
     old, cluster = Garage(workspace), Cluster(workspace, "new")
-    old.account.add_profile(workspace, "old")
-    cluster.account.add_profile(workspace, "new")
+    operator = cluster.account
+    cluster.use_migration_key()
+    for name, account in {"old": old.account, "new": cluster.account, "operator": operator}.items():
+        account.add_profile(workspace, name)
     old.fill()
-    old.add_hidden_bucket()
+    member = old.add_hidden_bucket()
     accounts = old.add_keys()
     import_keys(workspace, old, cluster)
     move_objects_in(workspace, old, cluster)
+    copy_last_changes(workspace, old, member, cluster)
     check_keys(old, accounts, cluster)
+    hand_over(workspace, old, member, accounts["read"], cluster)
+    cluster.account = operator
     move_out(workspace, old, cluster)

@@ -1,4 +1,4 @@
-"""Moves everything from MinIO into Trellis, and back out."""
+"""Moves everything from MinIO into Trellis, with the steps of docs/deploy/migrate.md, and back out."""
 
 import base64
 import datetime
@@ -102,7 +102,6 @@ class Minio:
             self.admin("user svcacct add", *arguments, "--access-key", key, "--secret-key", CREDENTIALS[key][0])
         self.admin("user add", "with/slash", "slash-secret")
         self.admin("user svcacct disable", "switched-off")
-        self.admin("user disable", "disabled")
         self.admin("group disable", "former")
 
 
@@ -136,8 +135,8 @@ def move_objects_in(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
     assert http("GET", f"{cluster.account.url}/objects/plain") == b"plain"
 
 
-def move_hidden_keys(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
-    """Copies the keys that MinIO omits from listings in and out, and neither deletes nor duplicates them."""
+def move_hidden_keys_in(workspace: Workspace, old: Minio) -> None:
+    """Copies the keys that MinIO omits from listings, and does not delete them."""
     keys = ["p/x", "p/x/d/z", "p/x/y", "p/x/y/z"]
     old.account.s3.create_bucket(Bucket="hidden")
     for key in reversed(keys):
@@ -147,6 +146,9 @@ def move_hidden_keys(workspace: Workspace, old: Minio, cluster: Cluster) -> None
     counts = mirror(workspace, "old/hidden new --delete --accept-loss unlisted-keys")["counts"]
     assert counts["unchanged"] == len(keys) and not counts["deleted"], counts
 
+
+def move_hidden_keys_out(workspace: Workspace, cluster: Cluster) -> None:
+    """A second run does not duplicate the keys that MinIO omits from listings."""
     make_ordinary(cluster, "hidden")
     cluster.account.s3.put_bucket_versioning(Bucket="hidden", VersioningConfiguration={"Status": "Enabled"})
     report = mirror(workspace, "new/hidden old/hidden-out", status=INCOMPLETE)
@@ -154,8 +156,7 @@ def move_hidden_keys(workspace: Workspace, old: Minio, cluster: Cluster) -> None
     assert_nothing_to_copy(workspace, "new/hidden old/hidden-out", report)
 
 
-def move_users_in(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
-    old.add_users()
+def import_users(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
     old.admin("cluster iam export")
     command = ["trellis", "import", "minio", "old-iam-info.zip", "minio.toml", "--root-user", "root"]
     output, warnings = workspace.run_with_errors(*command, status=INCOMPLETE)
@@ -163,6 +164,21 @@ def move_users_in(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
     text = (workspace.path / "minio.toml").read_text()
     assert not any(secret in output + warnings + text for secret, _ in CREDENTIALS.values())
     cluster.apply_twice("minio.toml")
+
+
+def switch_over(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
+    old.admin("user disable", "disabled")
+    old.account.s3.put_object(Bucket="objects", Key="plain", Body=b"last")
+    import_users(workspace, old, cluster)
+    mirror(workspace, "old new --delete --verify --extra-keys hidden-keys")
+    cluster.run("key deny migration --operator")
+    (key,) = (key for key in cluster.json("key list") if key["id"] == cluster.account.key)
+    assert not key["operator"], key
+    assert {bucket["owner"] for bucket in cluster.json("bucket list")} == {key["id"]}
+    assert http("GET", f"{cluster.account.url}/objects/plain") == b"last"
+
+
+def check_users(old: Minio, cluster: Cluster) -> None:
     for key, (secret, has_access) in CREDENTIALS.items():
         allowed = permissions.assert_same_permissions(old.account, without_k2v(cluster), key, secret, "shared")
         assert bool(allowed) == has_access, f"{key}: {allowed}"
@@ -212,11 +228,16 @@ def move_out(workspace: Workspace, old: Minio, cluster: Cluster) -> None:
 
 def run(workspace: Workspace) -> None:
     old, cluster = Minio(workspace), Cluster(workspace, "new")
+    cluster.use_migration_key()
     old.account.add_profile(workspace, "old")
     cluster.account.add_profile(workspace, "new")
     old.fill()
+    old.add_users()
+    import_users(workspace, old, cluster)
     move_objects_in(workspace, old, cluster)
-    move_hidden_keys(workspace, old, cluster)
-    move_users_in(workspace, old, cluster)
+    move_hidden_keys_in(workspace, old)
+    switch_over(workspace, old, cluster)
+    check_users(old, cluster)
+    move_hidden_keys_out(workspace, cluster)
     move_out(workspace, old, cluster)
     contents.assert_locks_are_enforced(cluster.account.s3, "locked")

@@ -18,14 +18,16 @@ class Cluster:
     def __init__(self, workspace: Workspace, name: str) -> None:
         """Creates a cluster of one node, whose operator key has the ID `name`."""
         self.workspace, self.name, self.directory = workspace, name, workspace.path / name
-        s3, k2v, links, admin, metrics = (f"127.0.0.1:{port}" for port in reserve_ports(5))
+        s3, k2v, links, admin, metrics, website = (f"127.0.0.1:{port}" for port in reserve_ports(6))
         self.account = Account(f"http://{s3}", name, f"secret-of-{name}", k2v_url=f"http://{k2v}")
         self.admin_url, self.metrics_url = f"http://{admin}", f"http://{metrics}/metrics"
+        self.website_url = f"http://{website}"
         self.variables = {"TRELLIS_CONFIG": str(self.directory / "trellis.toml")}
         self.server_variables = self.variables | {
             "TRELLIS_ACCESS_KEY_ID": name,
             "TRELLIS_SECRET_ACCESS_KEY": self.account.secret,
             "TRELLIS_K2V_LISTEN": k2v,
+            "TRELLIS_WEBSITE_LISTEN": website,
             "TRELLIS_LOG_FILTER": "warn",
         }
         self.directory.mkdir()
@@ -48,6 +50,11 @@ class Cluster:
 
     def json(self, command: str) -> Any:
         return json.loads(self.run(f"{command} --json"))
+
+    def use_migration_key(self) -> None:
+        """Creates the key that the manual uses for a migration, and makes it the account."""
+        key = self.json("key create migration --operator")
+        self.account = self.account.with_key(key["id"], key["secret"])
 
     def end_compatibility_mode(self, bucket: str) -> None:
         """Gives a migrated bucket the behaviour of S3, as the manual describes."""
