@@ -4,6 +4,7 @@
 //! entries are written separately, so an attachment can outlive its policy; every request of that key is then denied.
 
 mod attachments;
+pub(crate) mod labels;
 pub(crate) mod resolver;
 mod roles;
 
@@ -15,17 +16,21 @@ use trellis_cluster::identity_text;
 use trellis_env::boxed;
 use trellis_s3api::access::identity::IdentityPolicy;
 use trellis_s3api::error::StoreError;
+use trellis_spec::register::OpId;
 use trellis_spec::row::Blob;
 
 use crate::api::entries;
 use crate::{ClusterStore, KeyError};
 pub use attachments::Attachments;
+pub use labels::{Holder, Labels, Tags, check_description};
 pub use roles::Role;
 
 /// The kind of the entries of policies, each of which holds its document.
 const POLICIES: &str = "policy";
 /// The kind of the entries of groups, each of which holds a [`Group`] as JSON.
 const GROUPS: &str = "group";
+/// The kind of the entries of OpenID Connect providers, which `trellis-identity` writes.
+pub const PROVIDERS: &str = "provider";
 /// The kind and the name of the entry that only raises the data format.
 const FORMAT_MARKER: (&str, &str) = ("identity", "format");
 
@@ -45,12 +50,26 @@ pub struct Group {
     pub policies: BTreeSet<String>,
 }
 
+/// The state that a write requires of a policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Precondition {
+    /// The write only creates the policy.
+    Absent,
+    /// The write only replaces the policy.
+    Present,
+    /// The write does either.
+    Any,
+}
+
 /// Why a policy, a group, a role or an attachment could not be read or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The request names something that does not exist.
     #[error("{0}")]
     NotFound(String),
+    /// The request would create something that exists. Nothing was changed.
+    #[error("{0}")]
+    Exists(String),
     /// The request is malformed, or exceeds a limit.
     #[error("{0}")]
     Invalid(String),
@@ -94,13 +113,34 @@ impl ClusterStore {
 
     /// Creates or replaces a policy, and returns its warnings. Other nodes apply it within
     /// `limits.metadata_cache_ttl_ms`.
-    #[boxed]
     pub async fn put_policy(&self, name: &str, text: &str) -> Result<Vec<String>, IdentityError> {
+        self.put_policy_if(Precondition::Any, name, text).await
+    }
+
+    /// Like [`Self::put_policy`], with a precondition that is checked atomically.
+    #[boxed]
+    pub async fn put_policy_if(
+        &self,
+        precondition: Precondition,
+        name: &str,
+        text: &str,
+    ) -> Result<Vec<String>, IdentityError> {
         check_name("policy", name)?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let policy = IdentityPolicy::parse(text).map_err(|error| IdentityError::Invalid(error.0))?;
-        self.replace_entry(POLICIES, name, Some(Blob::from(text.as_bytes()))).await?;
-        Ok(policy.warnings().to_vec())
+        for _ in 0..ATTEMPTS_MAX {
+            let expected_op = entries::get(&self.coordinator, POLICIES, name).await?.map(|entry| entry.written_by);
+            match (expected_op, precondition) {
+                (Some(_), Precondition::Absent) => return Err(IdentityError::exists("policy", name)),
+                (None, Precondition::Present) => return Err(IdentityError::not_found("policy", name)),
+                (None, _) => self.remove_stale_labels(&Holder::Policy(name.to_owned())).await?,
+                (Some(_), _) => {}
+            }
+            if self.swap_entry(POLICIES, name, expected_op, Some(Blob::from(text.as_bytes()))).await? {
+                return Ok(policy.warnings().to_vec());
+            }
+        }
+        Err(concurrent_change("policy", name))
     }
 
     /// Deletes a policy that is not attached to any key, role or group.
@@ -120,7 +160,9 @@ impl ClusterStore {
                 users.len()
             )));
         }
-        self.replace_entry(POLICIES, name, None).await
+        self.delete_entry(POLICIES, name).await?;
+        self.remove_labels_after(&Holder::Policy(name.to_owned())).await;
+        Ok(())
     }
 
     /// All groups, ordered by name. One that this version cannot read is listed without policies.
@@ -155,10 +197,7 @@ impl ClusterStore {
             self.require_added(POLICIES, &current.unwrap_or_default().policies, &group.policies).await?;
             let json = serde_json::to_vec(&group).expect("all of its keys are strings");
             let expected_op = stored.map(|entry| entry.written_by);
-            let text = Some(Blob::from(&json[..]));
-            let result = entries::swap(&self.coordinator, GROUPS, name, expected_op, text).await;
-            self.access_keys.evict_policies();
-            if result? {
+            if self.swap_entry(GROUPS, name, expected_op, Some(Blob::from(&json[..]))).await? {
                 return Ok(group);
             }
         }
@@ -178,20 +217,31 @@ impl ClusterStore {
                 members.len()
             )));
         }
-        self.replace_entry(GROUPS, name, None).await
+        self.delete_entry(GROUPS, name).await
     }
 
-    async fn replace_entry(&self, kind: &str, name: &str, text: Option<Blob>) -> Result<(), IdentityError> {
+    async fn delete_entry(&self, kind: &str, name: &str) -> Result<(), IdentityError> {
         for _ in 0..ATTEMPTS_MAX {
             let expected_op = entries::get(&self.coordinator, kind, name).await?.map(|entry| entry.written_by);
-            let result = entries::swap(&self.coordinator, kind, name, expected_op, text.clone()).await;
-            // The caches are cleared even after a failure, because the change may have taken effect.
-            self.access_keys.evict_policies();
-            if result? {
+            if self.swap_entry(kind, name, expected_op, None).await? {
                 return Ok(());
             }
         }
         Err(concurrent_change(kind, name))
+    }
+
+    /// Like [`entries::swap`], for a policy or a group.
+    async fn swap_entry(
+        &self,
+        kind: &str,
+        name: &str,
+        expected_op: Option<OpId>,
+        text: Option<Blob>,
+    ) -> Result<bool, StoreError> {
+        let result = entries::swap(&self.coordinator, kind, name, expected_op, text).await;
+        // The caches are cleared even after a failure, because the change may have taken effect.
+        self.access_keys.evict_policies();
+        result
     }
 
     /// Checks that the policies or groups in `after` are few enough, and that those which are not in `before` exist.
@@ -226,6 +276,11 @@ impl IdentityError {
         IdentityError::NotFound(format!(
             "there is no {kind} {name}; run `trellis {kind} list` to see the existing ones"
         ))
+    }
+
+    /// The error for a policy or group whose name is in use.
+    pub fn exists(kind: &str, name: &str) -> IdentityError {
+        IdentityError::Exists(format!("a {kind} named {name} already exists; choose another name"))
     }
 }
 
