@@ -1,4 +1,16 @@
-//! The ARNs of roles, policies, providers and keys. As in bucket policies, the account of an ARN is ignored.
+//! The ARNs of users, groups, roles, policies and providers. As in bucket policies, the account of an ARN is ignored.
+
+use crate::IdentityError;
+
+/// The ARN of the user with this name or ID.
+pub(crate) fn of_user(name: &str) -> String {
+    format!("arn:aws:iam:::user/{name}")
+}
+
+/// The ARN of a group.
+pub(crate) fn of_group(name: &str) -> String {
+    format!("arn:aws:iam:::group/{name}")
+}
 
 /// The ARN of a role.
 pub fn of_role(name: &str) -> String {
@@ -10,9 +22,17 @@ pub(crate) fn of_policy(name: &str) -> String {
     format!("arn:aws:iam:::policy/{name}")
 }
 
-/// The name in the ARN of a policy.
-pub(crate) fn policy_name(arn: &str) -> Option<&str> {
-    split(arn)?.1.strip_prefix("policy/")
+/// The name in the ARN of a policy. The account `aws` is rejected, because a local policy with the name of one of AWS's can
+/// allow much more.
+pub(crate) fn policy_name(arn: &str) -> Result<&str, IdentityError> {
+    match split(arn).and_then(|(account, resource)| Some((account, resource.strip_prefix("policy/")?))) {
+        Some(("aws", _)) => Err(IdentityError::NotFound(
+            "the managed policies of AWS do not exist here; create a policy, and use arn:aws:iam:::policy/NAME"
+                .to_owned(),
+        )),
+        Some((_, name)) => Ok(name),
+        None => Err(IdentityError::Invalid("PolicyArn must have the form arn:aws:iam:::policy/NAME.".to_owned())),
+    }
 }
 
 /// The ARN of the provider with this issuer.

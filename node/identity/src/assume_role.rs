@@ -33,10 +33,12 @@ impl Identity {
             return Ok(None);
         }
         let unusable = || IdentityError::denied("the access key is disabled, suspended or expired, or is a role");
-        let signer = self.store().signer(key).await?.ok_or_else(unusable)?;
-        let caller = (key, signer.identity.as_deref());
+        let signer = self.store().principal(key).await?;
+        let signer = signer.filter(|signer| signer.identity.as_deref().is_none_or(|identity| !identity.is_role));
+        let signer = signer.ok_or_else(unusable)?;
+        let caller = (&signer.credential.principal(key), signer.identity.as_deref());
         let (role, statement) = self.authorize_key(reference, caller, context, &context.values).await?;
-        if self.store().session_parent(&AccessKey(role.id)).await?.is_none() {
+        if self.store().principal(&AccessKey(role.id)).await?.is_none() {
             return Err(IdentityError::denied("the role is disabled or has expired"));
         }
         Ok(Some(format!("{statement} of the trust policy allows the request")))

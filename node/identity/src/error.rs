@@ -78,7 +78,9 @@ impl IdentityError {
 impl From<KeyError> for IdentityError {
     fn from(error: KeyError) -> Self {
         match error {
-            KeyError::NoSuchKey(_) => IdentityError::NotFound(error.to_string()),
+            KeyError::NoSuchKey(_) | KeyError::NotAUser(_) => IdentityError::NotFound(error.to_string()),
+            KeyError::NameInUse(_) => IdentityError::Exists(error.to_string()),
+            KeyError::BelongsToUser { .. } | KeyError::TooManyKeys(_) => IdentityError::Invalid(error.to_string()),
             KeyError::OwnsBuckets(_) | KeyError::HasParent { .. } | KeyError::RenewedMeanwhile(_) => {
                 IdentityError::Conflict(error.to_string())
             }
@@ -95,6 +97,7 @@ impl From<trellis_store::access::identity::IdentityError> for IdentityError {
         match error {
             Cause::NotFound(message) => IdentityError::NotFound(message),
             Cause::Invalid(message) => IdentityError::Invalid(message),
+            Cause::Exists(message) => IdentityError::Exists(message),
             Cause::Conflict(message) => IdentityError::Conflict(message),
             Cause::Key(error) => error.into(),
             Cause::Store(error) => error.into(),

@@ -60,6 +60,9 @@ struct Shared {
     roles: Snapshot<Role>,
     states: Mutex<BTreeMap<Revision, Arc<ProviderState>>>,
     rejections: web_identity::RejectionLog,
+    /// Serialises the IAM actions that attach policies or add members. OpenTofu sends ten at a time for one user, which
+    /// would otherwise exhaust each other's attempts.
+    iam_edits: tokio::sync::Mutex<()>,
 }
 
 impl Identity {
@@ -79,6 +82,7 @@ impl Identity {
             roles: Snapshot::new(&env),
             states: Mutex::default(),
             rejections: web_identity::RejectionLog::default(),
+            iam_edits: tokio::sync::Mutex::new(()),
         }))
     }
 

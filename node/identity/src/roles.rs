@@ -402,7 +402,10 @@ fn resolve_trusted_keys(policy: &str, keys: &[KeySummary]) -> Result<BTreeMap<St
         let by_name = || keys.iter().filter(|key| key.has_global_name(&reference)).collect();
         let found: Vec<&KeySummary> = by_id.map_or_else(by_name, |key| vec![key]);
         match found[..] {
-            [key] => Ok((reference, key.id.clone())),
+            [key] => match key.require_principal() {
+                Ok(()) => Ok((reference, key.id.clone())),
+                Err(error) => Err(format!("Principal: {error}")),
+            },
             [] => Err(format!(
                 "Principal: there is no access key {reference}; run `trellis key list` to see the existing keys"
             )),

@@ -21,11 +21,10 @@ const ACCOUNT: &str = "000000000000";
 
 impl QueryHandler for Identity {
     fn operation(&self, service: QueryService, action: &str) -> Option<&'static str> {
-        let actions: &[&[&'static str]] = match service {
-            QueryService::Sts => &[&ACTIONS],
-            QueryService::Iam => iam::ACTIONS,
-        };
-        actions.iter().copied().flatten().copied().find(|name| *name == action)
+        match service {
+            QueryService::Sts => ACTIONS.into_iter().find(|name| *name == action),
+            QueryService::Iam => iam::actions::find(action).map(|action| action.name),
+        }
     }
 
     fn call<'a>(&'a self, request: &'a QueryRequest) -> QueryFuture<'a> {
@@ -35,7 +34,7 @@ impl QueryHandler for Identity {
                 (QueryService::Sts, "AssumeRole") => assume_role(self, request).await,
                 (QueryService::Sts, "AssumeRoleWithWebIdentity") => self.assume_role_with_web_identity(request).await,
                 (QueryService::Sts, "GetSessionToken") => get_session_token(self.store(), request).await,
-                (QueryService::Sts, _) => Ok(caller_identity(signer(request)?)),
+                (QueryService::Sts, _) => caller_identity(self.store(), signer(request)?).await,
             }
         })
     }
@@ -59,7 +58,7 @@ async fn assume_role(identity: &Identity, request: &QueryRequest) -> Result<Xml,
         error
     })?;
     let duration_s = options.duration_within(role.max_duration_s)?;
-    let source = store.calling_key(&signer.key, &signer.secret);
+    let source = store.calling_key(&signer.signing_key, &signer.secret);
     let mut session = Session::new(AccessKey(role.id), name, source);
     session.policy = options.policy;
     issue(store, session, duration_s, &role.name).await
@@ -95,11 +94,11 @@ async fn issue_for_own_key(
         QueryError::access_denied(format!("The access key is not authorized to perform {action}."))
     })?;
     let duration_s = options.duration_within(DURATION_MAX_S)?;
-    let mut session = Session::new(signer.key.clone(), name, Source::Parent);
+    let mut session = Session::new(signer.signing_key.clone(), name, Source::Parent);
     session.policy = options.policy;
     let credentials = store.issue_key_session(session, duration_s, &signer.secret).await;
     let credentials = credentials.map_err(issue_error)?;
-    debug!(parent = %signer.key, key = %credentials.key, "session issued");
+    debug!(parent = %signer.signing_key, user = %signer.key, key = %credentials.key, "session issued");
     Ok(credentials_xml(&credentials))
 }
 
@@ -119,17 +118,22 @@ pub(crate) async fn issue(
 }
 
 /// The result of GetCallerIdentity, which requires no permission.
-fn caller_identity(signer: &QuerySigner) -> Xml {
+async fn caller_identity(store: &ClusterStore, signer: &QuerySigner) -> Result<Xml, QueryError> {
     let key = &signer.key;
     let (user_id, arn) = match signer.session.as_deref().filter(|session| !session.name.is_empty()) {
-        None => (key.to_string(), format!("arn:aws:iam:::user/{key}")),
+        None if signer.signing_key == *key => (key.to_string(), arn::of_user(key.as_str())),
+        None => {
+            let name = store.access_keys.key_uncached(key).await?.map(|user| user.name);
+            let name = name.filter(|name| !name.is_empty()).unwrap_or_else(|| key.to_string());
+            (key.to_string(), arn::of_user(&name))
+        }
         Some(session) => {
             let role = signer.identity.as_deref().filter(|identity| identity.is_role);
             let role_name = role.map_or(OWN_KEY_ROLE, |role| &role.name);
             (format!("{key}:{}", session.name), session_arn(role_name, &session.name))
         }
     };
-    Xml::new().text("Arn", arn).text("UserId", user_id).text("Account", ACCOUNT)
+    Ok(Xml::new().text("Arn", arn).text("UserId", user_id).text("Account", ACCOUNT))
 }
 
 fn signer(request: &QueryRequest) -> Result<&QuerySigner, QueryError> {

@@ -20,6 +20,7 @@ use serde_json::Value;
 use trellis_env::hex::hex;
 use trellis_s3api::error::StoreError;
 use trellis_store::StoredEntry;
+use trellis_store::access::identity::{Holder, PROVIDERS as ENTRY_KIND};
 
 use crate::jwt::{self, KeySet, Token};
 use crate::snapshot::Rows;
@@ -30,7 +31,6 @@ pub use messages::{NewProvider, ProviderChange, ProviderReport, ProviderSecret};
 pub use settings::ProviderSettings;
 use transport::Fetched;
 
-const ENTRY_KIND: &str = "provider";
 const NAME_MAX_BYTES: usize = 64;
 /// As on AWS.
 const PROVIDERS_MAX: usize = 100;
@@ -147,6 +147,7 @@ impl Identity {
         }
         self.check_mappings(&request, None).await?;
         self.store().enter_identity_format().await?;
+        self.store().remove_stale_labels(&Holder::Provider(request.name.clone())).await?;
         let provider = Provider {
             name: request.name.clone(),
             id: hex(&self.env().random_id()),
@@ -196,7 +197,11 @@ impl Identity {
         let result = store.change_entry(ENTRY_KIND, name, Some(entry.written_by), None).await;
         self.0.providers.invalidate();
         store.evict_provider(name);
-        result?.then_some(()).ok_or_else(|| concurrent_change(name))
+        if !result? {
+            return Err(concurrent_change(name));
+        }
+        store.remove_labels_after(&Holder::Provider(name.to_owned())).await;
+        Ok(())
     }
 
     /// Fails if a provider maps a claim to this group. Without the group, all requests of those sessions would be denied.

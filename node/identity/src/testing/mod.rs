@@ -17,6 +17,11 @@ use trellis_locks::{Mutex, MutexGuard};
 
 use crate::{Connector, Fetched, ProviderSettings, Transport};
 
+/// The names of all supported IAM actions.
+pub fn iam_actions() -> impl Iterator<Item = &'static str> {
+    crate::iam::actions::ACTIONS.iter().map(|action| action.name)
+}
+
 /// Signs tokens with ES256.
 pub struct Issuer {
     url: String,
