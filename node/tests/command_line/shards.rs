@@ -80,6 +80,15 @@ fn objects_stay_readable_through_splits_and_merges() {
     dev.wait_until("the status lists no move", || query("status")["moves"].as_array().is_some_and(Vec::is_empty));
     assert_eq!(query("bucket show photos")["is_sharded"], false);
     assert_intact();
+
+    // A purge covers the versions in all shards.
+    run("bucket versioning photos enable");
+    run("bucket split photos --at m");
+    for key in KEYS {
+        assert_eq!(s3.send(&owner, &format!("DELETE /photos/{key}"), "").status, 204);
+    }
+    assert_eq!(query("bucket delete photos --purge --yes")["objects"], 2 * KEYS.len());
+    assert_eq!(s3.send(&owner, "GET /photos?versions", "").status, 404);
 }
 
 #[test]

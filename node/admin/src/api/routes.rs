@@ -214,8 +214,7 @@ routes! {
         /// Replace the read modes of a bucket
         SetConsistency { bucket }: POST "/v1/buckets/{bucket}/consistency" (Consistency) -> BucketReport,
             BucketOwner => consistency::set.await;
-        /// Delete one page of objects from a content-addressed bucket that does not allow deletion, and finally the
-        /// bucket
+        /// Delete one page of the objects and versions of a bucket without Object Lock, and finally the bucket
         PurgeBucket { bucket }: POST "/v1/buckets/{bucket}/purge" (PurgeRequest) -> PurgePage,
             OperatorAction("purging a bucket") => purge::purge.await;
         /// Delete one page of the K2V items of a bucket

@@ -2,24 +2,26 @@
 
 use clap::Args;
 use serde_json::json;
-use trellis_admin::{Client, PurgeRequest, not_purgeable_message, routes};
+use trellis_admin::{Client, PurgeRequest, check_purge, routes};
 
-use super::path_segment;
+use super::{owner, path_segment, usage};
 use crate::CliResult;
 use crate::terminal::admin::AdminArgs;
 use crate::terminal::confirm::confirmed;
 use crate::terminal::output::{counted, note};
+use crate::terminal::progress::Progress;
 
-/// Delete an empty bucket.
+/// Delete an empty bucket or, with --purge, a bucket and its objects.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trellis bucket delete photos
-  trellis bucket delete blobs --purge   delete a content-addressed bucket and all its objects")]
+  trellis bucket delete photos --purge   permanently delete all its objects too")]
 pub(crate) struct Delete {
     /// The name of the bucket.
     name: String,
-    /// Also delete all objects. Only for a content-addressed bucket that does not allow deletion, which clients cannot empty.
+    /// Permanently delete all objects, versions and delete markers too. The bucket must not have Object Lock or K2V items, and
+    /// NAME must not be an alias.
     #[arg(long)]
     purge: bool,
     /// Do not ask for confirmation.
@@ -43,26 +45,31 @@ impl Delete {
     }
 
     async fn purge(&self, node: &mut Client, name: &str) -> CliResult {
-        let bucket = node.send(routes::GetBucket { bucket: name }).await?.summary;
-        if bucket.content_addressing.is_none_or(|addressing| addressing.allow_delete) {
-            return Err(not_purgeable_message(name).into());
-        }
+        let report = node.send(routes::GetBucket { bucket: name }).await?;
+        let bucket = report.summary;
+        check_purge(name, &bucket.name, report.versioning.object_lock.is_some())?;
         if !self.yes {
-            note(format!("This permanently deletes bucket {} and all its objects.", bucket.name));
+            note(format!(
+                "This permanently deletes bucket {name} of {}, with all its objects ({}; {}).",
+                owner(&bucket),
+                usage::objects(&bucket, report.counts),
+                usage::size(&bucket)
+            ));
             if !confirmed("Continue?")? {
                 return Err("the purge was not confirmed; to run it without a prompt, add --yes".into());
             }
         }
         let mut request = PurgeRequest { id: bucket.id, cursor: None };
         let mut objects = 0;
+        let mut progress = Progress::new();
         loop {
             let page = node.call(routes::PurgeBucket { bucket: name }, &request).await.map_err(|error| {
-                let progress = match objects {
+                let deleted = match objects {
                     0 => String::new(),
                     _ => format!(" after deleting at least {}", counted(objects, "object", "objects")),
                 };
                 format!(
-                    "the purge stopped{progress}: {error}\nTo continue, run: trellis bucket delete {name} --purge{}",
+                    "the purge stopped{deleted}: {error}\nTo continue, run: trellis bucket delete {name} --purge{}",
                     self.admin.options()
                 )
             })?;
@@ -71,7 +78,9 @@ impl Delete {
             if request.cursor.is_none() {
                 break;
             }
+            progress.show_text(&format!("deleted {}", counted(objects, "object", "objects")));
         }
+        drop(progress);
         self.admin.print(&json!({ "deleted": name, "objects": objects }), |_| {
             format!("deleted bucket {name} and {}", counted(objects, "object", "objects"))
         })

@@ -100,7 +100,6 @@ fn content_addressed_bucket_verifies_writes_and_is_removed_only_by_a_purge() {
     assert!(node.error("bucket lock blobs enable --yes").contains("content-addressed"));
     assert!(node.error("bucket delete blobs").contains("--purge"));
     assert!(node.error("bucket delete blobs --purge").contains("--yes"));
-    assert!(node.error("bucket delete photos --purge --yes").contains("S3 client"));
 
     // Store more objects than one purge request deletes.
     for number in 0..256 {
@@ -113,7 +112,7 @@ fn content_addressed_bucket_verifies_writes_and_is_removed_only_by_a_purge() {
         node.admin.send(&operator, &request, &body.to_string()).status
     };
     let photos = node.json("bucket show photos");
-    assert_eq!((purge("photos", &photos["id"]), purge("blobs", &photos["id"])), (409, 409));
+    assert_eq!(purge("blobs", &photos["id"]), 409);
     assert_eq!(purge("blobs", &created["id"]), 200);
     assert_eq!(node.json("bucket consistency blobs"), linearizable());
     assert_eq!(node.json("bucket quota blobs")["quota"]["objects"], 0);

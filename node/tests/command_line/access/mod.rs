@@ -15,6 +15,7 @@ mod memory;
 mod mirror;
 mod policies;
 mod private_buckets;
+mod purge;
 mod recipes;
 mod report;
 mod roles;
