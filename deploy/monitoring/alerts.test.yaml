@@ -218,3 +218,32 @@ tests:
         eval_time: 30m
         exp_samples:
           - { labels: '{alertname="TrellisBackupOld", backup="missed"}', value: 1 }
+
+  - name: a bucket has one alert from 90% of either limit, unless the limit is zero
+    interval: 1m
+    input_series:
+      - { series: 'trellis_bucket_bytes{instance="a", bucket="large"}', values: "90x30" }
+      - { series: 'trellis_bucket_quota_bytes{instance="a", bucket="large"}', values: "100x30" }
+      - { series: 'trellis_bucket_objects{instance="a", bucket="large"}', values: "1x30" }
+      - { series: 'trellis_bucket_quota_objects{instance="a", bucket="large"}', values: "10x30" }
+      - { series: 'trellis_bucket_bytes{instance="a", bucket="many"}', values: "10x30" }
+      - { series: 'trellis_bucket_quota_bytes{instance="a", bucket="many"}', values: "100x30" }
+      - { series: 'trellis_bucket_objects{instance="a", bucket="many"}', values: "10x30" }
+      - { series: 'trellis_bucket_quota_objects{instance="a", bucket="many"}', values: "10x30" }
+      - { series: 'trellis_bucket_bytes{instance="a", bucket="roomy"}', values: "89x30" }
+      - { series: 'trellis_bucket_quota_bytes{instance="a", bucket="roomy"}', values: "100x30" }
+      - { series: 'trellis_bucket_objects{instance="a", bucket="roomy"}', values: "8x30" }
+      - { series: 'trellis_bucket_quota_objects{instance="a", bucket="roomy"}', values: "10x30" }
+      - { series: 'trellis_bucket_bytes{instance="a", bucket="closed"}', values: "5x30" }
+      - { series: 'trellis_bucket_quota_bytes{instance="a", bucket="closed"}', values: "0x30" }
+      - { series: 'trellis_bucket_objects{instance="a", bucket="closed"}', values: "5x30" }
+      - { series: 'trellis_bucket_quota_objects{instance="a", bucket="closed"}', values: "0x30" }
+      - { series: 'trellis_bucket_bytes{instance="b", bucket="large"}', values: "90x30" }
+      - { series: 'trellis_bucket_quota_bytes{instance="b", bucket="large"}', values: "100x30" }
+      - { series: 'trellis_bucket_bytes{instance="a", bucket="unlimited"}', values: "1000x30" }
+    promql_expr_test:
+      - expr: 'count by (alertname, bucket) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="TrellisQuotaNearlyFull", bucket="large"}', value: 1 }
+          - { labels: '{alertname="TrellisQuotaNearlyFull", bucket="many"}', value: 1 }

@@ -229,6 +229,19 @@ groups:
           summary: "{{ $labels.instance }} cannot deliver events to webhook {{ $labels.webhook }}"
           runbook: "`trellis webhook list` on that node shows the affected buckets and the error: docs/use/event-notifications.md"
 
+      # A limit of zero closes a bucket on purpose.
+      - alert: TrellisQuotaNearlyFull
+        expr: >-
+          max by (bucket) (
+            label_replace(trellis_bucket_bytes / (trellis_bucket_quota_bytes > 0), "limit", "bytes", "", "")
+            or trellis_bucket_objects / (trellis_bucket_quota_objects > 0)
+          ) >= 0.9
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Bucket {{ $labels.bucket }} uses {{ $value | humanizePercentage }} of its quota"
+          runbook: "Ask its owner to delete objects, or raise the limit with `trellis bucket quota`: docs/use/quotas.md"
+
       # The threshold is the backup's --max-age.
       - alert: TrellisBackupOld
         expr: >-

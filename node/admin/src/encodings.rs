@@ -114,6 +114,7 @@ pub(crate) fn status(choices: &mut Choices) -> Status {
         warnings: choices.any(),
         older_nodes: choices.any(),
         uploads: choices.any(),
+        quotas: choices.any(),
         webhooks: choices.any(),
         lost: choices.any(),
         console: choices.any(),

@@ -76,6 +76,9 @@ export function sharingChecks(browser, page, address, run) {
         );
       });
       assert.equal((await admin("GET", `/v1/buckets/${BUCKET}`)).quota.bytes, 1024);
+      await page.reload();
+      const row = page.getByRole("row").filter({ has: page.getByRole("link", { name: BUCKET, exact: true }) });
+      await row.locator('[data-label="Quota"] .warning').getByText("97%", { exact: true }).waitFor();
     },
 
     "a share that fails halfway reports what exists, and can be continued": async () => {

@@ -1,9 +1,10 @@
-//! Metrics for the usage and the shards of each bucket. Every node reports all buckets. A *move* is the transfer of a
+//! Metrics for the usage, the quota and the shards of each bucket. Every node reports all buckets. A *move* is the transfer of a
 //! key range when shards are split or merged.
 
 use futures_util::future::join;
 use prometheus_client::encoding::EncodeLabelSet;
 use trellis_cluster::Usage;
+use trellis_s3api::settings::quota::Quota;
 use trellis_store::{BucketMove, ShardMove};
 
 use super::gauges::Gauges;
@@ -25,25 +26,37 @@ struct MoveLabels {
 pub(super) struct BucketFigures {
     /// A bucket is omitted if no replica reports its usage.
     usage: Vec<(String, Usage)>,
+    quotas: Vec<(String, Quota)>,
     shards: Vec<(String, u64)>,
     moves: Vec<BucketMove>,
 }
 
 pub(super) async fn collect_figures(context: &AdminContext) -> BucketFigures {
     let store = context.store();
-    let buckets = store.buckets.all_buckets().await.unwrap_or_default();
+    let listed = store.buckets.buckets_with_quotas().await.unwrap_or_default();
+    let quotas = listed.iter().map(|(bucket, quota)| (bucket.name.to_string(), *quota)).collect();
+    let buckets: Vec<_> = listed.into_iter().map(|(bucket, _)| bucket).collect();
     let (usage, moves) = join(store.buckets.usage(&buckets), store.sharding.moves(&buckets)).await;
     let usage = buckets.iter().filter_map(|bucket| Some((bucket.name.to_string(), *usage.get(&bucket.id)?)));
     let shards = buckets.iter().map(|bucket| {
         let count = store.cached_shard_map(bucket).shards().len();
         (bucket.name.to_string(), count as u64)
     });
-    BucketFigures { usage: usage.collect(), shards: shards.collect(), moves }
+    BucketFigures { usage: usage.collect(), quotas, shards: shards.collect(), moves }
 }
 
 pub(super) fn register(gauges: &mut Gauges<'_>, buckets: &BucketFigures) {
     register_usage(gauges, &buckets.usage);
+    register_quotas(gauges, &buckets.quotas);
     register_shards(gauges, &buckets.shards, &buckets.moves);
+}
+
+fn register_quotas(gauges: &mut Gauges<'_>, quotas: &[(String, Quota)]) {
+    let samples = |limit: fn(&Quota) -> Option<u64>| {
+        quotas.iter().filter_map(move |(name, quota)| Some((BucketLabels { bucket: name.clone() }, limit(quota)?)))
+    };
+    gauges.gauge_family("bucket_quota_objects", "Limit on the objects of a bucket", samples(|quota| quota.objects));
+    gauges.gauge_family("bucket_quota_bytes", "Limit on the size of a bucket", samples(|quota| quota.bytes));
 }
 
 fn register_shards(gauges: &mut Gauges<'_>, shards: &[(String, u64)], moves: &[BucketMove]) {

@@ -8,6 +8,7 @@ pub(crate) mod backups;
 pub(crate) mod health;
 pub(crate) mod local;
 pub(crate) mod peers;
+pub(crate) mod quotas;
 pub mod redundancy;
 pub(crate) mod storage;
 pub(crate) mod uploads;
@@ -27,6 +28,7 @@ use local::no_role::NoRole;
 use peers::links::LinkStatus;
 use peers::mismatch::{ClusterSetting, SettingMismatch};
 use peers::relays::RelayedLinkStatus;
+use quotas::QuotaWarning;
 use redundancy::copies::CopiesStatus;
 use redundancy::former_owners::FormerOwner;
 use redundancy::healing::HealingReport;
@@ -73,6 +75,9 @@ pub struct Status {
     pub warnings: Vec<String>,
     /// The incomplete multipart uploads. Null until the node has counted them.
     pub uploads: Option<UploadsStatus>,
+    /// The buckets that use at least 90% of their quota, the fullest first. They do not affect `overall`. Null in a brief
+    /// status, and if the node cannot read the quotas promptly.
+    pub quotas: Option<Vec<QuotaWarning>>,
     /// The webhook queues of this node.
     pub webhooks: Vec<WebhookStatus>,
     /// The nodes whose version is too old to connect to this one. They must be upgraded.

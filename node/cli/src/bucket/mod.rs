@@ -55,6 +55,7 @@ pub(super) enum Bucket {
 /// List all buckets with their usage. `~` marks an approximate value, and `?` an unknown one.
 ///
 /// OBJECTS counts current objects, NONCURRENT their older versions, and ITEMS the K2V items. SIZE includes all three.
+/// QUOTA is the higher of the percentages that the bucket uses of its size limit and its object limit.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis bucket list --data /var/lib/trellis --json")]
 pub(super) struct List {
@@ -209,10 +210,12 @@ impl List {
                             versions,
                             items,
                             usage::size(bucket),
+                            usage::quota(bucket),
                             other_permissions(bucket),
                         ]
                     };
-                    let header = ["BUCKET", "OWNER", "CREATED", "OBJECTS", "NONCURRENT", "ITEMS", "SIZE", "OTHERS"];
+                    let header =
+                        ["BUCKET", "OWNER", "CREATED", "OBJECTS", "NONCURRENT", "ITEMS", "SIZE", "QUOTA", "OTHERS"];
                     table(header, buckets.iter().map(row))
                 }
             })

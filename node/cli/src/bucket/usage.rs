@@ -53,6 +53,17 @@ pub(super) fn size(bucket: &BucketSummary) -> String {
     size.unwrap_or_else(unknown)
 }
 
+/// The share of its quota that a bucket uses.
+pub(super) fn quota(bucket: &BucketSummary) -> String {
+    if bucket.quota.is_none() {
+        return "-".to_owned();
+    }
+    if [bucket.quota.objects, bucket.quota.bytes].contains(&Some(0)) {
+        return "zero".to_owned();
+    }
+    bucket.quota_percent().map_or_else(unknown, |percent| format!("{}{percent}%", approximate(bucket)))
+}
+
 /// The number of incomplete multipart uploads, or an empty string if there are none.
 pub(super) fn uploads(bucket: &BucketSummary) -> String {
     match bucket.usage.map_or(0, |usage| usage.uploads) {

@@ -19,7 +19,7 @@ use clap::Args;
 use trellis_admin::layout::Transition;
 use trellis_admin::{
     self as admin, Assessment, HealthState, LayoutStatus, LinkState, LinkStatus, NoRole, NodeRole, NodeStatus,
-    ProblemCode, Protection, SharesStatus, Verdict, describe_address_conflict, routes,
+    ProblemCode, Protection, QuotaWarning, SharesStatus, Verdict, describe_address_conflict, routes,
 };
 
 use super::layout::healing::status_lines;
@@ -47,7 +47,7 @@ Exit codes:
 With --json the exit code is 0 whenever the node responds, and `overall.state` contains the verdict.")]
 pub(super) struct Status {
     /// Cause less traffic between nodes, for periodic checks. The result can be a few seconds old, and omits the sizes
-    /// of partitions, lost objects, older nodes and shard moves.
+    /// of partitions, lost objects, older nodes, quotas and shard moves.
     #[arg(long)]
     brief: bool,
     /// Also show replication, storage, background work, connections and disks. This is the default if the output is not
@@ -73,7 +73,7 @@ impl Status {
             } else {
                 node.send(routes::GetStatus).await?
             };
-            admin.print(&status, |status| to_text(status, &admin.options()))?;
+            admin.print(&status, |status| admin.redirect(to_text(status, &admin.options())))?;
             match status.overall.state {
                 _ if admin.is_json() => Ok(()),
                 Verdict::Healthy => Ok(()),
@@ -109,7 +109,7 @@ health   {health}{reason}{protection}{backups}{relayed}
 layout   {number}: {partitions} partitions, {replicas} each{migration}{too_few}
 replicas {copies}{shares}{work}{moves}{limit}{healing}
 storage  log {log}, index {index}, blocks {blocks}; {free} free (excluding a reserve of {min_free}), {accepted_writes}; start {start}{reclaimable}{block_directories}
-uploads  {uploads}{webhooks}{upgrade}
+uploads  {uploads}{quotas}{webhooks}{upgrade}
 
 {nodes}{problems}{unassigned}
 
@@ -134,6 +134,7 @@ uploads  {uploads}{webhooks}{upgrade}
         limit = status.background_limit_bytes_per_s.map_or_else(String::new, background_limit),
         disks = disks::table_of(&status.disks, &names),
         uploads = uploads::uploads(status.uploads.as_ref()),
+        quotas = quota_line(status.quotas.as_deref().unwrap_or_default(), options),
         webhooks = webhooks::webhooks(&status.webhooks),
         upgrade = upgrade_line(&status.older_nodes),
         number = layout.version,
@@ -154,6 +155,18 @@ too_few = layout.partitions_warning.as_ref().map_or_else(String::new, |text| for
             .map(|directory| block_directory_line(directory, status))
             .collect::<String>(),
     )
+}
+
+/// The line for the buckets that have nearly reached their quota, if there are any.
+fn quota_line(warnings: &[QuotaWarning], options: &str) -> String {
+    const BUCKETS_SHOWN: usize = 10;
+    let shown = warnings.iter().take(BUCKETS_SHOWN).map(|warning| format!("{} {}%", warning.bucket, warning.percent));
+    let shown = shown.collect::<Vec<_>>().join(", ");
+    match warnings.len().saturating_sub(BUCKETS_SHOWN) {
+        _ if warnings.is_empty() => String::new(),
+        0 => format!("\nquotas   {shown}"),
+        others => format!("\nquotas   {shown}, and {others} more; see `trellis bucket list{options}`"),
+    }
 }
 
 /// The verdict, followed by each problem and its next step.

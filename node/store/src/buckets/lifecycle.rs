@@ -31,7 +31,7 @@ impl Buckets {
     /// The buckets that may have lifecycle rules, because they have settings.
     pub(crate) async fn configured_buckets(&self) -> Result<Vec<BucketInfo>, StoreError> {
         let buckets = self.listed_buckets().await?.into_iter();
-        Ok(buckets.filter(|bucket| bucket.has_settings).map(|bucket| bucket.info).collect())
+        Ok(buckets.filter(|bucket| bucket.settings_digest.is_some()).map(|bucket| bucket.info).collect())
     }
 
     /// The cached settings of a bucket, or `None` if its lifecycle rules are paused.

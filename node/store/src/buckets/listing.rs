@@ -15,7 +15,7 @@ use trellis_s3api::error::StoreError;
 use trellis_s3api::settings::Settings;
 use trellis_s3api::store::Rest;
 use trellis_s3api::store::scan::{BucketPage, BucketScan};
-use trellis_spec::row::{Address, BucketId, BucketState, Placement, RowKey, successor};
+use trellis_spec::row::{Address, BlockName, BucketId, BucketState, Placement, Row, RowKey, successor};
 
 use super::{Buckets, info, name_row};
 use crate::common::ids::bucket_id;
@@ -23,7 +23,7 @@ use crate::common::support::{existing_buckets, system_table};
 use crate::read_failed;
 
 /// The number of bucket rows that are read concurrently.
-const CONCURRENT_READS: usize = 32;
+pub(super) const CONCURRENT_READS: usize = 32;
 /// The maximum length of a short page. For longer pages, reading both tables is cheaper than reading buckets one by
 /// one.
 const SHORT_PAGE_MAX_BUCKETS: usize = 1_000;
@@ -34,9 +34,15 @@ const EXTRA_NAMES: usize = 128;
 /// A bucket in a listing, which does not include the settings.
 pub(super) struct ListedBucket {
     pub(super) info: BucketInfo,
-    pub(super) has_settings: bool,
+    /// `None` if the bucket has no settings.
+    pub(super) settings_digest: Option<BlockName>,
     pub(super) is_coded: bool,
     pub(super) has_been_coded: bool,
+}
+
+/// The digest of the settings in a bucket's row, which the row has even if it was read without them.
+pub(super) fn settings_digest(row: &Row) -> Option<BlockName> {
+    Some(row.extended()?.document.as_ref()?.text.digest)
 }
 
 impl Buckets {
@@ -62,8 +68,9 @@ impl Buckets {
     ) -> Result<Vec<(BucketInfo, Arc<Settings>)>, StoreError> {
         let mut buckets = self.listed_buckets().await?;
         buckets.retain(|bucket| filter(&bucket.info));
-        let reads = buckets.into_iter().map(|ListedBucket { info, has_settings, .. }| async move {
-            let settings = if has_settings { self.settings_uncached(&info).await? } else { Arc::default() };
+        let reads = buckets.into_iter().map(|ListedBucket { info, settings_digest, .. }| async move {
+            let settings =
+                if settings_digest.is_some() { self.settings_uncached(&info).await? } else { Arc::default() };
             Ok((info, settings))
         });
         stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
@@ -84,7 +91,7 @@ impl Buckets {
             let is_in_use = row.bucket()?.state != BucketState::Deleted && named_ids.contains(&row.bucket()?.id);
             Some(ListedBucket {
                 info: row.bucket().filter(|_| is_in_use).and_then(info)?,
-                has_settings: row.extended().is_some_and(|extended| extended.document.is_some()),
+                settings_digest: settings_digest(&row),
                 is_coded: is_coded(&row),
                 has_been_coded: has_been_coded(&row),
             })

@@ -17,6 +17,7 @@ mod offline;
 mod pending;
 pub(crate) mod permissions;
 pub(crate) mod quota;
+mod quota_listing;
 mod reconcile;
 pub mod redundancy;
 pub mod row;
@@ -53,6 +54,7 @@ use control::read_control;
 use items::MarkedBuckets;
 use lifecycle::PausedLifecycles;
 use offline::OfflineBuckets;
+use quota_listing::QuotaCache;
 use row::BucketRow;
 use versioning::VersionedBucket;
 
@@ -82,6 +84,7 @@ pub struct Buckets {
     marked: Arc<MarkedBuckets>,
     paused_lifecycles: Arc<PausedLifecycles>,
     offline: Arc<OfflineBuckets>,
+    quotas: Arc<QuotaCache>,
 }
 
 impl Buckets {
@@ -91,6 +94,7 @@ impl Buckets {
             credentials,
             paused_lifecycles: Arc::default(),
             offline: Arc::default(),
+            quotas: Arc::default(),
             marked: Arc::new(MarkedBuckets::new(coordinator.recovery.clone())),
             coordinator,
         }

@@ -39,6 +39,7 @@ use super::buckets::versioning::BucketVersioning;
 use super::dispatch::Call;
 use crate::context::AdminContext;
 use crate::error::AdminError;
+pub(crate) use summary::quota_percent;
 pub use summary::{BucketSummary, RightSummary};
 
 /// A request to create a bucket.
@@ -242,17 +243,22 @@ pub(super) async fn delete(context: &AdminContext, Verbatim(name): Verbatim<'_>)
     let bucket = find(context, name).await?;
     let origin = Origin::new(bucket.owner.clone());
     let deleted = context.store().delete_bucket(&origin, &bucket).await;
-    if deleted == Err(StoreError::BucketNotEmpty)
-        && context.buckets().settings_uncached(&bucket).await?.forbids_deletion()
-    {
-        let message = format!(
-            "the bucket is not empty, and its content-addressed objects cannot be deleted individually; to delete the bucket \
-             with all its objects, run `trellis bucket delete {name} --purge`"
-        );
-        return Err(AdminError::conflict(message));
+    if deleted != Err(StoreError::BucketNotEmpty) {
+        return Ok(deleted?);
     }
-    deleted?;
-    Ok(())
+    let settings = context.buckets().settings_uncached(&bucket).await?;
+    let mut error = AdminError::from(StoreError::BucketNotEmpty);
+    if settings.forbids_deletion() {
+        error.message =
+            "the bucket is not empty, and its content-addressed objects cannot be deleted individually".to_owned();
+    }
+    if settings.object_lock().is_none() {
+        error.message += &format!(
+            "; to delete the bucket with all its objects, run `trellis bucket delete {} --purge`",
+            bucket.name
+        );
+    }
+    Err(error)
 }
 
 /// Looks up the bucket that a path segment names.

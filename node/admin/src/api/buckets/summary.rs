@@ -42,6 +42,20 @@ pub struct BucketSummary {
     pub content_addressing: Option<ContentAddressing>,
 }
 
+impl BucketSummary {
+    /// The higher of the percentages that the bucket uses of its two limits, rounded down. A limit of zero has none.
+    pub fn quota_percent(&self) -> Option<u64> {
+        quota_percent(self.quota, self.usage?)
+    }
+}
+
+/// Implements [`BucketSummary::quota_percent`]. A limit of zero closes a bucket on purpose, and needs no warning.
+pub(crate) fn quota_percent(quota: Quota, usage: Usage) -> Option<u64> {
+    let percent = |used: u64, limit: Option<u64>| (u128::from(used) * 100).checked_div(limit?.into());
+    let higher = percent(usage.objects, quota.objects).max(percent(usage.bytes, quota.bytes))?;
+    Some(higher.try_into().unwrap_or(u64::MAX))
+}
+
 /// The permissions in a bucket of an access key other than the owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Right"))]

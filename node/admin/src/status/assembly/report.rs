@@ -37,7 +37,7 @@ use crate::status::verdict::next_step::Diagnosis;
 use crate::status::verdict::problem::{Problem, ProblemCode, ProblemKind};
 use crate::status::verdict::protection::{self, Protection};
 use crate::status::verdict::{Assessment, Facts, disks, webhooks};
-use crate::status::{LayoutStatus, NodeDisks, NodeStatus, RetainedBlocks, Status, StorageStatus, storage};
+use crate::status::{LayoutStatus, NodeDisks, NodeStatus, RetainedBlocks, Status, StorageStatus, quotas, storage};
 
 /// The number of objects with lost blocks that a status lists.
 const LOST_OBJECTS_SHOWN: usize = 5;
@@ -57,10 +57,18 @@ impl AdminContext {
     pub(crate) async fn full_status(&self) -> Assembled {
         let coordinator = self.coordinator();
         let survey = Survey::run(coordinator, cluster::assess_redundancy(coordinator));
-        let (survey, storage, moves) = join3(survey, self.storage(), self.store().sharding.all_moves()).await;
+        let buckets = async {
+            // The moves are unknown if the buckets cannot be listed, and the status must then not wait a second time.
+            let moves = self.store().sharding.all_moves().await?;
+            let quotas = coordinator.env.timeout(RECORDS_TIMEOUT, Box::pin(quotas::warnings(self.store()))).await;
+            Some((moves, quotas.ok().flatten()))
+        };
+        let (survey, storage, buckets) = join3(survey, self.storage(), buckets).await;
+        let (moves, quotas) = buckets.unzip();
         let mut assembled = self.assemble(Some(Arc::new(survey)), storage).await;
         let status = &mut assembled.status;
         status.moves = moves;
+        status.quotas = quotas.flatten();
         let older_peers = self.inner.components.mesh.older_peers().into_iter();
         status.older_nodes = older_peers.map(|peer| format!("node {peer:.16} runs an older version")).collect();
         if status.copies.lacks.iter().any(|missing| missing.why == Reason::Lost) {
@@ -84,7 +92,7 @@ impl AdminContext {
     }
 
     /// The status for frequent callers. It reuses the cached replica reports of all nodes. It omits lost objects, nodes
-    /// that run an older version, and transfers of key ranges between shards.
+    /// that run an older version, quotas, and transfers of key ranges between shards.
     pub(crate) async fn recent_status(&self) -> Assembled {
         let (survey, storage) = join(self.survey_within(survey::STATUS_WAIT), self.storage()).await;
         self.assemble(survey, storage).await
@@ -280,6 +288,7 @@ pub(super) fn surveyed_status(
         moves: None,
         warnings: Vec::new(),
         uploads: None,
+        quotas: None,
         webhooks: Vec::new(),
         older_nodes: Vec::new(),
         lost: None,

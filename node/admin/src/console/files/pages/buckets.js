@@ -129,6 +129,7 @@ function NewBucket({ make, onClose }) {
 /** @param {{ buckets: BucketSummary[], me: import("../main.js").Me }} props */
 function Buckets({ buckets, me }) {
   const hasUsage = buckets.some(({ usage }) => usage);
+  const hasQuota = buckets.some(({ quota }) => (quota?.bytes ?? quota?.objects ?? null) !== null);
   const verdictOf = useVerdicts(buckets, me.operator);
   const hasUnknown = buckets.some((bucket) => verdictOf(bucket) === "unknown");
   return html`<div class="scroll"><table>
@@ -136,6 +137,7 @@ function Buckets({ buckets, me }) {
       <tr>
         <th>Name</th>
         ${hasUsage && html`<th class="number">Objects</th><th class="number">Size</th>`}
+        ${hasQuota && html`<th class="number">Quota</th>`}
         <th>Owner</th>
         <th>Shared with</th>
         <th>Created</th>
@@ -154,6 +156,7 @@ function Buckets({ buckets, me }) {
             html`<td class="number" data-label="Objects"><${ObjectCount} bucket=${bucket} /></td>
               <td class="number" data-label="Size">${bucket.usage ? bytes(bucket.usage.bytes) : ""}</td>`
           }
+          ${hasQuota && html`<td class="number" data-label="Quota"><${QuotaUse} bucket=${bucket} /></td>`}
           <td data-label="Owner">${bucket.owner === me.id ? "you" : html`<${Name} text=${bucket.owner_name || bucket.owner} />`}</td>
           <td data-label="Shared with">${!liveRights(bucket).length && "–"}${liveRights(bucket).map((right, index) => [index > 0 && ", ", html`<${Name} text=${right.name || right.key} />`])}</td>
           <td data-label="Created">${date(bucket.created_ms)}</td>
@@ -169,6 +172,19 @@ function ObjectCount({ bucket: { usage, counts } }) {
   if (!usage) return null;
   const others = counts ? otherCounts(counts) : "including versions and K2V items";
   return html`${count(counts?.current_objects ?? usage.objects)}${others && html`<div class="hint">${counts && "and "}${others}</div>`}`;
+}
+
+/** The share of a quota from which the status and the alert rule warn too. */
+const QUOTA_WARNING_PERCENT = 90;
+
+/** The higher of the percentages that a bucket uses of its two limits. @param {{ bucket: BucketSummary }} props */
+function QuotaUse({ bucket: { usage, quota } }) {
+  const limited = /** @type {const} */ (["bytes", "objects"]).filter((field) => (quota?.[field] ?? null) !== null);
+  if (limited.some((field) => quota[field] === 0)) return "zero";
+  if (!limited.length) return "–";
+  if (!usage) return "?";
+  const used = Math.floor(Math.max(...limited.map((field) => (usage[field] * 100) / quota[field])));
+  return html`<span class=${used >= QUOTA_WARNING_PERCENT ? "tag warning" : ""}>${used}%</span>`;
 }
 
 /** Buckets of others. @param {{ buckets: import("../main.js").MyBucket[], me: { storage?: Storage[] } }} props */
