@@ -1,4 +1,6 @@
-//! A client for the admin socket of a node on this machine.
+//! A client for the admin API: through the socket of a node on this machine, or through the admin port of any node.
+
+mod remote;
 
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
@@ -19,6 +21,8 @@ use crate::api::to_json;
 use crate::audit::SUDO_USER_HEADER;
 use crate::error::AdminError;
 use crate::socket::{self, SOCKET_FILE};
+pub use remote::AdminUrl;
+use remote::Remote;
 
 /// The timeout for a response. It is longer than the deadline of any store operation.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,13 +56,16 @@ pub enum ClientError {
     Refused(#[from] AdminError),
     /// The connection failed or timed out, or the response was malformed. A requested change may or may not have taken
     /// effect.
-    #[error("the node in {directory} did not return a valid response: {problem}")]
+    #[error("the node {place} did not return a valid response: {problem}")]
     NoResponse {
-        /// The data directory.
-        directory: PathBuf,
+        /// `in DIRECTORY` or `at URL`.
+        place: String,
         /// A description of the failure.
         problem: String,
     },
+    /// The URL, its files or the route do not allow the request. A retry does not help.
+    #[error("{0}")]
+    Remote(String),
 }
 
 /// One of the [`routes`](crate::routes), with the values of its parameters.
@@ -119,12 +126,21 @@ pub(crate) fn encode_segment(value: &str) -> impl fmt::Display {
 }
 
 /// A connection to the admin API of a node.
-pub struct Client {
-    data_dir: PathBuf,
-    sender: SendRequest<Full<Bytes>>,
+pub struct Client(Transport);
+
+enum Transport {
+    Socket { data_dir: PathBuf, sender: SendRequest<Full<Bytes>> },
+    Port(Remote),
 }
 
 impl Client {
+    /// Creates a client for an admin port, which authenticates with the token in a file. It trusts the authorities in `ca_file`,
+    /// or else those of the system. It needs a runtime, and connects with its first request.
+    pub fn remote(url: &AdminUrl, token_file: &Path, ca_file: Option<&Path>) -> Result<Self, ClientError> {
+        let remote = Remote::new(url, token_file, ca_file).map_err(ClientError::Remote)?;
+        Ok(Client(Transport::Port(remote)))
+    }
+
     /// Connects to the node in a data directory. If the directory holds a development cluster, connects to the first of
     /// its nodes that is running.
     #[boxed]
@@ -149,9 +165,9 @@ impl Client {
         match http1::handshake(TokioIo::new(stream)).await {
             Ok((sender, connection)) => {
                 drop(tokio::runtime::Handle::current().spawn(connection));
-                Ok(Client { data_dir, sender })
+                Ok(Client(Transport::Socket { data_dir, sender }))
             }
-            Err(error) => Err(response_error(data_dir, &error)),
+            Err(error) => Err(response_error(&data_dir, &error)),
         }
     }
 
@@ -174,11 +190,14 @@ impl Client {
     /// Sends a request that was encoded earlier.
     pub async fn execute<T: DeserializeOwned>(&mut self, request: &Request<T>) -> Result<T, ClientError> {
         let bytes = self.fetch(request.timeout, request.method.clone(), &request.path, request.body.clone()).await?;
-        self.decode(&bytes)
+        self.decode(StatusCode::OK, &bytes)
     }
 
-    fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, ClientError> {
-        serde_json::from_slice(bytes).map_err(|error| response_error(self.data_dir.clone(), &error))
+    fn decode<T: DeserializeOwned>(&self, status: StatusCode, bytes: &[u8]) -> Result<T, ClientError> {
+        serde_json::from_slice(bytes).map_err(|error| match &self.0 {
+            Transport::Socket { data_dir, .. } => response_error(data_dir, &error),
+            Transport::Port(remote) => remote.foreign_response(status, &error.to_string()),
+        })
     }
 
     /// Returns the body of a successful response. This function is not generic, so that it is compiled once.
@@ -190,37 +209,43 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<Bytes, ClientError> {
-        let (status, bytes) = match tokio::time::timeout(timeout, self.exchange(method, path, body)).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(response_error(self.data_dir.clone(), &*error)),
-            Err(_) => {
-                return Err(response_error(self.data_dir.clone(), &format!("timed out after {timeout:?}")));
+        let timed_out = || format!("timed out after {timeout:?}");
+        let (status, bytes) = match &mut self.0 {
+            Transport::Socket { data_dir, sender } => {
+                let response = tokio::time::timeout(timeout, exchange(sender, method, path, body)).await;
+                let response = response.map_err(|_| response_error(data_dir, &timed_out()))?;
+                response.map_err(|error| response_error(data_dir, &*error))?
+            }
+            Transport::Port(remote) => {
+                let response = tokio::time::timeout(timeout, remote.exchange(method, path, body)).await;
+                response.map_err(|_| remote.no_response(timed_out()))??
             }
         };
         if status.is_success() {
             return Ok(bytes);
         }
-        let mut error: AdminError = self.decode(&bytes)?;
+        let mut error: AdminError = self.decode(status, &bytes)?;
         error.status = status.as_u16();
         Err(error.into())
     }
+}
 
-    async fn exchange(
-        &mut self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
-        let mut request = hyper::Request::builder().method(method).uri(path).header(header::HOST, "node");
-        if let Some(name) = audit::sudo_user() {
-            request = request.header(SUDO_USER_HEADER, utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string());
-        }
-        // The connection runs in a separate task, which may still be finishing the previous response.
-        self.sender.ready().await?;
-        let response = self.sender.send_request(request.body(Full::new(body))?).await?;
-        let status = response.status();
-        Ok((status, response.into_body().collect().await?.to_bytes()))
+/// Sends a request through the admin socket.
+async fn exchange(
+    sender: &mut SendRequest<Full<Bytes>>,
+    method: Method,
+    path: &str,
+    body: Bytes,
+) -> Result<(StatusCode, Bytes), Box<dyn std::error::Error + Send + Sync>> {
+    let mut request = hyper::Request::builder().method(method).uri(path).header(header::HOST, "node");
+    if let Some(name) = audit::sudo_user() {
+        request = request.header(SUDO_USER_HEADER, utf8_percent_encode(&name, NON_ALPHANUMERIC).to_string());
     }
+    // The connection runs in a separate task, which may still be finishing the previous response.
+    sender.ready().await?;
+    let response = sender.send_request(request.body(Full::new(body))?).await?;
+    let status = response.status();
+    Ok((status, response.into_body().collect().await?.to_bytes()))
 }
 
 /// The directories to try: `data_dir` itself if it has a socket, or else the node directories in it. Fails if the
@@ -251,11 +276,10 @@ fn connect_error(data_dir: PathBuf, error: &io::Error) -> ClientError {
     } else if is_any_of(&[io::ErrorKind::NotADirectory]) {
         ClientError::NoFolder { path: data_dir }
     } else {
-        response_error(data_dir, error)
+        response_error(&data_dir, error)
     }
 }
 
-fn response_error(data_dir: PathBuf, problem: &(impl ToString + ?Sized)) -> ClientError {
-    let problem = problem.to_string();
-    ClientError::NoResponse { directory: data_dir, problem }
+fn response_error(data_dir: &Path, problem: &(impl ToString + ?Sized)) -> ClientError {
+    ClientError::NoResponse { place: format!("in {}", data_dir.display()), problem: problem.to_string() }
 }

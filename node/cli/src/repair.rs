@@ -45,6 +45,9 @@ pub(super) struct Compare {
 }
 
 /// Verify every block of this node against its hash, at full speed, and replace corrupt blocks from other replicas.
+///
+/// The scrub then rewrites the node's commit log and index, which erases deleted objects from them. With `--wait`, the command
+/// also fails if that cannot finish, for example on a full disk.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  trellis repair scrub --wait --data /var/lib/trellis\n  trellis status --data /var/lib/trellis"
@@ -185,6 +188,10 @@ impl Repair {
             Repair::Scrub(Scrub { options }) => (options, "scrub", Job::Scrub, Request::new(routes::StartScrub, &())),
         };
         let RunOptions { wait, admin } = options;
+        if wait {
+            // Behind a load balancer, the reports of different nodes could look like a finished run.
+            admin.require_local("--wait")?;
+        }
         admin.with_node(async |mut node| {
             if wait {
                 return wait::run(&admin, &mut node, &start, worker).await;

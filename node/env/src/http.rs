@@ -5,6 +5,7 @@ mod verifier;
 use std::convert::Infallible;
 use std::error::Error;
 use std::iter::successors;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body, Incoming};
 use hyper::rt::Executor;
-use hyper::{Request, Response};
+use hyper::{Request, Response, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -146,6 +147,24 @@ impl Authorities<'_> {
     }
 }
 
+/// Checks that a URL uses HTTPS, or HTTP on the loopback interface. The error continues a sentence about the URL.
+pub fn check_url(url: &str) -> Result<(), String> {
+    let uri: Uri = url.parse().map_err(|_| "is not a valid URL")?;
+    if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
+        return Err("must not contain a user name or a password".to_owned());
+    }
+    let host = uri.host().unwrap_or_default();
+    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_loopback = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+    match uri.scheme_str() {
+        Some("https") if !host.is_empty() => Ok(()),
+        Some("http") if is_loopback => Ok(()),
+        Some(_) | None => {
+            Err("must start with https://; plain HTTP is allowed only on the loopback interface".to_owned())
+        }
+    }
+}
+
 /// Runs the library's connections as tasks of the node.
 #[derive(Clone)]
 struct NodeExecutor(Env);
@@ -153,5 +172,28 @@ struct NodeExecutor(Env);
 impl Executor<Boxed<'static, ()>> for NodeExecutor {
     fn execute(&self, task: Boxed<'static, ()>) {
         self.0.spawner.spawn("http", task);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_http_is_allowed_only_on_loopback() {
+        for url in ["https://id.example.org/a", "http://localhost:8080", "http://127.0.0.2/", "http://[::1]:1/"] {
+            assert_eq!(check_url(url), Ok(()), "{url}");
+        }
+        for url in [
+            "http://id.example.org",
+            "http://localhost.example.org",
+            "http://localhost@id.example.org",
+            "https://user:password@id.example.org",
+            "ftp://localhost",
+            "localhost",
+            "",
+        ] {
+            assert!(check_url(url).is_err(), "{url}");
+        }
     }
 }

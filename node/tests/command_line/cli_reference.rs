@@ -8,7 +8,14 @@ const UPDATE: &str = "UPDATE_DOCS=1 cargo test --workspace --test command_line c
 const NOTICE: &str = "<!-- Generated from the help texts by node/tests/command_line/cli_reference.rs. -->";
 
 /// Options that most commands share. The index describes them once, as `trellis status` does.
-const COMMON: [&str; 3] = ["--data <DIR>", "--config <FILE>", "--json"];
+const COMMON: [&str; 6] = [
+    "--data <DIR>",
+    "--config <FILE>",
+    "--admin-url <URL>",
+    "--admin-token-file <FILE>",
+    "--admin-ca-file <FILE>",
+    "--json",
+];
 
 /// A name and its description in one of the lists of a help text.
 type Entry = (String, String);
@@ -108,7 +115,9 @@ fn describe(command: &[&str], common: &[Entry]) -> String {
         help.options.iter().partition(|option| common.contains(option));
     text += &option_table(specific);
     if !shared.is_empty() {
-        let names: Vec<String> = shared.iter().map(|(name, _)| format!("`{name}`")).collect();
+        // The files accompany `--admin-url`.
+        let names = shared.iter().map(|(name, _)| format!("`{name}`")).filter(|name| !name.contains("-file "));
+        let names: Vec<String> = names.collect();
         text += &format!("\n[Common options](../cli.md#common-options): {}\n", names.join(", "));
     }
     if !help.epilogue.is_empty() {
@@ -134,8 +143,8 @@ fn pages() -> BTreeMap<String, String> {
         "# CLI reference\n\n{NOTICE}\n\n\
          `trellis COMMAND --help` and `man trellis-COMMAND` show the same information.\n{}\n\
          ## Common options\n\n\
-         Commands that query or change the cluster connect to a node on the same machine. Run them as root or as the\n\
-         node's user. Any node of the cluster will do.\n{}\n\
+         Commands that query or change the cluster connect to any of its nodes. Run them on the node, as root or as the\n\
+         node's user, or [from another machine](admin-api.md#remote-administration).\n{}\n\
          ## Output and exit codes\n\n\
          Results go to standard output, and errors and logs to standard error. The exit code is 0 on success, 1 on\n\
          failure and 2 for an invalid command line. `trellis status` and `trellis wait` have\n\

@@ -37,6 +37,8 @@ mod notebook;
 mod notifications;
 mod outages;
 mod partitions;
+mod quotas;
+mod remote;
 mod request_costs;
 mod retained_blocks;
 mod revocation;

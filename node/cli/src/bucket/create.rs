@@ -48,9 +48,10 @@ impl Create {
         self.admin.with_node(async |mut node| {
             let bucket = node.call(routes::CreateBucket, &request).await?;
             let name = &bucket.name;
+            let options = &self.admin.options();
             let partial_failure = |command| {
                 move |error| {
-                    format!("bucket {name} was created without versioning: {error}\nTo finish, run: trellis bucket {command} {name} enable")
+                    format!("bucket {name} was created without versioning: {error}\nTo finish, run: trellis bucket {command} {name} enable{options}")
                 }
             };
             let mut features = String::new();

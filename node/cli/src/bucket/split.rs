@@ -90,7 +90,7 @@ impl Merge {
 impl MoveOptions {
     fn run(&self, bucket: &str, action: &str, request: Request<ShardReport>) -> CliResult {
         let admin = &self.admin;
-        let show_command = format!("`trellis bucket show {bucket}`");
+        let show_command = format!("`trellis bucket show {bucket}{}`", admin.options());
         admin.with_node(async |mut node| {
             let nodes = node.send(routes::ListNodes).await?;
             let names = Names::of(&nodes);

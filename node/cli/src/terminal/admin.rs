@@ -9,11 +9,12 @@ use clap::Args;
 use clap::error::ErrorKind;
 use futures_core::future::LocalBoxFuture;
 use serde::Serialize;
-use trellis_admin::{Client, ClientError, SOCKET_FILE};
+use trellis_admin::{AdminUrl, Client, ClientError, SOCKET_FILE};
 use trellis_config::variables::DATA_DIR;
 use trellis_config::{Config, ConfigError};
 
 use super::output::{exit_with, note, print, quoted};
+use super::suggestions::with_options;
 use crate::CliResult;
 
 /// The environment variable for the data directory, if no option specifies it.
@@ -43,9 +44,29 @@ pub(crate) struct AdminArgs {
     /// The configuration file of the node to query, instead of its data directory [env: TRELLIS_CONFIG].
     #[arg(long, value_name = "FILE", conflicts_with = "data")]
     config: Option<PathBuf>,
+    /// The admin port of a node on any machine, such as `https://node1.example.org:3904`, instead of a local node.
+    ///
+    /// Plain HTTP is allowed only on the loopback interface. Changes of the layout, exports of secrets, and commands that need
+    /// the files of a node fail with this option.
+    #[arg(long, value_name = "URL", value_parser = AdminUrl::parse)]
+    #[arg(requires = "admin_token_file", conflicts_with_all = ["data", "config"])]
+    admin_url: Option<AdminUrl>,
+    /// A file that contains the token for --admin-url, from `trellis token create`.
+    #[arg(long, value_name = "FILE", requires = "admin_url", conflicts_with_all = ["data", "config"])]
+    admin_token_file: Option<PathBuf>,
+    /// A PEM file with the certificate authorities to trust for --admin-url, instead of those of the system.
+    #[arg(long, value_name = "FILE", requires = "admin_url", conflicts_with_all = ["data", "config"])]
+    admin_ca_file: Option<PathBuf>,
     /// Print JSON.
     #[arg(long)]
     json: bool,
+}
+
+/// The node that the options select.
+pub(super) enum Target {
+    /// The data directory of a node on this machine.
+    Local(PathBuf),
+    Remote(Client),
 }
 
 impl AdminArgs {
@@ -57,9 +78,12 @@ impl AdminArgs {
     /// Implements [`Self::with_node`]. It is not generic, so that the binary contains this code only once instead of
     /// once per command.
     fn with_node_boxed(&self, work: Work<'_>) -> CliResult {
-        let data_dir = self.data_dir()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
+            let data_dir = match self.target()? {
+                Target::Local(data_dir) => data_dir,
+                Target::Remote(client) => return work(client).await.map_err(|error| self.redirect_error(error)),
+            };
             match Client::connect(&data_dir).await {
                 Err(ClientError::NotRunning { .. }) if self.has_installed_node(&data_dir) => Err(format!(
                     "no node of `trellis dev` is running in {}; to query this machine's node, add `--config {SYSTEM_CONFIG}`",
@@ -71,6 +95,33 @@ impl AdminArgs {
         })
     }
 
+    /// Selects the node. This needs a runtime.
+    pub(super) fn target(&self) -> Result<Target, Box<dyn Error + Send + Sync>> {
+        Ok(match (&self.admin_url, &self.admin_token_file) {
+            (Some(url), Some(token)) => Target::Remote(Client::remote(url, token, self.admin_ca_file.as_deref())?),
+            _ => Target::Local(self.data_dir()?),
+        })
+    }
+
+    /// Fails with `--admin-url`. `action` is the subject of the error.
+    pub(crate) fn require_local(&self, action: &str) -> CliResult {
+        match self.admin_url {
+            Some(_) => Err(format!("{action} does not work with --admin-url; run the command on the node").into()),
+            None => Ok(()),
+        }
+    }
+
+    /// With `--admin-url`, adds the options to the commands that a text suggests.
+    pub(crate) fn redirect(&self, text: String) -> String {
+        if self.admin_url.is_some() { with_options(&text, &self.options()) } else { text }
+    }
+
+    fn redirect_error(&self, error: Box<dyn Error + Send + Sync>) -> Box<dyn Error + Send + Sync> {
+        let message = self.redirect(error.to_string());
+        // The type of an error can determine the exit code.
+        if message == error.to_string() { error } else { message.into() }
+    }
+
     /// Whether `data_dir` is the default of `trellis dev`, was not chosen explicitly, and the machine also has an
     /// installed node.
     fn has_installed_node(&self, data_dir: &Path) -> bool {
@@ -80,8 +131,10 @@ impl AdminArgs {
         is_dev_default && self.config.is_none() && Path::new(SYSTEM_CONFIG).exists()
     }
 
-    /// The data directory, from the options, the variables or the defaults, in that order.
+    /// The data directory, from the options, the variables or the defaults, in that order. Fails with `--admin-url`, so that
+    /// no command then uses a local node.
     pub(crate) fn data_dir(&self) -> Result<PathBuf, Box<dyn Error + Send + Sync>> {
+        self.require_local("a command that needs the files of a node")?;
         Ok(match (&self.data, &self.config) {
             (Some(data), _) => data.clone(),
             (None, Some(config)) => data_dir_of(config)?,
@@ -102,11 +155,14 @@ impl AdminArgs {
 
     /// The options that select the same node, for the commands that are suggested in the output.
     pub(crate) fn options(&self) -> String {
-        match (&self.data, &self.config) {
-            (Some(data), _) => format!(" --data {}", quoted(data)),
-            (None, Some(config)) => format!(" --config {}", quoted(config)),
-            (None, None) => String::new(),
-        }
+        let options = [
+            ("data", self.data.as_deref()),
+            ("config", self.config.as_deref()),
+            ("admin-url", self.admin_url.as_ref().map(|url| Path::new(url.as_str()))),
+            ("admin-token-file", self.admin_token_file.as_deref()),
+            ("admin-ca-file", self.admin_ca_file.as_deref()),
+        ];
+        options.into_iter().filter_map(|(name, value)| Some(format!(" --{name} {}", quoted(value?)))).collect()
     }
 
     /// Whether `--json` was specified.

@@ -6,6 +6,7 @@ pub(crate) mod durations;
 pub(crate) mod input;
 pub(crate) mod output;
 pub(crate) mod progress;
+mod suggestions;
 pub(crate) mod wait;
 pub(crate) mod wrap;
 pub(crate) mod zone;

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
+use hyper::StatusCode;
 use serde::Serialize;
 use trellis_admin::{Client, ClientError, Status, routes};
 use trellis_cluster::Amount;
 use trellis_env::Env;
 
-use super::admin::{AdminArgs, seconds};
+use super::admin::{AdminArgs, Target, seconds};
 use super::output::{Exit, format_duration, note, print, short_id};
 use super::progress::{POLL_INTERVAL, Progress, Step};
 use crate::CliResult;
@@ -55,16 +56,15 @@ struct WaitOutput {
 
 impl Wait {
     pub(crate) fn run(self) -> CliResult {
-        let data_dir = self.admin.data_dir()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
+            let mut target = self.admin.target()?;
             let clock = Env::real().clock;
             let timeout = Duration::from_secs(self.timeout);
             let started = clock.monotonic();
             let mut progress = Progress::new();
             loop {
-                let response = async { Client::connect(&data_dir).await?.send(routes::GetStatus).await };
-                let response = response.await;
+                let response = read_status(&mut target).await;
                 let elapsed = clock.monotonic().saturating_sub(started);
                 let is_expired = elapsed >= timeout;
                 match response {
@@ -85,7 +85,10 @@ impl Wait {
                     }
                     // The node may still be starting.
                     Err(ClientError::NotRunning { .. } | ClientError::NoResponse { .. }) if !is_expired => {}
-                    Err(error) => return Err(error.into()),
+                    // A node can verify a token only once it has a quorum.
+                    Err(ClientError::Refused(error))
+                        if error.status == StatusCode::SERVICE_UNAVAILABLE && !is_expired => {}
+                    Err(error) => return Err(self.admin.redirect(error.to_string()).into()),
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -123,6 +126,13 @@ impl Wait {
         }
         note(format!("`trellis status{}` shows what is missing, and why", self.admin.options()));
         Err(Exit(EXIT_TIMEOUT).into())
+    }
+}
+
+async fn read_status(target: &mut Target) -> Result<Status, ClientError> {
+    match target {
+        Target::Local(data_dir) => Client::connect(data_dir).await?.send(routes::GetStatus).await,
+        Target::Remote(client) => client.send(routes::GetStatus).await,
     }
 }
 

@@ -6,9 +6,9 @@ use hyper::{Request, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use trellis_env::Env;
+use trellis_env::http::check_url;
 
 use super::ProviderSettings;
-use super::settings::check_url;
 use super::transport::{self, Transport};
 use crate::jwt::{KeySet, quoted};
 

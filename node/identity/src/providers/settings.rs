@@ -1,11 +1,11 @@
 //! The settings of a provider, and their validation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use hyper::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use trellis_env::http::check_url;
 use trellis_store::access::keys::sessions::mapping::Mappings;
 
 use crate::IdentityError;
@@ -205,24 +205,6 @@ impl ProviderSettings {
     }
 }
 
-/// Checks that a URL uses HTTPS, or HTTP on the loopback interface. The error continues a sentence about the URL.
-pub(super) fn check_url(url: &str) -> Result<(), String> {
-    let uri: Uri = url.parse().map_err(|_| "is not a valid URL")?;
-    if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
-        return Err("must not contain a user name or a password".to_owned());
-    }
-    let host = uri.host().unwrap_or_default();
-    let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-    let is_loopback = host == "localhost" || address.is_ok_and(|address| address.is_loopback());
-    match uri.scheme_str() {
-        Some("https") if !host.is_empty() => Ok(()),
-        Some("http") if is_loopback => Ok(()),
-        Some(_) | None => {
-            Err("must start with https://; plain HTTP is allowed only on the loopback interface".to_owned())
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -233,24 +215,6 @@ mod tests {
         let mut json = json!({ "issuer": "https://id.example.org", "audiences": ["trellis"] });
         (json.as_object_mut().unwrap()).extend(changes.as_object().unwrap().clone());
         serde_json::from_value(json).unwrap()
-    }
-
-    #[test]
-    fn plain_http_is_allowed_only_on_loopback() {
-        for url in ["https://id.example.org/a", "http://localhost:8080", "http://127.0.0.2/", "http://[::1]:1/"] {
-            assert_eq!(check_url(url), Ok(()), "{url}");
-        }
-        for url in [
-            "http://id.example.org",
-            "http://localhost.example.org",
-            "http://localhost@id.example.org",
-            "https://user:password@id.example.org",
-            "ftp://localhost",
-            "localhost",
-            "",
-        ] {
-            assert!(check_url(url).is_err(), "{url}");
-        }
     }
 
     #[test]
