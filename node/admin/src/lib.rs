@@ -48,6 +48,7 @@ pub use api::access::key_names::{KeyRename, matching_keys};
 pub use api::access::key_policies::{ADMIN_ACTION, AccessCheck, AccessDecision, AttachmentChange};
 pub use api::access::key_state::KeyDetails;
 pub use api::access::keys::{KeySecret, NewKeyEnd, NewKeyName, NewKeyRights, check_key_name};
+pub use api::access::labels::{ExportedLabels, LabelChange};
 pub use api::access::me::{MyBucket, MyFolder, MyStorage, Profile};
 pub use api::access::permissions::{BucketAccess, EffectiveAccess, KeyPermission};
 pub use api::access::policies::{GroupChange, GroupReport, NewPolicy, PolicyReport};

@@ -28,7 +28,7 @@ use trellis_store::{KeyReport, KeySummary, RestorePage, RestoreRequest, SecretSu
 use super::access::key_state::KeyState;
 use super::access::permissions::ObjectAcls;
 use super::access::{
-    bucket_keys, export, import, key_names, key_policies, key_state, keys, me, permissions, policies, tokens,
+    bucket_keys, export, import, key_names, key_policies, key_state, keys, labels, me, permissions, policies, tokens,
 };
 use super::buckets::{
     self, configuration, consistency, discard, documents, exposure, items, purge, redundancy, search, shards,
@@ -49,14 +49,14 @@ use crate::{
     AccessCheck, AccessDecision, AttachmentChange, BackupReport, BandwidthChange, BandwidthReport, BlockImport,
     BucketAccess, BucketConfiguration, BucketDocuments, BucketReport, BucketSummary, ClusterSecretReport, CompleteRun,
     ConfirmLifecycle, ConfirmedDate, DeleteItems, DeletedItems, DiscardVersion, Documents, Endpoints,
-    ExportedCredentials, ExportedSecret, Exposure, ForgetNode, ForgottenNode, FreedBlocks, GroupChange, GroupReport,
-    HealingReport, ImportCheck, ImportOutcome, ImportState, ImportedBucketKey, ImportedSecret, InvitationResponse,
-    KeyDetails, KeyExpiry, KeyPermission, KeyRename, KeySecret, ListedBucket, ListedWorker, MaintenanceResult,
-    MergeShards, NewAlias, NewBucket, NewBucketKey, NewHealingPeriod, NewHold, NewImportedKey, NewInvitation,
-    NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewPolicy, NewPublicAccessBlock, NewRedundancy, NewRight, NewRun,
-    NewSecret, NewToken, NewVersioning, NodeStatus, ObjectLock, PolicyReport, PreviewRotation, Profile, PurgePage,
-    PurgeRequest, RedundancyPreview, RotateSecret, RotationPreview, SearchRequest, SearchResults, SplitShard, Status,
-    TokenSecret, TokenSummary, VersioningReport, layout, sign_in,
+    ExportedCredentials, ExportedLabels, ExportedSecret, Exposure, ForgetNode, ForgottenNode, FreedBlocks, GroupChange,
+    GroupReport, HealingReport, ImportCheck, ImportOutcome, ImportState, ImportedBucketKey, ImportedSecret,
+    InvitationResponse, KeyDetails, KeyExpiry, KeyPermission, KeyRename, KeySecret, LabelChange, ListedBucket,
+    ListedWorker, MaintenanceResult, MergeShards, NewAlias, NewBucket, NewBucketKey, NewHealingPeriod, NewHold,
+    NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewPolicy, NewPublicAccessBlock,
+    NewRedundancy, NewRight, NewRun, NewSecret, NewToken, NewVersioning, NodeStatus, ObjectLock, PolicyReport,
+    PreviewRotation, Profile, PurgePage, PurgeRequest, RedundancyPreview, RotateSecret, RotationPreview, SearchRequest,
+    SearchResults, SplitShard, Status, TokenSecret, TokenSummary, VersioningReport, layout, sign_in,
 };
 
 routes! {
@@ -88,6 +88,16 @@ routes! {
             Operator [BodyFirst] => keys::set_expiry_time.await;
         /// List access keys without the limits that they inherit
         ExportKeys: GET "/v1/export/keys" () -> Vec<KeyReport>, ReadToken => export::keys.await;
+        /// List all tags and descriptions
+        ExportLabels: GET "/v1/export/labels" () -> ExportedLabels, ReadToken => labels::export.await;
+        /// Replace the tags of an access key or a role, or the description of a role
+        SetKeyLabels { key }: POST "/v1/keys/{key}/labels" (LabelChange) -> (), Operator => labels::set_for_key.await;
+        /// Replace the tags or the description of a policy
+        SetPolicyLabels { policy }: POST "/v1/policies/{policy}/labels" (LabelChange) -> (),
+            Operator => labels::set_for_policy.await;
+        /// Replace the tags of an identity provider
+        SetProviderLabels { provider }: POST "/v1/providers/{provider}/labels" (LabelChange) -> (),
+            Operator => labels::set_for_provider.await;
         /// Export all secrets; only on the admin socket
         ExportSecrets: POST "/v1/export/secrets" () -> ExportedCredentials,
             Socket("existing secrets are not sent over the network; run `trellis export FILE --secrets` on a node")

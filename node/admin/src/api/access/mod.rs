@@ -9,6 +9,7 @@ pub(crate) mod key_names;
 pub(crate) mod key_policies;
 pub(crate) mod key_state;
 pub(crate) mod keys;
+pub(crate) mod labels;
 pub(crate) mod me;
 pub(crate) mod permissions;
 pub(crate) mod policies;
