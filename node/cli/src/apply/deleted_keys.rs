@@ -17,7 +17,7 @@ use crate::transfer::identity::without_principals;
 /// The import of a deleted ID is rejected with any secret.
 const PROBE_SECRET: &str = "probe-for-a-deleted-key";
 
-/// The keys that cannot be restored, because they or their parents were deleted.
+/// The keys that cannot be restored, because they, their parents or their users were deleted.
 pub(super) struct Omission {
     pub(super) keys: Vec<DeclaredKey>,
     pub(super) ids: BTreeSet<String>,
@@ -49,9 +49,11 @@ pub(super) async fn omit(
         is_deleted(&key.id) || is_deleted(&key.inherits_from) || is_orphan
     };
     let declared_keys = declared.key.clone();
-    let omitted: Vec<DeclaredKey> = declared.key.extract_if(.., is_omitted).collect();
-    let omission =
-        Omission { ids: omitted.iter().filter_map(|key| key.id.clone()).collect(), keys: omitted, declared_keys };
+    let mut omitted: Vec<DeclaredKey> = declared.key.extract_if(.., is_omitted).collect();
+    let ids = |keys: &[DeclaredKey]| -> BTreeSet<String> { keys.iter().filter_map(|key| key.id.clone()).collect() };
+    let users = ids(&omitted);
+    omitted.extend(declared.key.extract_if(.., |key| key.user.as_ref().is_some_and(|user| users.contains(user))));
+    let omission = Omission { ids: ids(&omitted), keys: omitted, declared_keys };
     for bucket in &mut declared.bucket {
         for grantees in [&mut bucket.read, &mut bucket.write].into_iter().flatten() {
             grantees.retain(|grantee| !omission.ids.contains(grantee));

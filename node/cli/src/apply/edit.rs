@@ -25,6 +25,8 @@ pub(super) enum Edit {
     CreateKey(NewKeyName),
     /// Replaces the secret of the key with this ID.
     ImportSecret(String, Secret),
+    /// Deletes the user's own secret, by the user's ID.
+    DeleteSecret(String),
     /// Adds the generated secret of a key with this ID to the file of secrets.
     SaveSecret(String, Secret),
     /// Changes a provider or a role, and prints the warnings in the response.
@@ -101,6 +103,7 @@ impl Edit {
             Edit::BlockPublicAccess(bucket, _) => Some(bucket),
             Edit::CreateKey(_)
             | Edit::ImportSecret(..)
+            | Edit::DeleteSecret(_)
             | Edit::SaveSecret(..)
             | Edit::Federation(_)
             | Edit::Stage(_) => None,
@@ -120,6 +123,7 @@ impl fmt::Display for Edit {
             Edit::Call(call) => write!(f, "{}", call.line),
             Edit::CreateKey(new) => write!(f, "+ key {}", new.name),
             Edit::ImportSecret(id, _) => write!(f, "~ key {id}, new secret"),
+            Edit::DeleteSecret(id) => write!(f, "- key {id} loses its own secret (permanent)"),
             Edit::Federation(edit) => write!(f, "{edit}"),
             Edit::SaveSecret(id, _) => write!(f, "~ key {id}, generated secret"),
             Edit::BlockPublicAccess(bucket, block) => {

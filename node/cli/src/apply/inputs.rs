@@ -1,13 +1,14 @@
 //! Reads and validates the secrets and documents that the file of `trellis apply` contains or refers to. The
 //! *documents* of a bucket are its policy and its CORS, lifecycle and website configurations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
 use serde_json::Value;
 use trellis_admin::{bucket_name, check_key_id, check_key_secret};
 use trellis_env::secret_file;
+use trellis_identity::trusted_keys;
 use trellis_s3api::bucket::{AccessKey, Secret};
 use trellis_s3api::front::document::{Document, Kind};
 use trellis_s3api::object::hex;
@@ -53,6 +54,25 @@ impl Inputs {
         Ok(inputs)
     }
 
+    /// The names and IDs by which the file refers to keys: as owners, grantees, principals, users and sources of inheritance.
+    pub(super) fn key_references(&self, declared: &DeclaredState) -> BTreeSet<String> {
+        let mut references = BTreeSet::new();
+        for bucket in &declared.bucket {
+            references.insert(bucket.owner.clone());
+            references.extend(bucket.read.iter().chain(&bucket.write).flatten().cloned());
+        }
+        for key in &declared.key {
+            references.extend(key.user.iter().chain(&key.inherits_from).cloned());
+        }
+        for policy in self.documents.values().filter_map(|documents| documents.get(&Kind::Policy)?.as_ref()) {
+            references.extend(policy.principals.iter().cloned());
+        }
+        // The plan of a role reports an invalid trust policy.
+        references.extend(self.federation.trust_policies.values().flat_map(|policy| trusted_keys(policy)).flatten());
+        references.remove("");
+        references
+    }
+
     /// Whether a policy of any kind contains this ID, in any case.
     pub(super) fn has_id_in_policy(&self, id: &str) -> bool {
         let of_buckets = self.documents.values().filter_map(|documents| documents.get(&Kind::Policy)?.as_ref());
@@ -64,6 +84,12 @@ impl Inputs {
 }
 
 fn credentials(key: &DeclaredKey, directory: &Path) -> Result<Option<NewKey>, String> {
+    if key.has_secret == Some(false) {
+        if key.secret_file.is_some() || key.generate_secret {
+            return Err("a key with `has_secret = false` cannot have `secret_file` or `generate_secret`".to_owned());
+        }
+        return key.id.as_deref().map_or(Ok(()), check_key_id).map(|()| None);
+    }
     let (id, secret) = match (&key.id, &key.secret_file, key.generate_secret) {
         (None, None, false) => return Ok(None),
         (Some(id), Some(file), false) => (id, read_secret(&directory.join(file))?),

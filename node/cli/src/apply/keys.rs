@@ -10,16 +10,24 @@ use super::plan::{CurrentState, PlanError, rejected};
 use crate::declared::DeclaredKey;
 
 /// Returns the edits that make a key match its declaration. `credentials` are the declared ID and secret, if there are
-/// any.
+/// any, and `user` is its resolved user.
 pub(super) fn plan(
     declared: &DeclaredKey,
+    user: Option<String>,
     credentials: Option<&NewKey>,
     current: &CurrentState,
 ) -> Result<Vec<Edit>, PlanError> {
     check(declared)?;
     let Some(key) = find_existing(declared, &current.keys)? else {
-        return plan_creation(declared, credentials, current);
+        return plan_creation(declared, user, credentials, current);
     };
+    if key.user != user {
+        let holder = key.user.as_ref().map_or_else(|| "no user".to_owned(), |id| format!("the user {id}"));
+        return Err(rejected(format!(
+            "key {}: the existing key belongs to {holder}, which cannot be changed; correct `user`, or choose another ID",
+            key.id
+        )));
+    }
     let permissions = NewKeyRights {
         creates_buckets: declared.create_buckets.filter(|declared| *declared != key.creates_buckets),
         operator: declared.operator.filter(|declared| *declared != key.operator),
@@ -28,22 +36,33 @@ pub(super) fn plan(
     let permissions = changes_permissions.then(|| change_permissions(&key.id, &permissions));
     let credentials = credentials.filter(|_| !declared.generate_secret);
     let new_secret = credentials.filter(|_| current.imports.get(&key.id) == Some(&ImportState::OtherSecret));
-    let secret = new_secret.map(|new| Edit::ImportSecret(key.id.clone(), new.secret.clone()));
+    let secret = match (key.has_secret, declared.has_secret) {
+        (true, Some(false)) if key.qualified_name.is_some() || current.role_ids.contains(&key.id) => {
+            return Err(rejected(format!("key {}: `has_secret = false` applies only to a user", declared.name)));
+        }
+        (true, Some(false)) => Some(Edit::DeleteSecret(key.id.clone())),
+        (true, Some(true) | None) => new_secret.map(|new| Edit::ImportSecret(key.id.clone(), new.secret.clone())),
+        (false, Some(true)) => {
+            return Err(rejected(format!(
+                "key {}: a user without a secret never gets one; remove `has_secret = true`, and add a [[key]] with `user`",
+                declared.name
+            )));
+        }
+        (false, Some(false) | None) => None,
+    };
     Ok(permissions.into_iter().chain(secret).collect())
 }
 
-/// A message for each declared secret that is skipped, because a rotation has replaced it.
+/// A message for each declared secret that is skipped, because it was deleted or a rotation has replaced it.
 pub(super) fn skipped_secrets(current: &CurrentState) -> impl Iterator<Item = String> {
-    let rotated = (current.imports.iter()).filter(|(_, state)| **state == ImportState::RotatedSecret);
-    rotated.map(|(id, _)| {
-        let result = if current.keys.iter().any(|key| key.id == *id) {
-            "keeps its present secret"
-        } else {
-            "gets a generated secret"
+    current.imports.iter().filter_map(|(id, state)| {
+        let reason = match current.keys.iter().find(|key| key.id == *id) {
+            Some(key) if !key.has_secret => "its own secret was deleted; the user signs only with its other keys",
+            _ if *state != ImportState::RotatedSecret => return None,
+            Some(_) => "`trellis key rotate` has replaced it; the key keeps its present secret",
+            None => "`trellis key rotate` has replaced it; the key gets a generated secret",
         };
-        format!(
-            "the secret for the key {id} is skipped, because `trellis key rotate` has replaced it; the key {result}"
-        )
+        Some(format!("the secret for the key {id} is skipped, because {reason}"))
     })
 }
 
@@ -58,6 +77,7 @@ fn check(declared: &DeclaredKey) -> Result<(), PlanError> {
     let problem = match (&declared.bucket, declared.independent) {
         (None, true) => "`independent` applies only with `bucket`",
         (Some(_), _) if declared.id.is_none() => "a key with `bucket` needs an `id`",
+        (Some(_), _) if declared.has_secret == Some(false) => "a key with `bucket` needs a secret",
         (Some(_), false) if exceeds_child => {
             "a child key cannot create buckets, be an operator or have a rate limit; add `independent = true`"
         }
@@ -68,14 +88,21 @@ fn check(declared: &DeclaredKey) -> Result<(), PlanError> {
 
 fn plan_creation(
     declared: &DeclaredKey,
+    user: Option<String>,
     credentials: Option<&NewKey>,
     current: &CurrentState,
 ) -> Result<Vec<Edit>, PlanError> {
+    let has_secret = declared.has_secret.unwrap_or(true);
     let request = NewKeyName {
         name: declared.name_in_cluster().clone(),
-        creates_buckets: declared.create_buckets.unwrap_or(declared.bucket.is_none()),
+        creates_buckets: declared.create_buckets.unwrap_or(has_secret && !declared.has_holder()),
         operator: declared.operator.unwrap_or(false),
+        has_secret,
+        user,
     };
+    if !has_secret {
+        return Ok(vec![create_user(declared.id.clone(), request)]);
+    }
     let Some(NewKey { id, secret }) = credentials.cloned() else {
         return Ok(vec![Edit::CreateKey(request)]);
     };
@@ -83,7 +110,10 @@ fn plan_creation(
     let secret = if is_rotated { Secret(random_secret().map_err(rejected)?) } else { secret };
     let save = (declared.generate_secret || is_rotated).then(|| Edit::SaveSecret(id.0.clone(), secret.clone()));
     let Some(bucket) = declared.bucket.clone() else {
-        let line = format!("+ key {}, ID {}", request.name, id.0);
+        let line = match &request.user {
+            Some(user) => format!("+ key {} of user {user}", id.0),
+            None => format!("+ key {}, ID {}", request.name, id.0),
+        };
         let import = Edit::call(line, routes::ImportKey, &NewImportedKey { id: id.0, secret: secret.0, key: request });
         return Ok([import].into_iter().chain(save).collect());
     };
@@ -94,6 +124,15 @@ fn plan_creation(
         ImportedBucketKey { id: id.0, secret: secret.0, name: request.name, bucket, independent: declared.independent };
     let import = Edit::call(line, routes::ImportBucketKey, &key);
     Ok([import].into_iter().chain(save).chain(permissions).collect())
+}
+
+/// Creates a user without a secret.
+fn create_user(id: Option<String>, key: NewKeyName) -> Edit {
+    let Some(id) = id else {
+        return Edit::call(format!("+ key {}, without a secret", key.name), routes::CreateKey, &key);
+    };
+    let line = format!("+ key {}, ID {id}, without a secret", key.name);
+    Edit::call(line, routes::ImportKey, &NewImportedKey { id, secret: String::new(), key })
 }
 
 fn change_permissions(key: &str, permissions: &NewKeyRights) -> Edit {

@@ -11,6 +11,7 @@ mod federation;
 mod inputs;
 mod key_state;
 mod keys;
+mod labels;
 mod new_cluster;
 mod open_roles;
 mod plan;
@@ -19,6 +20,8 @@ pub(super) mod restore;
 mod shares;
 #[cfg(test)]
 mod tests;
+mod undeclared;
+mod users;
 mod versioning;
 mod warnings;
 
@@ -35,7 +38,6 @@ use trellis_admin::layout::{self, Change, ChangeRequest, Preview, StagedReport};
 use trellis_admin::{BucketRedundancy, BucketVersioning, Client, ClientError, ImportCheck, ImportedSecret, routes};
 
 use super::CliResult;
-use super::backup::keys::list_keys;
 use super::declared::DeclaredState;
 use super::terminal::admin::AdminArgs;
 use super::terminal::output::{Exit, note, print_line, quoted};
@@ -45,13 +47,15 @@ use inputs::Inputs;
 use key_state::CurrentKeys;
 use plan::{CurrentState, plan};
 use policies::CurrentPolicies;
+use undeclared::Undeclared;
 
 const SECRET_MODE: u32 = 0o600;
 
 /// Apply a file that describes access keys, policies, roles, buckets, permissions, bucket settings and the layout.
 ///
-/// Anything that the file does not mention stays unchanged, and no key, bucket or node is ever deleted. A second run changes
-/// nothing. Generated secrets are written to a file that only its owner can read, in the format of `~/.aws/credentials`.
+/// Anything that the file omits stays unchanged. The command names the omitted keys, buckets and aliases, but never deletes
+/// one, or a node. A second run changes nothing. Generated secrets are written to a file that only its owner can read, in the
+/// format of `~/.aws/credentials`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -94,7 +98,7 @@ impl Apply {
             let steps = plan(&declared, &inputs, &current)?;
             check(&admin, &mut node, &steps, &current, &secrets).await?;
             warnings::print(&mut node, &declared, &inputs, &current).await?;
-            warnings::print_disabled_keys(&mut node, &declared).await?;
+            warnings::print_disabled_keys(&admin, &mut node, &declared).await?;
             keys::skipped_secrets(&current).for_each(|message| note(format!("warning: {message}")));
             inputs.policies.print_warnings();
             if for_restore {
@@ -103,8 +107,9 @@ impl Apply {
                      again after the restore.",
                 );
             }
+            let undeclared = Undeclared::find(&declared, &inputs, &current);
             if diff {
-                print_steps(&admin, &steps, json!({}))?;
+                print_result(&admin, &steps, &undeclared, json!({}))?;
                 return if steps.is_empty() { Ok(()) } else { Err(Exit(2).into()) };
             }
             let changes_layout = steps.iter().any(|step| step.layout_change().is_some());
@@ -128,7 +133,8 @@ impl Apply {
             executor.execute_all(steps.iter().filter(|step| shares::needs_layout(step))).await?;
             let new_keys = executor.new_keys;
             let secrets = (!new_keys.is_empty()).then(|| secrets.to_string_lossy().into_owned());
-            print_steps(&admin, &steps, json!({ "new_keys": new_keys, "secrets": secrets, "layout": layout }))
+            let results = json!({ "new_keys": new_keys, "secrets": secrets, "layout": layout });
+            print_result(&admin, &steps, &undeclared, results)
         })
     }
 }
@@ -146,8 +152,10 @@ async fn read_current_state(
 ) -> Result<CurrentState, ClientError> {
     let buckets = node.send(routes::ListBuckets).await?;
     let coded = buckets.iter().filter(|bucket| bucket.redundancy == BucketRedundancy::Coded);
+    let keys = node.send(routes::ListKeys).await?;
     let mut current = CurrentState {
-        keys: list_keys(node).await?,
+        role_ids: keys.iter().filter(|report| report.role).map(|report| report.key.id.clone()).collect(),
+        keys: keys.into_iter().map(|report| report.key).collect(),
         coded_buckets: coded.map(|bucket| bucket.summary.name.clone()).collect(),
         buckets: buckets.into_iter().map(|bucket| bucket.summary).collect(),
         layout: node.send(routes::GetLayout).await?,
@@ -158,6 +166,7 @@ async fn read_current_state(
         imports: BTreeMap::new(),
         federation: CurrentFederation::read(node, &inputs.federation).await?,
         key_state: CurrentKeys::read(node, declared).await?,
+        labels: labels::read(node, declared).await?,
         policies: CurrentPolicies::read(node, declared, &inputs.policies).await?,
     };
     for key in inputs.credentials.values() {
@@ -265,6 +274,9 @@ impl Executor<'_> {
             Edit::ImportSecret(key, secret) => {
                 node.call(routes::ImportKeySecret { key }, &ImportedSecret { secret: secret.0.clone() }).await?;
             }
+            Edit::DeleteSecret(key) => {
+                node.send(routes::DeleteKeySecret { key }).await?;
+            }
             Edit::Federation(edit) => edit.execute(node).await?,
             Edit::Stage(change) => {
                 if let Err(error) = node.call(routes::StageLayout, change).await {
@@ -307,15 +319,19 @@ fn secrets_error(path: &Path) -> impl FnOnce(io::Error) -> String {
     move |error| format!("cannot write secrets to {}: {error}; choose another file with --secrets", path.display())
 }
 
-fn print_steps(admin: &AdminArgs, steps: &[Edit], extra_fields: Value) -> CliResult {
+fn print_result(admin: &AdminArgs, steps: &[Edit], undeclared: &Undeclared<'_>, extra_fields: Value) -> CliResult {
     let changes: Vec<String> = steps.iter().map(ToString::to_string).collect();
     if admin.is_json() {
         let mut output = extra_fields;
         output["changes"] = json!(changes);
+        output["omitted"] = json!(undeclared);
         return admin.print(&output, |_| String::new());
     }
+    if let Some(text) = undeclared.describe(&admin.options()) {
+        note(format!("{text}\n"));
+    }
     if changes.is_empty() {
-        print_line("No changes to make. Anything that the file omits was not compared.");
+        print_line("No changes.");
         return Ok(());
     }
     print_line(changes.join("\n"));
@@ -323,7 +339,8 @@ fn print_steps(admin: &AdminArgs, steps: &[Edit], extra_fields: Value) -> CliRes
         print_line(format!("\nThe secrets of new keys are in {}.", quoted(Path::new(path))));
     }
     if let Some(version) = extra_fields["layout"].as_u64() {
-        print_line(format!("\nLayout {version} is applied. Follow the data migration with `trellis layout show`."));
+        let command = format!("trellis layout show{}", admin.options());
+        print_line(format!("\nLayout {version} is applied. Follow the data migration with `{command}`."));
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trellis_admin::layout::{Change, ChangeRequest, LayoutReport, Role};
 use trellis_admin::{
-    BucketDocuments, BucketSummary, BucketVersioning, Exposure, ImportState, NewAlias, NewBucket, RightSummary,
-    alias_name, bucket_name, find_nodes, matching_keys, public_access_blocked_message, routes,
+    BucketDocuments, BucketSummary, BucketVersioning, ExportedLabels, Exposure, ImportState, NewAlias, NewBucket,
+    RightSummary, alias_name, bucket_name, find_nodes, matching_keys, public_access_blocked_message, routes,
 };
 use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::bucket::EVERYONE;
@@ -20,14 +20,16 @@ use super::federation::{self, CurrentFederation};
 use super::inputs::Inputs;
 use super::key_state::{self, CurrentKeys};
 use super::policies::{self, CurrentPolicies};
-use super::{block, consistency, documents, keys, shares, versioning};
+use super::{block, consistency, documents, keys, labels, shares, users, versioning};
 use crate::bucket::quota::format_quota;
 use crate::declared::{DeclaredBucket, DeclaredNode, DeclaredState};
 
 /// The current state of a cluster.
 #[derive(Debug, Clone)]
 pub(super) struct CurrentState {
+    /// The access keys and the roles.
     pub(super) keys: Vec<KeySummary>,
+    pub(super) role_ids: BTreeSet<String>,
     pub(super) buckets: Vec<BucketSummary>,
     /// The names of the coded buckets.
     pub(super) coded_buckets: BTreeSet<String>,
@@ -45,6 +47,8 @@ pub(super) struct CurrentState {
     pub(super) policies: CurrentPolicies,
     pub(super) federation: CurrentFederation,
     pub(super) key_state: CurrentKeys,
+    /// The tags and descriptions, if the file declares any.
+    pub(super) labels: ExportedLabels,
 }
 
 /// Why planning failed. Nothing was changed.
@@ -87,13 +91,15 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
     check_unique("the access key ID", declared.key.iter().filter_map(|key| key.id.as_ref()))?;
     check_unique("bucket", declared.bucket.iter().map(|bucket| &bucket.name))?;
     check_bucket_names(&declared.bucket, &current.buckets)?;
+    users::check_references(&inputs.key_references(declared), declared, current)?;
     steps.extend(policies::plan_definitions(declared, &inputs.policies, &current.policies)?);
     steps.extend(key_state::plan_encryption_keys(declared, &current.key_state)?);
-    // The keys of a bucket come last, because the bucket and its owner must exist first.
+    // The keys of a bucket or a user come last, because the bucket and its owner, or the user, must exist first.
     let (declared_roles, mut declared_keys): (Vec<_>, Vec<_>) = declared.key.iter().partition(|key| key.is_role);
-    declared_keys.sort_by_key(|key| key.bucket.is_some());
+    declared_keys.sort_by_key(|key| key.has_holder());
     for key in declared_keys {
-        steps.extend(keys::plan(key, inputs.credentials.get(&key.name), current)?);
+        let user = users::resolve(key, declared, current)?;
+        steps.extend(keys::plan(key, user, inputs.credentials.get(&key.name), current)?);
         steps.extend(key_state::plan(key, current)?);
     }
     let roles = federation::plan(declared, inputs, current)?;
@@ -102,6 +108,7 @@ pub(super) fn plan(declared: &DeclaredState, inputs: &Inputs, current: &CurrentS
         steps.extend(key_state::plan(role, current)?);
     }
     steps.extend(policies::plan_attachments(declared, &inputs.policies, current)?);
+    steps.extend(labels::plan(declared, current)?);
     for bucket in &declared.bucket {
         plan_bucket(bucket, declared, inputs, current, &mut steps)?;
     }

@@ -97,9 +97,9 @@ impl Declaration {
         overlaps && !journal.contains(Mark::Configuration) && !steps.iter().all(is_harmless)
     }
 
-    /// Whether a step replaces the secret with which a new node was started. Without `--overwrite`, that secret stays.
+    /// Whether a step replaces or deletes the secret with which a new node was started. Without `--overwrite`, that secret stays.
     fn replaces_first_secret(&self, step: &Edit, current: &CurrentState) -> bool {
-        let Edit::ImportSecret(id, _) = step else { return false };
+        let (Edit::ImportSecret(id, _) | Edit::DeleteSecret(id)) = step else { return false };
         (current.keys.iter()).any(|key| key.id == *id && is_first_key(key) && key.created_ms > self.snapshot_ms)
     }
 
@@ -128,9 +128,9 @@ impl Declaration {
         let ConfigurationTarget { backup, journal, .. } = target;
         let overwrites = target.overwrites;
         for key in &self.omission.keys {
+            let name = Some(key.name_in_cluster()).filter(|name| !name.is_empty()).unwrap_or(&key.name);
             backup.note(&format!(
-                "The key {:?} and its grants are not restored, because it or the key that it depended on was deleted.",
-                key.name_in_cluster()
+                "The key {name:?} and its grants are not restored, because it or the key that it depended on was deleted."
             ));
         }
         let mut current = read_current_state(node, &self.declared, &self.inputs).await?;
@@ -155,7 +155,7 @@ impl Declaration {
             }
             steps.retain(|step| !self.is_premature(step, &current));
             // The last stage reports a secret that stays as a conflict.
-            steps.retain(|step| overwrites || !matches!(step, Edit::ImportSecret(..)));
+            steps.retain(|step| overwrites || !matches!(step, Edit::ImportSecret(..) | Edit::DeleteSecret(_)));
             journal.insert(Mark::Configuration);
         } else if target.dry_run && needs_overwrite {
             note("note: some of these changes may undo later ones, and are made only with --overwrite");

@@ -1,5 +1,7 @@
 //! Warns about the policies that buckets will have once a file is applied, and about declared keys that are disabled.
 
+use std::path::Path;
+
 use trellis_admin::{Client, routes};
 use trellis_s3api::front::document::Kind;
 use trellis_s3api::settings::access::policy_warnings;
@@ -15,7 +17,8 @@ use crate::CliResult;
 use crate::bucket::{access, warn_about_policy};
 use crate::credentials::policy::warn_about_denials;
 use crate::declared::{DeclaredKey, DeclaredState};
-use crate::terminal::output::note;
+use crate::terminal::admin::AdminArgs;
+use crate::terminal::output::{note, quoted};
 
 /// Prints the warnings that depend on the result of all steps.
 pub(super) async fn print_after(node: &mut Client, steps: &[Edit]) -> CliResult {
@@ -32,15 +35,14 @@ pub(super) async fn print_after(node: &mut Client, steps: &[Edit]) -> CliResult 
 
 /// Prints a warning for each declared key that is disabled. Applying a file never enables a key, because a scheduled run
 /// would undo the response to an incident.
-pub(super) async fn print_disabled_keys(node: &mut Client, declared: &DeclaredState) -> CliResult {
+pub(super) async fn print_disabled_keys(admin: &AdminArgs, node: &mut Client, declared: &DeclaredState) -> CliResult {
     let keys = node.send(routes::ListKeys).await?;
     for KeyReport { key, .. } in keys.iter().filter(|report| report.disabled) {
         let is_match = |declared: &DeclaredKey| key.has_global_name(&declared.name) || key.id == declared.name;
         if declared.key.iter().any(|declared| declared.disabled.is_none() && is_match(declared)) {
-            note(format!(
-                "warning: key {} is disabled, and stays so until you run `trellis key enable {}`",
-                key.name, key.id
-            ));
+            let label = if key.name.is_empty() { &key.id } else { &key.name };
+            let command = format!("trellis key enable {}{}", quoted(Path::new(&key.id)), admin.options());
+            note(format!("warning: key {label} is disabled, and stays so until you run `{command}`"));
         }
     }
     Ok(())

@@ -47,7 +47,7 @@ pub(super) async fn create(node: &mut Client, stem: &str) -> Result<KeySecret, C
     let request = NewKeyName {
         name: unused_name(stem, |name| keys.iter().any(|key| key.name == name)),
         creates_buckets: false,
-        operator: false,
+        ..NewKeyName::default()
     };
     node.call(routes::CreateKey, &request).await
 }

@@ -81,7 +81,7 @@ impl TemporaryKey {
         let request = NewImportedKey {
             id: format!("{prefix}{}", random_hex::<RANDOM_BYTES>().to_uppercase()),
             secret: random_hex::<20>(),
-            key: NewKeyName { name: NAME.to_owned(), creates_buckets: false, operator: false },
+            key: NewKeyName { name: NAME.to_owned(), creates_buckets: false, ..NewKeyName::default() },
         };
         Ok(TemporaryKey {
             id: node.call(routes::ImportKey, &request).await?,

@@ -20,6 +20,7 @@ use trellis_config::Redundancy;
 use trellis_env::text;
 use trellis_s3api::access::PublicAccessBlock;
 use trellis_s3api::settings::consistency::ReadMode;
+use trellis_store::access::identity::Tags;
 
 pub(crate) use values::{DeclaredExpiry, DocumentSource};
 
@@ -61,7 +62,7 @@ impl DeclaredState {
         literals::check(&text)?;
         declared.key.extend(declared.role.iter().map(DeclaredRole::as_key));
         for key in &mut declared.key {
-            if let Some(id) = key.id.clone().filter(|_| declared.identify_keys_by_id || key.bucket.is_some()) {
+            if let Some(id) = key.id.clone().filter(|_| declared.identify_keys_by_id || key.has_holder()) {
                 key.stored_name = Some(std::mem::replace(&mut key.name, id));
             }
         }
@@ -72,7 +73,7 @@ impl DeclaredState {
     pub(crate) fn find_key(&self, id_or_name: &str) -> Option<&DeclaredKey> {
         let has_id = |key: &&DeclaredKey| key.id.as_deref().or(key.role_id.as_deref()) == Some(id_or_name);
         let by_id = self.key.iter().find(has_id);
-        let has_name = |key: &&DeclaredKey| key.bucket.is_none() && key.name_in_cluster() == id_or_name;
+        let has_name = |key: &&DeclaredKey| !key.has_holder() && key.name_in_cluster() == id_or_name;
         let mut by_name = self.key.iter().filter(has_name);
         by_id.or_else(|| by_name.next().filter(|_| by_name.next().is_none()))
     }
@@ -115,7 +116,11 @@ pub(crate) struct DeclaredKey {
     /// The declared ID of a role, which is nevertheless identified by its name.
     #[serde(skip)]
     pub(crate) role_id: Option<String>,
+    /// The description of a role.
+    #[serde(skip)]
+    pub(crate) description: Option<String>,
     /// Unique within the file. For a key that is identified by its ID, this is the ID.
+    #[serde(default)]
     pub(crate) name: String,
     /// The declared name of a key that is identified by its ID.
     #[serde(skip)]
@@ -125,6 +130,10 @@ pub(crate) struct DeclaredKey {
     /// Whether a new key with a declared ID gets a random secret. An existing key keeps its secret.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) generate_secret: bool,
+    /// False for a user that signs only with its other access keys.
+    pub(crate) has_secret: Option<bool>,
+    /// The name or ID of the user that this key signs as.
+    pub(crate) user: Option<String>,
     /// The bucket in whose namespace the name is. The key is a child of its owner, unless it is `independent`.
     pub(crate) bucket: Option<String>,
     #[serde(default, skip_serializing_if = "Not::not")]
@@ -144,9 +153,16 @@ pub(crate) struct DeclaredKey {
     pub(crate) inherits_from: Option<String>,
     /// The policy that must also allow each request.
     pub(crate) limit: Option<DocumentSource>,
+    /// All tags, if specified.
+    pub(crate) tags: Option<Tags>,
 }
 
 impl DeclaredKey {
+    /// Whether the key belongs to a bucket or a user, which must exist first. Such a key has no global name.
+    pub(crate) fn has_holder(&self) -> bool {
+        self.bucket.is_some() || self.user.is_some()
+    }
+
     pub(crate) fn name_in_cluster(&self) -> &String {
         self.stored_name.as_ref().unwrap_or(&self.name)
     }
@@ -174,6 +190,8 @@ pub(crate) struct DeclaredEncryptionKey {
 pub(crate) struct DeclaredPolicy {
     pub(crate) name: String,
     pub(crate) document: DocumentSource,
+    pub(crate) description: Option<String>,
+    pub(crate) tags: Option<Tags>,
 }
 
 /// A group. Its members name it in their `groups`.
@@ -207,6 +225,7 @@ pub(crate) struct DeclaredProvider {
     pub(crate) client_secret_file: Option<PathBuf>,
     pub(crate) redirect_uris: Option<Vec<String>>,
     pub(crate) scopes: Option<Vec<String>>,
+    pub(crate) tags: Option<Tags>,
 }
 
 /// A role, identified by its name.
@@ -227,6 +246,8 @@ pub(crate) struct DeclaredRole {
     pub(crate) expires: Option<DeclaredExpiry>,
     pub(crate) rate: Option<DeclaredRate>,
     pub(crate) disabled: Option<bool>,
+    pub(crate) description: Option<String>,
+    pub(crate) tags: Option<Tags>,
 }
 
 impl DeclaredRole {
@@ -235,11 +256,14 @@ impl DeclaredRole {
         DeclaredKey {
             is_role: true,
             role_id: self.id.clone(),
+            description: self.description.clone(),
             name: self.name.clone(),
             stored_name: None,
             id: None,
             secret_file: None,
             generate_secret: false,
+            has_secret: None,
+            user: None,
             bucket: None,
             independent: false,
             expires: self.expires.clone(),
@@ -252,6 +276,7 @@ impl DeclaredRole {
             inline: self.inline.clone(),
             inherits_from: None,
             limit: self.limit.clone(),
+            tags: self.tags.clone(),
         }
     }
 }

@@ -31,19 +31,10 @@ pub(super) async fn describe(
     let mut listed = node.send(routes::ListBuckets).await?;
     let secrets = if with_secrets { Some(node.send(routes::ExportSecrets).await?) } else { None };
     keys.retain(|report| !is_temporary_key(&report.key.id));
-    keys.sort_by(|a, b| (&a.key.name, &a.key.id).cmp(&(&b.key.name, &b.key.id)));
+    keys.sort_by_cached_key(|KeyReport { key, .. }| (key.user.clone(), key.name.clone(), key.id.clone()));
     listed.sort_by(|a, b| a.summary.name.cmp(&b.summary.name));
     let buckets: Buckets<'_> = listed.iter().map(|bucket| (&bucket.summary.id, &bucket.summary)).collect();
-    let ids: BTreeSet<String> = keys.iter().map(|report| report.key.id.clone()).collect();
-    keys.retain(|report| {
-        let cause = match &report.inherits_from {
-            Some(parent) if !ids.contains(parent) => "the key that it inherits from was deleted",
-            _ if is_orphan(&report.key, &buckets) => "its parent no longer owns its bucket",
-            Some(_) | None => return true,
-        };
-        description.omit(format!("key {} is omitted, because {cause}", report.key.id));
-        false
-    });
+    omit_suspended(&mut keys, &buckets, &mut description);
     let keys_by_id: Keys<'_> = keys.iter().map(|report| (&report.key.id, report)).collect();
 
     let policies = node.send(routes::ListPolicies).await?;
@@ -55,7 +46,8 @@ pub(super) async fn describe(
     let roles = identity::declare_roles(node, &keys, &mut description).await?;
     let mut declared_keys = Vec::new();
     for report in keys.iter().filter(|report| !report.role) {
-        let secret_file = secrets.as_ref().and_then(|secrets| add_secret(&report.key.id, secrets, &mut description));
+        let secrets = secrets.as_ref().filter(|_| report.key.has_secret);
+        let secret_file = secrets.and_then(|secrets| add_secret(&report.key.id, secrets, &mut description));
         let home = home_bucket(&report.key, &buckets).map(|bucket| bucket.name.as_str());
         declared_keys.push(identity::declare_key(node, report, home, secret_file).await?);
     }
@@ -68,7 +60,7 @@ pub(super) async fn describe(
         declared_buckets.extend(bucket::declare(node, entry, &keys_by_id, has_code, &mut description).await?);
     }
     let (layout, nodes) = if with_layout { declare_layout(&layout) } else { (DeclaredLayout::default(), Vec::new()) };
-    description.add_state(&DeclaredState {
+    let mut state = DeclaredState {
         identify_keys_by_id: true,
         encryption_key: encryption_keys.into_iter().map(|key| DeclaredEncryptionKey { name: key.name }).collect(),
         policy: policies.iter().map(|policy| identity::declare_policy(&policy.name, &policy.document)).collect(),
@@ -79,9 +71,31 @@ pub(super) async fn describe(
         bucket: declared_buckets,
         layout,
         node: nodes,
-    });
+    };
+    identity::add_labels(&mut state, node.send(routes::ExportLabels).await?);
+    description.add_state(&state);
     list_cluster_omissions(node, &mut description).await?;
     Ok(description)
+}
+
+/// Removes the keys that have stopped working with a key that they depend on. Users must precede their access keys.
+fn omit_suspended(keys: &mut Vec<KeyReport>, buckets: &Buckets<'_>, description: &mut Description) {
+    let mut ids: BTreeSet<String> = keys.iter().map(|report| report.key.id.clone()).collect();
+    keys.retain(|report| {
+        let is_missing = |id: &Option<String>| id.as_ref().is_some_and(|id| !ids.contains(id));
+        let cause = if is_missing(&report.inherits_from) {
+            "the key that it inherits from was deleted"
+        } else if is_missing(&report.key.user) {
+            "its user was deleted or is omitted"
+        } else if is_orphan(&report.key, buckets) {
+            "its parent no longer owns its bucket"
+        } else {
+            return true;
+        };
+        description.omit(format!("key {} is omitted, because {cause}", report.key.id));
+        ids.remove(&report.key.id);
+        false
+    });
 }
 
 /// Whether the key is a child that has stopped working. Declaring it would make it a child of the present owner.

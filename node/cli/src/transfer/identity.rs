@@ -4,22 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde_json::Value;
-use trellis_admin::{Client, ClientError, ExportedCredentials, GroupReport, check_key_secret, routes};
+use trellis_admin::{Client, ClientError, ExportedCredentials, ExportedLabels, GroupReport, check_key_secret, routes};
 use trellis_identity::{ProviderReport, ProviderSettings, Role};
 use trellis_s3api::bucket::Rate;
 use trellis_store::KeyReport;
-use trellis_store::access::identity::Attachments;
+use trellis_store::access::identity::{Attachments, Labels, Tags};
 
 use super::description::Description;
 use crate::declared::{
     DeclaredExpiry, DeclaredGroup, DeclaredKey, DeclaredPolicy, DeclaredProvider, DeclaredRate, DeclaredRole,
-    DocumentSource,
+    DeclaredState, DocumentSource,
 };
 
 const TRUST_NOBODY: &str = r#"{"Statement":{"Effect":"Deny","Principal":{"AWS":"*"},"Action":"sts:AssumeRole"}}"#;
 
 pub(super) fn declare_policy(name: &str, document: &str) -> DeclaredPolicy {
-    DeclaredPolicy { name: name.to_owned(), document: DocumentSource::Text(document.to_owned()) }
+    let document = DocumentSource::Text(document.to_owned());
+    DeclaredPolicy { name: name.to_owned(), document, description: None, tags: None }
 }
 
 pub(super) fn declare_group(group: GroupReport) -> DeclaredGroup {
@@ -72,6 +73,7 @@ pub(super) fn declare_provider(
         client_id,
         redirect_uris: Some(redirect_uris),
         scopes: Some(scopes),
+        tags: None,
         client_secret_file: secret_file(
             "client_secret",
             provider.has_client_secret,
@@ -86,7 +88,7 @@ pub(super) fn declare_provider(
 }
 
 /// A key of this cluster. `home` is the bucket in whose namespace its name is. Without a secret, `trellis apply` generates one
-/// when it creates the key.
+/// when it creates the key, unless that is a user without one.
 pub(super) async fn declare_key(
     node: &mut Client,
     report: &KeyReport,
@@ -94,19 +96,25 @@ pub(super) async fn declare_key(
     secret_file: Option<PathBuf>,
 ) -> Result<DeclaredKey, ClientError> {
     let key = &report.key;
-    let Attachments { policies, groups, inline, inherits_from, limit } =
-        node.send(routes::GetKeyPolicies { key: &key.id }).await?;
+    // The access key of a user has no permissions of its own.
+    let is_principal = key.user.is_none();
+    let Attachments { policies, groups, inline, inherits_from, limit, user: _ } =
+        if is_principal { node.send(routes::GetKeyPolicies { key: &key.id }).await? } else { Attachments::default() };
     let Rate { requests, bytes } = key.rate;
-    let is_independent = key.parent.is_none();
+    let is_independent = key.parent.is_none() && is_principal;
+    let inline = inline.into_iter().map(|(name, text)| (name, DocumentSource::Text(text)));
     Ok(DeclaredKey {
         is_role: false,
         role_id: None,
+        description: None,
         // The name of a key whose bucket was deleted must not become a global name that policies refer to.
         name: key.qualified_name.as_ref().filter(|_| home.is_none()).unwrap_or(&key.name).clone(),
         stored_name: None,
         id: Some(key.id.clone()),
-        generate_secret: secret_file.is_none(),
+        generate_secret: secret_file.is_none() && key.has_secret,
         secret_file,
+        has_secret: (!key.has_secret).then_some(false),
+        user: key.user.clone(),
         bucket: home.map(str::to_owned),
         independent: is_independent && home.is_some(),
         expires: key.ends_ms.map(DeclaredExpiry::at),
@@ -115,12 +123,34 @@ pub(super) async fn declare_key(
         create_buckets: is_independent.then_some(key.creates_buckets),
         operator: is_independent.then_some(key.operator),
         // Empty lists are included, so that a later export also detaches policies.
-        policies: Some(policies.into_iter().collect()),
-        groups: Some(groups.into_iter().collect()),
-        inline: Some(inline.into_iter().map(|(name, text)| (name, DocumentSource::Text(text))).collect()),
+        policies: is_principal.then(|| policies.into_iter().collect()),
+        groups: is_principal.then(|| groups.into_iter().collect()),
+        inline: is_principal.then(|| inline.collect()),
         inherits_from,
         limit: limit.map(DocumentSource::Text),
+        tags: None,
     })
+}
+
+/// Adds the tags and descriptions. Empty ones are left out, so that the previous release can read the export of a cluster
+/// without any.
+pub(super) fn add_labels(state: &mut DeclaredState, mut labels: ExportedLabels) {
+    fn take(labels: &mut BTreeMap<String, Labels>, holder: Option<&String>) -> (Option<Tags>, Option<String>) {
+        let Labels { tags, description } = holder.and_then(|holder| labels.remove(holder)).unwrap_or_default();
+        ((!tags.is_empty()).then_some(tags), (!description.is_empty()).then_some(description))
+    }
+    for key in &mut state.key {
+        (key.tags, _) = take(&mut labels.keys, key.id.as_ref());
+    }
+    for role in &mut state.role {
+        (role.tags, role.description) = take(&mut labels.keys, role.id.as_ref());
+    }
+    for policy in &mut state.policy {
+        (policy.tags, policy.description) = take(&mut labels.policies, Some(&policy.name));
+    }
+    for provider in &mut state.provider {
+        (provider.tags, _) = take(&mut labels.providers, Some(&provider.name));
+    }
 }
 
 /// A key of another store, as yet without permissions. It gets a new secret if Trellis does not accept this one.
@@ -135,11 +165,14 @@ pub(super) fn imported_key(name: &str, id: &str, secret: &str, description: &mut
     DeclaredKey {
         is_role: false,
         role_id: None,
+        description: None,
         name: name.to_owned(),
         stored_name: None,
         id: Some(id.to_owned()),
         generate_secret: secret_file.is_none(),
         secret_file,
+        has_secret: None,
+        user: None,
         bucket: None,
         independent: false,
         expires: None,
@@ -152,6 +185,7 @@ pub(super) fn imported_key(name: &str, id: &str, secret: &str, description: &mut
         inline: None,
         inherits_from: None,
         limit: None,
+        tags: None,
     }
 }
 
@@ -182,6 +216,8 @@ pub(super) async fn declare_roles(
             expires: key.expires,
             rate: key.rate,
             disabled: key.disabled,
+            description: None,
+            tags: None,
         });
     }
     Ok(declared)

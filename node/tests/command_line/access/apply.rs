@@ -1,4 +1,8 @@
-//! Credentials and bucket documents that are declared for `trellis apply`.
+//! Credentials and bucket documents that are declared for `trellis apply`, and its report of what a file omits.
+
+use std::process::Command;
+
+use serde_json::json;
 
 use super::Node;
 use super::client::Caller;
@@ -171,4 +175,48 @@ fn apply_skips_a_rotated_secret_but_not_one_that_a_file_has_replaced() {
     node.save("app.secret", "second-secret");
     node.converge(&file);
     assert_eq!([&app("second-secret"), &rotated].map(status), [200, 403]);
+}
+
+#[test]
+fn apply_names_what_the_file_omits_with_commands_that_remove_only_that() {
+    const KEPT: &str =
+        "[[key]]\nname = 'dev'\n[[bucket]]\nname = 'photos'\nowner = 'owner'\naliases = ['kept.example.org']";
+    let node = Node::start();
+    node.bucket_key(&node.owner, "child");
+    node.run("role create helper --trust-key owner");
+    node.run(&node.apply_command(&format!(
+        "{}\n[[key]]\nname = \"it's $(id)\"\nid = \"-$HOME'\"\ngenerate_secret = true\n\
+         [[key]]\nuser = 'owner'\nid = 'OWNER-2'\ngenerate_secret = true\n\
+         [[bucket]]\nname = 'drafts'\nowner = 'owner'",
+        KEPT.replace("['kept", "['former.example.org', 'kept")
+    )));
+    let notes = || {
+        let output = trellis(&node.arguments(&node.apply_command(KEPT))).output().unwrap();
+        assert!(output.status.success() && output.stdout == b"No changes.\n", "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let omitted = || node.json(&format!("{} --diff", node.apply_command(KEPT)))["omitted"].take();
+
+    let first_notes = notes();
+    let expected = json!({
+        "aliases": [{ "name": "former.example.org", "bucket": "photos" }],
+        "buckets": [{ "name": "drafts" }],
+        "keys": [{ "name": "it's $(id)", "id": "-$HOME'" }],
+    });
+    assert_eq!(omitted(), expected);
+    for (_, arguments) in first_notes.lines().filter_map(|line| line.split_once(":  trellis ")) {
+        // The bucket is named with --purge until its usage is known.
+        let script = format!("\"$0\" {}", arguments.replace("--purge", "--purge --yes"));
+        let shell = Command::new("/bin/sh").args(["-c", &script, env!("CARGO_BIN_EXE_trellis")]).env_clear().output();
+        let output = shell.unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+    }
+    assert_eq!(notes(), "");
+    assert_eq!(node.json("bucket show photos")["aliases"], json!(["kept.example.org"]));
+
+    let many: String = (10..22).map(|number| format!("[[key]]\nname = 'member-{number}'\n")).collect();
+    node.run(&node.apply_command(&many));
+    let notes = notes();
+    assert!(notes.matches("trellis key delete").count() == 10 && notes.contains("and 2 more keys"), "{notes}");
+    assert_eq!(omitted()["keys"].as_array().unwrap().len(), 12);
 }

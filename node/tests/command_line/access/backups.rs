@@ -2,6 +2,7 @@
 
 mod destinations;
 mod evidence;
+mod users;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::Node;
 use super::client::Caller;
-use crate::support::text;
+use crate::support::{arguments, json, ok, start_dev, text};
 
 const FILE: &str = r#"
 encryption_key = [{ name = "office" }]
@@ -12,6 +12,8 @@ group = [{ name = "staff", policies = ["read"] }]
 
 [[policy]]
 name = "read"
+description = "Reads the \"site\".\r\nNothing else."
+tags = { "cost centre" = "ü", empty = "" }
 document.Statement = { Effect = "Allow", Action = "s3:GetObject", Resource = "arn:aws:s3:::site/*" }
 
 [[key]]
@@ -28,8 +30,26 @@ inherits_from = "app"
 limit.Statement = { Effect = "Allow", Action = "s3:Get*", Resource = "*" }
 disabled = true
 
+[[key]]
+user = "anna"
+id = "ANNA-1"
+secret_file = "token"
+
+[[key]]
+name = "anna"
+has_secret = false
+tags.team = "web"
+
+[[key]]
+user = "app"
+id = "APP-2"
+generate_secret = true
+expires = 2998-01-01T00:00:00Z
+disabled = true
+
 [[provider]]
 name = "ci"
+tags.team = "ci"
 issuer = "http://127.0.0.1:1"
 audiences = ["trellis"]
 keys = '{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}'
@@ -40,13 +60,15 @@ bearer_token_file = "token"
 name = "deploy"
 trust_policy.Statement = { Effect = "Allow", Principal.AWS = "app", Action = "sts:AssumeRole" }
 max_duration_s = 7200
+description = "Deploys"
+tags.team = "ops"
 policies = ["read"]
 disabled = true
 
 [[bucket]]
 name = "site"
 owner = "app"
-read = ["heir", "deploy"]
+read = ["heir", "deploy", "anna"]
 public = true
 aliases = ["www.example.org"]
 quota = { objects = 5, bytes = "1001B" }
@@ -114,6 +136,18 @@ fn export_reproduces_a_cluster_and_changes_nothing_in_its_own() {
     old.run(&format!("apply {} --diff", old.export(" --layout")));
     assert!(!old.home.path().join("export.secrets").exists() && !old.process.log().contains("/v1/export"));
     assert!(without_secrets.contains("`bearer_token_file` is omitted"), "{without_secrets}");
+    for line in [
+        "has_secret = false",
+        "description = \"Deploys\"",
+        r#"description = "Reads the \"site\".\r\nNothing else.""#,
+        r#"tags = { "cost centre" = "ü", empty = "" }"#,
+        r#"tags = { team = "web" }"#,
+        r#"tags = { team = "ci" }"#,
+        r#"tags = { team = "ops" }"#,
+        "expires = \"2998-01-01T00:00:00Z\"",
+    ] {
+        assert_eq!(without_secrets.matches(line).count(), 1, "{line}: {without_secrets}");
+    }
     let file = old.export(" --secrets");
     assert!(old.process.log().contains("POST /v1/export/secrets"));
     old.run(&format!("apply {file} --diff"));
@@ -128,10 +162,14 @@ fn export_reproduces_a_cluster_and_changes_nothing_in_its_own() {
     for key in [&old.owner, &child, &independent] {
         assert_eq!(new.s3.send(key, "PUT /photos/new", "").status, 200);
     }
+    let anna = Caller::Key { id: "ANNA-1".to_owned(), secret: "bearer-token".to_owned() };
+    assert_eq!(["GET /site?acl", "PUT /anna"].map(|request| new.s3.send(&anna, request, "").status), [200, 403]);
     // A later export also withdraws access.
     old.run("group remove staff app");
+    old.run(&old.apply_command("[[key]]\nname = 'owner'\nhas_secret = false"));
     new.run(&format!("apply {}", old.export(" --secrets")));
     assert_eq!(new.run("export"), old.run("export"));
+    assert_eq!([&old.owner, &child].map(|key| new.s3.send(key, "GET /photos/new", "").status), [403, 200]);
     new.run("key disable owner");
     let statuses = [&child, &independent].map(|key| new.s3.send(key, "GET /photos/new", "").status);
     assert_eq!(statuses, [403, 200]);
@@ -181,7 +219,11 @@ fn export_names_what_it_omits_and_revives_no_access() {
 fn apply_rejects_contradictory_keys_before_any_change() {
     let node = Node::start();
     let child = node.bucket_key(&node.owner, "child");
+    node.run("role create helper --trust-key owner");
+    let user_key = "[[key]]\nid = 'OWNER-2'\ngenerate_secret = true";
+    node.run(&node.apply_command(&format!("{user_key}\nuser = 'owner'")));
     let before = node.json("key list");
+    let new_key = "[[key]]\nid = 'NEW'\ngenerate_secret = true";
     let new_child = "id = 'NEW'\ngenerate_secret = true\nbucket = 'photos'";
     for (fields, expected) in [
         ("disabled = false".to_owned(), "never enables"),
@@ -192,10 +234,51 @@ fn apply_rejects_contradictory_keys_before_any_change() {
         (new_child.replace("photos", "missing"), "does not exist"),
         (new_child.replace("NEW", child.id()), "has the name \"photos/child\""),
         (format!("{new_child}\n[[bucket]]\nname = 'photos'\nowner = 'dev'"), "changes its owner"),
+        ("has_secret = false\nid = 'NEW'\ngenerate_secret = true".to_owned(), "cannot have `secret_file`"),
+        ("tags = { 'a*' = '' }".to_owned(), "key second: the tag"),
+        ("user = 'first'".to_owned(), "needs an `id`"),
+        (format!("{new_key}\nuser = 'first'\noperator = true"), "declare the other fields for the user"),
+        (format!("{new_key}\nuser = 'missing'"), "the user missing does not exist"),
+        (format!("{new_key}\nuser = 'helper'"), "not a user"),
+        (format!("{new_key}\nuser = 'photos/child'"), "not a user"),
+        (format!("{new_key}\nuser = 'OWNER-2'"), "name the user instead"),
+        (format!("{new_key}\nuser = 'first'\n[[bucket]]\nname = 'new'\nowner = 'NEW'"), "name the user instead"),
+        (format!("{user_key}\nuser = 'first'"), "which cannot be changed"),
     ] {
         let file = format!("[[key]]\nname = 'first'\n[[key]]\nname = 'second'\n{fields}");
         let error = node.error(&node.apply_command(&file));
         assert!(error.contains(expected), "{fields}: {error}");
     }
     assert_eq!(node.json("key list"), before);
+}
+
+/// With two nodes, each read reaches the other node, so the traffic between them measures the work of an export.
+#[test]
+fn work_of_an_export_is_linear_in_keys_and_buckets() {
+    const FEW: u64 = 8;
+    const FACTOR: u64 = 5;
+    let home = tempfile::tempdir().unwrap();
+    let _dev = start_dev(home.path(), &["--nodes", "2", "--partitions", "4"]);
+    let received_bytes = || {
+        let status = json(&arguments(home.path(), "status --json"));
+        status["links"][0]["received_bytes"].as_u64().unwrap()
+    };
+    let export_bytes = || {
+        let before = received_bytes();
+        ok(&arguments(home.path(), "export"));
+        received_bytes() - before
+    };
+    let declare = |members: u64| {
+        let member =
+            |number| format!("[[key]]\nname = 'k{number}'\n[[bucket]]\nname = 'site{number}'\nowner = 'k{number}'\n");
+        let file = home.path().join("cluster.toml");
+        fs::write(&file, (0..members).map(member).collect::<String>()).unwrap();
+        ok(&arguments(home.path(), &format!("apply {}", text(&file))));
+    };
+    declare(FEW);
+    let limit = export_bytes() * FACTOR * 3 / 2;
+    declare(FEW * FACTOR);
+    // Background work can only add traffic, so one export within the limit is proof.
+    let mut attempts = std::iter::repeat_with(export_bytes).take(10);
+    assert!(attempts.any(|bytes| bytes <= limit), "{} bytes exceed {limit}", export_bytes());
 }
