@@ -1,9 +1,10 @@
 //! Bucket names, access keys, and the permissions that keys have in buckets.
 //!
-//! There are no accounts or users: a bucket is owned by an access key, and other keys get access to it through a
-//! [`Grant`].
+//! There are no accounts: a bucket is owned by an access key, and other keys get access to it through a [`Grant`].
+//! A *user* is such a key for which [further keys](UserKey) sign.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,24 @@ pub struct Credential {
     pub bucket_creation: BucketCreation,
     /// The key's rate limits.
     pub rate: Rate,
+    /// Set if the key signs as a user. The permission and the limits are then those of the user.
+    pub user_key: Option<Arc<UserKey>>,
+}
+
+impl Credential {
+    /// The key or role whose permissions apply to `key`, which has this credential.
+    pub fn principal(&self, key: &AccessKey) -> AccessKey {
+        self.user_key.as_ref().map_or(key, |user_key| &user_key.user).clone()
+    }
+}
+
+/// An access key that signs as a user. It has no permissions of its own, and owns nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UserKey {
+    /// The ID of the access key.
+    pub id: AccessKey,
+    /// The ID of the user.
+    pub user: AccessKey,
 }
 
 /// The restrictions of a key that a bucket owner created. Such a key may never create buckets.

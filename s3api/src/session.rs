@@ -25,7 +25,8 @@ pub type Fingerprint = [u8; 16];
 /// A session. It contains neither the token nor the secret, so it can be logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Session {
-    /// The access key or the role whose permissions the session uses.
+    /// The access key or the role whose permissions the session uses. A user's session has the access key that
+    /// requested it as its parent, so that it ends with that key.
     pub parent: AccessKey,
     /// The name of the session. The client chooses it, so it is no evidence of who the client is.
     pub name: String,
@@ -131,7 +132,7 @@ impl Session {
     }
 
     /// Describes the sender of the session's requests, for an audit trail.
-    pub fn actor(&self) -> String {
+    fn actor(&self) -> String {
         let Session { parent, name, .. } = self;
         match self.subject() {
             Some(subject) => format!("role {parent} (session {name} of {subject})"),
@@ -144,6 +145,12 @@ impl Session {
     pub fn is_of_role(&self) -> bool {
         self.source != Source::Parent
     }
+}
+
+/// Describes the sender of a request, for an audit trail. `signing_key` differs from `principal` if it signs as a user.
+pub fn actor(principal: &AccessKey, signing_key: &AccessKey, session: Option<&Session>) -> String {
+    let signer = session.map_or_else(|| format!("key {signing_key}"), Session::actor);
+    if signing_key == principal { signer } else { format!("{signer} of user {principal}") }
 }
 
 /// The temporary access key with these random bits.

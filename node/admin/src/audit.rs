@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use trellis_env::audit::{Entry, Outcome, Via};
 use trellis_locks::Mutex;
 use trellis_s3api::front::{BucketChange, ChangeLog};
+use trellis_s3api::session;
 
 use crate::api::access::tokens::without_token_secret;
 use crate::api::dispatch::{Flag, Row};
@@ -28,14 +29,14 @@ const PUBLIC_FIELDS: &[&str] = &[
     "address", "alias", "at", "away", "bucket", "change", "date", "from", "hash", "id", "key", "kind", "lost", "members",
     "mode", "name", "new", "node", "old", "owner", "prefix", "revoke", "scope", "tags", "to", "utc_offset",
     "version_id", "versioning", "zone", "zone_redundancy", "redundancy", "erasure_code", "together_with",
-    "action", "attach", "detach", "groups", "inherits_from", "join", "leave", "policies", "resource",
+    "action", "attach", "detach", "groups", "inherits_from", "join", "leave", "policies", "resource", "user",
     "audiences", "claims", "client_id", "default_role", "groups_claim", "issuer", "provider", "redirect_uris",
 ];
 /// The fields of a response that identify what the request has created or changed.
 const RESULT_FIELDS: [&str; 2] = ["id", "version"];
 const HIDDEN: &str = "(hidden)";
 /// The fields of a request that refer to an access key.
-const KEY_FIELDS: [&str; 2] = ["key", "owner"];
+const KEY_FIELDS: [&str; 3] = ["key", "owner", "user"];
 /// The length of a generated secret access key.
 const SECRET_DIGITS: usize = 40;
 const UNAUTHENTICATED: &str = "unauthenticated";
@@ -88,8 +89,9 @@ impl PortAudit {
     pub(crate) fn change_log(&self, via: Via) -> ChangeLog {
         let audit = self.clone();
         Arc::new(move |change: &BucketChange| {
-            let session = change.session.as_ref().map(|session| session.actor());
-            let actor = session.or_else(|| change.access_key.as_ref().map(|key| format!("key {key}")));
+            let describe =
+                |key| session::actor(key, change.signing_key.as_ref().unwrap_or(key), change.session.as_deref());
+            let actor = change.access_key.as_ref().map(describe);
             audit.log(&mut Entry {
                 actor: actor.unwrap_or_else(|| UNAUTHENTICATED.to_owned()),
                 via,

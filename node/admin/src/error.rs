@@ -55,9 +55,13 @@ impl From<KeyError> for AdminError {
             KeyError::NoSuchKey(_) => {
                 AdminError::not_found(format!("{error}; run `trellis key list` to see the existing keys"))
             }
-            KeyError::OwnsBuckets(_) | KeyError::HasParent { .. } | KeyError::RenewedMeanwhile(_) => {
-                AdminError::conflict(error.to_string())
-            }
+            KeyError::OwnsBuckets(_)
+            | KeyError::HasParent { .. }
+            | KeyError::BelongsToUser { .. }
+            | KeyError::NotAUser(_)
+            | KeyError::TooManyKeys(_)
+            | KeyError::NameInUse(_)
+            | KeyError::RenewedMeanwhile(_) => AdminError::conflict(error.to_string()),
             KeyError::RenewalUnknown { .. } | KeyError::CreationUnknown { .. } => {
                 AdminError::unavailable(error.to_string())
             }
@@ -71,7 +75,9 @@ impl From<identity::IdentityError> for AdminError {
         match error {
             identity::IdentityError::NotFound(message) => AdminError::not_found(message),
             identity::IdentityError::Invalid(message) => AdminError::invalid(message),
-            identity::IdentityError::Conflict(message) => AdminError::conflict(message),
+            identity::IdentityError::Conflict(message) | identity::IdentityError::Exists(message) => {
+                AdminError::conflict(message)
+            }
             identity::IdentityError::Key(error) => error.into(),
             identity::IdentityError::Store(error) => error.into(),
         }

@@ -5,11 +5,12 @@
 //! have been revoked while this node was cut off, so it is accepted on no other route.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Method;
 use trellis_locks::{Mutex, MutexGuard};
-use trellis_s3api::bucket::{AccessKey, BucketCreation, Credential, Secret};
+use trellis_s3api::bucket::{AccessKey, BucketCreation, Credential, Secret, UserKey};
 use trellis_store::KeySummary;
 
 use crate::api::dispatch::{Flag, Row};
@@ -47,11 +48,12 @@ impl OperatorKeyCache {
         }
     }
 
-    /// An operator key that has not expired, as far as this node knows.
+    /// An operator key that has not expired, as far as this node knows. For a user's access key, the summary is the user's.
     pub(crate) fn find(&self, context: &AdminContext, id: &AccessKey) -> Option<(KeySummary, Credential)> {
         let replica_key = context.access_keys().stale_key(id);
         let (key, secret) = replica_key.unwrap_or_else(|| self.recent(id, context.uptime()))?;
-        let credential = Credential { secret, bucket_creation: BucketCreation::Denied, rate: key.rate };
+        let user_key = (key.id != id.0).then(|| Arc::new(UserKey { id: id.clone(), user: AccessKey(key.id.clone()) }));
+        let credential = Credential { secret, bucket_creation: BucketCreation::Denied, rate: key.rate, user_key };
         let is_expired = key.ends_ms.is_some_and(|ends_ms| context.now_ms() >= ends_ms);
         (key.operator && !is_expired).then_some((key, credential))
     }

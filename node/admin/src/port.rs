@@ -15,7 +15,7 @@ use trellis_s3api::bucket::{AccessKey, Credential};
 use trellis_s3api::error::StoreError;
 use trellis_s3api::front::ChangeLog;
 use trellis_s3api::portal::{CredentialError, PortalCaller, PortalError, PortalHandler, PortalRequest, RequestHead};
-use trellis_s3api::session::Session;
+use trellis_s3api::session::{self, Session};
 use trellis_s3api::store::ObjectStore;
 use trellis_store::{Arrival, KeySummary};
 
@@ -47,6 +47,11 @@ pub(crate) struct PortCall<'a> {
 }
 
 impl PortCall<'_> {
+    /// The access key that signed the request or obtained its session, if it signs as a user.
+    pub(crate) fn user_key(&self) -> Option<&AccessKey> {
+        self.head?.user_key.map(|user_key| &user_key.id)
+    }
+
     /// The values of the condition keys that describe the request.
     pub(crate) fn facts(&self, now_ms: u64) -> Context {
         let (address, is_secure) = self.head.map_or((None, false), |head| (head.address, head.is_secure));
@@ -182,14 +187,14 @@ impl AdminPages {
         }
     }
 
-    /// The access key that signed a request, unless it is deleted, disabled or expired.
+    /// The access key that signed a request, or its user, unless either is deleted, disabled or expired.
     async fn signer(&self, request: &PortalRequest, id: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
         let AdminPages(context, operators, ..) = self;
         if !is_diagnostic(&request.method, request.uri.path()) {
-            return context.access_keys().key_uncached(id).await;
+            return context.access_keys().signer_uncached(id).await;
         }
         let read = async {
-            let key = context.access_keys().key_uncached(id).await?;
+            let key = context.access_keys().signer_uncached(id).await?;
             // Policies cannot be read during an outage, so a key that has any is not recorded.
             let signer = context.store().signer(id).await?.filter(|signer| signer.identity.is_none());
             let secret = signer.map(|signer| signer.credential.secret);
@@ -228,9 +233,11 @@ impl AdminPages {
         };
         match &request.visitor {
             PortalCaller::Stranger => Ok(Actor::Anonymous),
-            PortalCaller::Key(key) => {
+            PortalCaller::Key(principal) => {
+                // A revocation or an exposure concerns the key whose secret was used, and not its user.
+                let key = port.user_key().unwrap_or(principal);
                 let session = port.head.and_then(|head| head.session).map(Arc::as_ref);
-                set_actor(session.map_or_else(|| format!("key {key}"), Session::actor));
+                set_actor(session::actor(principal, key, session));
                 let caller = self.signer(request, key).await?.ok_or_else(unauthenticated_error)?;
                 // A node may have been revoked between the check of the signature and the end of the body.
                 if request.method != Method::GET {

@@ -86,6 +86,9 @@ fn text(record: &RequestRecord) -> String {
         record.request_id,
         or_none(record.forwarded_for.as_deref()),
     );
+    if let Some(key) = &record.signing_key {
+        let _ = write!(line, " signing_key={}", escape(key));
+    }
     if let Some(session) = &record.session {
         let name = or_none(Some(&session.name));
         let subject = or_none(session.subject());
@@ -116,6 +119,7 @@ struct Line<'r> {
     address: Option<String>,
     forwarded_for: Option<&'r str>,
     access_key: Option<&'r str>,
+    signing_key: Option<&'r str>,
     operation: &'r str,
     bucket: Option<&'r str>,
     key: Option<&'r str>,
@@ -147,6 +151,7 @@ fn json(record: &RequestRecord) -> String {
         address: record.address.map(|address| address.to_string()),
         forwarded_for: record.forwarded_for.as_deref(),
         access_key: record.access_key.as_deref(),
+        signing_key: record.signing_key.as_deref(),
         operation: record.operation,
         bucket: record.bucket.as_deref(),
         key: record.key.as_deref(),
@@ -187,6 +192,7 @@ mod tests {
             address: Some([192, 0, 2, 1].into()),
             forwarded_for: None,
             access_key: Some("KEY".to_owned()),
+            signing_key: None,
             session: None,
             method: "GET".to_owned(),
             path: "/bucket/a%0Ab".to_owned(),
@@ -231,6 +237,15 @@ mod tests {
         assert!(line.ends_with(" session_key=TS1 session=\"job\" subject=\"a\\x22b\"\n"), "{line}");
         let line = json(&record);
         assert!(line.contains(r#""session":{"key":"TS1","name":"job","subject":"a\"b"}"#), "{line}");
+    }
+
+    #[test]
+    fn both_formats_name_the_key_that_signs_as_a_user() {
+        let record = RequestRecord { signing_key: Some("SECOND".to_owned()), ..record() };
+        let line = text(&record);
+        assert!(line.starts_with("192.0.2.1 - KEY ") && line.ends_with(" signing_key=SECOND\n"), "{line}");
+        let line = json(&record);
+        assert!(line.contains(r#""access_key":"KEY","signing_key":"SECOND""#), "{line}");
     }
 
     #[test]

@@ -159,6 +159,15 @@ impl FirstStart {
         if !self.is_key_from_variables && self.buckets.is_empty() {
             return Ok(Some(key));
         }
+        if let Some(user) = store.user_of(&key.id).await? {
+            tracing::warn!(
+                id = %key.id,
+                %user,
+                "the first access key belongs to a user and cannot own buckets, so none are created; set {ACCESS_KEY_ID} to \
+                 another ID"
+            );
+            return Ok(None);
+        }
         if store.signer(&key.id).await?.is_none() {
             tracing::warn!(
                 id = %key.id,

@@ -79,15 +79,19 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
-    /// The key or role whose permissions apply to a request that was signed with `signing_key`.
-    pub(crate) fn principal(&self, signing_key: AccessKey) -> AccessKey {
-        self.session.as_ref().map_or(signing_key, |session| session.parent.clone())
+    /// The key, user or role whose permissions apply to a request that has `key` in its signature.
+    pub(crate) fn principal(&self, key: AccessKey) -> AccessKey {
+        match (&self.signer.credential.user_key, &self.session) {
+            (Some(user_key), _) => user_key.user.clone(),
+            (None, Some(session)) => session.parent.clone(),
+            (None, None) => key,
+        }
     }
 }
 
 /// The result of authenticating a request.
 pub(super) struct Authenticated {
-    /// The signing key, or the parent of the session.
+    /// The [principal](Verifier::principal).
     pub(super) caller: Caller,
     pub(super) credential: Option<Credential>,
     pub(super) identity: Option<Arc<Identity>>,

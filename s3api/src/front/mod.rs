@@ -251,8 +251,8 @@ impl ServerState {
             })
             .await?;
         record_caller(&identity.caller);
-        raw_body.details.record_session(identity.session.as_ref());
         let credential = identity.credential.as_ref();
+        raw_body.details.record_signer(credential, identity.session.as_ref());
         let parent = self.rate_limit_parent(&identity.caller, credential).await?;
         let metered = self
             .config

@@ -27,7 +27,7 @@ use super::serve::{RequestHandler, ResponseFuture};
 use crate::access::identity::{Identity, Signer};
 use crate::auth::source::UnreadBody;
 use crate::auth::{self, Payload, Verifier};
-use crate::bucket::{AccessKey, Caller, Credential};
+use crate::bucket::{AccessKey, Caller, Credential, UserKey};
 use crate::checksum::sha256;
 use crate::error::StoreError;
 use crate::http::budget::account::Account;
@@ -61,7 +61,8 @@ pub const BODY_MAX_BYTES: u64 = 256 << 10;
 pub enum PortalCaller {
     /// The request is anonymous.
     Stranger,
-    /// The request has a valid signature of this access key, or of a [session](RequestHead::session) with this parent.
+    /// The request has a valid signature of this access key, of a [key of this user](RequestHead::user_key), or of a
+    /// [session](RequestHead::session) of either.
     Key(AccessKey),
     /// The request has this bearer token, which the application must verify.
     Bearer(String),
@@ -99,6 +100,8 @@ pub struct RequestHead<'a> {
     pub identity: Option<&'a Arc<Identity>>,
     /// The session, if the request was signed with temporary credentials.
     pub session: Option<&'a Arc<Session>>,
+    /// The access key that signed the request or obtained its session, if it signs as a user.
+    pub user_key: Option<&'a Arc<UserKey>>,
 }
 
 /// The reason why an application request could not be authenticated or read.
@@ -211,6 +214,7 @@ impl<P: PortalHandler> Portal<P> {
             is_secure: parts.extensions.get::<Peer>().is_some_and(|peer| peer.secure),
             identity: parts.extensions.get(),
             session: parts.extensions.get(),
+            user_key: parts.extensions.get(),
         };
         let unmetered = match request {
             Ok(request) if request.method == Method::GET && request.visitor != PortalCaller::Stranger => {
@@ -283,6 +287,9 @@ impl<P: PortalHandler> Portal<P> {
         }
         if let Some(session) = identity.session {
             parts.extensions.insert(session);
+        }
+        if let Some(user_key) = identity.credential.and_then(|credential| credential.user_key) {
+            parts.extensions.insert(user_key);
         }
         let caller = match identity.caller {
             Caller::Key(key) => PortalCaller::Key(key),

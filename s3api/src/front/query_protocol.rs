@@ -154,19 +154,20 @@ impl<'a> Call<'a> {
         };
         let now = (server.config.clock)();
         let found = authenticate(parts, query, body, service, now, |key, token| server.verifier(key, token)).await?;
-        let Some((signing_key, verifier)) = found else {
+        let Some((named_key, verifier)) = found else {
             return Ok(None);
         };
-        let key = verifier.principal(signing_key);
+        let key = verifier.principal(named_key);
         let Verifier { signer, session } = verifier;
         let caller = Caller::Key(key.clone());
         raw_body.details.record_request(&Target::Service, &caller);
-        raw_body.details.record_session(session.as_ref());
         let credential = Some(&signer.credential);
+        raw_body.details.record_signer(credential, session.as_ref());
         let parent = server.rate_limit_parent(&caller, credential).await?;
         let rates = &server.config.rates;
         let rate_limited_caller = parent.as_ref().unwrap_or(&caller);
         rates.admit(rate_limited_caller, credential, &parts.headers, raw_body).await?;
-        Ok(Some(QuerySigner { key, secret: signer.credential.secret, identity: signer.identity, session }))
+        let signing_key = signer.credential.user_key.as_ref().map_or(&key, |user_key| &user_key.id).clone();
+        Ok(Some(QuerySigner { key, signing_key, secret: signer.credential.secret, identity: signer.identity, session }))
     }
 }

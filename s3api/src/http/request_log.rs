@@ -21,7 +21,7 @@ use super::connection::peer::Peer;
 use super::raw_body::RawBody;
 use super::response::{REQUEST_ID, ResponseBody};
 use super::uri::Target;
-use crate::bucket::{AccessKey, BucketName, Caller};
+use crate::bucket::{AccessKey, BucketName, Caller, Credential, UserKey};
 use crate::error::StoreError;
 use crate::session::Session;
 
@@ -40,8 +40,10 @@ pub struct RequestRecord {
     /// The `X-Forwarded-For` header. It is not verified, and clients can forge it.
     pub forwarded_for: Option<String>,
     /// The access key that signed the request, if the signature was verified. For a session, this is
-    /// its parent.
+    /// its parent, and for a user's access key, the user.
     pub access_key: Option<String>,
+    /// The access key that signed the request or obtained its session, if `access_key` is its user.
+    pub signing_key: Option<String>,
     /// The session that signed the request, if its access key is temporary.
     pub session: Option<Arc<Session>>,
     /// The HTTP method.
@@ -88,6 +90,7 @@ pub(crate) struct RequestDetails {
 struct Collected {
     operation: Option<&'static str>,
     access_key: Option<AccessKey>,
+    user_key: Option<Arc<UserKey>>,
     session: Option<Arc<Session>>,
     target: Option<Target>,
     path: Option<String>,
@@ -136,11 +139,18 @@ impl RequestDetails {
         self.update(|collected| (collected.target, collected.access_key) = (Some(target.clone()), access_key));
     }
 
-    /// Records the session, if the request was signed with temporary credentials.
-    pub(crate) fn record_session(&self, session: Option<&Arc<Session>>) {
-        if let Some(session) = session {
-            self.update(|collected| collected.session = Some(Arc::clone(session)));
+    /// Records the user's access key and the session with which the caller has signed, if it has used either.
+    pub(crate) fn record_signer(&self, credential: Option<&Credential>, session: Option<&Arc<Session>>) {
+        let user_key = credential.and_then(|credential| credential.user_key.as_ref());
+        if user_key.is_some() || session.is_some() {
+            self.update(|collected| (collected.user_key, collected.session) = (user_key.cloned(), session.cloned()));
         }
+    }
+
+    /// The recorded access key that signs as a user.
+    pub(crate) fn signing_key(&self) -> Option<AccessKey> {
+        let collected = self.collected.lock();
+        collected.user_key.as_ref().map(|user_key| user_key.id.clone())
     }
 
     /// The recorded session.
@@ -207,6 +217,7 @@ impl LogEntry {
             address: parts.extensions.get::<Peer>().and_then(|peer| peer.address),
             forwarded_for: text("x-forwarded-for"),
             access_key: None,
+            signing_key: None,
             session: None,
             method: parts.method.to_string(),
             path: path.to_owned(),
@@ -266,6 +277,7 @@ impl Drop for LogEntry {
         self.raw_body.details.update(|collected| {
             record.operation = collected.operation.unwrap_or("none");
             record.access_key = collected.access_key.take().map(|key| key.0);
+            record.signing_key = collected.user_key.as_ref().map(|user_key| user_key.id.0.clone());
             record.session = collected.session.clone();
             let target = collected.target.as_ref();
             record.bucket = target.and_then(Target::bucket).map(ToString::to_string);

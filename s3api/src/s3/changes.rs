@@ -21,9 +21,11 @@ pub struct BucketChange {
     pub operation: &'static str,
     /// The bucket, as the request names it.
     pub bucket: BucketName,
-    /// The access key that signed the request, if the signature was verified.
+    /// The key, user or role that sent the request, if the signature was verified.
     pub access_key: Option<AccessKey>,
-    /// The session that signed the request. Its parent is `access_key`.
+    /// The access key that signed the request or obtained its session, if `access_key` is its user.
+    pub signing_key: Option<AccessKey>,
+    /// The session that signed the request.
     pub session: Option<Arc<Session>>,
     /// The address of the client, if it is known.
     pub address: Option<IpAddr>,
@@ -55,6 +57,7 @@ impl PendingChange {
             operation: Operation::from_request(&parts.method, target, query, &parts.headers).ok()?.name,
             bucket: bucket.clone(),
             access_key: None,
+            signing_key: None,
             session: None,
             address: details.peer.address,
             status: None,
@@ -74,6 +77,7 @@ impl PendingChange {
 impl Drop for PendingChange {
     fn drop(&mut self) {
         self.change.access_key = self.details.access_key();
+        self.change.signing_key = self.details.signing_key();
         self.change.session = self.details.session();
         (self.log)(&self.change);
     }

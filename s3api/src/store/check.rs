@@ -60,9 +60,10 @@ pub async fn explain(
     resource: &str,
     context: &Context,
 ) -> Result<Explanation, StoreError> {
-    let Some(signer) = store.session_parent(caller).await? else {
+    let Some(signer) = store.principal(caller).await? else {
         return Ok(denial("the access key is disabled, suspended or expired"));
     };
+    let caller = &signer.credential.principal(caller);
     let mut identity = signer.identity.as_deref().cloned().unwrap_or_default();
     caller.as_str().clone_into(&mut identity.id);
     identity.session = session.or(identity.session);

@@ -40,14 +40,19 @@ pub trait ObjectStore: ItemStore + KeyRing + 'static {
     /// of the session, before its signature is verified.
     async fn session_signer(&self, key: &AccessKey, token: &str) -> Result<SessionSigner, SessionError>;
 
-    /// Like [`signer`](Self::signer), but also finds roles, and always includes the identity.
-    async fn session_parent(&self, id: &AccessKey) -> Result<Option<Signer>, StoreError>;
+    /// Like [`signer`](Self::signer), but also finds roles and users without a secret, and always includes the identity.
+    /// It serves to explain decisions: its secret must not verify a signature.
+    async fn principal(&self, id: &AccessKey) -> Result<Option<Signer>, StoreError>;
 
     /// The policies of these groups. A group that does not exist yields a missing policy.
     async fn group_policies(&self, groups: &[String]) -> Result<Vec<Attached>, StoreError>;
 
     /// Whether an access key exists, even if it cannot sign requests at present. Policies and ACLs can name such a key.
     async fn has_key(&self, key: &AccessKey) -> Result<bool, StoreError>;
+
+    /// The user as which an access key signs, even if it cannot sign at present. Policies and ACLs must name that user,
+    /// because the key is never a caller.
+    async fn user_of(&self, key: &AccessKey) -> Result<Option<AccessKey>, StoreError>;
 
     /// The keys that a name refers to in the policy of `bucket`. Names are not unique. Keys that were created for the
     /// bucket take precedence.

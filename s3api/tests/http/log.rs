@@ -36,6 +36,7 @@ async fn record_identifies_the_caller_and_the_operation() {
         address: Some(server.address.ip()),
         forwarded_for: Some("192.0.2.1".to_owned()),
         access_key: Some(KEY.to_owned()),
+        signing_key: None,
         session: None,
         method: "PUT".to_owned(),
         path: "/bucket/a%0Ab".to_owned(),

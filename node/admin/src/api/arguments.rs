@@ -152,9 +152,8 @@ pub(crate) struct KeyId(pub(crate) String);
 
 impl<'a> Parameter<'a> for KeyId {
     fn resolve(input: &'a Input<'a>, name: &'static str) -> BoxFuture<'a, Result<Self, AdminError>> {
-        Box::pin(async move {
-            let keys = input.call.context.access_keys().list_keys().await?;
-            Ok(KeyId(key_names::find(&keys, &input.parameter(name).decoded, None)?.id.clone()))
-        })
+        Box::pin(
+            async move { Ok(KeyId(key_names::resolve_id(input.call.context, &input.parameter(name).decoded).await?)) },
+        )
     }
 }

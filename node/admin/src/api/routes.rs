@@ -120,6 +120,8 @@ routes! {
         DeleteKey { key }: DELETE "/v1/keys/{key}" () -> (), Operator => keys::delete.await;
         /// Rotate the secret of an access key
         RotateKey { key }: POST "/v1/keys/{key}/secret" () -> KeySecret, Operator => keys::rotate.await;
+        /// Delete the secret of a user, which keeps its permissions and its other access keys
+        DeleteKeySecret { key }: DELETE "/v1/keys/{key}/secret" () -> KeySummary, Operator => keys::delete_secret.await;
         /// Change the permissions of a key
         SetKeyRights { key }: POST "/v1/keys/{key}/rights" (NewKeyRights) -> KeySummary,
             Operator [BodyFirst] => keys::set_rights.await;

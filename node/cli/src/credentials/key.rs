@@ -1,12 +1,14 @@
 //! `trellis key`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use serde_json::json;
 use trellis_admin::{KeySecret, NewImportedKey, NewKeyEnd, NewKeyName, NewKeyRights, routes};
 use trellis_env::size::{format_bytes, parse_bytes};
 use trellis_env::units::parse_rate;
 use trellis_s3api::bucket::Rate;
-use trellis_store::KeyReport;
+use trellis_store::{KeyReport, KeySummary};
 
 use super::key_policies::{Check, Inherit, Restrict};
 use super::key_state::{Disable, Enable, Show};
@@ -82,7 +84,8 @@ pub(crate) struct Import {
 
 /// List all access keys, without their secrets.
 ///
-/// A key with a parent was created by a bucket owner. It is suspended while its parent does not own the bucket.
+/// A key with a parent was created by a bucket owner. It is suspended while its parent does not own the bucket. A key of
+/// a user has that user's permissions and limits.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis key list --data /var/lib/trellis")]
 pub(crate) struct List {
@@ -134,7 +137,7 @@ struct Permissions {
 ///
 /// The old secret and its presigned URLs stop working; the key keeps its buckets. Other nodes apply the change within
 /// `limits.metadata_cache_ttl_ms` (2 seconds by default). If the outcome is unknown, run the command again.
-/// No `apply`, import or restore in this cluster brings the old secret back.
+/// No `apply`, import or restore in this cluster brings the old secret back. The other access keys of a user keep working.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis key rotate TK0123456789ABCDEF01")]
 pub(crate) struct Rotate {
@@ -232,7 +235,7 @@ pub(crate) struct Detach {
     admin: AdminArgs,
 }
 
-/// Delete an access key that owns no buckets. To stop a key that owns buckets, use `trellis key disable`.
+/// Delete an access key that owns no buckets, or a user with its access keys. To stop a key that owns buckets, use `trellis key disable`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  trellis key delete TK0123456789ABCDEF01")]
 pub(crate) struct Delete {
@@ -268,7 +271,7 @@ impl Key {
 impl Create {
     fn run(self) -> CliResult {
         let Create { name, no_buckets, operator, admin } = self;
-        let request = NewKeyName { name, creates_buckets: !no_buckets, operator };
+        let request = NewKeyName { name, creates_buckets: !no_buckets, operator, ..NewKeyName::default() };
         admin.with_node(async |mut node| {
             let key = node.call(routes::CreateKey, &request).await?;
             print_secret(&admin, &key)
@@ -282,7 +285,7 @@ impl Import {
         let request = NewImportedKey {
             id,
             secret: read_line("Secret access key:", "secret")?,
-            key: NewKeyName { name, creates_buckets: !no_buckets, operator: false },
+            key: NewKeyName { name, creates_buckets: !no_buckets, ..NewKeyName::default() },
         };
         admin.with_node(async |mut node| {
             let id = node.call(routes::ImportKey, &request).await?;
@@ -300,23 +303,26 @@ impl List {
                 [] => "There are no access keys. Create one with `trellis key create NAME`.".to_owned(),
                 keys => {
                     let yes_or_no = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
+                    let by_id: BTreeMap<&String, &KeySummary> =
+                        keys.iter().map(|report| (&report.key.id, &report.key)).collect();
                     let row = |report @ KeyReport { key, .. }: &KeyReport| {
                         let expiry = match (report.disabled, key.suspended) {
                             (true, _) => "disabled".to_owned(),
                             (false, true) => "suspended".to_owned(),
                             (false, false) => key.ends_ms.map_or_else(|| "never".to_owned(), utc_time),
                         };
-                        let suffix = if report.role { " (role)" } else { "" };
+                        let user = key.user.as_ref().and_then(|id| by_id.get(id).copied());
+                        let principal = user.unwrap_or(key);
                         let created = utc_time(key.created_ms);
                         [
                             key.id.clone(),
                             created,
                             expiry,
-                            yes_or_no(key.creates_buckets),
-                            yes_or_no(key.operator),
-                            format_limits(&key.rate),
+                            yes_or_no(principal.creates_buckets),
+                            yes_or_no(principal.operator),
+                            format_limits(&principal.rate),
                             key.parent.clone().unwrap_or_else(|| "-".to_owned()),
-                            key.qualified_name.as_ref().unwrap_or(&key.name).clone() + suffix,
+                            listed_name(report, user),
                         ]
                     };
                     let header =
@@ -325,6 +331,22 @@ impl List {
                 }
             })
         })
+    }
+}
+
+/// The name of a key in the list, with its kind. `user` is the user of an access key, if that user exists.
+fn listed_name(report: &KeyReport, user: Option<&KeySummary>) -> String {
+    let key = &report.key;
+    let name = key.qualified_name.as_ref().unwrap_or(&key.name);
+    if let Some(id) = &key.user {
+        let name = user.map(|user| &user.name).filter(|name| !name.is_empty());
+        format!("(key of {})", name.unwrap_or(id))
+    } else if report.role {
+        format!("{name} (role)")
+    } else if key.has_secret {
+        name.clone()
+    } else {
+        format!("{name} (no secret)")
     }
 }
 
@@ -354,12 +376,27 @@ impl Rotate {
         admin.with_node(async |mut node| {
             let keys = node.send(routes::ListKeys).await?;
             let key = node.send(routes::RotateKey { key: &id }).await?;
-            if key.secret.is_empty() {
+            let rotated = keys.iter().find(|report| report.key.id == key.id);
+            if rotated.is_some_and(|report| report.role) {
                 return admin.print(&key, |role| format!("revoked the sessions of the role {}", role.name));
             }
-            print_secret(&admin, &key)?;
-            let created =
-                keys.iter().map(|report| &report.key).filter(|other| other.created_by.as_ref() == Some(&key.id));
+            if key.secret.is_empty() {
+                admin.print(&key, |_| format!("the user {id} has no secret of its own, so there is none to show"))?;
+            } else {
+                print_secret(&admin, &key)?;
+            }
+            let principal = rotated.and_then(|report| report.key.user.as_ref()).unwrap_or(&key.id);
+            let others = || keys.iter().map(|report| &report.key).filter(|other| other.id != key.id);
+            let signs_as_user =
+                |other: &&KeySummary| other.has_secret && other.user.as_ref().unwrap_or(&other.id) == principal;
+            let user_keys: Vec<&str> = others().filter(signs_as_user).map(|other| other.id.as_str()).collect();
+            if !user_keys.is_empty() {
+                note(format!(
+                    "These access keys of the user keep working; rotate each by its ID: {}",
+                    user_keys.join(", ")
+                ));
+            }
+            let created = others().filter(|other| other.created_by.as_ref() == Some(principal));
             let created: Vec<&str> = created.map(|other| other.id.as_str()).collect();
             if !created.is_empty() {
                 let created = created.join(", ");
@@ -390,6 +427,7 @@ impl Expire {
             admin.print(&key, |key| match key.ends_ms {
                 Some(ends_ms) => format!("{} expires on {}", key.id, utc_time(ends_ms)),
                 None if key.parent.is_some() => format!("{} expires when its parent does", key.id),
+                None if key.user.is_some() => format!("{} expires when its user does", key.id),
                 None => format!("{} does not expire", key.id),
             })
         })

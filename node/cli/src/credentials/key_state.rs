@@ -23,7 +23,7 @@ pub(crate) struct Show {
 
 /// Reject all requests of an access key until it is enabled again. The key keeps its secret, buckets and permissions.
 ///
-/// This includes its presigned URLs and upload forms, and the keys that it created as a bucket owner. The command returns once no
+/// This includes its presigned URLs and upload forms, a user's access keys, and the keys that it created as a bucket owner. The command returns once no
 /// node accepts the key, which takes `limits.metadata_cache_ttl_ms` (2 seconds by default). Public access, websites and
 /// lifecycle rules of the key's buckets are not affected.
 #[derive(Debug, Args)]
@@ -66,11 +66,14 @@ impl Disable {
             admin.print(&report, |report| format!("{} is disabled", label(&report.key)))?;
             let keys = node.send(routes::ListKeys).await?;
             let enabled_keys = || keys.iter().filter(|other| !other.disabled && !other.key.suspended);
-            let created_keys = enabled_keys().filter(|other| other.key.created_by.as_ref() == Some(&report.key.id));
+            let principal = report.key.user.as_ref().unwrap_or(&report.key.id);
+            let created_keys = enabled_keys().filter(|other| other.key.created_by.as_ref() == Some(principal));
             note_keys("These keys were created by this key, and keep working", created_keys);
-            if report.key.operator {
+            let is_operator = |id: &String| keys.iter().any(|other| other.key.id == *id && other.key.operator);
+            if is_operator(principal) {
                 note("Tokens keep working. If this key's secret leaked, review `trellis token list`.");
-                if !enabled_keys().any(|other| other.key.operator) {
+                let mut signers = enabled_keys().map(|other| &other.key).filter(|key| key.has_secret);
+                if !signers.any(|key| is_operator(key.user.as_ref().unwrap_or(&key.id))) {
                     note(format!(
                         "No operator key is enabled now. Commands on a node still work; to manage the cluster in the console, run: \
                          trellis key create NAME --operator{}",
@@ -122,6 +125,9 @@ fn label(key: &KeySummary) -> String {
 fn state(report: &KeyReport) -> String {
     match report.disabled_ms {
         Some(since_ms) => format!("disabled since {}", utc_time(since_ms)),
+        None if report.key.suspended && report.key.user.is_some() => {
+            "suspended: its user is disabled, expired or deleted".to_owned()
+        }
         None if report.key.suspended && report.inherits_from.is_some() => {
             "suspended: the key that it inherits from is disabled or deleted".to_owned()
         }
@@ -141,6 +147,7 @@ fn details(details: &KeyDetails) -> String {
         format!("{}, created {created}, {}", label(&report.key), state(report))
     };
     let created_keys: Vec<String> = details.created_keys.iter().map(describe_created).collect();
+    let access_keys: Vec<String> = details.access_keys.iter().map(describe_created).collect();
     let inline = details.inline_policies.iter().map(|name| format!("{name} (inline)"));
     let policies: Vec<String> = details.report.policies.iter().cloned().chain(inline).collect();
     let describe_role = |role: &KeyReport| label(&role.key) + if role.key.operator { ", operator" } else { "" };
@@ -152,7 +159,10 @@ fn details(details: &KeyDetails) -> String {
         ("created", utc_time(key.created_ms) + &creator.unwrap_or_default()),
         ("expires", key.ends_ms.map_or_else(|| "never".to_owned(), utc_time)),
         ("roles", roles.join(", ")),
-        ("limits", format_limits(&key.rate)),
+        ("limits", if key.user.is_some() { String::new() } else { format_limits(&key.rate) }),
+        ("user", key.user.clone().unwrap_or_default()),
+        ("secret", if key.has_secret { "" } else { "none" }.to_owned()),
+        ("signers", access_keys.join("\n")),
         ("parent", key.parent.clone().unwrap_or_default()),
         ("policies", policies.join(", ")),
         ("groups", details.report.groups.join(", ")),

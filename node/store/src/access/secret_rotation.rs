@@ -45,7 +45,8 @@ pub enum RotationError {
     EncryptionKeys(#[from] SecretError),
 }
 
-/// An access key whose secret was created under an earlier cluster secret.
+/// An access key whose secret was created under an earlier cluster secret. A user's access key has the name and the
+/// operator access of its user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutdatedKey {
     pub id: String,
@@ -179,17 +180,19 @@ impl ClusterStore {
         let wrapping = &self.access_keys.wrapping;
         let current = self.keychain().generation();
         let rows = system_table(&self.coordinator, &Address::access_key("").key).await?;
-        let outdated = |row: KeyRow| {
+        let keys: Vec<KeyRow> = rows.iter().filter_map(|(_, row)| KeyRow::read(row)).collect();
+        let by_id: BTreeMap<&String, &KeyRow> = keys.iter().map(|row| (&row.key.id, row)).collect();
+        let outdated = |row: &KeyRow| {
+            let user = row.attachments.user.as_ref().and_then(|id| by_id.get(id).copied());
             let (_, generation) = wrapping.unwrap_with_generation(&row.key.id, &row.key.wrapped_secret)?;
-            (generation < current).then_some(OutdatedKey {
-                id: row.key.id,
-                name: row.key.name,
-                is_operator: row.is_operator,
+            (generation < current).then(|| OutdatedKey {
+                id: row.key.id.clone(),
+                name: user.unwrap_or(row).key.name.clone(),
+                is_operator: user.unwrap_or(row).is_operator,
                 generation,
             })
         };
-        let keys = rows.iter().filter_map(|(_, row)| KeyRow::read(row));
-        Ok(keys.filter_map(outdated).collect())
+        Ok(keys.iter().filter_map(outdated).collect())
     }
 
     /// Whether a revoked node may know the secret of this key, or `used` is not the key's present secret.

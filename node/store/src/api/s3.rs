@@ -46,8 +46,8 @@ impl ObjectStore for ClusterStore {
         self.verify_session(key, token).await
     }
 
-    async fn session_parent(&self, id: &AccessKey) -> Result<Option<Signer>, StoreError> {
-        self.access_keys.find_session_parent(id).await
+    async fn principal(&self, id: &AccessKey) -> Result<Option<Signer>, StoreError> {
+        self.access_keys.find_principal(id).await
     }
 
     async fn group_policies(&self, groups: &[String]) -> Result<Vec<Attached>, StoreError> {
@@ -60,6 +60,10 @@ impl ObjectStore for ClusterStore {
 
     async fn has_key(&self, key: &AccessKey) -> Result<bool, StoreError> {
         self.access_keys.has_key(key).await
+    }
+
+    async fn user_of(&self, key: &AccessKey) -> Result<Option<AccessKey>, StoreError> {
+        self.access_keys.find_user(key).await
     }
 
     async fn list_buckets(&self, caller: &AccessKey, scan: &BucketScan) -> Result<BucketPage, StoreError> {

@@ -10,10 +10,13 @@ use super::cache::Cache;
 
 pub(crate) type CredentialCache = Cache<AccessKey, CachedKey>;
 
-/// A cached access key, with the limits that it inherits.
+/// A cached access key, with the limits that it inherits. For a user's access key, everything but the secret and the
+/// expiry describes the user.
 #[derive(Clone)]
 pub struct CachedKey {
     pub credential: Credential,
+    /// False for a user without a secret of its own. The secret in `credential` must then verify nothing.
+    pub(crate) has_secret: bool,
     pub expires_ms: Option<u64>,
     pub(crate) is_operator: bool,
     /// The parent key and the bucket, if this is a child key.
@@ -27,12 +30,12 @@ pub struct CachedKey {
 }
 
 impl CredentialCache {
-    /// Removes a key, its children, and the keys that inherit from it.
+    /// Removes a key, its access keys, its children, and the keys that inherit from it.
     pub(crate) fn evict_key(&self, id: &str) {
         self.remove(&AccessKey(id.to_owned()));
         self.remove_where(|cached| {
-            let parent = cached.identity.parent.as_deref();
-            std::iter::successors(parent, |ancestor| ancestor.parent.as_deref()).any(|ancestor| ancestor.id == id)
+            let mut lineage = std::iter::successors(Some(&*cached.identity), |identity| identity.parent.as_deref());
+            lineage.any(|identity| identity.id == id)
         });
     }
 

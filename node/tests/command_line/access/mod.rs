@@ -21,6 +21,7 @@ mod report;
 mod roles;
 mod sessions;
 mod sign_in;
+mod user_keys;
 mod versioning;
 
 use serde_json::Value;

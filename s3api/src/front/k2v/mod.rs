@@ -248,8 +248,8 @@ impl K2v {
             return Err(S3Error::with(Code::AccessDenied, message));
         }
         record_caller(&identity.caller);
-        raw_body.details.record_session(identity.session.as_ref());
         let credential = identity.credential.as_ref();
+        raw_body.details.record_signer(credential, identity.session.as_ref());
         let parent = server.rate_limit_parent(&identity.caller, credential).await?;
         let rate_limited_caller = parent.as_ref().unwrap_or(&identity.caller);
         exchange.metered = config.rates.admit(rate_limited_caller, credential, &parts.headers, raw_body).await?;

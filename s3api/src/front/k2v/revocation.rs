@@ -31,7 +31,10 @@ const CHECK_INTERVAL_MAX_S: usize = 10;
 /// The access key and the bucket on which the authorisation of a poll depends. This file calls the pair a *grant*.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Grant {
+    /// The caller, whose permissions apply.
     key: AccessKey,
+    /// The key that has `secret`, unless a session has it. It differs from `key` if it signs as a user.
+    signing_key: AccessKey,
     secret: String,
     session: Option<SessionToken>,
     /// The fingerprint of the key's policies.
@@ -43,7 +46,7 @@ struct Grant {
     bucket: BucketId,
 }
 
-/// The temporary credentials of a poll, whose parent is the key of the grant.
+/// The temporary credentials of a poll, whose parent is the signing key of the grant.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct SessionToken {
     key: AccessKey,
@@ -79,6 +82,7 @@ impl Revocation {
         };
         let grant = Arc::new(Grant {
             key: key.clone(),
+            signing_key: credential.user_key.as_ref().map_or(key, |user_key| &user_key.id).clone(),
             secret: credential.secret.0.clone(),
             session: SessionToken::of(request)?,
             policies: request.identity.as_deref().map(Identity::fingerprint),
@@ -135,7 +139,7 @@ impl Grant {
     async fn check(&self, server: &Backend) -> Result<(), S3Error> {
         let denied = |message: &'static str| Err(S3Error::with(Code::AccessDenied, message));
         let signer = match &self.session {
-            None => server.store.signer(&self.key).await,
+            None => server.store.signer(&self.signing_key).await,
             Some(session) => match server.store.session_signer(&session.key, &session.token).await {
                 Ok(found) => Ok(Some(found.signer)),
                 Err(SessionError::Rejected(rejection)) => return Err(rejection.into()),

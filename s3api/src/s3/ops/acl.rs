@@ -130,10 +130,15 @@ pub(super) async fn check(server: &ServerState, rules: &Rules, owner: &AccessKey
         return Err(S3Error::with(Code::AccessDenied, text));
     }
     for grant in &acl.grants {
-        if let Grantee::Key(key) = &grant.grantee
-            && !server.store.has_key(key).await?
-        {
+        let Grantee::Key(key) = &grant.grantee else {
+            continue;
+        };
+        if !server.store.has_key(key).await? {
             return Err(S3Error::argument("CanonicalUser/ID", key.as_str(), UNKNOWN_GRANTEE));
+        }
+        if let Some(user) = server.store.user_of(key).await? {
+            let text = format!("The grantee is an access key of the user {user}. Name that user instead.");
+            return Err(S3Error::argument("CanonicalUser/ID", key.as_str(), text));
         }
     }
     Ok(())

@@ -106,7 +106,7 @@ pub(crate) async fn handle(
     request.credential = signed.credential;
     request.identity = signed.identity;
     raw_body.details.record_request(&request.target, &request.caller);
-    raw_body.details.record_session(signed.session.as_ref());
+    raw_body.details.record_signer(request.credential.as_ref(), signed.session.as_ref());
     request.body = UnreadBody { raw_body, payload: Payload::File(Mutex::new(Box::pin(file))), idle_timeout };
     let put = TABLE.iter().find(|row| row.support == Support::Full(Handler::PutObject));
     let result = Box::pin(super::run(server, put.ok_or(Code::InternalError)?, request)).await;

@@ -12,7 +12,7 @@ pub use response::{QueryError, Xml, iso_time};
 
 use crate::access::identity::{Context, Identity};
 use crate::bucket::{AccessKey, Secret};
-use crate::session::Session;
+use crate::session::{self, Session};
 
 /// The result of an action: the content of its `Result` element. If that is empty, the element is omitted.
 pub type QueryFuture<'a> = Pin<Box<dyn Future<Output = Result<Xml, QueryError>> + Send + 'a>>;
@@ -57,12 +57,22 @@ pub struct QueryRequest {
 /// The sender of a signed request.
 #[derive(Debug, Clone)]
 pub struct QuerySigner {
-    /// The access key that signed the request, or the parent of the session that did.
+    /// The key, user or role whose permissions apply.
     pub key: AccessKey,
+    /// The access key that signed the request, or the parent of the session that did. It differs from `key` if it signs
+    /// as a user.
+    pub signing_key: AccessKey,
     /// The secret that verified the signature.
     pub secret: Secret,
     /// The sender's policies; `None` for an access key without any.
     pub identity: Option<Arc<Identity>>,
     /// The session, if the request was signed with temporary credentials.
     pub session: Option<Arc<Session>>,
+}
+
+impl QuerySigner {
+    /// Describes the sender, for an audit trail.
+    pub fn actor(&self) -> String {
+        session::actor(&self.key, &self.signing_key, self.session.as_deref())
+    }
 }

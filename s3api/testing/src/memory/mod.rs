@@ -81,7 +81,8 @@ impl MemoryStore {
 
     /// Adds an access key.
     pub fn add_key(&self, key: &str, secret: &str, bucket_creation: BucketCreation) {
-        let credential = Credential { secret: Secret(secret.to_owned()), bucket_creation, rate: Rate::default() };
+        let credential =
+            Credential { secret: Secret(secret.to_owned()), bucket_creation, rate: Rate::default(), user_key: None };
         self.state().keys.insert(AccessKey(key.to_owned()), credential);
     }
 

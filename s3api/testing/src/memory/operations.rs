@@ -58,7 +58,7 @@ impl ObjectStore for MemoryStore {
         Err(Rejection::UnknownFormat.into())
     }
 
-    async fn session_parent(&self, id: &AccessKey) -> Result<Option<Signer>, StoreError> {
+    async fn principal(&self, id: &AccessKey) -> Result<Option<Signer>, StoreError> {
         let mut signer = self.signer(id).await?;
         if let Some(signer) = &mut signer {
             let without_policies = Identity { id: id.0.clone(), ..Identity::default() };
@@ -74,6 +74,10 @@ impl ObjectStore for MemoryStore {
 
     async fn has_key(&self, key: &AccessKey) -> Result<bool, StoreError> {
         Ok(self.state().keys.contains_key(key))
+    }
+
+    async fn user_of(&self, _: &AccessKey) -> Result<Option<AccessKey>, StoreError> {
+        Ok(None)
     }
 
     async fn delegation(&self, _: &AccessKey) -> Result<Option<Delegation>, StoreError> {

@@ -57,6 +57,8 @@ pub(crate) async fn change_permission(
     let is_revocation = matches!(request.change, RightChange::DenyWrite | RightChange::DenyAll);
     let id = match resolve_key(context, actor, bucket, &request.key).await {
         Ok(key) => {
+            // This includes a revocation, which would appear to succeed while the user keeps its permission.
+            key.require_principal()?;
             let stays_in_bucket = key.is_for_bucket(&hex(&bucket.id.0)) && request.change != RightChange::Own;
             if !is_revocation && !stays_in_bucket {
                 key.require_independent()?;

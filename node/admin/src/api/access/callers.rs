@@ -88,12 +88,13 @@ impl Principal {
     }
 }
 
-/// Reads all access keys and roles.
+/// Reads all keys, users and roles. The access keys of users are omitted, because they are never the caller.
 #[boxed]
 pub(super) async fn principals(context: &AdminContext) -> Result<Vec<Principal>, AdminError> {
     let store = context.store();
     let federation = context.identity();
-    let (reports, identities) = tokio::try_join!(store.access_keys.list_effective_keys(), store.all_identities())?;
+    let (mut reports, identities) = tokio::try_join!(store.access_keys.list_effective_keys(), store.all_identities())?;
+    reports.retain(|report| report.key.user.is_none());
     let (roles, providers) = tokio::try_join!(federation.roles(), federation.providers())?;
     let applicants: Vec<&Identity> = (reports.iter())
         .filter(|report| !report.role && report.key.parent.is_none())
@@ -138,7 +139,7 @@ pub(crate) async fn directory(context: &AdminContext) -> Result<Directory, Admin
         directory.claims.extend(kept_claims(&provider));
     }
     directory.groups.extend(groups.into_iter().map(|(name, _)| name));
-    for KeyReport { key, role, .. } in keys {
+    for KeyReport { key, role, .. } in keys.into_iter().filter(|report| report.key.user.is_none()) {
         let kind = if role { "role" } else { "user" };
         directory.ids.insert(key.id.clone());
         for name in [key.id, key.name] {

@@ -25,7 +25,9 @@ const ID_RESERVED: &str = ",/*?\"\\";
 pub struct NewImportedKey {
     /// The access key ID: 3 to 128 printable ASCII characters, without spaces, commas, slashes, wildcards or double quotes.
     pub id: String,
-    /// The secret access key: 8 to 512 bytes, without control characters or surrounding white space.
+    /// The secret access key: 8 to 512 bytes, without control characters or surrounding white space. Omitted if
+    /// `key.has_secret` is false.
+    #[serde(default)]
     pub secret: String,
     /// The name and permissions of the key.
     pub key: NewKeyName,
@@ -137,8 +139,14 @@ pub(crate) async fn import_secret(
 pub(crate) async fn import(call: &Call<'_>, request: NewImportedKey) -> Result<String, AdminError> {
     check(&request).map_err(AdminError::invalid)?;
     let NewImportedKey { id, secret, key } = request;
-    let permissions = KeyRights { creates_buckets: key.creates_buckets, operator: key.operator };
-    create(call, &key.name, (id, secret), permissions, Provenance::default()).await
+    let keys = call.context.access_keys();
+    let credentials = NewKey { id: AccessKey(id), secret: Secret(secret) };
+    let outcome = match key.resolve_user(call.context).await? {
+        Some(user) => keys.import_user_key(&user, &credentials, call.arrival).await?,
+        None if !key.has_secret => keys.import_user(&credentials.id, &key.name, key.rights()).await?,
+        None => keys.import_key(&key.name, &credentials, key.rights(), Provenance::default(), call.arrival).await?,
+    };
+    require_created(outcome, credentials.id)
 }
 
 pub(crate) async fn import_for_bucket(call: &Call<'_>, request: ImportedBucketKey) -> Result<String, AdminError> {
@@ -151,20 +159,15 @@ pub(crate) async fn import_for_bucket(call: &Call<'_>, request: ImportedBucketKe
         Provenance::child(bucket.owner.as_str(), &bucket)
     };
     let permissions = KeyRights { creates_buckets: false, operator: false };
-    create(call, &request.name, (request.id, request.secret), permissions, provenance).await
+    check_key_name(&request.name)?;
+    let credentials = NewKey { id: AccessKey(request.id), secret: Secret(request.secret) };
+    let keys = call.context.access_keys();
+    let outcome = keys.import_key(&request.name, &credentials, permissions, provenance, call.arrival).await?;
+    require_created(outcome, credentials.id)
 }
 
-async fn create(
-    call: &Call<'_>,
-    name: &str,
-    (id, secret): (String, String),
-    permissions: KeyRights,
-    provenance: Provenance,
-) -> Result<String, AdminError> {
-    check_key_name(name)?;
-    let credentials = NewKey { id: AccessKey(id.clone()), secret: Secret(secret) };
-    let store = call.context.store();
-    match store.access_keys.import_key(name, &credentials, permissions, provenance, call.arrival).await? {
+fn require_created(outcome: ImportOutcome, AccessKey(id): AccessKey) -> Result<String, AdminError> {
+    match outcome {
         ImportOutcome::Created => Ok(id),
         ImportOutcome::Known => {
             let message = format!(
@@ -176,7 +179,14 @@ async fn create(
 }
 
 fn check(request: &NewImportedKey) -> Result<(), String> {
-    check_key_id(&request.id).and_then(|()| check_key_secret(&request.secret))
+    check_key_id(&request.id)?;
+    if request.key.has_secret {
+        check_key_secret(&request.secret)
+    } else if request.secret.is_empty() {
+        Ok(())
+    } else {
+        Err("omit `secret` if `has_secret` is false".to_owned())
+    }
 }
 
 /// Validates an access key ID, which appears in headers, queries and policies.
@@ -207,7 +217,7 @@ mod tests {
     #[test]
     fn keys_of_other_s3_services_are_accepted_and_malformed_ones_rejected() {
         let check = |id: &str, secret: &str| {
-            let key = NewKeyName { name: String::new(), creates_buckets: true, operator: false };
+            let key = NewKeyName::default();
             let id = id.to_owned();
             let secret = secret.to_owned();
             check(&NewImportedKey { id, secret, key })

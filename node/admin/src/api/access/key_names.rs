@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use trellis_store::{KeyError, KeySummary};
 
+use super::import::check_key_id;
 use super::keys::check_key_name;
 use crate::context::AdminContext;
 use crate::error::AdminError;
@@ -27,6 +28,15 @@ pub(crate) async fn rename(
     let keys: Vec<KeySummary> = (keys.into_iter()).filter_map(|report| (!report.role).then_some(report.key)).collect();
     let key = find(&keys, id_or_name, None)?;
     Ok(context.access_keys().rename_key(&key.id, name).await?)
+}
+
+/// The ID of the one key that `id_or_name` refers to. Only a name requires a listing of all keys.
+pub(crate) async fn resolve_id(context: &AdminContext, id_or_name: &str) -> Result<String, AdminError> {
+    if check_key_id(id_or_name).is_ok() && context.access_keys().exists(id_or_name).await? {
+        return Ok(id_or_name.to_owned());
+    }
+    let keys = context.access_keys().list_keys().await?;
+    Ok(find(&keys, id_or_name, None)?.id.clone())
 }
 
 /// The keys that `id_or_name` refers to. `bucket_id` is the bucket that the request is about, if there is one.

@@ -85,7 +85,7 @@ impl AttachmentChange {
     /// Applies the change. `inherits_from` must be an ID.
     pub fn apply(&self, attachments: &mut Attachments) {
         let unless_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
-        let Attachments { mut policies, mut groups, inline, inherits_from, limit } = std::mem::take(attachments);
+        let Attachments { mut policies, mut groups, inline, inherits_from, limit, user } = std::mem::take(attachments);
         policies = self.policies.clone().unwrap_or(policies);
         edit_list(&mut policies, &self.attach, &self.detach);
         groups = self.groups.clone().unwrap_or(groups);
@@ -96,6 +96,7 @@ impl AttachmentChange {
             inline: self.inline.clone().unwrap_or(inline),
             inherits_from: self.inherits_from.as_ref().map_or(inherits_from, unless_empty),
             limit: self.limit.as_ref().map_or(limit, unless_empty),
+            user,
         };
     }
 }
@@ -113,8 +114,7 @@ pub(crate) async fn change(
     let store = context.store();
     let mut request = request;
     if let Some(parent) = request.inherits_from.as_mut().filter(|parent| !parent.is_empty()) {
-        let keys = store.access_keys.list_keys().await?;
-        *parent = key_names::find(&keys, parent, None)?.id.clone();
+        *parent = key_names::resolve_id(context, parent).await?;
     }
     let apply = |attachments: &mut Attachments| request.apply(attachments);
     Ok(store.change_attachments(&id, &apply).await?)
@@ -182,8 +182,7 @@ async fn check_admin(
     key: &AccessKey,
     session: Option<Session>,
 ) -> Result<AccessDecision, AdminError> {
-    let (summary, signer) =
-        tokio::try_join!(context.access_keys().key_uncached(key), context.store().session_parent(key))?;
+    let (summary, signer) = tokio::try_join!(context.access_keys().key_uncached(key), context.store().principal(key))?;
     let result = match summary.zip(signer) {
         None => Err("the access key is disabled, suspended or expired".to_owned()),
         Some((summary, _)) if !summary.operator => Err("the access key is not an operator".to_owned()),

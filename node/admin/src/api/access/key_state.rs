@@ -12,6 +12,7 @@ use crate::api::arguments::KeyId;
 use crate::api::dispatch::Call;
 use crate::context::AdminContext;
 use crate::error::AdminError;
+use crate::port::PortCall;
 
 /// An access key with everything that it can use or has created.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +24,9 @@ pub struct KeyDetails {
     pub permissions: Vec<KeyPermission>,
     /// The existing access keys that this key created.
     pub created_keys: Vec<KeyReport>,
+    /// The access keys that sign as this user. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub access_keys: Vec<KeyReport>,
     /// The names of the policies that belong to this key alone. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub inline_policies: Vec<String>,
@@ -45,14 +49,15 @@ pub(crate) enum KeyState {
 #[boxed]
 pub(crate) async fn show(context: &AdminContext, KeyId(id): KeyId) -> Result<KeyDetails, AdminError> {
     let id = id.as_str();
-    let (mut principals, directory) = tokio::try_join!(callers::principals(context), callers::directory(context))?;
-    let mut keys: Vec<KeyReport> = principals.iter().map(|principal| principal.report.clone()).collect();
+    let mut keys = context.access_keys().list_effective_keys().await?;
     let report = find(&keys, id)?;
+    let (mut principals, directory) = tokio::try_join!(callers::principals(context), callers::directory(context))?;
     let principal = principals.iter().find(|principal| principal.id() == id);
     let warnings = principal.map(|own| [own.warnings(directory), own.namesake_warnings(&principals)].concat());
     principals.retain(|principal| principal.id() == id || principal.assumed_by.iter().any(|key| key == id));
     let mut permissions = permissions::in_all_buckets(context, &principals).await?;
     permissions.retain(|permission| permission.key == id);
+    let access_keys = keys.iter().filter(|other| other.key.user.as_deref() == Some(id)).cloned().collect();
     keys.retain(|other| other.key.created_by.as_deref() == Some(id));
     let attachments = context.store().all_attachments().await?;
     let attachments = attachments.into_iter().find(|(other, _)| other == id);
@@ -66,6 +71,7 @@ pub(crate) async fn show(context: &AdminContext, KeyId(id): KeyId) -> Result<Key
         report,
         permissions,
         created_keys: keys,
+        access_keys,
     })
 }
 
@@ -74,7 +80,9 @@ pub(crate) async fn show(context: &AdminContext, KeyId(id): KeyId) -> Result<Key
 #[boxed]
 pub(crate) async fn set(call: &Call<'_>, KeyId(id): KeyId, state: KeyState) -> Result<KeyReport, AdminError> {
     let store = call.context.store();
-    let is_signer = matches!(&call.actor, Actor::Operator(signer) | Actor::Owner(signer) if signer.id == id);
+    let is_caller = matches!(&call.actor, Actor::Operator(caller) | Actor::Owner(caller) if caller.id == id);
+    let user_key = call.port.as_ref().and_then(PortCall::user_key);
+    let is_signer = is_caller || user_key.is_some_and(|key| key.0 == id);
     let authority = if call.actor.is_operator() { Authority::Operator } else { Authority::Owner };
     match state {
         KeyState::Disabled if is_signer => {

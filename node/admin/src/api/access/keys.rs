@@ -7,6 +7,7 @@ use trellis_s3api::error::StoreError;
 use trellis_store::{KeyError, KeyReport, KeyRights, KeySummary};
 
 use super::import::KeyExpiry;
+use super::key_names;
 use crate::api::arguments::KeyId;
 use crate::api::dispatch::Call;
 use crate::context::AdminContext;
@@ -27,10 +28,41 @@ pub struct NewKeyName {
     /// Whether the key has full access to the admin API; false if omitted.
     #[serde(default)]
     pub operator: bool,
+    /// False for a user without a secret of its own; true if omitted.
+    #[serde(default = "default_true", skip_serializing_if = "Clone::clone")]
+    pub has_secret: bool,
+    /// The ID or name of the user as which the key signs. The key then has an empty name, and that user's permissions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
 }
 
 fn default_true() -> bool {
     true
+}
+
+impl Default for NewKeyName {
+    fn default() -> Self {
+        NewKeyName { name: String::new(), creates_buckets: true, operator: false, has_secret: true, user: None }
+    }
+}
+
+impl NewKeyName {
+    pub(super) fn rights(&self) -> KeyRights {
+        KeyRights { creates_buckets: self.creates_buckets, operator: self.operator }
+    }
+
+    /// Validates the request, and returns the ID of the key's user, if it has one.
+    pub(super) async fn resolve_user(&self, context: &AdminContext) -> Result<Option<String>, AdminError> {
+        check_key_name(&self.name)?;
+        let Some(user) = &self.user else {
+            return Ok(None);
+        };
+        if !self.name.is_empty() || self.operator || !self.has_secret {
+            let message = "with `user`, `name` must be empty, and `operator` and `has_secret` must be omitted";
+            return Err(AdminError::invalid(message));
+        }
+        key_names::resolve_id(context, user).await.map(Some)
+    }
 }
 
 /// A change to the global permissions of an access key. At least one field is required.
@@ -63,7 +95,7 @@ pub struct KeySecret {
     pub id: String,
     /// The name of the access key.
     pub name: String,
-    /// The secret access key.
+    /// The secret access key. It is empty for a role, and for a user without a secret of its own.
     pub secret: String,
 }
 
@@ -82,16 +114,27 @@ pub(crate) async fn list(context: &AdminContext) -> Result<Vec<KeyReport>, Store
 }
 
 pub(crate) async fn create(call: &Call<'_>, request: NewKeyName) -> Result<KeySecret, AdminError> {
-    check_key_name(&request.name)?;
-    let permissions = KeyRights { creates_buckets: request.creates_buckets, operator: request.operator };
+    let keys = call.context.access_keys();
     let provenance = call.actor.provenance(None);
-    let key = call.context.access_keys().create_key(&request.name, permissions, provenance).await?;
+    if let Some(user) = request.resolve_user(call.context).await? {
+        let (key, secret) = keys.create_user_key(&user, provenance.created_by).await?;
+        return Ok(KeySecret { id: key.id, name: key.name, secret: secret.0 });
+    }
+    if !request.has_secret {
+        let id = keys.create_without_secret(&request.name, request.rights(), provenance).await?;
+        return Ok(KeySecret { id: id.0, name: request.name, secret: String::new() });
+    }
+    let key = keys.create_key(&request.name, request.rights(), provenance).await?;
     Ok(KeySecret { id: key.id.0, name: request.name, secret: key.secret.0 })
 }
 
 pub(crate) async fn rotate(context: &AdminContext, KeyId(id): KeyId) -> Result<KeySecret, KeyError> {
     let (key, secret) = context.access_keys().rotate_key(&id).await?;
     Ok(KeySecret { id: key.id, name: key.name, secret: secret.0 })
+}
+
+pub(crate) async fn delete_secret(context: &AdminContext, KeyId(id): KeyId) -> Result<KeySummary, KeyError> {
+    context.access_keys().delete_own_secret(&id).await
 }
 
 pub(crate) async fn set_rights(

@@ -9,6 +9,7 @@ use trellis_s3api::error::StoreError;
 
 use super::{ATTEMPTS_MAX, GROUPS, IdentityError, POLICIES, check_name, concurrent_change};
 use crate::access::keys::row::KeyRow;
+use crate::access::keys::summary;
 use crate::{ClusterStore, KeyError};
 
 /// The maximum total size of the inline policies of a key, including their names.
@@ -30,6 +31,10 @@ pub struct Attachments {
     pub inherits_from: Option<String>,
     /// The document of a policy that must also allow each request, and that allows nothing by itself.
     pub limit: Option<String>,
+    /// The ID of the user as which this access key signs. It never changes, and all other members are then empty.
+    // Version 0.6.0 rejects every key whose row has this member, even if it is null.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
 }
 
 impl Attachments {
@@ -132,11 +137,13 @@ impl ClusterStore {
     async fn check_inheritance(&self, row: &KeyRow, parent: &str) -> Result<(), IdentityError> {
         let id = &row.key.id;
         let is_heir = |(_, other): &(String, Attachments)| other.inherits_from.as_ref() == Some(id);
+        let source = self.existing_row(parent).await?;
+        summary(source.clone()).require_principal()?;
         let problem = if id == parent {
             "they are the same key"
         } else if row.role.is_some() || row.provenance.parent.is_some() {
             "the first is a role or a child key"
-        } else if !self.existing_row(parent).await?.can_be_inherited() {
+        } else if !source.can_be_inherited() {
             "the second is a role or a child key, or inherits from another key"
         } else if self.all_attachments().await?.iter().any(is_heir) {
             "other keys inherit from the first"

@@ -8,7 +8,7 @@ use trellis_s3api::error::StoreError;
 use trellis_spec::row::Blob;
 
 use super::{Attachments, IdentityError, check_name, concurrent_change};
-use crate::access::keys::row::{DESCRIPTION, KeyRow};
+use crate::access::keys::row::{DESCRIPTION, KeyRow, RowKind};
 use crate::access::keys::{stored_rights, summary};
 use crate::{ClusterStore, ImportOutcome, KeyError, KeyRights, KeySummary, Provenance};
 
@@ -56,10 +56,10 @@ impl ClusterStore {
             return Err(conflict("already exists; choose another name"));
         }
         let keys = &self.access_keys;
-        let role = (data, attachments);
+        let role = RowKind::Role(data, attachments);
         let id = match id {
-            None => keys.create_row(name, rights, Provenance::default(), Some(role)).await?.id,
-            Some(id) if keys.import_role_row(&id, name, rights, role).await? == ImportOutcome::Created => id,
+            None => keys.create_row(name, rights, Provenance::default(), role).await?.id,
+            Some(id) if keys.import_without_secret(&id, name, rights, role).await? == ImportOutcome::Created => id,
             Some(id) => {
                 let problem = format!("cannot have the ID {}, which has been used before", id.as_str());
                 return Err(conflict(&problem));

@@ -42,6 +42,24 @@ pub struct HomeBucket {
     pub(super) name: String,
 }
 
+/// A key with all rows that its permissions and limits depend on.
+pub(super) struct EffectiveKey {
+    /// The key whose permissions apply, with the limits that it inherits. For a user's access key, it is the user, with
+    /// the earlier of their expiries.
+    pub(super) principal: KeyRow,
+    /// The row of a user's access key.
+    pub(super) user_key: Option<KeyRow>,
+    /// The parent of a child key, and then the key that it or its parent inherits from.
+    pub(super) ancestors: Vec<KeyRow>,
+}
+
+impl EffectiveKey {
+    /// The row that has the secret.
+    pub(super) fn signing_row(&self) -> &KeyRow {
+        self.user_key.as_ref().unwrap_or(&self.principal)
+    }
+}
+
 impl Provenance {
     /// The bucket whose namespace the key's name is in, unless the name is global.
     pub(super) fn namespace(&self) -> Option<&HomeBucket> {
@@ -68,7 +86,7 @@ impl Provenance {
 impl KeySummary {
     /// Whether the key has this name in the global namespace.
     pub fn has_global_name(&self, name: &str) -> bool {
-        self.qualified_name.is_none() && self.name == name
+        self.qualified_name.is_none() && self.user.is_none() && self.name == name
     }
 
     /// Whether the key was created for the bucket with this hexadecimal ID.
@@ -81,8 +99,9 @@ impl KeySummary {
         self.qualified_name.is_some() && self.is_for_bucket(bucket_id) && self.name == name
     }
 
-    /// Fails if this is a child key, which cannot own a bucket or use a second one.
+    /// Fails if this is a child key, which cannot own a bucket or use a second one, or a user's access key.
     pub fn require_independent(&self) -> Result<(), KeyError> {
+        self.require_principal()?;
         let Some(parent) = self.parent.clone() else {
             return Ok(());
         };
@@ -120,16 +139,17 @@ impl KeyRow {
 
 impl AccessKeys {
     /// A key with the limits that it inherits, or `None` if it does not exist or is suspended. It may have expired.
-    pub(super) async fn effective_key(&self, id: &str) -> Result<Option<KeyRow>, StoreError> {
-        Ok(self.key_with_ancestors(id).await?.map(|(row, _)| row))
-    }
-
-    /// Like [`Self::effective_key`], together with the keys whose policies apply to it: the parent of a child key, and
-    /// then the key that it or its parent inherits from.
-    pub(super) async fn key_with_ancestors(&self, id: &str) -> Result<Option<(KeyRow, Vec<KeyRow>)>, StoreError> {
+    pub(super) async fn effective_key(&self, id: &str) -> Result<Option<EffectiveKey>, StoreError> {
         let Some(mut row) = self.key_row(id).await?.filter(|row| !row.is_unreadable()) else {
             return Ok(None);
         };
+        let mut user_key = None;
+        if let Some(user) = &row.attachments.user {
+            let Some(user) = row.principal_for(self.key_row(user).await?) else {
+                return Ok(None);
+            };
+            user_key = Some(std::mem::replace(&mut row, user));
+        }
         let mut ancestors = Vec::new();
         if let Some(delegation) = row.delegation() {
             let (parent, bucket) = tokio::try_join!(
@@ -144,12 +164,12 @@ impl AccessKeys {
             ancestors.extend(parent);
         }
         let Some(source) = ancestors.last().unwrap_or(&row).attachments.inherits_from.clone() else {
-            return Ok(Some((row, ancestors)));
+            return Ok(Some(EffectiveKey { principal: row, user_key, ancestors }));
         };
         let source = self.key_row(&source).await?;
         let row = row.with_inherited_limits(source.as_ref());
         ancestors.extend(source);
-        Ok(row.map(|row| (row, ancestors)))
+        Ok(row.map(|principal| EffectiveKey { principal, user_key, ancestors }))
     }
 
     /// If `parent` has policies, hides the rows of its children from binaries before format 13, some of which would use
@@ -233,7 +253,15 @@ impl AccessKeys {
                 None => Some(effective),
             }
         };
-        let describe = |row: &KeyRow| match effective(row) {
+        let now_ms = self.coordinator.now_ms();
+        let with_user_limits = |row: &KeyRow| {
+            let Some(user) = &row.attachments.user else {
+                return effective(row);
+            };
+            let user = effective(by_id.get(user.as_str())?).filter(|user| !user.has_expired(now_ms));
+            Some(KeyRow { expires_ms: row.principal_for(user)?.expires_ms, ..row.clone() })
+        };
+        let describe = |row: &KeyRow| match with_user_limits(row) {
             Some(effective) => report(effective),
             None => {
                 let mut report = report(row.clone());

@@ -9,8 +9,8 @@ use trellis_spec::register::Content;
 use trellis_spec::row::{Address, Guard, Swap};
 
 use super::rotation::Cause;
+use super::row::RowKind;
 use super::{AccessKeys, Arrival, ImportOutcome, KeyError, KeyRights, KeyRow, KeySummary, NewKey, Provenance};
-use crate::access::identity::Attachments;
 use crate::common::support::CoordinatorExt;
 use crate::{ClusterStore, write_failed};
 
@@ -25,27 +25,37 @@ impl AccessKeys {
         provenance: Provenance,
         arrival: Arrival,
     ) -> Result<ImportOutcome, KeyError> {
-        if self.is_key_id_used(&new_key.id).await? {
-            return Ok(ImportOutcome::Known);
-        }
-        let generation = self.import_generation(new_key.id.as_str(), &new_key.secret, arrival).await?;
-        self.reject_rotated(new_key.id.as_str(), &new_key.secret).await?;
         let parent = provenance.parent.clone();
-        let row = self.new_row(name, (new_key, generation), rights, provenance);
-        let outcome = self.write_if_absent(&new_key.id, row).await?;
+        let row = |generation| self.new_row(name, (new_key, generation), rights, provenance);
+        let outcome = self.import_with_secret(new_key, arrival, row).await?;
         if let Some(parent) = parent.filter(|_| outcome == ImportOutcome::Created) {
             self.hide_children(&parent).await?;
         }
         Ok(outcome)
     }
 
-    /// Writes the row of a role with this ID, unless the ID was ever used.
-    pub(crate) async fn import_role_row(
+    /// Writes a row for these credentials, unless their ID was ever used. `row` receives the generation of the secret.
+    pub(super) async fn import_with_secret(
+        &self,
+        new_key: &NewKey,
+        arrival: Arrival,
+        row: impl FnOnce(u32) -> KeyRow,
+    ) -> Result<ImportOutcome, KeyError> {
+        if self.is_key_id_used(&new_key.id).await? {
+            return Ok(ImportOutcome::Known);
+        }
+        let generation = self.import_generation(new_key.id.as_str(), &new_key.secret, arrival).await?;
+        self.reject_rotated(new_key.id.as_str(), &new_key.secret).await?;
+        self.write_if_absent(&new_key.id, row(generation)).await
+    }
+
+    /// Writes the row of a role or a user with this ID, unless the ID was ever used.
+    pub(crate) async fn import_without_secret(
         &self,
         id: &AccessKey,
         name: &str,
         rights: KeyRights,
-        (data, attachments): (serde_json::Value, Attachments),
+        kind: RowKind,
     ) -> Result<ImportOutcome, KeyError> {
         if self.is_key_id_used(id).await? {
             return Ok(ImportOutcome::Known);
@@ -53,12 +63,8 @@ impl AccessKeys {
         // With a new secret, no session of the original role is valid.
         let new_key = NewKey { id: id.clone(), secret: self.fresh_secret() };
         let generation = self.wrapping.keychain().generation();
-        let row = KeyRow {
-            role: Some(data),
-            attachments,
-            ..self.new_row(name, (&new_key, generation), rights, Provenance::default())
-        };
-        self.write_if_absent(id, row).await
+        let row = self.new_row(name, (&new_key, generation), rights, Provenance::default());
+        self.write_if_absent(id, row.with_kind(kind)).await
     }
 
     async fn write_if_absent(&self, id: &AccessKey, row: KeyRow) -> Result<ImportOutcome, KeyError> {
@@ -84,7 +90,7 @@ impl AccessKeys {
         let found = self.coordinator.read_head(&target).await?;
         let secret = |row: KeyRow| self.wrapping.unwrap(&row.key.id, &row.key.wrapped_secret);
         let row = found.live().and_then(KeyRow::read);
-        Ok(row.map(|row| secret(row).as_ref() == Some(&key.secret.0)))
+        Ok(row.map(|row| row.has_secret() && secret(row).as_ref() == Some(&key.secret.0)))
     }
 
     /// Makes an access key expire at this time, in milliseconds since the Unix epoch, or never if that is `None`.
@@ -115,9 +121,9 @@ impl ClusterStore {
     }
 
     /// The secret of an access key, even if it cannot sign requests at present. `None` if the key does not exist, or if
-    /// its secret cannot be decrypted.
+    /// it has no secret that can be decrypted.
     pub async fn export_key_secret(&self, id: &str) -> Result<Option<Secret>, StoreError> {
-        let row = self.access_keys.key_row(id).await?;
+        let row = self.access_keys.key_row(id).await?.filter(KeyRow::has_secret);
         let stored = row.and_then(|row| self.access_keys.stored_secret(&row));
         Ok(stored.map(|(secret, _)| Secret(secret)))
     }
@@ -133,6 +139,6 @@ impl ClusterStore {
             Ok(NewKey { id: AccessKey(id), secret })
         };
         let rows = self.access_keys.key_rows().await?;
-        rows.into_iter().filter(|row| row.role.is_none()).map(decrypt).collect()
+        rows.into_iter().filter(|row| row.role.is_none() && row.has_secret()).map(decrypt).collect()
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! A *child* key is one that the owner of a bucket, its *parent*, has created for that bucket. It is *suspended* while
 //! the parent does not exist, is disabled or does not own the bucket.
+//!
+//! A key can also be a *user*, for which further keys sign (`users.rs`).
 
 mod delegation;
 mod disabling;
@@ -12,6 +14,7 @@ mod lookup;
 mod rotation;
 pub mod row;
 pub mod sessions;
+mod users;
 pub mod wrapping;
 
 use std::sync::Arc;
@@ -24,17 +27,19 @@ use trellis_spec::register::{Accepted, Content};
 use trellis_spec::row as rows;
 use trellis_spec::row::{Address, Guard, Row, Swap};
 
-use crate::access::identity::Attachments;
+use crate::access::identity::labels::{self, Holder};
 use crate::access::identity::resolver::Resolver;
 use crate::buckets::Buckets;
 use crate::common::credentials::CredentialCache;
 use crate::common::support::{CoordinatorExt, system_table};
 use crate::write_failed;
+use delegation::EffectiveKey;
 pub use delegation::Provenance;
 pub use disabling::{Authority, KeyReport};
 pub use exposure::Arrival;
 use rotation::Cause;
-use row::KeyRow;
+use row::{KeyRow, RowKind};
+use users::KEYS_PER_USER_MAX;
 pub use wrapping::SecretWrapping;
 
 /// A newly created access key. This is the only time that its secret is shown.
@@ -71,7 +76,7 @@ pub enum ImportOutcome {
 }
 
 /// An access key, without its secret.
-#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Key"))]
 pub struct KeySummary {
     /// The access key ID.
@@ -106,9 +111,42 @@ pub struct KeySummary {
     /// The ID of the bucket owner that created this key and whose limits apply to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
-    /// Whether the key is rejected because its parent was deleted, is disabled or no longer owns the bucket.
+    /// Whether the key is rejected because its parent was deleted, is disabled or no longer owns the bucket, or because
+    /// its user was deleted, is disabled or has expired.
     #[serde(default)]
     pub suspended: bool,
+    /// False for a user without a secret of its own, for which only its access keys sign. Omitted if true.
+    #[serde(default = "default_true", skip_serializing_if = "Clone::clone")]
+    pub has_secret: bool,
+    /// The ID of the user as which this access key signs. Such a key has no name and no permissions of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+}
+
+fn default_true() -> bool {
+    true
+}
+
+impl Default for KeySummary {
+    fn default() -> Self {
+        KeySummary {
+            id: String::new(),
+            name: String::new(),
+            created_ms: 0,
+            creates_buckets: false,
+            operator: false,
+            ends_ms: None,
+            rate: Rate::default(),
+            created_by: None,
+            bucket: None,
+            bucket_id: None,
+            qualified_name: None,
+            parent: None,
+            suspended: false,
+            has_secret: true,
+            user: None,
+        }
+    }
 }
 
 /// Why an access key could not be created, changed or deleted.
@@ -131,6 +169,23 @@ pub enum KeyError {
         /// The ID of its parent.
         parent: String,
     },
+    /// The request would give a user's access key a name, a permission or a bucket. Nothing was changed.
+    #[error("{id} is an access key of the user {user}, and has only that user's permissions; specify the user instead")]
+    BelongsToUser {
+        /// The ID of the access key.
+        id: String,
+        /// The ID of its user.
+        user: String,
+    },
+    /// The key with this ID cannot have access keys.
+    #[error("{0} is not a user, but a role, a key of a bucket or an access key of a user")]
+    NotAUser(String),
+    /// The user with this ID cannot get another access key.
+    #[error("the user {0} can have at most {KEYS_PER_USER_MAX} access keys; delete one first")]
+    TooManyKeys(String),
+    /// A new user cannot have this name.
+    #[error("{0} is already the name or the ID of a user, key or role, ignoring case; choose another name")]
+    NameInUse(String),
     /// A concurrent change, or an earlier one with an unknown outcome, took effect first, and this one changed nothing.
     /// If both were rotations, the other one's secret is now valid.
     #[error("the access key {0} was modified concurrently, so nothing was changed; retry the command")]
@@ -176,22 +231,22 @@ impl AccessKeys {
     /// Creates an access key and records who created it.
     pub async fn create_key(&self, name: &str, rights: KeyRights, provenance: Provenance) -> Result<NewKey, KeyError> {
         let parent = provenance.parent.clone();
-        let new_key = self.create_row(name, rights, provenance, None).await?;
+        let new_key = self.create_row(name, rights, provenance, RowKind::Key).await?;
         if let Some(parent) = parent {
             self.hide_children(&parent).await?;
         }
         Ok(new_key)
     }
 
-    /// Writes the row of a new access key or, with its data and its policies, of a role.
+    /// Writes a row with a random ID and a random secret.
     pub(crate) async fn create_row(
         &self,
         name: &str,
         rights: KeyRights,
         provenance: Provenance,
-        role: Option<(serde_json::Value, Attachments)>,
+        kind: RowKind,
     ) -> Result<NewKey, KeyError> {
-        let prefix = if role.is_some() { "TR" } else { "TK" };
+        let prefix = if matches!(kind, RowKind::Role(..)) { "TR" } else { "TK" };
         let mut random = [0; 9];
         self.coordinator.env.random.fill(&mut random);
         let new_key =
@@ -199,9 +254,7 @@ impl AccessKeys {
         let target = Target::of(Address::access_key(new_key.id.as_str()));
         let generation = self.wrapping.keychain().generation();
         let row = self.new_row(name, (&new_key, generation), rights, provenance);
-        let (role, attachments) = role.unzip();
-        let attachments = attachments.unwrap_or_default();
-        let content = Content::Value(KeyRow { role, attachments, ..row }.write());
+        let content = Content::Value(row.with_kind(kind).write());
         let result = self.coordinator.write_once(&target, self.coordinator.fresh_op(), content, u64::MAX).await;
         let id = new_key.id.0.clone();
         result
@@ -256,12 +309,27 @@ impl AccessKeys {
         self.change_key(id, change, KeyError::Store).await
     }
 
-    /// Reads an access key, bypassing the cache; `None` unless the key can sign requests.
+    /// Reads a key or role or, for a user's access key, the user, bypassing the cache. `None` if it is disabled or
+    /// suspended, or has expired.
     pub async fn key_uncached(&self, key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
-        let row = self.effective_key(key.as_str()).await?;
-        let valid_key =
-            row.filter(|row| row.expires_ms.is_none_or(|expires_ms| self.coordinator.now_ms() < expires_ms));
-        Ok(valid_key.map(summary))
+        Ok(self.unexpired_key(key).await?.map(|key| summary(key.principal)))
+    }
+
+    /// Like [`Self::key_uncached`], for the key that has signed a request or is the parent of its session. Also `None`
+    /// if its secret was deleted.
+    pub async fn signer_uncached(&self, signing_key: &AccessKey) -> Result<Option<KeySummary>, StoreError> {
+        let key = self.unexpired_key(signing_key).await?.filter(|key| key.signing_row().has_secret());
+        Ok(key.map(|key| summary(key.principal)))
+    }
+
+    async fn unexpired_key(&self, id: &AccessKey) -> Result<Option<EffectiveKey>, StoreError> {
+        let key = self.effective_key(id.as_str()).await?;
+        Ok(key.filter(|key| !key.principal.has_expired(self.coordinator.now_ms())))
+    }
+
+    /// Whether a key or role with this ID exists, according to a quorum.
+    pub async fn exists(&self, id: &str) -> Result<bool, StoreError> {
+        Ok(self.key_row(id).await?.is_some())
     }
 
     /// Makes an access key expire in `after_s` seconds, or never if that is `None`. An expired key is rejected as if it
@@ -306,6 +374,7 @@ impl AccessKeys {
             let parent = delegation.parent.0;
             return Err(KeyError::HasParent { id, parent });
         }
+        row.check_user_unchanged(&previous)?;
         if row.key.wrapped_secret != previous.key.wrapped_secret {
             self.prepare_replacement(&previous, cause).await?;
         }
@@ -319,8 +388,18 @@ impl AccessKeys {
         }
     }
 
-    /// Deletes an access key that owns no bucket.
+    /// Deletes a key or role that owns no bucket, and then its access keys and its tags.
     pub async fn delete_key(&self, id: &str) -> Result<(), KeyError> {
+        self.delete_row(id).await?;
+        // The deletion has taken effect. Keys that remain stay suspended, because the ID of their user is never reused.
+        if let Err(error) = self.delete_user_keys(id).await {
+            tracing::warn!(id, %error, "a deleted user may have left suspended access keys; check `trellis key list`");
+        }
+        labels::remove_after_holder(&self.coordinator, &Holder::Key(id.to_owned())).await;
+        Ok(())
+    }
+
+    async fn delete_row(&self, id: &str) -> Result<(), KeyError> {
         let target = Target::of(Address::access_key(id));
         let found = self.coordinator.read_head(&target).await?;
         let no_such_key = || KeyError::NoSuchKey(id.to_owned());
@@ -381,6 +460,7 @@ pub(crate) fn stored_rights(creates_buckets: bool) -> rows::KeyRights {
 
 pub(crate) fn summary(row: KeyRow) -> KeySummary {
     let ends_ms = row.configured_expiry();
+    let has_secret = row.has_secret();
     let key = row.key;
     let provenance = row.provenance;
     let bucket = provenance.bucket.as_ref();
@@ -392,6 +472,8 @@ pub(crate) fn summary(row: KeyRow) -> KeySummary {
         created_by: provenance.created_by,
         parent: provenance.parent,
         suspended: false,
+        has_secret,
+        user: row.attachments.user,
         id: key.id,
         name: key.name,
         created_ms: key.created_ms,

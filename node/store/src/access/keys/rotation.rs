@@ -27,7 +27,7 @@ pub(super) enum Cause<'a> {
 
 impl AccessKeys {
     /// Replaces the secret of an access key with a random one. Of several concurrent rotations, only one succeeds.
-    /// For a role, the returned secret is empty.
+    /// For a role, or a user without a secret of its own, the returned secret is empty.
     pub async fn rotate_key(&self, id: &str) -> Result<(KeySummary, Secret), KeyError> {
         self.replace_secret(id, Cause::Rotation).await
     }
@@ -41,14 +41,14 @@ impl AccessKeys {
     async fn replace_secret(&self, id: &str, cause: Cause<'_>) -> Result<(KeySummary, Secret), KeyError> {
         let secret = self.fresh_secret();
         let random = &*self.coordinator.env.random;
-        let mut is_role = false;
+        let mut is_hidden = false;
         let replace = |row: &mut KeyRow| {
             row.key.wrapped_secret = self.wrapping.wrap(random, &row.key.id, &secret.0);
-            is_role = row.role.is_some();
+            is_hidden = row.role.is_some() || !row.has_secret();
         };
         let unknown_outcome = |why| KeyError::RenewalUnknown { id: id.to_owned(), why };
         let summary = self.change_key_for(cause, id, replace, unknown_outcome).await?;
-        Ok((summary, if is_role { Secret(String::new()) } else { secret }))
+        Ok((summary, if is_hidden { Secret(String::new()) } else { secret }))
     }
 
     /// Runs after the row `previous` was read, and before a swap that depends on it replaces its secret. A concurrent
@@ -61,6 +61,10 @@ impl AccessKeys {
     ) -> Result<(), StoreError> {
         match cause {
             Cause::Rotation => tokio::try_join!(self.retire_secret(previous), self.record_rotation(previous)).map(drop),
+            Cause::Import(_) if !previous.has_secret() => Err(StoreError::InvalidRequest(format!(
+                "the user {} has no secret of its own, so none was imported; give it an access key instead",
+                previous.key.id
+            ))),
             Cause::Import(secret) => {
                 self.reject_rotated(&previous.key.id, secret).await?;
                 self.retire_secret(previous).await
@@ -70,8 +74,8 @@ impl AccessKeys {
     }
 
     async fn record_rotation(&self, row: &KeyRow) -> Result<(), StoreError> {
-        // The secret of a role is never shown, so no file has it.
-        let Some((secret, _)) = self.stored_secret(row).filter(|_| row.role.is_none()) else {
+        // No file has a secret that is never shown.
+        let Some((secret, _)) = self.stored_secret(row).filter(|_| row.role.is_none() && row.has_secret()) else {
             return Ok(());
         };
         let name = self.rotation_entry(&secret);

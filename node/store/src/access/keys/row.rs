@@ -37,6 +37,9 @@ pub const HIDDEN: u16 = 8;
 /// The field for the description of a role, as text. It is not part of [`ROLE`], because a node lets nobody assume
 /// a role whose data has an unknown member.
 pub const DESCRIPTION: u16 = 9;
+/// An empty field that marks a user without a secret of its own. Version 0.6.0 ignores it, so the row's secret must be a
+/// random one that was never shown.
+pub const NO_SECRET: u16 = 10;
 
 /// The decoded row of an access key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,8 +57,21 @@ pub struct KeyRow {
     pub attachments: Attachments,
     /// The data of a role; `None` for an access key.
     pub role: Option<serde_json::Value>,
-    /// The fields [`DISABLED`], [`HIDDEN`] and [`DESCRIPTION`], and fields that this release cannot decode, which are preserved.
+    /// The fields [`DISABLED`], [`HIDDEN`], [`DESCRIPTION`] and [`NO_SECRET`], and fields that this release cannot decode,
+    /// which are preserved.
     pub fields: BTreeMap<u16, Blob>,
+}
+
+/// What a new row is.
+pub(crate) enum RowKind {
+    /// A key that signs for itself.
+    Key,
+    /// A role, with its data and its policies.
+    Role(serde_json::Value, Attachments),
+    /// A user without a secret of its own.
+    User,
+    /// An access key of the user with this ID.
+    UserKey(String),
 }
 
 impl KeyRow {
@@ -71,6 +87,17 @@ impl KeyRow {
             role: None,
             fields: BTreeMap::new(),
         }
+    }
+
+    /// Turns the row of a new key into one of this kind.
+    pub(super) fn with_kind(mut self, kind: RowKind) -> Self {
+        match kind {
+            RowKind::Key => {}
+            RowKind::Role(data, attachments) => (self.role, self.attachments) = (Some(data), attachments),
+            RowKind::User => self.mark_without_secret(),
+            RowKind::UserKey(user) => self.attachments.user = Some(user),
+        }
+        self
     }
 
     /// Decodes a row; `None` if it is not an access key's row.
@@ -96,9 +123,12 @@ impl KeyRow {
             role: take_json(&mut fields, ROLE),
             fields,
         };
-        // A release that did not know child keys may have stored permissions or a rate limit for this one.
-        if row.provenance.parent.is_some() {
+        // A release that did not know child keys or users' keys may have stored permissions, a rate limit or a name.
+        if row.provenance.parent.is_some() || row.attachments.user.is_some() {
             (row.is_operator, row.key.rights, row.rate) = (false, KeyRights::None, Rate::default());
+        }
+        if row.attachments.user.is_some() {
+            row.key.name.clear();
         }
         Some(row)
     }
@@ -109,6 +139,21 @@ impl KeyRow {
         self.is_operator || self.key.rights != KeyRights::None || !self.rate.is_unset()
     }
 
+    /// Whether the row's secret may verify a signature or a session.
+    pub(crate) fn has_secret(&self) -> bool {
+        !self.fields.contains_key(&NO_SECRET)
+    }
+
+    /// Sets [`NO_SECRET`].
+    pub(super) fn mark_without_secret(&mut self) {
+        self.fields.insert(NO_SECRET, Blob::from(&[][..]));
+    }
+
+    /// Whether the key has expired at this time. A disabled key always has.
+    pub(super) fn has_expired(&self, now_ms: u64) -> bool {
+        self.expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms)
+    }
+
     /// Whether a field that may restrict the key cannot be parsed, so that the key must be rejected.
     pub(crate) fn is_unreadable(&self) -> bool {
         [PROVENANCE, ATTACHMENTS, ROLE].iter().any(|field| self.fields.contains_key(field))
@@ -117,7 +162,7 @@ impl KeyRow {
     /// Whether other keys can inherit the policies of this one.
     pub(crate) fn can_be_inherited(&self) -> bool {
         let has_parent = self.provenance.parent.is_some() || self.attachments.inherits_from.is_some();
-        !has_parent && self.role.is_none() && !self.is_unreadable()
+        !has_parent && self.role.is_none() && self.attachments.user.is_none() && !self.is_unreadable()
     }
 
     /// Encodes the row.

@@ -298,6 +298,7 @@ fn identity_rows() -> [(String, Vec<u8>); 2] {
         inline: [("i".to_owned(), "{}".to_owned())].into(),
         inherits_from: Some("K".to_owned()),
         limit: Some("{}".to_owned()),
+        user: None,
     };
     let policies = row.attachments.policies.clone();
     [

@@ -206,7 +206,7 @@ fn role_signs_nothing_and_never_reveals_its_secret() {
 
         let role = AccessKey(store.role_named("ci").await.unwrap().unwrap().key.id);
         assert!(store.signer(&role).await.unwrap().is_none() && store.signer(&role).await.unwrap().is_none());
-        assert!(store.session_parent(&role).await.unwrap().is_some());
+        assert!(store.principal(&role).await.unwrap().is_some());
         assert_eq!(store.access_keys.rotate_key(role.as_str()).await.unwrap().1.0, "");
         assert!(store.export_key_secrets().await.unwrap().iter().all(|key| key.id != role));
     });

@@ -33,6 +33,7 @@ mod search;
 mod shards;
 mod unused_data;
 mod upload_timeouts;
+mod users;
 mod version_skips;
 mod versions;
 

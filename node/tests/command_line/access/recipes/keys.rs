@@ -3,7 +3,7 @@
 use super::{Recipe, check_page};
 use crate::access::client::Caller::{self, Anonymous};
 use crate::access::roles::session_of;
-use crate::access::sessions::policy;
+use crate::access::sessions::{element, policy};
 
 const NOTES: &str = "home/anna/notes.txt";
 const READ: &str = "GET /photos/cat.jpg";
@@ -219,6 +219,18 @@ fn access_keys() {
                 let former = recipe.key("backups");
                 recipe.run_all();
                 recipe.separates(&recipe.key("backups"), &former, "GET /first");
+            }),
+            ("Rotate without downtime", |recipe| {
+                let operator = recipe.key("anna");
+                let old = recipe.key("backups");
+                recipe.take("aws iam create-access-key --user-name backups");
+                let created = recipe.node.call("iam", &operator, "CreateAccessKey", &[("UserName", "backups")]);
+                let [id, secret] = ["AccessKeyId", "SecretAccessKey"].map(|name| element(&created, name).to_owned());
+                recipe.keys.insert("backups".to_owned(), Caller::Key { id, secret });
+                recipe.take("aws iam delete-access-key --user-name backups --access-key-id");
+                let parameters = [("UserName", "backups"), ("AccessKeyId", old.id())];
+                recipe.node.call("iam", &operator, "DeleteAccessKey", &parameters);
+                recipe.separates(&recipe.key("backups"), &old, "GET /first");
             }),
             ("Disable a key", |recipe| {
                 recipe.run(1);

@@ -184,7 +184,12 @@ async fn resolve_key_names(
         let [prefix, name] = REJECTED_PRINCIPAL;
         let invalid = |reason: &str| S3Error::with(Code::MalformedPolicy, format!("{prefix}{reason}{name}\"{key}\""));
         let id = match ids.as_slice() {
-            [id] => id.as_str(),
+            [id] => match store.user_of(id).await? {
+                None => id.as_str(),
+                Some(user) => {
+                    return Err(invalid(&format!("name the user {user}, and not its access key with the id or")));
+                }
+            },
             [] => return Err(invalid("no access key has the id or")),
             [_, ..] => return Err(invalid("use an access key id, because several keys have the")),
         };

@@ -14,7 +14,7 @@ import { DisableDialog, Who } from "./sharing.js";
 
 /** @typedef {{ id: string, name: string, created_ms: number, creates_buckets: boolean, operator?: boolean, ends_ms?: number,
  *   qualified_name?: string, parent?: string, suspended?: boolean, disabled?: boolean, role?: boolean, policies?: string[], groups?: string[],
- *   rate?: { requests?: number, bytes?: number } }} Key */
+ *   has_secret?: boolean, user?: string, rate?: { requests?: number, bytes?: number } }} Key */
 
 /**
  * @typedef {import("./sharing.js").Permission} Permission
@@ -155,12 +155,17 @@ export function Keys({ me }) {
   /** @param {Key} key @param {string} route */
   const setting = (key, route) => ({
     accessKey: key,
-    isOwn: key.id === me.id,
+    isOwn: isSigner(key),
     save: (/** @type {object} */ request) => call("POST", `/${key.id}/${route}`, request),
     onClose: close,
   });
   /** @type {Key[]} */
   const keys = value ?? [];
+  const byId = new Map(keys.map((key) => [key.id, key]));
+  /** The user of an access key, or else the key itself. */
+  const principal = (/** @type {Key} */ key) => byId.get(key.user ?? "") ?? key;
+  /** Whether this tab is signed in with the key, or as the user. */
+  const isSigner = (/** @type {Key} */ key) => key.id === me.id || key.id === who().key;
   return html`
     <header class="page">
       <h1>Access keys</h1>
@@ -181,35 +186,37 @@ export function Keys({ me }) {
               ${key.suspended && !key.disabled && html` <span class="tag warning">suspended</span>`}
               ${key.ends_ms && key.ends_ms <= now() && html` <span class="tag bad">expired</span>`}
               ${key.role && html` <span class="tag">role</span>`}
-              ${key.operator && html` <span class="tag warning">operator</span>`}
+              ${key.user && html` <span class="tag">key of <${Name} text=${principal(key).name || key.user} /></span>`}
+              ${key.has_secret === false && html` <span class="tag">no secret</span>`}
+              ${principal(key).operator && html` <span class="tag warning">operator</span>`}
               ${limits(key) && html` <span class="tag">${limits(key)}</span>`}
               <${Attachments} title="Policies" names=${key.policies} />
               <${Attachments} title="Groups" names=${key.groups} />
             </th>
-            <td data-label="Buckets">${permissions.value && html`<${KeyBuckets} id=${key.id} all=${permissions.value} />`}</td>
+            <td data-label="Buckets">${permissions.value && html`<${KeyBuckets} id=${key.user ?? key.id} all=${permissions.value} />`}</td>
             <td data-label="Can create buckets">
               <input
                 type="checkbox"
                 aria-label=${`${key.name || key.id} can create buckets`}
-                checked=${key.creates_buckets}
-                disabled=${isBusy || Boolean(key.parent)}
+                checked=${principal(key).creates_buckets}
+                disabled=${isBusy || Boolean(key.parent || key.user)}
                 onChange=${() => act(() => call("POST", `/${key.id}/rights`, { creates_buckets: !key.creates_buckets }))}
               />
             </td>
             <td data-label="Created">${date(key.created_ms)}</td>
             <td data-label="Expires">${key.ends_ms ? date(key.ends_ms) : "never"}</td>
             <td class="actions">
-              <button type="button" class="quiet" onClick=${() => open({ attach: key })}>Policies…</button>
+              ${!key.user && html`<button type="button" class="quiet" onClick=${() => open({ attach: key })}>Policies…</button>`}
               <button type="button" class="quiet" onClick=${() => open({ end: key })}>Expiry…</button>
-              <button type="button" class="quiet" onClick=${() => open({ limit: key })}>Rate limit…</button>
-              ${!key.role && html`<button type="button" class="quiet" onClick=${() => open({ renew: key })}>Rotate…</button>`}
+              ${!key.user && html`<button type="button" class="quiet" onClick=${() => open({ limit: key })}>Rate limit…</button>`}
+              ${!key.role && key.has_secret !== false && html`<button type="button" class="quiet" onClick=${() => open({ renew: key })}>Rotate…</button>`}
               ${
                 key.disabled
                   ? html`<button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => enable(key))}>Enable</button>`
-                  : key.id !== me.id &&
+                  : !isSigner(key) &&
                     html`<button type="button" class="quiet" onClick=${() => open({ disable: key })}>Disable…</button>`
               }
-              ${key.id !== me.id && html`<button type="button" class="quiet" onClick=${() => open({ remove: key })}>Delete…</button>`}
+              ${!isSigner(key) && html`<button type="button" class="quiet" onClick=${() => open({ remove: key })}>Delete…</button>`}
             </td>
           </tr>`,
         )}
@@ -247,7 +254,7 @@ export function Keys({ me }) {
         onClose=${close}
       >
         <p>The old secret and all presigned URLs signed with it stop working. The key keeps its buckets and permissions.</p>
-        ${dialog.renew.id === me.id && html`<p class="notice warning">You are signed in with this key, so you must sign in again with the new secret.</p>`}
+        ${dialog.renew.id === who().key && html`<p class="notice warning">You are signed in with this key, so you must sign in again with the new secret.</p>`}
       <//>`
     }
     ${
@@ -260,6 +267,7 @@ export function Keys({ me }) {
         onClose=${close}
       >
         <p>Clients that use this key lose access.</p>
+        ${keys.some(({ user }) => user === dialog.remove.id) && html`<p>The access keys of this user are deleted with it.</p>`}
         ${dialog.remove.role && html`<${ProviderWarning} role=${dialog.remove.name} />`}
       <//>`
     }

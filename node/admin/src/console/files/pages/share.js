@@ -203,10 +203,10 @@ const RecipientChoice = ({ me, recipient, onChange }) => html`<fieldset class="i
 /** A choice among the keys that have no permission in the bucket. @param {{ bucket: import("./buckets.js").BucketDetails }} props */
 function ExistingKeyField({ bucket }) {
   const { value, error } = useLoad(() => admin("GET", "/v1/keys"), []);
-  /** @type {{ id: string, name: string }[]} */
+  /** @type {{ id: string, name: string, user?: string }[]} */
   const keys = value ?? [];
   const known = [bucket.owner, ...bucket.rights.map(({ key }) => key)];
-  const others = keys.filter(({ id }) => !known.includes(id));
+  const others = keys.filter(({ id, user }) => !user && !known.includes(id));
   return html`<${Problem} error=${error} />
     <label>
       Access key

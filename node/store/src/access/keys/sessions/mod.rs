@@ -129,7 +129,7 @@ impl ClusterStore {
         session.issued_ms = self.coordinator.creation_ms().await.map_err(write_failed)?;
         // The cache is refreshed, because a client would keep using a token under a replaced secret until it expires.
         let parent = self.access_keys.look_up_key(&session.parent).await?;
-        let parent = parent.filter(|parent| verify::fits_parent(&session, &parent.identity));
+        let parent = parent.filter(|parent| parent.has_secret && verify::fits_parent(&session, &parent.identity));
         let parent_secret = parent.ok_or(IssueError::NoParent)?.credential.secret;
         // The key may have been rotated since it signed the request, and its old secret must not obtain a new session.
         if !session.is_of_role() && signing_secret != Some(&parent_secret) {

@@ -55,7 +55,7 @@ impl ClusterStore {
         };
         let session = &token.session;
         self.check_lifetime(session)?;
-        let parent = self.session_parent(&session.parent).await?;
+        let parent = self.access_keys.find_session_parent(&session.parent).await?;
         let Signer { mut credential, identity } = parent.ok_or(Rejection::NoParent)?;
         if credential.secret != token.parent_secret {
             return Err(Rejection::NotAuthentic.into());
@@ -94,7 +94,7 @@ impl ClusterStore {
         text: &str,
         token: Token,
     ) -> Result<Arc<OpenedToken>, SessionError> {
-        let parent = self.session_parent(&token.parent).await?;
+        let parent = self.access_keys.find_session_parent(&token.parent).await?;
         let parent_secret = parent.ok_or(Rejection::NoParent)?.credential.secret;
         let generation = token.generation;
         let generations = self.access_keys.wrapping.generations();
