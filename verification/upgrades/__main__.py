@@ -23,7 +23,7 @@ from verification.harness import Binary, Stuck
 from verification.upgrades.attributes import Attributes, VersionAttributes
 from verification.upgrades.client import Client
 from verification.upgrades.feature import Feature
-from verification.upgrades.keys import DisabledKeys, KeyPolicies, Sessions
+from verification.upgrades.keys import DeletedSecrets, DisabledKeys, KeyPolicies, Sessions
 from verification.upgrades.nodes import Cluster, Node, Violation, run_check, until
 from verification.upgrades.objects import Coding, Encryption, Items, LayoutChanges, ReadModes, Search, Shards
 from verification.upgrades.races import Races
@@ -53,7 +53,8 @@ class Run:
         self.early: list[Feature] = [self.layouts, self.encryption, self.attributes]
         self.early += [kind(self.client) for kind in early]
         self.late_via_old: list[Feature] = [self.shards, Locks(self.client), Items(self.client)]
-        self.late_via_new = [VersionLifecycle(self.client), KeyPolicies(self.client), Sessions(self.client)]
+        late_via_new = (VersionLifecycle, KeyPolicies, Sessions, DeletedSecrets)
+        self.late_via_new: list[Feature] = [kind(self.client) for kind in late_via_new]
         self.features = [*self.early, *self.late_via_old, *self.late_via_new, self.coding]
         self.rounds = itertools.count()
 
