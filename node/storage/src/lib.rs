@@ -53,7 +53,7 @@ pub use disks::check_block_dirs;
 pub use disks::mounts::matches_host_mount;
 pub use disks::walk::{BlockWalk, WalkPosition};
 pub use disks::{AllowedLoss, BlockDirectoryConfig, BlockDirectoryInfo, DirectoryState, declare_block_directory_lost};
-pub use engine::{BATCH_MAX_BYTES, IndexStart, OpenReport, RowsConfig};
+pub use engine::{BATCH_MAX_BYTES, Compaction, IndexStart, OpenReport, RowsConfig};
 pub use engine::{CheckCoverage, check_row_store};
 pub use fault::StorageFault;
 pub use files::Inodes;

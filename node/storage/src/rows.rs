@@ -7,6 +7,7 @@ use bytes::Bytes;
 use trellis_env::Boxed;
 use trellis_env::tags::table::CORRUPT_KEYS;
 
+use crate::engine::Compaction;
 use crate::fault::StorageFault;
 
 /// Represents a lost value, in scans and in the log. It is not a valid encoding of any row.
@@ -193,6 +194,18 @@ pub trait Rows: Send + Sync {
     /// or `None` when the pass is complete.
     fn verify(&self, _pass: &mut Verification) -> Result<Option<u64>, RowsError> {
         Ok(None)
+    }
+    /// Whether the files may still hold rows with names or content that have been [removed](Change::Remove). That is
+    /// assumed after a restart.
+    fn is_compaction_due(&self) -> bool {
+        false
+    }
+    /// Performs the next step of a [complete compaction](Compaction), and waits for its commit. Returns the bytes of the
+    /// log that it read, or `None` when the pass is complete. The future can be dropped at any time.
+    ///
+    /// After [`RowsError::Full`] or [`RowsError::Corrupt`], nothing is lost, and the pass can be retried later.
+    fn compact<'a>(&'a self, _pass: &'a mut Compaction) -> Boxed<'a, Result<Option<u64>, RowsError>> {
+        Box::pin(std::future::ready(Ok(None)))
     }
     /// The data format. A store without a disk supports all formats, because no older version can open it.
     fn format(&self) -> u32 {

@@ -41,7 +41,7 @@ extern crate trellis_cluster as cluster_crate;
 use cluster::{Coordinator, PossibleHolders, Redundancy, changes, possible_holders, survey_redundancy, wire};
 use link::{Lane, LinkError, Message, connection, frame, limits};
 use storage::{Batch, CORRUPT_VALUE, Change, Position, Rows, RowsError, SpaceClass};
-use storage::{cold, data_dir, direct, dirty, fault, files, index, log, progress, residency, rows};
+use storage::{cold, data_dir, direct, dirty, engine, fault, files, index, log, progress, residency, rows};
 
 /// The stack size of each thread, in machine words. The node needs more than loom's default.
 const STACK_SIZE: usize = 1 << 16;

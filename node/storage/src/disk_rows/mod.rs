@@ -18,7 +18,7 @@ use trellis_env::{Boxed, Random, blocking};
 use crate::cold;
 use crate::data_dir::{DataDirectory, OpenError};
 use crate::disks::pool::Pool;
-use crate::engine::{Conversion, Engine, OpenReport, RowsConfig, Step};
+use crate::engine::{Compaction, Conversion, Engine, OpenReport, RowsConfig, Step};
 use crate::fault::StorageFault;
 use crate::files::{Files, RealFiles};
 use crate::rows::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
@@ -235,6 +235,18 @@ impl Rows for DiskRows {
 
     fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
         blocking::run(|| self.engine.verify(pass))
+    }
+
+    fn is_compaction_due(&self) -> bool {
+        self.engine.is_compaction_due()
+    }
+
+    fn compact<'a>(&'a self, pass: &'a mut Compaction) -> Boxed<'a, Result<Option<u64>, RowsError>> {
+        Box::pin(async move {
+            let read = blocking::run(|| self.engine.compact_step(pass))?;
+            self.engine.await_compaction_step(pass).await?;
+            Ok(read)
+        })
     }
 
     fn durable(&self, position: Position) -> Boxed<'_, Result<(), RowsError>> {

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::corrupt::UnreadableRows;
 use super::reclaim::{FINISH_MARGIN_STEPS, START_MARGIN_STEPS};
 use super::{Engine, Position, RowsError, SpaceClass, State, Step, Table, WriteAdmission};
 use crate::files::is_temporary;
@@ -44,6 +45,7 @@ pub(super) enum Cleaning {
         segment: Arc<Segment>,
         /// The position that must be indexed first.
         barrier: Position,
+        unreadable: UnreadableRows,
     },
 }
 
@@ -60,6 +62,47 @@ pub(super) struct Copying {
     copied: Position,
     /// The next key to look up in the index, once a group was found corrupt.
     sweep_key: Option<Bytes>,
+    unreadable: UnreadableRows,
+}
+
+impl Cleaning {
+    /// The start of the cleaning of the oldest segment.
+    pub(super) fn start(oldest: &Arc<Segment>, second: &Segment, unreadable: UnreadableRows) -> Self {
+        Cleaning::Copying(Copying {
+            segment: oldest.clone(),
+            offset: format::SEGMENT_HEADER_BYTES as u64,
+            next: oldest.header.first,
+            end: second.header.first,
+            copied: Position::default(),
+            sweep_key: None,
+            unreadable,
+        })
+    }
+
+    pub(super) fn segment(&self) -> Option<&Arc<Segment>> {
+        match self {
+            Cleaning::Idle => None,
+            Cleaning::Copying(Copying { segment, .. }) | Cleaning::Copied { segment, .. } => Some(segment),
+        }
+    }
+
+    /// The offset up to which the segment has been read, while it is being read.
+    pub(super) fn offset(&self) -> Option<u64> {
+        match self {
+            Cleaning::Copying(copying) => Some(copying.offset),
+            Cleaning::Idle | Cleaning::Copied { .. } => None,
+        }
+    }
+
+    /// The position that must be indexed before the next step. Only the index shows which rows of a segment are live,
+    /// so that includes all of its batches.
+    pub(super) fn awaited(&self) -> Position {
+        match self {
+            Cleaning::Idle => Position::default(),
+            Cleaning::Copying(copying) => copying.copied.max(Position(copying.end - 1)),
+            Cleaning::Copied { barrier, .. } => *barrier,
+        }
+    }
 }
 
 /// The change that moves a row, and the row's current location.
@@ -89,8 +132,7 @@ impl Engine {
         let next = match cleaning.clone() {
             Cleaning::Idle => Ok(self.choose_segment()),
             Cleaning::Copying(copying) if must_defer_copies && copying.segment.live() > 0 => Ok(None),
-            Cleaning::Copying(copying) => self.copy(copying),
-            Cleaning::Copied { segment, barrier } => self.remove_segment(segment, barrier),
+            started @ (Cleaning::Copying(_) | Cleaning::Copied { .. }) => self.advance(started),
         };
         match next {
             Ok(Some(next)) => {
@@ -100,6 +142,15 @@ impl Engine {
             Ok(None) | Err(_) if has_merged => Step::Worked,
             // A full disk is retried later. Any other error has closed the store.
             Ok(None) | Err(_) => Step::Idle,
+        }
+    }
+
+    /// Performs the next step on a segment. Returns `None` if the step must wait.
+    pub(super) fn advance(&self, cleaning: Cleaning) -> Result<Option<Cleaning>, RowsError> {
+        match cleaning {
+            Cleaning::Idle => Ok(None),
+            Cleaning::Copying(copying) => self.copy(copying),
+            Cleaning::Copied { segment, barrier, unreadable } => self.remove_segment(segment, barrier, unreadable),
         }
     }
 
@@ -123,19 +174,8 @@ impl Engine {
         let live: u64 = segments.iter().map(|segment| segment.live()).sum();
         let is_worthwhile =
             is_in_pass || total.saturating_sub(live) > live.max(self.config.compaction_min_garbage_bytes);
-        let next = oldest.header.first;
-        let end = second.header.first;
-        (is_worthwhile && end <= self.indexed().0 + 1).then(|| {
-            let offset = format::SEGMENT_HEADER_BYTES as u64;
-            Cleaning::Copying(Copying {
-                segment: oldest.clone(),
-                offset,
-                next,
-                end,
-                copied: Position::default(),
-                sweep_key: None,
-            })
-        })
+        let cleaning = Cleaning::start(oldest, second, UnreadableRows::Discard);
+        (is_worthwhile && cleaning.awaited() <= self.indexed()).then_some(cleaning)
     }
 
     /// Ends the only segment, so that it can be cleaned. Returns whether an empty batch was queued to start the next.
@@ -169,7 +209,7 @@ impl Engine {
             self.keep_restart_possible(free);
         }
         if let Some(from) = &copying.sweep_key {
-            let (candidates, next) = self.rescue_rows(copying.segment.header.segment, from)?;
+            let (candidates, next) = self.rescue_rows(copying.segment.header.segment, from, copying.unreadable)?;
             return self.rewrite_and_continue(copying, candidates, next).map(Some);
         }
         let mut candidates = Vec::new();
@@ -211,7 +251,7 @@ impl Engine {
         // The barrier is read after the last copy, because it must also cover the writes for which rows were skipped.
         let barrier = self.table.lock().dirty.visible();
         assert!(copying.copied <= barrier, "a segment outlasts the commit of its copies");
-        Ok(Cleaning::Copied { segment: copying.segment, barrier })
+        Ok(Cleaning::Copied { segment: copying.segment, barrier, unreadable: copying.unreadable })
     }
 
     /// The rows of a group that the index still points to.
@@ -282,7 +322,12 @@ impl Engine {
     }
 
     /// Removes the segment once everything up to the barrier is indexed (and hence durable).
-    fn remove_segment(&self, segment: Arc<Segment>, barrier: Position) -> Result<Option<Cleaning>, RowsError> {
+    fn remove_segment(
+        &self,
+        segment: Arc<Segment>,
+        barrier: Position,
+        unreadable: UnreadableRows,
+    ) -> Result<Option<Cleaning>, RowsError> {
         let number = segment.header.segment;
         let (indexed, is_stalled) = {
             let table = self.table.lock();
@@ -296,7 +341,12 @@ impl Engine {
         }
         // This is an error instead of an assertion, because corruption can hide a row from the cleaner.
         if segment.live() != 0 {
-            return Err(self.fail(format!("log segment {number} is still needed after cleaning; this is a bug")));
+            return Err(match unreadable {
+                UnreadableRows::Keep => RowsError::Corrupt,
+                UnreadableRows::Discard => {
+                    self.fail(format!("log segment {number} is still needed after cleaning; this is a bug"))
+                }
+            });
         }
         match self.log.remove_oldest(number, self.indexed()) {
             Ok(()) => Ok(Some(Cleaning::Idle)),
@@ -322,7 +372,7 @@ impl Engine {
     }
 
     /// The position up to which all batches are in the index.
-    fn indexed(&self) -> Position {
+    pub(super) fn indexed(&self) -> Position {
         self.table.lock().dirty.indexed()
     }
 }

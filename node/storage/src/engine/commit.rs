@@ -139,10 +139,14 @@ impl Engine {
 
     /// Moves durable rows from the table to the index.
     pub(crate) fn index_step(&self) -> Step {
-        let Some((last_position, rows)) = self.table.lock().take_rows_to_index() else {
+        let mut table = self.table.lock();
+        let Some((last_position, rows)) = table.take_rows_to_index() else {
             return Step::Idle;
         };
-        if let Err(error) = self.add_to_index(&rows).and_then(|()| self.checkpoint_if_due(last_position, &rows)) {
+        let is_requested = table.checkpoint_due.take_if(|due| *due <= last_position).is_some();
+        drop(table);
+        let indexed = self.add_to_index(&rows);
+        if let Err(error) = indexed.and_then(|()| self.checkpoint_if_due(last_position, &rows, is_requested)) {
             self.fail(error);
             return Step::Idle;
         }
@@ -155,10 +159,15 @@ impl Engine {
 
     /// Writes a checkpoint if one is due. The index must be complete up to `last_position`, and `rows` are its latest
     /// additions.
-    fn checkpoint_if_due(&self, last_position: Position, rows: &RowsToIndex) -> Result<(), IndexError> {
+    fn checkpoint_if_due(
+        &self,
+        last_position: Position,
+        rows: &RowsToIndex,
+        is_requested: bool,
+    ) -> Result<(), IndexError> {
         let due_segment = self.index.checkpoint_segment() + CHECKPOINT_SEGMENTS;
-        if self.index.is_memtable_full() || rows.values().flatten().any(|(location, _)| location.segment >= due_segment)
-        {
+        let has_grown = || rows.values().flatten().any(|(location, _)| location.segment >= due_segment);
+        if is_requested || self.index.is_memtable_full() || has_grown() {
             self.index.checkpoint(self.checkpoint_at(last_position))?;
         }
         Ok(())

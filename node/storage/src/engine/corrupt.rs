@@ -23,6 +23,15 @@ const SWEEP_ROWS: usize = 4096;
 /// Index entries, and the key at which the sweep continues.
 type SweepPage = (Vec<(Bytes, Entry)>, Option<Bytes>);
 
+/// What the cleaning of a segment does with a live row whose value cannot be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnreadableRows {
+    /// It records the loss, because writes depend on the segment's space.
+    Discard,
+    /// It fails. The cause may be temporary, and an operator may still want to recover the bytes.
+    Keep,
+}
+
 impl Engine {
     /// Adds the key to the table of corrupt keys, and returns the error for reads of it.
     pub(super) fn report_corrupt(&self, key: &[u8], reason: &str) -> RowsError {
@@ -122,13 +131,19 @@ impl Engine {
     /// value is replaced by the placeholder `CORRUPT_VALUE`, because the row must not become absent. A lost inline body
     /// (the content of a small object) is removed, because older releases would serve the placeholder as the object's
     /// content; the row's metadata shows that the body is missing.
-    pub(super) fn rescue_rows(&self, segment: u64, from: &[u8]) -> Result<(Vec<Candidate>, Option<Bytes>), RowsError> {
+    pub(super) fn rescue_rows(
+        &self,
+        segment: u64,
+        from: &[u8],
+        unreadable: UnreadableRows,
+    ) -> Result<(Vec<Candidate>, Option<Bytes>), RowsError> {
         let (entries, next) = self.sweep(from, |number| number == segment)?;
         let mut candidates = Vec::with_capacity(entries.len());
         for (key, entry) in entries {
             let change = match self.load(&key, &entry) {
                 Ok(Some(value)) => Change::Put(value),
                 Ok(None) => continue,
+                Err(error) if unreadable == UnreadableRows::Keep => return Err(error),
                 Err(RowsError::Corrupt) if key.first() == Some(&INLINE_BODIES) => Change::Remove,
                 Err(RowsError::Corrupt) => Change::Put(Bytes::from_static(CORRUPT_VALUE)),
                 Err(error) => return Err(error),

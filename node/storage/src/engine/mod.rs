@@ -18,6 +18,7 @@
 
 mod clean;
 mod commit;
+mod compact;
 mod convert;
 mod corrupt;
 mod gather;
@@ -42,6 +43,7 @@ use crate::progress::Progress;
 use crate::rows::{CORRUPT_VALUE, Position, RowsError, SpaceClass, Versioned, WriteAdmission};
 use crate::sync::{Condvar, Mutex, Notify, RwLock};
 use clean::Cleaning;
+pub use compact::Compaction;
 pub(crate) use convert::Conversion;
 pub use open::{CheckCoverage, IndexStart, OpenReport, check_row_store};
 pub(crate) use open::{INDEX_DIR, LOG_DIR, closed_at};
@@ -182,13 +184,14 @@ pub(crate) struct Engine {
     /// Scans hold this for reading, so that the indexer does not change the index during a scan.
     scan_lock: RwLock<()>,
     table: Mutex<Table>,
+    /// Each step of the cleaner or of a [`Compaction`] holds this, and acquires it before all other locks.
     cleaning: Mutex<Cleaning>,
     /// Wake the writer, the indexer and the cleaner, respectively.
     to_write: Condvar,
     to_index: Condvar,
     to_clean: Condvar,
     capacity_changed: Condvar,
-    /// Wakes the tasks that wait for memory. Threads wait on `capacity_changed`.
+    /// Wakes the tasks that wait for the indexer, which frees memory. Threads wait on `capacity_changed`.
     memory_freed: Notify,
     progress: Progress,
 }

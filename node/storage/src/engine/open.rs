@@ -147,6 +147,10 @@ impl Engine {
             is_stalled: false,
             fault: None,
             pass_end: 0,
+            // The removals of earlier processes are unknown.
+            last_removal: if report.start_counter > 1 { last } else { Position::default() },
+            erased_until: Position::default(),
+            checkpoint_due: None,
         };
         let engine = Self {
             starts: report.start_counter,
@@ -176,6 +180,8 @@ impl Engine {
     /// Writes a checkpoint and the shutdown record, so that the next start replays nothing. The workers must have
     /// finished.
     pub(crate) fn finish_close(&self) -> Result<(), RowsError> {
+        // The step of a compaction runs on its caller's thread, and must not change the files after this record.
+        let _cleaning = self.cleaning.lock();
         let last = {
             let table = self.table.lock();
             if let State::Closed(reason) = &table.state {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use trellis_env::blocking;
 
+use super::compact::removes_client_data;
 use super::gather::Gather;
 use super::{AppendedRow, Engine, Position, RowsError, SpaceClass, WriteAdmission};
 use crate::cold;
@@ -57,6 +58,12 @@ pub(super) struct Table {
     pub(super) fault: Option<StorageFault>,
     /// The last segment of the latest [pass](super::reclaim) on a full disk, or zero.
     pub(super) pass_end: u64,
+    /// The latest batch that may have removed client data.
+    pub(super) last_removal: Position,
+    /// A [complete compaction](super::compact) has erased the rows that were removed up to this position.
+    pub(super) erased_until: Position,
+    /// The position at which that compaction needs a checkpoint.
+    pub(super) checkpoint_due: Option<Position>,
 }
 
 impl Engine {
@@ -67,6 +74,7 @@ impl Engine {
     pub(crate) fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
         cold::check()?;
         let bytes = checked_size(&batch)?;
+        let is_removal = removes_client_data(&batch);
         let mut table = self.open_table()?;
         self.check_space(&mut table, class, bytes)?;
         while table.dirty.unindexed_bytes() > UNINDEXED_HARD_MAX_BYTES {
@@ -75,6 +83,9 @@ impl Engine {
         }
         let is_first = table.dirty.is_idle();
         let position = table.dirty.apply(batch);
+        if is_removal {
+            table.last_removal = position;
+        }
         let should_wake_writer = is_first || table.gather.is_enough(&table.dirty);
         drop(table);
         if should_wake_writer {

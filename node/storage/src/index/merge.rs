@@ -41,9 +41,34 @@ struct Merge {
     is_new: bool,
 }
 
+/// The progress of a merge of all runs. It leaves no stale slot and no removal of the runs that existed when it was due.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FullMerge {
+    /// It starts once no other merge is in progress.
+    Due,
+    Started,
+    Finished,
+}
+
 impl Index {
     /// Performs a bounded amount of merging, and returns whether there was any. Calls must not overlap.
     pub(crate) fn merge_step(&self) -> Result<bool, IndexError> {
+        self.merge(false)
+    }
+
+    /// Like [`Self::merge_step`], for a merge of all runs. Returns `None` if the disk has no space for the step.
+    pub(crate) fn full_merge_step(&self, progress: FullMerge) -> Result<Option<FullMerge>, IndexError> {
+        let runs = self.layers().runs.clone();
+        // The output of a full merge is the oldest run, which has nothing to override or remove.
+        if runs.len() < 2 || (progress != FullMerge::Due && runs[0].inputs == 0) {
+            return Ok(Some(FullMerge::Finished));
+        }
+        let starts_now = progress == FullMerge::Due && runs.iter().all(|run| run.inputs == 0);
+        let next = if starts_now { FullMerge::Started } else { progress };
+        Ok(self.merge(starts_now)?.then_some(next))
+    }
+
+    fn merge(&self, merges_all: bool) -> Result<bool, IndexError> {
         let runs = self.layers().runs.clone();
         if runs.len() < 2 {
             return Ok(false);
@@ -52,7 +77,7 @@ impl Index {
         let spare_bytes = free_bytes.saturating_sub(self.sizes.least_free_bytes);
         // A merge in progress may use the reserved space, because it releases that space when it finishes.
         let has_space = |merge: &Merge| (spare_bytes > 0 || !merge.is_new) && free_bytes > 2 * self.sizes.table_bytes;
-        let Some(merge) = self.choose_merge(&runs, spare_bytes).filter(has_space) else {
+        let Some(merge) = self.choose_merge(&runs, spare_bytes, merges_all).filter(has_space) else {
             return Ok(false);
         };
         let tables = (spare_bytes / self.sizes.table_bytes / 4).clamp(1, STEP_TABLES);
@@ -64,7 +89,7 @@ impl Index {
         self.stale_reads.load(Ordering::Relaxed) / STALE_READS_STEP * STALE_READS_STEP
     }
 
-    fn choose_merge(&self, runs: &[Run], spare_bytes: u64) -> Option<Merge> {
+    fn choose_merge(&self, runs: &[Run], spare_bytes: u64, merges_all: bool) -> Option<Merge> {
         let in_progress = runs.iter().rposition(|run| run.inputs > 0).map(|output| Merge {
             output,
             inputs: runs[output].inputs,
@@ -84,7 +109,7 @@ impl Index {
             }
             newer_bytes += bytes;
         }
-        if in_progress.is_none() && self.is_wasteful(runs, spare_bytes) {
+        if in_progress.is_none() && (merges_all || self.is_wasteful(runs, spare_bytes)) {
             oldest = Some(0);
         }
         let new = oldest.map(|output| Merge { output, inputs: runs.len() - output, is_new: true });

@@ -38,6 +38,7 @@ pub(crate) use entry::{Entry, METADATA_MAX_BYTES, SMALL_VALUE_MAX_BYTES};
 use filter::KeyHash;
 pub(crate) use manifest::Checkpoint;
 use memtable::Memtable;
+pub(crate) use merge::FullMerge;
 use run::{Run, RunWriter};
 use scan::Gaps;
 use table::TableDir;

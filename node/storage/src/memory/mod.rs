@@ -23,7 +23,7 @@ use trellis_env::{Boxed, Env};
 
 use crate::cold;
 use crate::data_dir::OpenError;
-use crate::engine::{OpenReport, Step};
+use crate::engine::{Compaction, OpenReport, Step};
 use crate::fault::StorageFault;
 use crate::rows::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 pub use cache::ColdCache;
@@ -203,6 +203,21 @@ impl Rows for MemoryRows {
         let read = self.0.process.engine.verify(pass);
         self.0.to_write.notify_one();
         read
+    }
+
+    fn is_compaction_due(&self) -> bool {
+        self.0.process.engine.is_compaction_due()
+    }
+
+    fn compact<'a>(&'a self, pass: &'a mut Compaction) -> Boxed<'a, Result<Option<u64>, RowsError>> {
+        let engine = &self.0.process.engine;
+        Box::pin(async move {
+            let read = engine.compact_step(pass);
+            self.0.to_write.notify_one();
+            let read = read?;
+            engine.await_compaction_step(pass).await?;
+            Ok(read)
+        })
     }
 
     fn format(&self) -> u32 {

@@ -5,6 +5,7 @@ mod blocks;
 mod checkpoints;
 mod claims;
 mod cold;
+mod compaction;
 mod conformance;
 mod conversion;
 mod damage;

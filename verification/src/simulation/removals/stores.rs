@@ -6,8 +6,8 @@ use bytes::Bytes;
 use trellis_env::Boxed;
 use trellis_spec::quorum::NodeId;
 use trellis_storage::{
-    Batch, Block, BlockName, BlockNames, Blocks, BlocksError, MemoryBlocks, MemoryRows, Position, Rows, RowsError,
-    SpaceClass, StorageFault, Urgency, Verification, Versioned, WriteAdmission, fragment,
+    Batch, Block, BlockName, BlockNames, Blocks, BlocksError, Compaction, MemoryBlocks, MemoryRows, Position, Rows,
+    RowsError, SpaceClass, StorageFault, Urgency, Verification, Versioned, WriteAdmission, fragment,
 };
 
 use super::blocks::Access;
@@ -68,6 +68,14 @@ impl Rows for WatchedRows {
 
     fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
         self.rows.verify(pass)
+    }
+
+    fn is_compaction_due(&self) -> bool {
+        self.rows.is_compaction_due()
+    }
+
+    fn compact<'a>(&'a self, pass: &'a mut Compaction) -> Boxed<'a, Result<Option<u64>, RowsError>> {
+        self.rows.compact(pass)
     }
 
     fn format(&self) -> u32 {

@@ -14,7 +14,7 @@ pub(crate) mod direct;
 pub(crate) mod dirty;
 #[expect(unused_imports, reason = "only the node uses some of the re-exports")]
 #[path = "../../../../node/storage/src/engine/mod.rs"]
-mod engine;
+pub(crate) mod engine;
 #[path = "../../../../node/storage/src/fault.rs"]
 pub(crate) mod fault;
 #[path = "../../../../node/storage/src/files.rs"]
