@@ -15,6 +15,7 @@ mod cluster_secret;
 mod concurrent_applies;
 mod configuration;
 mod container;
+mod deleted_data;
 mod dev_command;
 mod discovery;
 mod doubtful_files;

@@ -18,7 +18,7 @@ use crate::worker::steps_of;
 /// scheduled starts within a second.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 
-/// The repair has not verified or restored all data of the node.
+/// The repair has not verified or restored all data of the node, or the scrub has not erased its deleted data.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the repair is incomplete: {0}. The node retries automatically; `trellis worker list` shows its progress, and \
@@ -38,12 +38,19 @@ pub(super) async fn run(admin: &AdminArgs, node: &mut Client, start: &Request<()
     {
         note(format!("warning: {}. The node's log has any other errors of the scrub.", error.what));
     }
-    let failure = if finished.paused.is_some() {
-        finished.paused.clone()
-    } else if worker == Job::Scrub && last_complete_scrub_us(node).await? == earlier_scrub_us {
-        Some("the scrub could not read all data of this node".to_owned())
+    let paused = finished.paused.clone();
+    let failure = if worker == Job::Scrub && last_complete_scrub_us(node).await? == earlier_scrub_us {
+        let unread = "the scrub could not read all data of this node";
+        Some(paused.map_or_else(|| unread.to_owned(), |reason| format!("{unread}; {reason}")))
+    } else if worker == Job::Scrub || paused.is_none() {
+        // A scrub that has read everything is paused only by its compaction. Missing data matters more, so it comes first.
+        wait_for_replicas(node)
+            .await?
+            .into_iter()
+            .chain(paused)
+            .reduce(|missing, reason| format!("{missing}; {reason}"))
     } else {
-        wait_for_replicas(node).await?
+        paused
     };
     admin.print(&finished, |finished| {
         format!(

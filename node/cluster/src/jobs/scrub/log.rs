@@ -52,9 +52,18 @@ impl ScrubLog {
         decode(&row).unwrap_or_else(|_| (decode(&row).unwrap_or_default(), ResumePoint::default()))
     }
 
+    /// The stored progress and the last log segment of its compaction, if one is due.
+    pub(super) fn load_compaction(replica: &Replica) -> Option<(ScrubLog, u64)> {
+        let row = replica.cells().rows.get(SCRUB).ok()?.value?;
+        let (log, _, last_segment): (ScrubLog, ResumePoint, Option<u64>) = decode(&row).ok()?;
+        Some((log, last_segment?))
+    }
+
     /// Stores the progress without waiting for the disk. After a crash, some blocks may therefore be read twice.
-    pub(super) fn store(&self, point: &ResumePoint, replica: &Replica) {
-        let batch = vec![(Bytes::from_static(SCRUB), Change::Put(encode(&(self, point))))];
+    ///
+    /// `compaction` is the last log segment of a compaction that is due. It comes last, where earlier releases ignore it.
+    pub(super) fn store(&self, point: &ResumePoint, compaction: Option<u64>, replica: &Replica) {
+        let batch = vec![(Bytes::from_static(SCRUB), Change::Put(encode(&(self, point, compaction))))];
         if let Err(error) = replica.cells().rows.apply_within(batch, SpaceClass::Upkeep) {
             tracing::warn!(%error, "cannot persist scrub progress; the scrub will start over after a restart");
         }

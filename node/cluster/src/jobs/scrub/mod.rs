@@ -12,8 +12,11 @@
 //! Blocks are read in the order in which they lie on the disk. Under client load, the scrub stays within the [share of
 //! disk time](crate::inventory::disk_share) for background work.
 //!
+//! A pass ends with a `compaction` if anything was deleted, so that deleted objects do not stay in the node's files.
+//!
 //! See `docs/concepts/glossary.md` for the terms.
 
+mod compaction;
 mod corrupt_rows;
 mod derived_rows;
 mod intact_copies;
@@ -43,11 +46,12 @@ use crate::inventory::disk_share::DiskPermit;
 use crate::inventory::repair_state::RepairState;
 use crate::inventory::workers::{Estimate, Progress};
 use crate::replica::digest::BETWEEN_STEPS;
+use compaction::DueCompaction;
 use log::{PassProgress, ResumePoint, ScrubLog};
 
 /// The maximum interval between two scrubs of the rows. Up to this limit, rows are scrubbed as often as blocks.
 const ROWS_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The delay before a retry if the blocks could not be listed.
+/// The delay before a retry if the blocks could not be listed, or a compaction has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(3600);
 /// The number of block hashes that are listed in one page.
 const PAGE_BLOCKS: usize = 64;
@@ -114,19 +118,23 @@ impl Scrub {
         let delay = Duration::from_secs(self.coordinator.limits.scrub_interval_s);
         let mut runner = Runner::new(&self.coordinator);
         let mut due_in = self.first_pass_delay(delay);
+        let mut compaction = DueCompaction::load(&self.coordinator.replica);
         loop {
             let requested = self.repairs().scrub.notified();
             let mut speed = tokio::select! {
                 biased;
                 () = requested => Speed::Full,
                 () = runner.by_calendar(due_in) => Speed::Throttled,
+                // A new pass takes over an unfinished compaction, because the row store still reports it as due.
+                never = self.resume_compaction(compaction) => match never {},
             };
             loop {
                 let requested = self.repairs().scrub.notified();
                 tokio::select! {
                     biased;
                     result = self.run_pass(speed) => {
-                        due_in = result.map_or(delay.min(RETRY_DELAY), |()| delay);
+                        due_in = if result.is_ok() { delay } else { delay.min(RETRY_DELAY) };
+                        compaction = result.ok().flatten();
                         break;
                     }
                     () = requested => speed = Speed::Full,
@@ -203,9 +211,9 @@ impl Scrub {
         self.repairs().report_loss(&[partition]);
     }
 
-    /// Runs or resumes one pass over the commit log and all blocks.
+    /// Runs or resumes one pass over the commit log and all blocks. Returns its compaction if that has failed.
     #[boxed]
-    async fn run_pass(&self, speed: Speed) -> Result<(), BlocksError> {
+    async fn run_pass(&self, speed: Speed) -> Result<Option<DueCompaction>, BlocksError> {
         let replica = &self.coordinator.replica;
         let env = &self.coordinator.env;
         let (log, point) = ScrubLog::load(replica);
@@ -230,17 +238,20 @@ impl Scrub {
             return Err(error);
         }
         self.find_missing_blocks(speed).await;
-        let Pass { mut log, progress, .. } = pass;
+        let Pass { mut log, progress, read_bytes, .. } = pass;
         if progress.read_failures == 0 {
             log.all_read_since_us = Some(progress.began_us);
             self.repairs().scrubbed_us.store(progress.began_us, Ordering::Relaxed);
         }
         log.pass = None;
         log.last_ended_us = Some(env.clock.wall_us());
-        log.store(&ResumePoint::default(), replica);
-        self.progress().end(None);
+        let compaction = match DueCompaction::after_pass(log, speed, replica) {
+            Some(due) => self.compact(due, speed, read_bytes).await,
+            None => None,
+        };
+        self.progress().end(compaction.as_ref().and_then(DueCompaction::describe_obstacle));
         tracing::info!(unread = progress.read_failures, "scrub finished");
-        Ok(())
+        Ok(compaction)
     }
 
     /// Verifies the rest of the commit log, and repairs its corrupt rows.
@@ -315,7 +326,7 @@ impl Scrub {
         let now = self.coordinator.env.clock.monotonic();
         if now.saturating_sub(pass.saved_at) >= SAVE_INTERVAL {
             (pass.log.pass, pass.saved_at) = (Some(pass.progress), now);
-            pass.log.store(&pass.point, &self.coordinator.replica);
+            pass.log.store(&pass.point, None, &self.coordinator.replica);
         }
     }
 

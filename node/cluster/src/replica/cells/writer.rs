@@ -139,7 +139,12 @@ impl<'a> Writer<'a> {
         let same_value = before.ballot() == after.ballot();
         match body {
             Some(body) if !same_value && !self.has_body_of(epoch, key, before, after)? => {
-                batch.push((physical(INLINE_BODIES, epoch, key), Change::Put(Bytes::copy_from_slice(&body))));
+                let body_key = physical(INLINE_BODIES, epoch, key);
+                // The new body supersedes this removal, whose only effect is that a compaction becomes due.
+                if has_separate_body(before) && body_digest(before) != body_digest(after) {
+                    batch.push((body_key.clone(), Change::Remove));
+                }
+                batch.push((body_key, Change::Put(Bytes::copy_from_slice(&body))));
             }
             // The new value comes without its body, because that has been declared lost. The body of an earlier value
             // must not take its place.

@@ -13,6 +13,7 @@ mod bucket_deletions;
 mod catching_up;
 mod clocks;
 mod coding;
+mod compaction;
 mod content_addressing;
 mod contention;
 mod copies;
