@@ -5,7 +5,7 @@ import contextlib
 import random
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -87,13 +87,15 @@ class Bench(contextlib.ExitStack):
         create_buckets()
         return nodes
 
-    def wait_for_cut(self, disk: Disk, program: Program) -> None:
+    def wait_for_cut(self, disk: Disk, program: Program, during: Callable[[], bool] = lambda: True) -> None:
         """Steps from flush to flush. Stops about equally often in the sync of each kind of file, however rare it is."""
         deadline = time.monotonic() + 20
         while time.monotonic() < deadline:
             disk.pause_at_flush(1)
             if not disk.has_paused(2):
                 return
+            if not during():
+                continue
             kind = min(program.pending_syncs(disk.path) or ["none"], key=self.syncs_seen.__getitem__)
             self.syncs_seen[kind] += 1
             share = self.syncs_seen[kind] / self.syncs_seen.total()
