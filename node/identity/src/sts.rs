@@ -61,7 +61,7 @@ async fn assume_role(identity: &Identity, request: &QueryRequest) -> Result<Xml,
     let source = store.calling_key(&signer.signing_key, &signer.secret);
     let mut session = Session::new(AccessKey(role.id), name, source);
     session.policy = options.policy;
-    issue(store, session, duration_s, &role.name).await
+    issue(store, session, duration_s, &role.name, Some(signer)).await
 }
 
 /// Whether a `RoleArn` stands for the caller's own key. MinIO ignores it, so its clients send placeholders such as
@@ -102,18 +102,20 @@ async fn issue_for_own_key(
     Ok(credentials_xml(&credentials))
 }
 
-/// Issues a session of a role, and returns the elements `Credentials` and `AssumedRoleUser`.
+/// Issues a session of a role, and returns the elements `Credentials` and `AssumedRoleUser`. A web identity has no `signer`.
 pub(crate) async fn issue(
     store: &ClusterStore,
     session: Session,
     duration_s: u64,
     role_name: &str,
+    signer: Option<&QuerySigner>,
 ) -> Result<Xml, QueryError> {
     let user = assumed_role_user(&session.parent, role_name, &session.name);
     let name = session.name.clone();
     let subject = session.subject().map(str::to_owned);
     let credentials = store.issue_session(session, duration_s).await.map_err(issue_error)?;
-    info!(role = role_name, session = name, subject, key = %credentials.key, duration_s, "session issued");
+    let caller = signer.filter(|signer| signer.key != signer.signing_key).map(|signer| signer.key.as_str());
+    info!(role = role_name, session = name, subject, user = caller, key = %credentials.key, duration_s, "session issued");
     Ok(credentials_xml(&credentials).element("AssumedRoleUser", user))
 }
 

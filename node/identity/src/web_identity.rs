@@ -137,7 +137,7 @@ impl Identity {
         let mut admission = admit.await.inspect_err(|error| log(&provider.name, error))?;
         let duration_s = options.duration_within(admission.role.max_duration_s)?;
         admission.session.policy = options.policy;
-        let result = sts::issue(self.store(), admission.session, duration_s, &admission.role.name).await?;
+        let result = sts::issue(self.store(), admission.session, duration_s, &admission.role.name, None).await?;
         Ok(result
             .text("SubjectFromWebIdentityToken", admission.subject)
             .text("Audience", admission.audience)

@@ -75,9 +75,9 @@ impl Identity {
         let result = run(action, call).await?;
         // The caller was checked before the revocation, but a secret in the result may count as created after it.
         if last_revocation() != revocation {
-            return Err(QueryError::access_denied(
-                "A node was revoked during the request, so its result is withheld. The change has taken effect.",
-            ));
+            let message =
+                "A node was revoked during the request, so its result is withheld. The change has taken effect.";
+            return Err(QueryError::new(503, "ServiceUnavailable", message));
         }
         Ok(result)
     }

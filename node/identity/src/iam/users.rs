@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trellis_s3api::front::query_protocol::{Xml, iso_time};
 use trellis_store::access::identity::Holder;
-use trellis_store::{KeyReport, KeySummary};
+use trellis_store::{KeyError, KeyReport, KeySummary};
 
 use super::call::{Call, Failure, Reply};
 use super::tags;
@@ -64,7 +64,11 @@ pub(super) async fn delete(call: Call<'_>) -> Reply {
     if let Some((_, problem)) = remainders.iter().find(|(count, _)| *count > 0) {
         return Err(Failure::delete_conflict(format!("the user {} {problem} first", user.name)));
     }
-    store.access_keys.delete_key(user.id()).await.map_err(Failure::of_deletion)?;
+    let result = store.access_keys.delete_key(user.id()).await;
+    if let Err(error @ KeyError::OwnsBuckets(_)) = &result {
+        return Err(Failure::delete_conflict(error.to_string()));
+    }
+    result?;
     Ok(Xml::new())
 }
 
