@@ -1,19 +1,22 @@
-//! Every S3 operation and every admin route, for every kind of caller. The test fails if one is missing from its
+//! Every S3 operation, IAM action and admin route, for every kind of caller. The test fails if one is missing from its
 //! tables.
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Value, json};
+use trellis_identity::testing::iam_actions;
 use trellis_s3api::front::{Operation, Scope, Support, TABLE};
 
 use super::Node;
 use super::client::{Caller, Response, base64, sha256};
-use Role::{AllToken, Anonymous, BucketsToken, Child, Operator, OtherKey, Owner, ReadToken, Reader, Writer};
+use Role::{AllToken, Anonymous, BucketsToken, Child, NewUser, Operator, OtherKey, Owner, ReadToken, Reader, Writer};
 
 /// A caller, in relation to the private bucket `photos`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Anonymous,
+    /// A user from CreateUser, whose only policy allows `iam:*` and `admin:*`.
+    NewUser,
     /// The owner of another bucket.
     OtherKey,
     /// A key with read permission that may not create buckets.
@@ -35,7 +38,7 @@ pub(super) type Rule = (&'static [Role], &'static [&'static str]);
 
 #[rustfmt::skip]
 pub(super) const S3_OPERATIONS: &[Rule] = &[
-    (&[OtherKey, Reader, Writer, Child, Owner, Operator], &[
+    (&[NewUser, OtherKey, Reader, Writer, Child, Owner, Operator], &[
         "ListBuckets",
     ]),
     (&[OtherKey, Owner, Operator], &[
@@ -84,16 +87,43 @@ pub(super) const S3_OPERATIONS: &[Rule] = &[
     ]),
 ];
 
+/// The IAM actions that change nothing. Only operators may call them.
+#[rustfmt::skip]
+pub(super) const IAM_READS: &[&str] = &[
+    "GetGroup", "GetOpenIDConnectProvider", "GetPolicy", "GetPolicyVersion", "GetRole", "GetRolePolicy", "GetUser",
+    "GetUserPolicy", "ListAccessKeys", "ListAttachedGroupPolicies", "ListAttachedRolePolicies",
+    "ListAttachedUserPolicies", "ListEntitiesForPolicy", "ListGroups", "ListGroupsForUser",
+    "ListInstanceProfilesForRole", "ListMFADevices", "ListOpenIDConnectProviders", "ListOpenIDConnectProviderTags",
+    "ListPolicies", "ListPolicyTags", "ListPolicyVersions", "ListRolePolicies", "ListRoles", "ListRoleTags",
+    "ListServiceSpecificCredentials", "ListSigningCertificates", "ListSSHPublicKeys", "ListUserPolicies", "ListUsers",
+    "ListUserTags", "ListVirtualMFADevices",
+];
+
+/// The other IAM actions. Only operators may call them.
+#[rustfmt::skip]
+pub(super) const IAM_CHANGES: &[&str] = &[
+    "AddClientIDToOpenIDConnectProvider", "AddUserToGroup", "AttachGroupPolicy", "AttachRolePolicy",
+    "AttachUserPolicy", "CreateAccessKey", "CreateGroup", "CreateOpenIDConnectProvider", "CreatePolicy",
+    "CreatePolicyVersion", "CreateRole", "CreateUser", "DeleteAccessKey", "DeleteGroup", "DeleteLoginProfile",
+    "DeleteOpenIDConnectProvider", "DeletePolicy", "DeleteRole", "DeleteRolePolicy", "DeleteUser", "DeleteUserPolicy",
+    "DetachGroupPolicy", "DetachRolePolicy", "DetachUserPolicy", "PutRolePolicy", "PutUserPolicy",
+    "RemoveClientIDFromOpenIDConnectProvider", "RemoveUserFromGroup", "TagOpenIDConnectProvider", "TagPolicy",
+    "TagRole", "TagUser", "UntagOpenIDConnectProvider", "UntagPolicy", "UntagRole", "UntagUser", "UpdateAccessKey",
+    "UpdateAssumeRolePolicy", "UpdateOpenIDConnectProviderThumbprint", "UpdateRole", "UpdateRoleDescription",
+];
+
+const IAM_ACTIONS: &[Rule] = &[(&[Operator], IAM_READS), (&[Operator], IAM_CHANGES)];
+
 #[rustfmt::skip]
 pub(super) const ADMIN_ROUTES: &[Rule] = &[
-    (&[Anonymous, OtherKey, Reader, Writer, Child, Owner, Operator, ReadToken, BucketsToken, AllToken], &[
+    (&[Anonymous, NewUser, OtherKey, Reader, Writer, Child, Owner, Operator, ReadToken, BucketsToken, AllToken], &[
         "GET /v1/openapi.json",
         "GET /v1/sign-in",
         "GET /v1/sign-in/{provider}",
         "POST /v1/sign-in",
     ]),
     // These routes show an access key only its own identity and its own buckets.
-    (&[OtherKey, Reader, Writer, Child, Owner, Operator, ReadToken, BucketsToken, AllToken], &[
+    (&[NewUser, OtherKey, Reader, Writer, Child, Owner, Operator, ReadToken, BucketsToken, AllToken], &[
         "GET /v1/me",
         "GET /v1/buckets",
     ]),
@@ -153,6 +183,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "GET /v1/backups",
         "GET /v1/notifications",
         "GET /v1/export/keys",
+        "GET /v1/export/labels",
         "GET /v1/workers",
         "GET /v1/workers/all",
         "GET /v1/webhooks",
@@ -188,6 +219,8 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/keys/{key}/import-secret",
         "DELETE /v1/keys/{key}",
         "POST /v1/keys/{key}/secret",
+        "DELETE /v1/keys/{key}/secret",
+        "POST /v1/keys/{key}/labels",
         "POST /v1/keys/{key}/rights",
         "POST /v1/keys/{key}/end",
         "POST /v1/keys/{key}/rate",
@@ -197,6 +230,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/keys/{key}/policies",
         "POST /v1/keys/{key}/check",
         "POST /v1/policies/{policy}",
+        "POST /v1/policies/{policy}/labels",
         "DELETE /v1/policies/{policy}",
         "POST /v1/groups/{group}",
         "DELETE /v1/groups/{group}",
@@ -208,6 +242,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/providers/{provider}",
         "POST /v1/providers/{provider}/check",
         "POST /v1/providers/{provider}/test",
+        "POST /v1/providers/{provider}/labels",
         "DELETE /v1/providers/{provider}",
         "POST /v1/tokens",
         "DELETE /v1/tokens/{token}",
@@ -254,6 +289,7 @@ fn each_role_can_use_exactly_its_operations_and_routes() {
     let callers = callers(&node);
     let routes = routes(&node);
     assert_lists_exactly(S3_OPERATIONS, TABLE.iter().map(|operation| operation.name));
+    assert_lists_exactly(IAM_ACTIONS, iam_actions());
     assert_lists_exactly(ADMIN_ROUTES, routes.iter().map(String::as_str));
 
     // This object keeps DeleteBucket from succeeding, and is the source of copies.
@@ -264,6 +300,14 @@ fn each_role_can_use_exactly_its_operations_and_routes() {
             mismatches.push(format!("{name} as {role:?}: {status} {body}"));
         }
     };
+    for action in iam_actions() {
+        // Only a signature selects the service IAM.
+        for (role, caller) in callers.iter().filter(|(_, caller)| matches!(caller, Caller::Key { .. })) {
+            let response = send_iam_action(&node, action, caller);
+            let is_expected = is_denied(&response) != allows(IAM_ACTIONS, action, *role) && response.status != 500;
+            check(action, *role, is_expected, response);
+        }
+    }
     for operation in TABLE {
         for (role, caller) in callers.iter().filter(|(_, caller)| !matches!(caller, Caller::Token(_))) {
             let response = send_operation(&node, operation, caller);
@@ -289,21 +333,34 @@ fn each_role_can_use_exactly_its_operations_and_routes() {
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
-fn callers(node: &Node) -> [(Role, Caller); 10] {
+fn callers(node: &Node) -> [(Role, Caller); 14] {
+    let operator = node.key("operator --operator");
+    node.user(&operator, "new");
+    node.user(&operator, "reading");
+    let statement = json!({ "Effect": "Allow", "Action": ["iam:*", "admin:*"], "Resource": "*" });
+    let document = json!({ "Statement": statement }).to_string();
+    let inline = [("UserName", "new"), ("PolicyName", "manage"), ("PolicyDocument", &document)];
+    assert_eq!(node.call("iam", &operator, "PutUserPolicy", &inline).status, 200);
     let callers = [
+        // An access key of a user has exactly the access of that user.
+        (NewUser, node.user_key(&operator, "new")),
+        (Reader, node.user_key(&operator, "reading")),
+        (Owner, node.user_key(&operator, "owner")),
+        (Operator, node.user_key(&operator, "operator")),
         (Anonymous, Caller::Anonymous),
         (OtherKey, node.key("other")),
         (Reader, node.key("reader --no-buckets")),
         (Writer, node.key("writer --no-buckets")),
         (Child, node.bucket_key(&node.owner, "child")),
         (Owner, node.owner.clone()),
-        (Operator, node.key("operator --operator")),
+        (Operator, operator),
         (ReadToken, node.token("read")),
         (BucketsToken, node.token("buckets")),
         (AllToken, node.token("all")),
     ];
     node.run("bucket create others --owner other");
     node.run("bucket allow photos --key reader --read");
+    node.run("bucket allow photos --key reading --read");
     node.run("bucket allow photos --key writer --write");
     callers
 }
@@ -347,6 +404,11 @@ pub(super) fn with_arguments(route: &str) -> String {
         _ => part,
     });
     parts.collect::<Vec<_>>().join("/")
+}
+
+/// Sends an IAM action for a user whose name is invalid, so that permitted requests change nothing.
+pub(super) fn send_iam_action(node: &Node, action: &str, caller: &Caller) -> Response {
+    node.call("iam", caller, action, &[("UserName", "no one")])
 }
 
 /// Sends an operation on an object and an upload that exist. Most documents are empty: authorization precedes parsing.

@@ -1,4 +1,4 @@
-//! The [permission matrix](crate::access::matrix) for sessions, on every S3, K2V and admin route.
+//! The [permission matrix](crate::access::matrix) for sessions, on every S3, K2V and admin route, and every IAM action.
 
 use trellis_s3api::front::{Support, TABLE};
 
@@ -6,7 +6,8 @@ use super::policy;
 use crate::access::Node;
 use crate::access::client::{Caller, Response};
 use crate::access::matrix::{
-    ADMIN_ROUTES, Role, S3_OPERATIONS, allows, is_denied, routes, send_operation, with_arguments,
+    ADMIN_ROUTES, IAM_CHANGES, IAM_READS, Role, S3_OPERATIONS, allows, is_denied, routes, send_iam_action,
+    send_operation, with_arguments,
 };
 
 const CAUSALITY_TOKEN: &str = "x-garage-causality-token";
@@ -49,6 +50,10 @@ impl Session {
         [Policy::None, Policy::AllowsEverything].contains(&self.policy)
     }
 
+    fn may_call_iam(&self, is_change: bool) -> bool {
+        self.parent == Role::Operator && self.policy == Policy::None && (self.is_of_role || !is_change)
+    }
+
     fn may_use_route(&self, route: &str) -> bool {
         let may_change = self.parent == Role::Operator && self.is_of_role;
         let is_unrestricted = self.policy == Policy::None && (route.starts_with("GET ") || may_change);
@@ -61,6 +66,8 @@ impl Session {
 fn sessions(node: &Node) -> Vec<Session> {
     let reader = node.key("reader --no-buckets");
     let operator = node.key("operator --operator");
+    let key_of_owner = node.user_key(&operator, "owner");
+    let key_of_operator = node.user_key(&operator, "operator");
     let child = node.bucket_key(&node.owner, "child");
     node.run("bucket allow photos --key reader --read");
     // The permissions of the calling key, which owns the bucket, must not carry over to the roles.
@@ -90,6 +97,8 @@ fn sessions(node: &Node) -> Vec<Session> {
         (Role::Operator, &operator, "self", Policy::None),
         (Role::Operator, &node.owner, "admins", Policy::AllowsNothing),
         (Role::Operator, &node.owner, "admins", Policy::None),
+        (Role::Owner, &key_of_owner, "self", Policy::None),
+        (Role::Operator, &key_of_operator, "self", Policy::None),
     ];
     sessions.map(assume).into()
 }
@@ -131,6 +140,14 @@ fn each_session_can_use_exactly_the_routes_that_its_parent_and_its_policy_allow(
             let response = k2v.send_with(&session.caller, request, &headers, body);
             assert!(response.status < 300 || response.status == 403, "{request}: {}", response.body);
             check(request, session, is_allowed, response);
+        }
+    }
+    for (is_change, actions) in [(false, IAM_READS), (true, IAM_CHANGES)] {
+        for action in actions {
+            for session in &sessions {
+                let response = send_iam_action(&node, action, &session.caller);
+                check(action, session, session.may_call_iam(is_change), response);
+            }
         }
     }
     for route in routes(&node) {
