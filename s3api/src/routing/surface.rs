@@ -45,7 +45,8 @@ const CLOSING: &str = "\
   also has access to the buckets that it owns or has a grant for, and can list them, without any policy.
 - **STS.** `AssumeRole`, `AssumeRoleWithWebIdentity`, `GetSessionToken` and `GetCallerIdentity` are served on the S3 port.
   [Temporary credentials](../use/temporary-credentials.md) work with both signature versions and in POST forms.
-- **IAM.** Operators can call [the actions](../use/roles.md#iam-api) for roles, inline policies and providers on the S3 port.
+- **IAM.** Operators can call [the actions](identity.md#iam-api) for users, access keys, policies, groups, roles and
+  providers on the S3 port.
 - **Signed headers.** The signature must cover `host`, and every `x-amz-` header except `x-amz-content-sha256` and
   `x-amz-cf-id`. It must also cover the header of a [search](../use/search.md). A
   [proxy](../deploy/reverse-proxy.md#signature-errors) may change `Accept-Encoding` and remove `Expect`.
