@@ -324,5 +324,21 @@ export function formChecks(browser, page, address, run) {
       for (const path of [`keys/${id}`, `policies/${NAME}`, `policies/dup-${run}`])
         await admin("DELETE", `/v1/${path}`);
     },
+
+    "a user's access key signs in as that user, and has no settings of its own": async () => {
+      const name = `user <b>${run}`;
+      const user = await admin("POST", "/v1/keys", { name, operator: true, has_secret: false });
+      const { id, secret } = await admin("POST", "/v1/keys", { name: "", user: user.id });
+      const { page: tab, errors } = await signedIn(browser, address, { key: id, secret });
+      await tab.getByRole("link", { name: "Access keys" }).click();
+      await row(id, tab).getByText(`key of ${name}`).waitFor();
+      await row(user.id, tab).getByText("no secret").waitFor();
+      const actions = (key) => row(key, tab).getByRole("button").allTextContents();
+      assert.deepEqual(await actions(id), ["Expiry…", "Rotate…"]);
+      assert.deepEqual(await actions(user.id), ["Policies…", "Expiry…", "Rate limit…"]);
+      assert.deepEqual(errors, []);
+      await tab.context().close();
+      await admin("DELETE", `/v1/keys/${user.id}`);
+    },
   };
 }
