@@ -8,6 +8,7 @@ pub(crate) mod client;
 mod consistency;
 mod export;
 mod find;
+mod iam;
 mod incident;
 mod k2v;
 mod matrix;
