@@ -26,6 +26,7 @@ mod events;
 mod formats;
 mod idle;
 mod items;
+mod labels;
 mod large;
 mod lasting_faults;
 mod lost;
