@@ -22,6 +22,7 @@ use super::disabling::{KeyReport, report};
 use super::row::{HIDDEN, KeyRow};
 use super::{AccessKeys, KeyError, KeySummary, summary};
 use crate::buckets::control::read_control;
+use crate::common::support::CoordinatorExt;
 
 /// Who created an access key, and for which bucket. Empty for keys of earlier versions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
