@@ -1,10 +1,14 @@
 //! `trellis export`, and the declarations of `trellis apply` that it needs.
 
 use std::fs;
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::Shutdown;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::process::Stdio;
 
 use super::Node;
 use super::client::Caller;
-use crate::support::{arguments, json, ok, start_dev, text};
+use crate::support::{arguments, text, trellis};
 
 const FILE: &str = r#"
 encryption_key = [{ name = "office" }]
@@ -252,33 +256,37 @@ fn apply_rejects_contradictory_keys_before_any_change() {
     assert_eq!(node.json("key list"), before);
 }
 
-/// With two nodes, each read reaches the other node, so the traffic between them measures the work of an export.
+/// Most routes list all keys or buckets, so an export that requested one of those for each item would be quadratic.
 #[test]
-fn work_of_an_export_is_linear_in_keys_and_buckets() {
-    const FEW: u64 = 8;
-    const FACTOR: u64 = 5;
-    let home = tempfile::tempdir().unwrap();
-    let _dev = start_dev(home.path(), &["--nodes", "2", "--partitions", "4"]);
-    let received_bytes = || {
-        let status = json(&arguments(home.path(), "status --json"));
-        status["links"][0]["received_bytes"].as_u64().unwrap()
-    };
-    let export_bytes = || {
-        let before = received_bytes();
-        ok(&arguments(home.path(), "export"));
-        received_bytes() - before
-    };
-    let declare = |members: u64| {
-        let member =
-            |number| format!("[[key]]\nname = 'k{number}'\n[[bucket]]\nname = 'site{number}'\nowner = 'k{number}'\n");
-        let file = home.path().join("cluster.toml");
-        fs::write(&file, (0..members).map(member).collect::<String>()).unwrap();
-        ok(&arguments(home.path(), &format!("apply {}", text(&file))));
-    };
-    declare(FEW);
-    let limit = export_bytes() * FACTOR * 3 / 2;
-    declare(FEW * FACTOR);
-    // Background work can only add traffic, so one export within the limit is proof.
-    let mut attempts = std::iter::repeat_with(export_bytes).take(10);
-    assert!(attempts.any(|bytes| bytes <= limit), "{} bytes exceed {limit}", export_bytes());
+fn export_repeats_only_requests_that_read_one_key_or_bucket() {
+    let node = Node::start();
+    node.run("bucket create drafts --owner dev");
+    let relay = tempfile::tempdir().unwrap();
+    let listener = UnixListener::bind(relay.path().join("admin.sock")).unwrap();
+    let mut command = trellis(&arguments(relay.path(), "export"));
+    let mut export = command.stdout(Stdio::null()).spawn().unwrap();
+    let (client, _) = listener.accept().unwrap();
+    let server = UnixStream::connect(node.home.path().join("node-1/admin.sock")).unwrap();
+    let mut paths = Vec::new();
+    std::thread::scope(|scope| {
+        scope.spawn(|| io::copy(&mut &server, &mut &client));
+        for line in BufReader::new(&client).lines().map(Result::unwrap) {
+            paths.extend(line.split(' ').find(|word| word.starts_with("/v1/")).map(str::to_owned));
+            write!(&server, "{line}\r\n").unwrap();
+        }
+        server.shutdown(Shutdown::Both).unwrap();
+    });
+    assert!(export.wait().unwrap().success());
+
+    let keys = node.json("key list");
+    let ids = keys.as_array().unwrap().iter().map(|key| key["id"].as_str().unwrap());
+    let mut expected: Vec<String> = ids.map(|id| format!("/v1/keys/{id}/policies")).collect();
+    for bucket in ["drafts", "photos"] {
+        expected.extend(["configuration", "documents"].map(|route| format!("/v1/buckets/{bucket}/{route}")));
+    }
+    expected.sort();
+    paths.sort();
+    assert!(paths.is_sorted_by(|first, second| first < second), "a request is repeated: {paths:?}");
+    paths.retain(|path| path.starts_with("/v1/keys/") || path.starts_with("/v1/buckets/"));
+    assert_eq!(paths, expected);
 }
