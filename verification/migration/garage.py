@@ -239,7 +239,9 @@ def hand_over(workspace: Workspace, old: Garage, member: Account, reader: Accoun
     # No key of Garage evidently owns this bucket.
     cluster.run("key delete migration", status=1)
     cluster.run(f"bucket allow objects --key {cluster.name} --owner")
+    cluster.run("bucket deny objects --key migration")
     cluster.run("key delete migration")
+    assert not any(bucket["rights"] for bucket in cluster.json("bucket list"))
     assert status_of(cluster.account.s3.list_buckets) == 403
     assert visit("anna.example.org") == b"published"
 

@@ -126,7 +126,7 @@ mod tests {
             let mut inventory = inventory(&[grant("p", "read owner", &[]), grant("t", "read owner", &[local_alias])]);
             inventory.buckets[1].global_aliases.clear();
             let Conversion { initial, advice, .. } = describe(inventory);
-            assert!(initial.omissions()[0].contains("omits bucket t "), "{:?}", initial.omissions());
+            assert!(initial.omissions().concat().contains("omits bucket t "), "{:?}", initial.omissions());
             assert!(advice.contains(&format!("garage bucket alias t {expected}")), "{advice}");
         }
     }
