@@ -4,6 +4,7 @@ import contextlib
 import os
 import pty
 import subprocess
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -117,6 +118,7 @@ class Machine:
     def run(self, script: str, typed: str = "", status: int = 0) -> str:
         """Runs a script, with a terminal as its standard input."""
         print(f"$ {script.strip()}", flush=True)
+        start = time.monotonic()
         keyboard, terminal = pty.openpty()
         try:
             os.write(keyboard, f"{typed}\n".encode())
@@ -134,6 +136,6 @@ class Machine:
         finally:
             os.close(keyboard)
             os.close(terminal)
-        print(done.stdout, flush=True)
+        print(f"{done.stdout}(after {time.monotonic() - start:.1f} s)", flush=True)
         require(done.returncode == status, f"`{script.strip()}` exited with {done.returncode}, not {status}")
         return done.stdout
