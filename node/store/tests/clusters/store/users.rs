@@ -8,7 +8,7 @@ use trellis_link::simulated::{Faults, SimulatedNetwork};
 use trellis_s3api::bucket::{AccessKey, BucketCreation, Secret};
 use trellis_s3api::session::{Session, Source};
 use trellis_s3api::store::ObjectStore;
-use trellis_spec::register::{Content, Fetch};
+use trellis_spec::register::{Content, Fetch, OpId};
 use trellis_spec::row::{Address, Row};
 use trellis_store::access::identity::{Attachments, IdentityError};
 use trellis_store::access::keys::Arrival;
@@ -37,9 +37,13 @@ async fn stored_row(store: &ClusterStore, id: &AccessKey) -> Row {
 
 /// Writes a row without the checks of this release.
 async fn overwrite(store: &ClusterStore, row: KeyRow) {
-    let target = Target::of(Address::access_key(&row.key.id));
-    let coordinator = &store.coordinator;
-    coordinator.write_once(&target, coordinator.fresh_op(), Content::Value(row.write()), u64::MAX).await.unwrap();
+    let id = row.key.id.clone();
+    write(store, &id, Content::Value(row.write())).await;
+}
+
+async fn write(store: &ClusterStore, id: &str, content: Content<Row>) {
+    let op = OpId(store.coordinator.env.random_id());
+    store.coordinator.write_once(&Target::of(Address::access_key(id)), op, content, u64::MAX).await.unwrap();
 }
 
 /// Whether a key can sign. The cache, a quorum and the local replica must agree.
@@ -132,9 +136,7 @@ fn change_of_a_user_reaches_its_cached_keys_at_once() {
         }
 
         // Version 0.6.0 deletes a user without its keys.
-        let target = Target::of(Address::access_key(user.as_str()));
-        let coordinator = &store.coordinator;
-        coordinator.write_once(&target, coordinator.fresh_op(), Content::Tombstone, u64::MAX).await.unwrap();
+        write(store, user.as_str(), Content::Tombstone).await;
         store.wait_for_cached_settings().await;
         create_user(store, "anna").await;
         assert_eq!((signs(store, &key.id).await, is_suspended().await), (false, true));
