@@ -33,7 +33,7 @@ pub struct Attachments {
     pub limit: Option<String>,
     /// The ID of the user as which this access key signs. It never changes, and all other members are then empty.
     // Version 0.6.0 rejects every key whose row has this member, even if it is null.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
 }
 
