@@ -40,7 +40,8 @@ impl Clusters {
         fs::write(&config, fs::read_to_string(&config).unwrap() + &sections).unwrap();
         let mut remote = spawn(&["server", "--config", text(&config)], &path("log"));
         let local = start_dev(&path("local"), &["--admin", "127.0.0.1:0"]);
-        remote.wait_until_healthy(&format!("http://{s3}"));
+        remote.wait_for_log("listening s3=");
+        ok(&arguments(&path("remote"), "wait --timeout 2m"));
         for cluster in [path("remote"), path("local")] {
             ok(&arguments(&cluster, "key create anna"));
             ok(&arguments(&cluster, "bucket create photos --owner anna"));
@@ -168,6 +169,8 @@ fn other_commands_work(clusters: &Clusters) {
     ] {
         clusters.ok(&clusters.line(command));
     }
+    let advice = String::from_utf8(clusters.run(&clusters.line("invite")).stderr).unwrap();
+    assert!(advice.contains(&clusters.line("--machines 1")), "{advice}");
     assert!(clusters.ok("key list --data remote").contains("carla"));
 }
 
@@ -187,6 +190,7 @@ fn commands_for_a_node_fail(clusters: &Clusters) {
         ("repair free-retained --yes-lose-data", "run this command on the node"),
         ("repair scrub --wait", "--wait does not work with --admin-url"),
         ("repair replace-folder blocks", "needs the files of a node"),
+        ("repair import-blocks local", "run the command on the node"),
         ("salvage", "needs the files of a node"),
         ("export all.toml --secrets", "run `trellis export FILE --secrets` on a node"),
         ("cluster-secret export", "not sent over the network"),

@@ -49,7 +49,7 @@ impl Invite {
             let response = InvitationResponse { invitation: invitation.to_string() };
             admin.print(&response, |response| format!("{}trellis join {} --zone ZONE", sudo(), response.invitation))?;
             note(INVITATION_WARNING);
-            let options = format!(" --machines {machines}");
+            let options = format!(" --machines {machines}{}", admin.options());
             reachability::invitation_note(&invitation.address, &options).into_iter().for_each(note);
             Ok(())
         })

@@ -62,6 +62,7 @@ type BlockFile = (BlockName, PathBuf);
 
 impl ImportBlocks {
     pub(super) fn run(self) -> CliResult {
+        self.admin.require_local("the import of blocks")?;
         let mut summary = Summary::default();
         let roots = block_directories(&self.directories, &mut summary)?;
         self.admin.with_node(async |mut node| {
