@@ -31,7 +31,7 @@ pub struct Report {
     /// Differences that are not losses, and limits of the run.
     pub notes: Vec<String>,
     /// All buckets of each note that concerns particular ones, by the note's text without their names.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub note_buckets: BTreeMap<String, BTreeSet<String>>,
 }
 
