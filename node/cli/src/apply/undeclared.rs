@@ -42,6 +42,7 @@ struct Bucket<'c> {
 struct Key<'c> {
     name: &'c str,
     id: &'c str,
+    operator: bool,
 }
 
 impl<'c> Undeclared<'c> {
@@ -75,10 +76,12 @@ impl<'c> Undeclared<'c> {
             let purge = if *is_empty { "" } else { " --purge" };
             format!("bucket {name}:  trellis bucket delete {}{purge}{options}", word(name))
         });
-        let keys = self.keys.iter().map(|Key { name, id }| {
+        let keys = self.keys.iter().map(|Key { name, id, operator }| {
             let label = if name.is_empty() { id } else { name };
             let separator = if id.starts_with('-') { " --" } else { "" };
-            format!("key {label}:  trellis key delete{options}{separator} {}", word(id))
+            // Few files declare the cluster's first key, and its deletion must not be pasted along with those of members.
+            let (kind, action) = if *operator { ("operator key", "show") } else { ("key", "delete") };
+            format!("{kind} {label}:  trellis key {action}{options}{separator} {}", word(id))
         });
         let lines = [
             first_lines(aliases, "more alias", "more aliases"),
@@ -86,7 +89,8 @@ impl<'c> Undeclared<'c> {
             first_lines(keys, "more key", "more keys"),
         ]
         .concat();
-        let heading = "The file omits the following, which stay in the cluster. To remove one, run its command:";
+        let heading =
+            "The file omits the following, which stay in the cluster. The commands remove them, except operator keys:";
         (!lines.is_empty()).then(|| format!("{heading}\n  {}", lines.join("\n  ")))
     }
 }
@@ -99,7 +103,7 @@ fn undeclared_keys<'c>(declared: &DeclaredState, inputs: &Inputs, current: &'c C
         key.parent.is_none() && key.user.is_none() && !current.role_ids.contains(&key.id) && !is_temporary_key(&key.id)
     };
     let keys = current.keys.iter().filter(is_named);
-    keys.map(|key| Key { name: key.qualified_name.as_ref().unwrap_or(&key.name), id: &key.id })
+    keys.map(|key| Key { name: key.qualified_name.as_ref().unwrap_or(&key.name), id: &key.id, operator: key.operator })
         .filter(|key| !mentioned.contains(key.id) && !mentioned.contains(key.name))
         .collect()
 }

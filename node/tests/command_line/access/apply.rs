@@ -201,7 +201,7 @@ fn apply_names_what_the_file_omits_with_commands_that_remove_only_that() {
     let expected = json!({
         "aliases": [{ "name": "former.example.org", "bucket": "photos" }],
         "buckets": [{ "name": "drafts" }],
-        "keys": [{ "name": "it's $(id)", "id": "-$HOME'" }],
+        "keys": [{ "name": "it's $(id)", "id": "-$HOME'", "operator": false }],
     });
     assert_eq!(omitted(), expected);
     for (_, arguments) in first_notes.lines().filter_map(|line| line.split_once(":  trellis ")) {
@@ -216,7 +216,9 @@ fn apply_names_what_the_file_omits_with_commands_that_remove_only_that() {
 
     let many: String = (10..22).map(|number| format!("[[key]]\nname = 'member-{number}'\n")).collect();
     node.run(&node.apply_command(&many));
+    node.key("admin --operator");
     let notes = notes();
-    assert!(notes.matches("trellis key delete").count() == 10 && notes.contains("and 2 more keys"), "{notes}");
-    assert_eq!(omitted()["keys"].as_array().unwrap().len(), 12);
+    assert!(notes.contains("operator key admin:  trellis key show"), "{notes}");
+    assert!(notes.matches("trellis key delete").count() == 9 && notes.contains("and 3 more keys"), "{notes}");
+    assert_eq!(omitted()["keys"].as_array().unwrap().len(), 13);
 }
