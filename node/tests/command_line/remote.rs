@@ -183,7 +183,7 @@ fn commands_for_a_node_fail(clusters: &Clusters) {
     for (command, expected) in [
         ("apply layout.toml", layout),
         (&format!("layout assign {id} --zone barn"), layout),
-        (&format!("layout force --lost {id} --epoch 1 --yes-lose-data"), layout),
+        (&format!("layout force --lost {id} --epoch 1 --version 2 --yes-lose-data"), layout),
         ("layout apply", layout),
         ("layout revert", layout),
         ("layout adopt", layout),
