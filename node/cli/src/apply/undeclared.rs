@@ -10,7 +10,6 @@ use trellis_store::KeySummary;
 use super::inputs::Inputs;
 use super::plan::CurrentState;
 use crate::backup::is_temporary_key;
-use crate::backup::keys::is_empty;
 use crate::declared::{DeclaredBucket, DeclaredState};
 use crate::terminal::output::{counted, quoted};
 
@@ -21,7 +20,7 @@ const NAMED_MAX: usize = 10;
 #[derive(Serialize)]
 pub(super) struct Undeclared<'c> {
     aliases: Vec<Alias<'c>>,
-    buckets: Vec<Bucket<'c>>,
+    buckets: Vec<&'c str>,
     keys: Vec<Key<'c>>,
 }
 
@@ -29,13 +28,6 @@ pub(super) struct Undeclared<'c> {
 struct Alias<'c> {
     name: &'c str,
     bucket: &'c str,
-}
-
-#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
-struct Bucket<'c> {
-    name: &'c str,
-    #[serde(skip)]
-    is_empty: bool,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -56,12 +48,12 @@ impl<'c> Undeclared<'c> {
             let is_omitted = |alias: &&String| declaration.is_none_or(|declared| !declared.aliases.contains(alias));
             aliases.extend(bucket.aliases.iter().filter(is_omitted).map(|name| Alias { name, bucket: &bucket.name }));
             if declaration.is_none() {
-                buckets.push(Bucket { name: &bucket.name, is_empty: is_empty(bucket) });
+                buckets.push(bucket.name.as_str());
             }
         }
         let mut keys = undeclared_keys(declared, inputs, current);
         aliases.sort();
-        buckets.sort();
+        buckets.sort_unstable();
         keys.sort();
         Undeclared { aliases, buckets, keys }
     }
@@ -72,10 +64,10 @@ impl<'c> Undeclared<'c> {
             format!("alias {name}:  trellis bucket alias {} {} --remove{options}", word(bucket), word(name))
         });
         // A purge shows the owner and the size of the bucket, and asks for confirmation.
-        let buckets = self.buckets.iter().map(|Bucket { name, is_empty }| {
-            let purge = if *is_empty { "" } else { " --purge" };
-            format!("bucket {name}:  trellis bucket delete {}{purge}{options}", word(name))
-        });
+        let buckets = self
+            .buckets
+            .iter()
+            .map(|name| format!("bucket {name}:  trellis bucket delete {} --purge{options}", word(name)));
         let keys = self.keys.iter().map(|Key { name, id, operator }| {
             let label = if name.is_empty() { id } else { name };
             let separator = if id.starts_with('-') { " --" } else { "" };

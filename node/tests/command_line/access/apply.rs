@@ -190,6 +190,7 @@ fn apply_names_what_the_file_omits_with_commands_that_remove_only_that() {
          [[bucket]]\nname = 'drafts'\nowner = 'owner'",
         KEPT.replace("['kept", "['former.example.org', 'kept")
     )));
+    node.as_owner("PUT /drafts/page", &[], "draft");
     let notes = || {
         let output = trellis(&node.arguments(&node.apply_command(KEPT))).output().unwrap();
         assert!(output.status.success() && output.stdout == b"No changes.\n", "{output:?}");
@@ -200,12 +201,11 @@ fn apply_names_what_the_file_omits_with_commands_that_remove_only_that() {
     let first_notes = notes();
     let expected = json!({
         "aliases": [{ "name": "former.example.org", "bucket": "photos" }],
-        "buckets": [{ "name": "drafts" }],
+        "buckets": ["drafts"],
         "keys": [{ "name": "it's $(id)", "id": "-$HOME'", "operator": false }],
     });
     assert_eq!(omitted(), expected);
     for (_, arguments) in first_notes.lines().filter_map(|line| line.split_once(":  trellis ")) {
-        // The bucket is named with --purge until its usage is known.
         let script = format!("\"$0\" {}", arguments.replace("--purge", "--purge --yes"));
         let shell = Command::new("/bin/sh").args(["-c", &script, env!("CARGO_BIN_EXE_trellis")]).env_clear().output();
         let output = shell.unwrap();
