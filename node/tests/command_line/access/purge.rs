@@ -30,8 +30,10 @@ fn purge_removes_all_versions_but_not_through_an_alias_or_a_lock() {
     node.as_owner("POST /photos/unfinished?uploads", &[], "");
     let id = &node.json("bucket show photos")["id"];
 
-    let error = node.error("bucket delete www.example.org --purge --yes");
-    assert!(error.contains("is an alias of bucket photos"), "{error}");
+    for options in ["", "--purge --yes"] {
+        let error = node.error(format!("bucket delete www.example.org {options}").trim_end());
+        assert!(error.contains("is an alias of bucket photos") && !error.contains("--purge"), "{error}");
+    }
     assert_eq!(node.purge_page(&operator, "www.example.org", id, &Value::Null).status, 409);
     assert_eq!(node.purge_page(&operator, "photos", id, &json!("edited")).status, 400);
     let prompt = node.error("bucket delete photos --purge");

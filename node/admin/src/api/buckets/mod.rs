@@ -252,7 +252,13 @@ pub(super) async fn delete(context: &AdminContext, Verbatim(name): Verbatim<'_>)
         error.message =
             "the bucket is not empty, and its content-addressed objects cannot be deleted individually".to_owned();
     }
-    if settings.object_lock().is_none() {
+    if name != bucket.name.as_str() {
+        let own_name = &bucket.name;
+        error.message += &format!(
+            "; {name} is an alias of bucket {own_name}, so to remove only that name, run `trellis bucket alias {own_name} \
+             {name} --remove`"
+        );
+    } else if settings.object_lock().is_none() {
         error.message += &format!(
             "; to delete the bucket with all its objects, run `trellis bucket delete {} --purge`",
             bucket.name
