@@ -134,10 +134,10 @@ enum Transport {
 }
 
 impl Client {
-    /// Creates a client for an admin port, which authenticates with the token in a file. It trusts the authorities in `ca_file`,
+    /// Creates a client for an admin port, which authenticates with the token in a file. It trusts the authorities in `ca_pem`,
     /// or else those of the system. It needs a runtime, and connects with its first request.
-    pub fn remote(url: &AdminUrl, token_file: &Path, ca_file: Option<&Path>) -> Result<Self, ClientError> {
-        let remote = Remote::new(url, token_file, ca_file).map_err(ClientError::Remote)?;
+    pub fn remote(url: &AdminUrl, token_file: &Path, ca_pem: Option<&str>) -> Result<Self, ClientError> {
+        let remote = Remote::new(url, token_file, ca_pem).map_err(ClientError::Remote)?;
         Ok(Client(Transport::Port(remote)))
     }
 

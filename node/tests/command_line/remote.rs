@@ -211,7 +211,7 @@ fn mistakes_are_explained(clusters: &Clusters) {
         ("https://localhost", "http://0.0.0.0", 2, "must start with https://"),
         ("localhost", "127.0.0.1", 1, "host name of the certificate"),
         (url, &format!("https://localhost:{}", clusters.s3_port), 1, "names the admin port"),
-        ("ca.pem", "node.key", 1, "--admin-ca-file"),
+        ("ca.pem", "node.key", 1, "not a certificate in PEM format"),
         ("ca.pem", "missing.pem", 1, "missing.pem"),
         (" --admin-ca-file ca.pem", "", 1, "--admin-ca-file"),
         (" --admin-token-file all", "", 2, "--admin-token-file"),
@@ -224,6 +224,9 @@ fn mistakes_are_explained(clusters: &Clusters) {
     ] {
         clusters.assert_fails(&line.replace(part, mistake), code, expected);
     }
+    let authority = fs::read_to_string(clusters.path("ca.pem")).unwrap();
+    fs::write(clusters.path("marked.pem"), format!("\u{feff}{}", authority.replace('\n', "\r\n"))).unwrap();
+    assert!(clusters.ok(&clusters.line("bucket list").replace("ca.pem", "marked.pem")).contains("www.example.org"));
     let plain = clusters.line("bucket list").replace("https://localhost", "http://127.0.0.1");
     assert!(clusters.ok(&plain).contains("www.example.org"));
 }

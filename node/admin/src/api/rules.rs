@@ -126,7 +126,8 @@ fn not_operator_error(caller: &KeySummary) -> AdminError {
 
 fn scope_error(token: &TokenSummary) -> AdminError {
     AdminError::forbidden(format!(
-        "the scope of the token {} does not cover this request; a token that predates the revocation of a node can only read",
+        "the scope of the token {} does not cover this request; use one with the scope `all`, created after the last \
+         revocation of a node if there was one",
         token.name
     ))
 }

@@ -61,8 +61,8 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    pub(super) fn new(url: &AdminUrl, token_file: &Path, ca_file: Option<&Path>) -> Result<Remote, String> {
-        let authorities = ca_file.map_or(Authorities::System, Authorities::File);
+    pub(super) fn new(url: &AdminUrl, token_file: &Path, ca_pem: Option<&str>) -> Result<Remote, String> {
+        let authorities = ca_pem.map_or(Authorities::System, Authorities::Pem);
         let http = match HttpClient::new(&Env::real(), if url.is_https { authorities } else { Authorities::None }) {
             Err(HttpError::NoSystemAuthorities) => {
                 return Err(
@@ -71,6 +71,7 @@ impl Remote {
                         .to_owned(),
                 );
             }
+            Err(error @ HttpError::AuthoritiesText) => return Err(format!("--admin-ca-file: {error}")),
             result => result.map_err(|error| format!("cannot load the certificate authorities: {error}"))?,
         };
         Ok(Remote { url: url.clone(), authorization: read_token(token_file)?, http })

@@ -16,6 +16,7 @@ use trellis_config::{Config, ConfigError};
 use super::output::{exit_with, note, print, quoted};
 use super::suggestions::with_options;
 use crate::CliResult;
+use crate::credentials::provider::read_text;
 
 /// The environment variable for the data directory, if no option specifies it.
 pub(crate) const DATA_VARIABLE: &str = "TRELLIS_DATA";
@@ -98,7 +99,10 @@ impl AdminArgs {
     /// Selects the node. This needs a runtime.
     pub(super) fn target(&self) -> Result<Target, Box<dyn Error + Send + Sync>> {
         Ok(match (&self.admin_url, &self.admin_token_file) {
-            (Some(url), Some(token)) => Target::Remote(Client::remote(url, token, self.admin_ca_file.as_deref())?),
+            (Some(url), Some(token)) => {
+                let ca_pem = self.admin_ca_file.as_deref().map(read_text).transpose()?;
+                Target::Remote(Client::remote(url, token, ca_pem.as_deref())?)
+            }
             _ => Target::Local(self.data_dir()?),
         })
     }
