@@ -116,7 +116,7 @@ impl Apply {
             let mut executor = Executor { node: &mut node, secrets: &secrets, new_keys: Vec::new() };
             executor.execute_all(steps.iter().filter(|step| !shares::needs_layout(step))).await?;
             let node = &mut *executor.node;
-            warnings::print_after(node, &steps).await?;
+            warnings::print_after(&admin, node, &steps).await?;
             let layout = if changes_layout {
                 let mut preview = apply_layout(node).await?;
                 // Lowering the factor to the number of nodes is temporary until it is repeated, but a declaration is not.
@@ -243,10 +243,21 @@ struct Executor<'w> {
 }
 
 impl Executor<'_> {
-    fn save_secret(&mut self, profile: String, id: &str, secret: &str) -> Result<(), String> {
+    fn save_secret(&mut self, name: String, id: &str, secret: &str) -> Result<(), String> {
+        // AWS's tools reject a file that repeats a profile. The earlier one stays, because another cluster may accept it.
+        let saved = std::fs::read_to_string(self.secrets).unwrap_or_default();
+        let mut profile = name.clone();
+        let mut number = 1;
+        while saved.contains(&format!("[{profile}]")) {
+            number += 1;
+            profile = format!("{name}-{number}");
+        }
+        if number > 1 {
+            note(format!("warning: the profile {name} belongs to an earlier key, so that of the new key is {profile}"));
+        }
         let text = format!("[{profile}]\naws_access_key_id = {id}\naws_secret_access_key = {secret}\n\n");
         append(self.secrets, &text).map_err(secrets_error(self.secrets))?;
-        self.new_keys.push(profile);
+        self.new_keys.push(name);
         Ok(())
     }
 

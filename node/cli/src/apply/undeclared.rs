@@ -87,17 +87,29 @@ impl<'c> Undeclared<'c> {
     }
 }
 
-/// The keys that the file neither declares nor needs, apart from roles and the keys that depend on another one.
+/// The keys that the file neither declares nor needs, apart from roles, child keys, and the keys of users that are managed
+/// elsewhere.
 fn undeclared_keys<'c>(declared: &DeclaredState, inputs: &Inputs, current: &'c CurrentState) -> Vec<Key<'c>> {
     let mut mentioned: BTreeSet<String> = inputs.key_references(declared);
     mentioned.extend(declared.key.iter().map(|key| key.id.as_ref().unwrap_or(&key.name).clone()));
+    let users = managed_users(declared, current);
     let is_named = |key: &&KeySummary| {
-        key.parent.is_none() && key.user.is_none() && !current.role_ids.contains(&key.id) && !is_temporary_key(&key.id)
+        let is_managed = key.user.as_deref().is_none_or(|user| users.contains(user));
+        is_managed && key.parent.is_none() && !current.role_ids.contains(&key.id) && !is_temporary_key(&key.id)
     };
     let keys = current.keys.iter().filter(is_named);
     keys.map(|key| Key { name: key.qualified_name.as_ref().unwrap_or(&key.name), id: &key.id, operator: key.operator })
         .filter(|key| !mentioned.contains(key.id) && !mentioned.contains(key.name))
         .collect()
+}
+
+/// The IDs of the users whose access keys the file manages: it declares one of them, or that the user has no secret.
+fn managed_users<'c>(declared: &DeclaredState, current: &'c CurrentState) -> BTreeSet<&'c str> {
+    let without_secret = declared.key.iter().filter(|key| key.has_secret == Some(false));
+    let mut references: BTreeSet<&String> = without_secret.map(|key| key.id.as_ref().unwrap_or(&key.name)).collect();
+    references.extend(declared.key.iter().filter_map(|key| key.user.as_ref()));
+    let users = current.keys.iter().filter(|key| references.contains(&key.id) || references.contains(&key.name));
+    users.map(|user| user.id.as_str()).collect()
 }
 
 fn first_lines(lines: impl ExactSizeIterator<Item = String>, singular: &str, plural: &str) -> Vec<String> {

@@ -21,13 +21,13 @@ use crate::terminal::admin::AdminArgs;
 use crate::terminal::output::{note, quoted};
 
 /// Prints the warnings that depend on the result of all steps.
-pub(super) async fn print_after(node: &mut Client, steps: &[Edit]) -> CliResult {
+pub(super) async fn print_after(admin: &AdminArgs, node: &mut Client, steps: &[Edit]) -> CliResult {
     warn_about_denials(node).await;
     for step in steps {
         if let Some((bucket, quota)) = step.bucket_and_body::<routes::SetQuota<'_>>()
             && quota.bytes.or(quota.objects).is_some()
         {
-            access::warn_about_quota(node, bucket).await?;
+            access::warn_about_quota(admin, node, bucket).await?;
         }
     }
     Ok(())

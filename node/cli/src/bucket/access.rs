@@ -5,6 +5,7 @@ use trellis_s3api::bucket::EVERYONE;
 use trellis_store::RightChange;
 
 use super::configuration::escape_controls;
+use crate::terminal::admin::AdminArgs;
 use crate::terminal::output::note;
 
 /// Everyone who can use a bucket.
@@ -118,13 +119,14 @@ fn warn_about_remaining(
 }
 
 /// Warns if the writers of a bucket can avoid its quota.
-pub(crate) async fn warn_about_quota(node: &mut Client, bucket: &str) -> Result<(), ClientError> {
+pub(crate) async fn warn_about_quota(admin: &AdminArgs, node: &mut Client, bucket: &str) -> Result<(), ClientError> {
     let report = read(node, bucket).await?;
     if !report.bucket_creators.is_empty() {
         note(format!(
             "warning: {} can create other buckets, which the quota of {bucket} does not limit; run `trellis key deny KEY \
-             --create-buckets`, and remove s3:CreateBucket from the key's policies",
-            report.bucket_creators.join(", ")
+             --create-buckets{}`, and remove s3:CreateBucket from the key's policies",
+            report.bucket_creators.join(", "),
+            admin.options()
         ));
     }
     Ok(())

@@ -77,7 +77,7 @@ impl Quota {
                 bucket = node.call(routes::SetQuota { bucket: &name }, &quota).await?.summary;
             }
             if bucket.quota != Limits::default() {
-                access::warn_about_quota(&mut node, &name).await?;
+                access::warn_about_quota(&admin, &mut node, &name).await?;
             }
             admin.print(&bucket, |bucket| format!("quota of {}: {}", bucket.name, format_quota(&bucket.quota)))
         })

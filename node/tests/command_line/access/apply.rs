@@ -214,6 +214,11 @@ fn apply_names_what_the_file_omits_with_commands_that_remove_only_that() {
     assert_eq!(notes(), "");
     assert_eq!(node.json("bucket show photos")["aliases"], json!(["kept.example.org"]));
 
+    // A file that declares one key of a user is expected to declare all.
+    let rotated = format!("{KEPT}\n[[key]]\nuser = 'owner'\nid = 'OWNER-3'\ngenerate_secret = true");
+    let omitted_keys = node.json(&node.apply_command(&rotated))["omitted"]["keys"].take();
+    assert_eq!(omitted_keys, json!([{ "name": "", "id": "OWNER-2", "operator": false }]));
+
     let many: String = (10..22).map(|number| format!("[[key]]\nname = 'member-{number}'\n")).collect();
     node.run(&node.apply_command(&many));
     node.key("admin --operator");
@@ -221,4 +226,17 @@ fn apply_names_what_the_file_omits_with_commands_that_remove_only_that() {
     assert!(notes.contains("operator key admin:  trellis key show"), "{notes}");
     assert!(notes.matches("trellis key delete").count() == 9 && notes.contains("and 3 more keys"), "{notes}");
     assert_eq!(omitted()["keys"].as_array().unwrap().len(), 13);
+}
+
+#[test]
+fn recreated_key_does_not_repeat_a_profile() {
+    let node = Node::start();
+    let apply = node.apply_command("[[key]]\nname = 'anna'");
+    node.run(&apply);
+    node.run("key delete anna");
+    node.run(&apply);
+
+    let saved = std::fs::read_to_string(node.home.path().join("cluster.credentials")).unwrap();
+    let profiles: Vec<&str> = saved.lines().filter(|line| line.starts_with('[')).collect();
+    assert_eq!(profiles, ["[anna]", "[anna-2]"]);
 }
