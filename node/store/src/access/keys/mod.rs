@@ -417,7 +417,9 @@ impl AccessKeys {
             return Err(KeyError::OwnsBuckets(owned.join(", ")));
         }
         if let Some(row) = &row {
-            self.retire_secret(row).await?;
+            // A user's keys are rotated by deleting them, so the secret must not return under another ID.
+            let cause = if row.attachments.user.is_some() { Cause::Rotation } else { Cause::Other };
+            self.prepare_replacement(row, cause).await?;
         }
         let swap = Swap { guard: Guard::WrittenBy(op), content: Content::Tombstone };
         let swap_result = self

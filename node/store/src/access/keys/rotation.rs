@@ -18,7 +18,7 @@ const ROTATED_SECRETS: &str = "rotated-secret";
 /// Why the row of an access key changes.
 #[derive(Clone, Copy)]
 pub(super) enum Cause<'a> {
-    /// The key gets a random secret, and the present one must never return.
+    /// The key gets a random secret or is deleted, and the present secret must never return.
     Rotation,
     /// The key gets this secret, unless it was rotated.
     Import(&'a Secret),

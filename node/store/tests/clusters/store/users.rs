@@ -187,6 +187,10 @@ fn hidden_secret_is_useless_even_to_someone_who_knows_it() {
         }
         let reused = NewKey { id: AccessKey("reused".to_owned()), secret: own.secret.clone() };
         assert!(keys.import_user_key(id.as_str(), &reused, Arrival::Local).await.is_err());
+        let second = create_key(store, id).await;
+        keys.delete_key(second.id.as_str()).await.unwrap();
+        let reused = NewKey { secret: second.secret, ..reused };
+        assert!(keys.import_user_key(id.as_str(), &reused, Arrival::Local).await.is_err());
 
         assert_eq!(keys.rotate_key(id.as_str()).await.unwrap().1.0, "");
         assert_ne!(stored_secret().await, hidden);
