@@ -12,11 +12,12 @@ use hyper::body::{Body, Frame, Incoming};
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tokio::sync::mpsc;
+use tokio::sync::{OnceCell, mpsc};
 use trellis_env::http::{Authorities, HttpClient, HttpError};
 use trellis_env::{Boxed, Env};
 use trellis_s3api::checksum::{Algorithm, Checksum};
 use trellis_s3api::object::hex;
+use trellis_s3api::object::import::INSPECT;
 
 use crate::error::{Error, Rejection, Result};
 use crate::options::Options;
@@ -51,6 +52,7 @@ pub(crate) struct Client {
     name: Arc<str>,
     service: &'static str,
     http: Arc<HttpClient>,
+    user_id: Arc<OnceCell<String>>,
 }
 
 impl Client {
@@ -82,7 +84,24 @@ impl Client {
             name: profile.name.as_str().into(),
             service,
             http: Arc::new(http),
+            user_id: Arc::default(),
         })
+    }
+
+    /// The value of `aws:userid` for the requests of this client: the ID of its access key or, in Trellis, of that key's user.
+    pub(crate) async fn user_id(&self) -> Result<&str> {
+        let ask = async || {
+            let call = Call::new("ListBuckets", Method::GET, "").header(INSPECT, "true").query("max-buckets", "1");
+            let reply = match Box::pin(self.send(call)).await {
+                Ok(reply) if reply.header(INSPECT).is_some() => reply,
+                Err(error) if !error.is_final_rejection() => return Err(error),
+                Ok(_) | Err(_) => return Ok(self.profile.access_key.clone()),
+            };
+            let document = reply.xml(&["ListAllMyBucketsResult"])?;
+            let owner = document.child("Owner").and_then(|owner| owner.get("ID"));
+            Ok(owner.unwrap_or(&self.profile.access_key).to_owned())
+        };
+        self.user_id.get_or_try_init(ask).await.map(String::as_str)
     }
 
     /// The same store in another region.

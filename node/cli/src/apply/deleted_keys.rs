@@ -35,6 +35,9 @@ pub(super) async fn omit(
     let keys = list_keys(node).await?;
     let deleted = find_deleted(declared, &keys, node).await?;
     let existing = list_buckets(node).await?;
+    // A user's access key cannot own a bucket.
+    let user = keys.iter().find(|key| key.id == restoring_key).and_then(|key| key.user.as_deref());
+    let restoring_key = user.unwrap_or(restoring_key);
     let mut transferred = BTreeSet::new();
     for bucket in (declared.bucket.iter_mut()).filter(|bucket| deleted.contains(&bucket.owner)) {
         let current = existing.iter().find(|current| current.name == bucket.name);

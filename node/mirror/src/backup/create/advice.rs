@@ -25,8 +25,8 @@ pub(super) fn note_denial(client: &Client, bucket: &str, error: &Error) {
     };
     client.session.note(&format!(
         "The backup was denied access to the bucket {bucket}. If its policy has a Deny, the owner can exempt the backup's key by \
-         adding \"StringNotEquals\": {exemption} to the Condition of that statement.{alternative} Without a Deny, allow the key \
-         s3:Get* and s3:List*."
+         adding \"StringNotEquals\": {exemption} to the Condition of that statement, or the ID of that key's user if it has \
+         one.{alternative} Without a Deny, allow the key s3:Get* and s3:List*."
     ));
 }
 

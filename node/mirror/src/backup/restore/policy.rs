@@ -112,7 +112,7 @@ impl Policy {
         if !current.has_denials() || !current.unresolved_names().is_empty() {
             return Ok(false);
         }
-        let exempting = interim(existing.as_ref(), None, &client.profile.access_key);
+        let exempting = interim(existing.as_ref(), None, client.user_id().await?);
         Ok(exempting != existing && current.write(&bucket, exempting, existing).await?.is_none())
     }
 
@@ -185,7 +185,7 @@ impl Policy {
     /// Whether the destination has an interim policy, which an unfinished restore has left.
     pub(super) async fn has_exemption_in_place(&self, job: &Job) -> Result<bool> {
         let (_, existing) = self.read_existing(job).await?;
-        let exempting = interim(existing.as_ref(), None, &job.destination.client.profile.access_key);
+        let exempting = interim(existing.as_ref(), None, job.destination.client.user_id().await?);
         Ok(!denials(existing.as_ref()).is_empty() && exempting == existing && !self.is_final(existing.as_ref()))
     }
 
@@ -198,7 +198,7 @@ impl Policy {
             let forms = [policy.clone(), without(policy.clone(), &absent.unwrap_or_default(), &self.key_names)];
             (forms.iter()).any(|form| denials(form.as_ref()).iter().all(|denial| present.contains(denial)))
         };
-        let exempting = interim(self.wanted.as_ref(), None, &job.destination.client.profile.access_key);
+        let exempting = interim(self.wanted.as_ref(), None, job.destination.client.user_id().await?);
         Ok([&self.wanted, &self.original, &exempting].into_iter().any(is_present))
     }
 
@@ -230,7 +230,7 @@ impl Policy {
             return Ok(self.wanted.as_ref().map(|_| Obstacle::Rejection(obstacle)));
         }
         let overwrites = job.options().overwrite;
-        let key = &job.destination.client.profile.access_key;
+        let key = job.destination.client.user_id().await?;
         let is_equal = existing == self.wanted || existing == self.original;
         // Writing an unresolved name again could give its permissions to another key.
         let may_rewrite = overwrites && !job.options().dry_run && self.unresolved_names().is_empty();

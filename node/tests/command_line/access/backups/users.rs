@@ -76,3 +76,30 @@ fn restore_reproduces_users_and_revives_no_deleted_secret() {
     stale.backup(0, &format!("{RESTORE} --overwrite"));
     assert_eq!(statuses(&stale), [200, 200, 403, 403, 403]);
 }
+
+#[test]
+fn restore_with_a_users_access_key_exempts_the_user_from_a_denial() {
+    let disk = tempfile::tempdir().unwrap();
+    let node = Machine::start(&disk, &OLD_FIRST_KEY);
+    node.admin("key create anna --operator");
+    let anna = node.create_access_key("anna");
+    let denial = r#"{"Statement": [
+        {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "arn:aws:s3:::photos/*"}
+    ]}"#;
+    node.send(&anna, "PUT /photos", "");
+    node.send(&anna, "PUT /photos/cat", "cat");
+    node.send(&anna, "PUT /photos?policy", denial);
+    node.back_up();
+    node.send(&anna, "DELETE /photos/cat", "");
+    node.send(&anna, "DELETE /photos", "");
+
+    let Caller::Key { id, secret } = &anna else { unreachable!() };
+    let profile = format!(
+        "[profile anna]\nendpoint_url = {}\nregion = us-east-1\naws_access_key_id = {id}\naws_secret_access_key = {secret}\n",
+        node.read("endpoints.txt").trim()
+    );
+    std::fs::write(node.path("backup.conf"), profile).unwrap();
+    node.backup(0, "restore ./repository anna --only photos");
+    assert_eq!(node.send(&anna, "GET /photos/cat", ""), "cat");
+    assert_eq!(node.send(&anna, "GET /photos?policy", ""), denial);
+}
