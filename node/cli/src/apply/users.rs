@@ -16,6 +16,10 @@ pub(super) fn resolve(
         return Ok(None);
     };
     let invalid = |problem: &str| rejected(format!("key {}: {problem}", key.name));
+    // It would match a key without a name, which can be an operator.
+    if reference.is_empty() {
+        return Err(invalid("`user` is empty"));
+    }
     if key.id.is_none() {
         return Err(invalid("a key with `user` needs an `id`"));
     }

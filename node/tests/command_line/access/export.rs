@@ -244,6 +244,7 @@ fn apply_rejects_contradictory_keys_before_any_change() {
         (format!("{new_key}\nuser = 'first'\noperator = true"), "declare the other fields for the user"),
         (format!("{new_key}\nuser = 'missing'"), "the user missing does not exist"),
         (format!("{new_key}\nuser = 'helper'"), "not a user"),
+        (format!("{new_key}\nuser = ''"), "`user` is empty"),
         (format!("{new_key}\nuser = 'photos/child'"), "not a user"),
         (format!("{new_key}\nuser = 'OWNER-2'"), "name the user instead"),
         (format!("{new_key}\nuser = 'first'\n[[bucket]]\nname = 'new'\nowner = 'NEW'"), "name the user instead"),
