@@ -32,16 +32,18 @@ impl Handover {
         let mut published = Vec::new();
         for bucket in &inventory.buckets {
             let Some(mut declared) = declare_bucket(bucket, owner) else { continue };
-            match candidates.get(bucket.id.as_str()).map(Vec::as_slice) {
-                Some(&[id]) if id == owner => {}
+            let all = candidates.get(bucket.id.as_str()).map_or(&[][..], Vec::as_slice);
+            let others: Vec<&str> = all.iter().copied().filter(|id| *id != owner).collect();
+            match others[..] {
+                [] if all.contains(&owner) => {}
                 // A key with an invalid ID is not imported.
-                Some(&[id]) if check_key_id(id).is_ok() => {
+                [id] if check_key_id(id).is_ok() => {
                     id.clone_into(&mut declared.owner);
                     declared.write = Some(Vec::new());
                     transferred += 1;
                 }
                 // An owner can lock out the other keys, so none of several is chosen.
-                Some(_) | None => kept.push(declared.name.clone()),
+                _ => kept.push(declared.name.clone()),
             }
             // `false` closes a site that an earlier final file has published.
             declared.public = Some(bucket.website_access);
