@@ -18,7 +18,9 @@ use trellis_spec::register::{Content, Reply, Request};
 use trellis_spec::row::RowKey;
 use trellis_spec::stamp::Stamp;
 use trellis_spec::version;
-use trellis_storage::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
+use trellis_storage::{
+    Batch, Compaction, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission,
+};
 
 use super::backup::LAYOUTS;
 
@@ -206,6 +208,14 @@ impl Rows for SabotagedRows {
 
     fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
         self.rows.verify(pass)
+    }
+
+    fn is_compaction_due(&self) -> bool {
+        self.rows.is_compaction_due()
+    }
+
+    fn compact<'a>(&'a self, pass: &'a mut Compaction) -> Boxed<'a, Result<Option<u64>, RowsError>> {
+        self.rows.compact(pass)
     }
 
     fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> Boxed<'_, ()> {

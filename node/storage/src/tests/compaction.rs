@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use trellis_env::tags::table::{HEADS, INLINE_BODIES, SCRUB};
 
@@ -264,18 +263,6 @@ fn threads_read_their_own_writes_during_compactions_of_real_files() {
     let mut subject = OnDisk::new(RowsConfig { segment_bytes: 16 << 10, ..small_config() });
     let store = subject.store();
     store.apply((0..40).map(|object| put(body_key(object), body(object))).collect()).unwrap();
-    let has_finished = AtomicBool::new(false);
-    let client = || {
-        let mut round = 0;
-        while !has_finished.load(Ordering::Relaxed) {
-            round += 1;
-            let position = store.apply(vec![put(body_key(round % 20), body(round))]).unwrap();
-            block_on(store.durable(position)).unwrap();
-            assert_eq!(store.get(&body_key(round % 20)).unwrap().value.unwrap(), body(round));
-            let unchanged = 20 + round % 20;
-            assert_eq!(store.get(&body_key(unchanged)).unwrap().value.unwrap(), body(unchanged));
-        }
-    };
     let compact_repeatedly = async {
         for _ in 0..5 {
             let mut pass = new_pass();
@@ -284,10 +271,16 @@ fn threads_read_their_own_writes_during_compactions_of_real_files() {
         Ok::<(), RowsError>(())
     };
     std::thread::scope(|scope| {
-        scope.spawn(client);
-        let result = block_on(compact_repeatedly);
-        has_finished.store(true, Ordering::Relaxed);
-        result.unwrap();
+        let compactor = scope.spawn(|| block_on(compact_repeatedly).unwrap());
+        let mut round = 0;
+        while !compactor.is_finished() {
+            round += 1;
+            let position = store.apply(vec![put(body_key(round % 20), body(round))]).unwrap();
+            block_on(store.durable(position)).unwrap();
+            assert_eq!(store.get(&body_key(round % 20)).unwrap().value.unwrap(), body(round));
+            let unchanged = 20 + round % 20;
+            assert_eq!(store.get(&body_key(unchanged)).unwrap().value.unwrap(), body(unchanged));
+        }
     });
     let all_rows = |subject: &OnDisk| subject.store().scan(b"", b"z", 100).unwrap().value;
     let expected = all_rows(&subject);

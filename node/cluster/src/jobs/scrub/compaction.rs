@@ -54,12 +54,20 @@ impl DueCompaction {
 impl Scrub {
     /// Finishes a compaction that was interrupted or has failed, and then waits forever.
     pub(super) async fn resume_compaction(&self, mut due: Option<DueCompaction>) -> Infallible {
+        let mut has_retried = false;
         while let Some(compaction) = due {
             if let Some(error) = &compaction.error {
+                // The check for space wakes no disk, but an attempt on a corrupt segment would. It therefore waits for the
+                // repair of the listed rows. If it fails again although none is listed, it waits for the next pass.
+                let is_corrupt = matches!(error, RowsError::Corrupt);
+                let has_corrupt_rows = || self.repairs().corrupt.get().count > 0;
                 let mut runner = Runner::new(&self.coordinator);
+                if is_corrupt && has_retried && !has_corrupt_rows() {
+                    break;
+                }
+                has_retried = is_corrupt;
                 runner.after(RETRY_DELAY).await;
-                // The check for space wakes no disk, but an attempt on a corrupt segment would.
-                while matches!(error, RowsError::Corrupt) && self.repairs().corrupt.get().count > 0 {
+                while is_corrupt && has_corrupt_rows() {
                     runner.after(RETRY_DELAY).await;
                 }
             }
@@ -95,7 +103,9 @@ impl Scrub {
         let env = &self.coordinator.env;
         let blocks = self.progress().report().steps_done;
         let mut compaction = Compaction::through(due.last_segment);
-        tracing::info!("compaction started");
+        if due.error.is_none() {
+            tracing::info!("compaction started");
+        }
         loop {
             let permit = self.permit(speed).await;
             let started = env.clock.monotonic();

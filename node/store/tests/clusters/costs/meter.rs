@@ -11,7 +11,7 @@ use trellis_env::tags::table::BLOCK_REFERENCES;
 use trellis_env::{Boxed, Spawn};
 use trellis_link::{Lane, LinkError, Message, Network, PeerId, Progress, Service, Traffic};
 use trellis_locks::Mutex;
-use trellis_storage::{Batch, Position, Rows, RowsError, SpaceClass, Verification, Versioned};
+use trellis_storage::{Batch, Compaction, Position, Rows, RowsError, SpaceClass, Verification, Versioned};
 use trellis_storage::{Block, BlockName, BlockNames, Blocks, BlocksError, Urgency};
 
 /// The account of the tasks that belong to no worker or request, such as the exchange of status messages.
@@ -157,6 +157,15 @@ impl<R: Rows> Rows for Metered<R> {
     fn verify(&self, pass: &mut Verification) -> Result<Option<u64>, RowsError> {
         self.meter.charge_rows(&[], 1);
         self.inner.verify(pass)
+    }
+
+    fn is_compaction_due(&self) -> bool {
+        self.inner.is_compaction_due()
+    }
+
+    fn compact<'a>(&'a self, pass: &'a mut Compaction) -> Boxed<'a, Result<Option<u64>, RowsError>> {
+        self.meter.charge_rows(&[], 1);
+        self.inner.compact(pass)
     }
 
     fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> Boxed<'_, ()> {
