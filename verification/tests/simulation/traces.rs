@@ -54,8 +54,8 @@ fn assert_replay_detects_sabotage(runs: Runs) {
         replay(run_recorded(setup).1).divergence.ok_or(problem)
     });
     let mismatch = divergence.wrong;
-    // The mismatch concerns a row (by itself or in a page), a gate, or the knowledge of layouts.
-    let prefixes = ["on the row as it was", "that row, or newer", "the gate ", "as it was"];
+    // The mismatch concerns a row (by itself, in a page or in a purge), a gate, or the knowledge of layouts.
+    let prefixes = ["on the row as it was", "that row, or newer", "that tombstone", "the gate ", "as it was"];
     let concerns_disk = prefixes.iter().any(|prefix| mismatch.expected.starts_with(prefix));
     assert!(concerns_disk, "{mismatch:?}");
 }
