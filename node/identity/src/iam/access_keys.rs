@@ -1,4 +1,4 @@
-//! The actions for the access keys of a user. A user with a secret of its own has an access key with the user's ID.
+//! The actions for the access keys of a user. If the user's row has a secret, that is an access key with the user's ID.
 
 use trellis_s3api::front::query_protocol::{QueryError, Xml, iso_time};
 use trellis_store::{Authority, KeyError, KeyReport, KeySummary};

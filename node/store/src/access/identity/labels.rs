@@ -1,6 +1,6 @@
 //! The tags of access keys, roles, policies and providers, and the descriptions of policies. No access decision reads them.
 //!
-//! The labels of each *holder* are an entry of their own, because earlier releases reject a holder with an unknown
+//! The labels of each *holder* are a separate entry, because earlier releases reject a holder with an unknown
 //! member. An interrupted deletion can therefore leave them behind, so creating a policy or a provider first removes the
 //! labels of its name. The ID of an access key is never reused.
 

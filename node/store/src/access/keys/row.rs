@@ -37,7 +37,7 @@ pub const HIDDEN: u16 = 8;
 /// The field for the description of a role, as text. It is not part of [`ROLE`], because a node lets nobody assume
 /// a role whose data has an unknown member.
 pub const DESCRIPTION: u16 = 9;
-/// An empty field that marks a user without a secret of its own. Version 0.6.0 ignores it, so the row's secret must be a
+/// An empty field that marks a user that has no secret. Version 0.6.0 ignores it, so the row's secret must be a
 /// random one that was never shown.
 pub const NO_SECRET: u16 = 10;
 
@@ -68,7 +68,7 @@ pub(crate) enum RowKind {
     Key,
     /// A role, with its data and its policies.
     Role(serde_json::Value, Attachments),
-    /// A user without a secret of its own.
+    /// A user that has no secret.
     User,
     /// An access key of the user with this ID.
     UserKey(String),

@@ -130,7 +130,7 @@ impl AccessKeys {
         let NewKey { id, secret } =
             self.create_row("", NO_RIGHTS, provenance, RowKind::UserKey(user.to_owned())).await?;
         // The last of several concurrent creations finds all others here, and a creation finds the deletion of the user
-        // unless that deletion finds the key. Until then, nobody knows the secret.
+        // unless that deletion finds the key. Until then, no client has the secret.
         let error = match self.user_keys(user).await {
             Ok(keys) if keys.len() > KEYS_PER_USER_MAX => too_many(),
             Ok(keys) => match keys.into_iter().find(|report| report.key.id == id.0) {
