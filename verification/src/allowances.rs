@@ -2,6 +2,8 @@
 //!
 //! An allowance can hide a bug, so a simulation counts each use, and a sweep names those that it never needed. If a
 //! client can observe the outcome, the allowance names its exception in docs/concepts/consistency-and-durability.md.
+//!
+//! To add an allowance, declare it here, and call `Counters::allow` where the check excuses the outcome.
 
 macro_rules! allowances {
     ($($name:ident: $sentence:literal $(=> $exception:ident)?,)*) => {

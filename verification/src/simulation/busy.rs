@@ -3,6 +3,8 @@
 //! Clients at several sites overwrite one key without pause, while another deletes more than a page of versions of one
 //! key and hundreds of other keys. The seed selects the bucket's versioning state, and whether the writes are
 //! conditional. Writers may fail because of each other, but must not be starved by the readers.
+//!
+//! Use `--no-shrink` with this profile, because shrinking such a run takes many minutes.
 
 use std::cell::Cell;
 use std::ops::Bound;

@@ -1,4 +1,10 @@
 //! The [K2V workload](crate::k2v) on simulated nodes.
+//!
+//! Clients change their partition keys every few seconds, so that tombstones are purged during the run.
+//!
+//! After the faults, full redundancy must be reported, and be true, before any read repairs a replica. The index must
+//! match the items, and writes must wake polls, including those that waited throughout the faults. Two days later, all
+//! items with only tombstones must be purged, and the replicas must be equal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,6 +1,9 @@
 //! Relayed links: only the first one or two nodes accept connections, and the others connect through them.
 //!
 //! The run is otherwise one with [slow uplinks](super::uplinks), in which the relays crash and are cut off like any node.
+//!
+//! A relayed message has the delay, the faults and the uplink of both hops, and is lost if its relay crashes. At the
+//! end, as many nodes crash as the stated tolerance allows, relays first, and requests must still succeed.
 
 use super::World;
 use super::config::forced::Choice;

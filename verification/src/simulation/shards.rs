@@ -2,6 +2,9 @@
 //! faults.
 //!
 //! A *move* transfers a range of a bucket's keys from one shard to another, and the *shard map* lists the shards.
+//!
+//! In a storm, every acknowledged write must be on a majority of the shard that serves its key. The checks of single
+//! replicas cover only keys that have never moved, because a move copies rows only to a quorum.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -1,5 +1,9 @@
 //! The `storm` profile: a few seconds of rapid changes of the layout (the assignment of partitions to nodes) over
 //! delayed links, during which every disk is inspected.
+//!
+//! Four seeded bugs need an interleaving that no choice forces: `no-view-on-requests`, `no-write-back`,
+//! `serves-older-hi` and `sync-from-one`. By default, only their scenarios detect them, and the `extended` tier
+//! searches storms.
 
 use trellis_verification::simulation::run;
 

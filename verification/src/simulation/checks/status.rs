@@ -2,6 +2,10 @@
 //!
 //! The nodes are queried in turn. Once a node can know of a fault, a statement that the fault contradicts may be
 //! repeated for [`OVERSTATEMENT_MAX`], and no longer.
+//!
+//! A healthy verdict is false if a storage node is down, or if an owner has lost its share of a block that a row names.
+//! A tolerance of N nodes is false if the loss of some N running nodes would destroy such a block, or a row that has
+//! reached a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! A force justifies that only if it may have lost data in the partition, and the node was a former owner that had not
 //! finished its handover. The simulation uses its own observations for the latter, and none of the nodes' records.
+//!
+//! A handover counts as finished once the node has had no file, reference or mark in the partition for a repair
+//! interval.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

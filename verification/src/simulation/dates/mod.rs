@@ -1,6 +1,9 @@
 //! Clocks that are wrong by years: nothing may be deleted early, and every key must be writable once they are right.
 //!
 //! While [`faults`] changes the dates, an additional client writes data that such a date would expire.
+//!
+//! No purge watermark may pass half of `tombstone_age_s` before the correct time. Blocks are exempt from the check for
+//! early deletions if the workload for versions shortens the grace period.
 
 mod canaries;
 mod faults;

@@ -3,6 +3,9 @@
 //! Data may be lost. No node may panic, return bytes that no client wrote, or [remove](super::removals) the last copy
 //! of what is left. The [status](super::checks::status) must stay true. If the [operator](super::operator) follows its
 //! advice, every migration must finish, and nothing may be destroyed that could be recovered.
+//!
+//! A node cannot know that copies were destroyed while the replies that confirm them were in flight. If it was running
+//! during such a fault, its removals in the next second are therefore only counted.
 
 mod damage;
 pub(super) mod disks;

@@ -7,6 +7,9 @@
 //! A replacement needs a new *layout*, the table that assigns partitions to nodes. The nodes *elect* it by consensus
 //! (docs/design/layouts.md). In a run with forced layouts, it also declares the old machine lost, after which the nodes
 //! reconcile their buckets (docs/design/forced-layouts.md).
+//!
+//! Some runs with forced layouts start with two replicas. Partitions then lose their majority, so every node must
+//! finish the whole reconciliation, but the survivor holds every acknowledged write and all checks still apply.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

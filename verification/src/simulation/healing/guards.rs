@@ -2,6 +2,9 @@
 //!
 //! A scenario sets up a cluster in which only its guard prevents a layout. It requires that no layout is elected and that
 //! the nodes report the guard. It then removes the obstacle, and requires the layout.
+//!
+//! Four guards are checked only in the model: those for a paused process, uncounted partitions, reconciliation and
+//! revoked nodes.
 
 use std::time::Duration;
 

@@ -17,6 +17,9 @@
 //!
 //! The acknowledged values are in the [ledger](super::records::ledger). An *owner* of a partition is a node that is one
 //! of its replicas in a layout, and it *entered* the partition with the first layout of that period.
+//!
+//! The checks are exact only without clock errors, lost data and the purging of tombstones, so storms with those omit
+//! them.
 
 mod acknowledged;
 pub(crate) mod disks;

@@ -3,6 +3,15 @@
 //! No fault is undone. An operator only deletes data, adds capacity or replaces nodes. Writes must then resume, and
 //! every intact object must regain all its replicas. A lost row may be unavailable, but never absent or outdated. Until
 //! the operator acts, the nodes must cause little [traffic].
+//!
+//! Each step of the recovery has a time limit:
+//!
+//! 1. Without small disks, the survivors get every intact object while the dead node is still a member.
+//! 2. After its replacement, intact objects reach all replicas with free space. Writes resume, unless two disks are
+//!    small.
+//! 3. After a remedy for the small disks, every node accepts new data, and all transitions finish.
+//! 4. All intact data is on the disks of all its replicas. Only then is it read, because reads repair replicas.
+//! 5. After the lost objects are deleted, full redundancy returns, unless a version remains whose lock is lost.
 
 mod copies;
 pub(super) mod keys;

@@ -1,4 +1,7 @@
 //! Checks that a cluster which waits for its operator causes little more traffic than an idle one.
+//!
+//! Such a run has no routine sweeps or scrubs, suspends the checks of the status while it measures, and ignores the
+//! messages between garbage collectors.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! The operator follows the next steps of the status and of `trellis repair lost`, including those that destroy data.
 //! None of them may destroy anything that all disks together could still supply.
+//!
+//! Blocks count on any disk, because they can be imported. The row of a corrupt object counts only on a running node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

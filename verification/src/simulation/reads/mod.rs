@@ -2,6 +2,10 @@
 //!
 //! A *local read* is served by one replica instead of a quorum, with bounded staleness or a session token
 //! (docs/design/local-reads.md). An *offline* read is a local read on a node that cannot reach a quorum.
+//!
+//! The bounds of the buckets are a few seconds, so that faults outlast them. Clients pass their tokens between nodes,
+//! and keep reading a key while its tombstone is purged. The S3 server verifies that a content-addressed body matches
+//! its key, so the simulation covers only the reading side of claim A1.
 
 mod buckets;
 mod client;

@@ -2,6 +2,8 @@
 //!
 //! A feature counts only once it has had an effect, for example when a lock has prevented a deletion or a forced layout
 //! has been decided. Two features of buckets form a pair only if both had an effect in the same bucket.
+//!
+//! A feature of the whole cluster forms a pair with every feature that had an effect in the same run.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};

@@ -1,6 +1,9 @@
 //! Fails a run in which a node logs an error that no injected fault explains.
 //!
 //! All nodes of a run share one thread, so a subscriber of that thread receives their events, and none of another run.
+//!
+//! Each pair of an expected message and its fault is an allowance. The check does not require that the fault came
+//! first, or that it hit the same node. Replays of scenarios ignore the logs.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};

@@ -1,5 +1,9 @@
 //! The faults that can keep a node from reaching a quorum, and when they last applied. Only during such an *outage* may
 //! a node serve an *offline read*, which is a read from its own replica without a quorum.
+//!
+//! A node is in an outage if it is down or restarting, or has bad links, a bad disk or a wrong clock. It is also in one
+//! if that applies to so many others that some active layout has no majority. At any other time, a read must satisfy
+//! `max_stale_s`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,6 +4,9 @@
 //! Every node's stores are [wrapped](stores), so the check covers any code that removes or replaces data. It mirrors
 //! the rows of all machines, including stopped and removed ones, and uses none of the nodes' rules for deletion. It
 //! never reads through a row store, draws a random number or waits, so it does not change a run.
+//!
+//! Injected faults are not checked, and random damage to a log is noticed only when its node restarts. A newer value of
+//! a row may replace the last copy of the earlier one.
 
 mod blocks;
 mod contents;

@@ -5,6 +5,11 @@
 //! the node last started or dropped a reference to the block, whichever is later. The references of such a version were on
 //! a majority before the node could decide anything. A newer version may have arrived after the decision, and has its
 //! own majority.
+//!
+//! After a node removes an intact file of a block that it needs, the owners must still be able to decode the block. If
+//! the node is an owner, it must still have a copy or its share. The node's own file counts until the node can know
+//! that a fault has damaged it. A node counts as an owner only from one second after it has stored the layout, because
+//! a removal can be in progress at that moment.
 
 use trellis_spec::quorum::NodeId;
 use trellis_spec::row::BlockName;

@@ -2,6 +2,12 @@
 //!
 //! A disaster can destroy the rows that show whether a block is used. Nodes delete only on evidence, so such a block
 //! counts as used.
+//!
+//! The evidence counts as destroyed in these cases:
+//!
+//! - No quorum can read the row of the part, or a row of the object's key.
+//! - A forced layout has lost the row of the bucket, but not that of the object.
+//! - The row of the part or of its upload is absent after a forced layout, and an object that has lost data remains.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,19 @@
 //! Which versions the surviving cluster's rows name, and whether all disks together can supply them.
+//!
+//! The *owners* of a row are its replicas in all active layouts, whether or not they run, unless they were declared
+//! lost. To supply a version, the disks need an intact row with its inline body, the rows of its pages and parts, and a
+//! copy or k fragments of each block.
+//!
+//! | The owners' rows | What they name |
+//! |---|---|
+//! | A live value, even on a minority or without its inline body | That version |
+//! | A value that a quorum has replaced | Nothing |
+//! | A placeholder, or only corrupt copies | The newest old row on any disk, without its blocks |
+//! | A K2V value, even without its content | That value, until a write on any node replaces it |
+//! | No row, a row of a deleted bucket, or a row in a shard that does not serve its key | Nothing |
+//!
+//! A pending version is named only if it is also in the current row. A replaced value names nothing even if a forced
+//! layout or a backup brings it back, because its collection may have started.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Formatter};

@@ -1,6 +1,8 @@
 //! Checks that each owner of a live block ends with exactly its share or a copy (claim E4).
 //!
 //! The check covers the blocks that the rows of objects and versions list directly.
+//!
+//! It therefore omits the blocks of multipart uploads. A block with dead references may have extra pieces.
 
 use std::collections::{BTreeMap, BTreeSet};
 

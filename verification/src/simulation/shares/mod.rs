@@ -3,6 +3,15 @@
 //! The cluster gets its code or witness before the faults. An operator then switches the buckets of all workloads
 //! between coded and copies. An *archive* of objects that are never overwritten makes it possible to [watch] live blocks
 //! in any run. It has one bucket that is switched too, and one that is never coded.
+//!
+//! Every majority of the oldest active layout must be able to decode each block of the archive (E1), and must have a
+//! copy if the bucket is never coded (E2).
+//!
+//! A transition to a layout with shares waits for all its owners, which changes three expectations:
+//!
+//! - The progress phase does not require a transition that needs the faulty node.
+//! - If three layouts are active and the newest has a lost owner, the replacement is forced.
+//! - With lasting faults, writes may fail after a replacement for as long as another owner is full.
 
 pub(super) mod convergence;
 pub(super) mod scheme;

@@ -1,4 +1,12 @@
 //! The workload for versioned buckets. [`history::versions`](crate::history::versions) checks its responses.
+//!
+//! The buckets start with unversioned objects. Depending on the features, versioning is repeatedly enabled and
+//! suspended in one bucket, another gets Object Lock, and a lifecycle rule expires noncurrent versions and delete
+//! markers. Clients write inline, block and multipart objects, and list, read, restore, tag, lock and delete versions.
+//!
+//! After the faults, listings must not depend on pagination, and the lifecycle rule must remove every noncurrent
+//! version without a legal hold. Deleting the rest must leave no block, row or usage. If other workloads store objects
+//! too, that check covers only the rows and references that name these buckets.
 
 mod buckets;
 mod client;
