@@ -12,6 +12,10 @@
 //! | Content-addressed, without deletion | Its start. |
 //!
 //! These are necessary conditions, so a valid history is never rejected.
+//!
+//! A write with an unknown outcome can take effect just before any later write, so a violation of L1 is mostly visible
+//! on keys that are no longer written. A saved history has the moved starts, and omits the results of searches and of
+//! the offline reads that are exempt from L1.
 
 mod allowances;
 mod horizon;

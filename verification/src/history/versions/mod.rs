@@ -4,6 +4,8 @@
 //! contradict each other. These are necessary conditions for linearizability, so a valid history is never rejected.
 //!
 //! A history must end with a listing of each key, and each body must be uploaded only once.
+//!
+//! The checker allows for the greatest clock error of the run when it evaluates retention periods and lifecycle rules.
 
 // Most rules concern a few kinds of requests and responses, and do not constrain the others.
 #![allow(clippy::wildcard_enum_match_arm)]
