@@ -1,4 +1,10 @@
-"""Runs tests and model sizes against the mutations that can affect them."""
+"""Runs tests and model sizes against the mutations that can affect them.
+
+Each unit test and law first runs without a mutation, and records which mutations would have changed a value. Each
+mutation then runs against those tests, the fastest first, until one fails or takes ten times as long. If unexplained
+survivors remain, both steps are repeated with the trace tests and the model's small sizes. A changed state count of an
+exhaustive search detects a mutation, because `check` then fails.
+"""
 
 import math
 import os

@@ -1,4 +1,9 @@
-"""Chooses the mutations of a run, and reads the explanations of survivors."""
+"""Chooses the mutations of a run, and reads the explanations of survivors.
+
+A mutation's name consists of its file, its function and the changed code. A hash of the name and the seed selects it,
+so editing a function does not affect the sample in other code. An explanation that starts with "Does not compile"
+excludes its mutation from the build.
+"""
 
 import hashlib
 import re

@@ -1,4 +1,14 @@
-"""Finds the mutations of a Rust file, and rewrites the file so that each can be selected at run time."""
+"""Finds the mutations of a Rust file, and rewrites the file so that each can be selected at run time.
+
+These are the mutations:
+
+- The condition of an `if` or a match guard becomes `false` and `true`, and that of a `while` becomes `false`.
+- An operand of `&&` becomes `true`, and one of `||` becomes `false`.
+- Any other `==` or `!=` becomes `true` and `false`.
+- The boundary of a comparison moves, so that `<` becomes `<=`, for example.
+- `+`, `-`, `min`, `max`, `any` and `all` become the opposite operation.
+- An assignment, or a call whose result is unused, is deleted.
+"""
 
 import re
 from collections import Counter

@@ -3,6 +3,9 @@
 //! The model checker labels every reply with the current round, whereas a node passes on late replies. This law
 //! justifies that reduction. Each machine takes random walks on a catalogue of replies, and receives the whole
 //! catalogue under the numbers of earlier rounds in every state.
+//!
+//! To confirm that the removal of each check of a round number is detected, run `python3 verification/mutations` with
+//! `--only 'round ==' --only 'round !=' --only 'expected == id'`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
