@@ -11,6 +11,17 @@
 //!
 //! A [`Run`] builds the record of one machine. Its [`receive`](RecordsInput::receive) method converts an input to the
 //! recorded form, and [`note`](RecordsInput::note) appends that form with the machine's output.
+//!
+//! Apart from the omissions that docs/development/verification/traces.md lists, a trace does not record:
+//!
+//! - replica pages with more than 4,096 rows;
+//! - changes to marks and to the ledgers of local reads outside a step, so a step's record of them is not checked
+//!   against earlier steps;
+//! - pages of block references, because references can be dropped while a page is read;
+//! - a K2V replica's responses to range and index requests, except as the inputs of their coordinator, and the changes
+//!   with which it repairs a corrupt item;
+//! - view checks for block, K2V, digest and tombstone requests, which use the same code as those for rows;
+//! - purge requests that a replica declines.
 
 mod attempt;
 mod blocks;
