@@ -1,6 +1,19 @@
 """Tests erasure codes and a witness on real processes, whose nodes are killed, destroyed and restored.
 
     python3 verification/coding target/debug/trellis 2+1 witness
+
+Each scenario stores versions, copies, a multipart upload and encrypted objects. It reads them completely and in ranges,
+and retries no request. A code k+m runs on k+m nodes:
+
+1. The bucket is set to `coded`. All nodes are killed when the first fragment appears, and again when the first copy
+   disappears. A new node is then destroyed before it can sync, and is removed again.
+2. Each node must end with one fragment of each block.
+3. m nodes are destroyed and replaced. This is repeated with m others, so that every read depends on rebuilt fragments.
+4. A copy into an uncoded bucket must make its block whole. After the return to `copies`, no fragment may remain.
+
+In `witness`, a third node joins two storage nodes as a witness, and each node is killed in turn. The scenarios
+`restored-*` and `adopted-*` restore two of three nodes from backups, and return the cluster to them. In `full-2+1`, a
+dead node is replaced beside one whose disk is full.
 """
 
 import argparse

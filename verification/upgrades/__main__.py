@@ -6,6 +6,10 @@ Some features are in use before the upgrade. The others, which raise the data fo
 is mixed. Each must then be served by both versions.
 
 The exit status is 1 if the cluster broke a guarantee, and 2 if it got stuck or a feature was not exercised.
+
+Each feature has a client that keeps working during the restarts, and checks every response against its earlier writes.
+A server first applies lifecycle rules after an hour, so the first node runs as `trellis dev --lifecycle-day`, and is
+the only one that applies them.
 """
 
 import itertools
