@@ -6,6 +6,9 @@
 //!
 //! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A failure's `counterexample`
 //! is its counterexample. A size's `particulars` are the configuration of its world.
+//!
+//! A saved counterexample must violate the claim without the guard, and be impossible or harmless with it. If its
+//! mutant has no `Flaw`, `sound_world` must restore the guard.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,7 @@
 //! Transcripts, diagrams and state tables for a world that describes only its participants and its messages.
+//!
+//! A new world gets `replay` and `explore` by implementing [`Narrated`], and by an entry in `parts/erased.rs`. The
+//! explorer does not sort the replicas of rows and blocks, so it shows more states than `check` counts.
 
 use std::fmt::{self, Display, Write as _};
 
