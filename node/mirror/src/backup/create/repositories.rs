@@ -1,4 +1,5 @@
-//! Recognises the files of backup repositories among the objects of a bucket.
+//! Recognises the files of backup repositories among the objects of a bucket. A snapshot of all buckets omits them, because
+//! two clusters that back up to each other would otherwise fill each other.
 //!
 //! Only keys that have the exact form of such a file are omitted, so a client that plants a header hides nothing else.
 
