@@ -1,4 +1,4 @@
-"""Restores two of three nodes from backups, and follows "Return to the backups" in docs/reference/failures.md."""
+"""Restores two of three nodes from backups, and follows "Return to the backups" in docs/operate/recovery.md."""
 
 import functools
 import hashlib

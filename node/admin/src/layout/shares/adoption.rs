@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use trellis_spec::layout::{Knowledge, Layout, Partition};
 use trellis_spec::quorum::NodeId;
 
-const MANUAL: &str = "\"Return to the backups\" in docs/reference/failures.md";
+const MANUAL: &str = "\"Return to the backups\" in docs/operate/recovery.md";
 
 /// The risk of an adoption and the way to the versions in the backups, or nothing if no known layout has shares.
 ///
