@@ -3,6 +3,10 @@
 //! Each transition of a [world of rows](crate::worlds::rows) is mapped to a sequence of abstract steps, whose guards
 //! are evaluated as they are written in `trellis.sys` and `once.sys`. The check fails at the first unjustified step,
 //! which is usually long before a client would see a wrong result. It is bounded, like every search of a world.
+//!
+//! Each state is checked under one history. Worlds with several layouts always run with purging enabled, because they
+//! otherwise skip the wait for watermarks. Unless only some sizes are selected, the check also fails if it never makes
+//! the premise of a theorem true.
 
 mod execution;
 mod instance;
