@@ -1,6 +1,21 @@
 //! Tables that compare the checked guarantees and the measured costs of all protocols.
 //!
 //! A *trial* checks one guarantee of a protocol under some faults, and a *sheet* holds the protocol's measured costs.
+//!
+//! `elastic-pair` and `elastic-ring` use another shard instead of a configuration service, and the cost of its
+//! decisions is not measured. Their shards have two replicas, which is why they write less and respond sooner than
+//! `elastic`. In these two protocols and in `primary-backup`, nodes are removed but never added.
+//!
+//! Some protocols give the three measured nodes other roles:
+//!
+//! - `fawn-kv`: one chain. Node 0 is also the front end, through which every request passes.
+//! - `hibari`: one chain, with no migration in progress.
+//! - `hyperdex`: node 0 is the point leader, and nodes 1 and 2 are the regions of one subspace. The measured write
+//!   moves the object from node 1 to node 2. The measured read is by key.
+//! - `chainreaction`: one chain, whose second node acknowledges a write. The client is new, so its write has no
+//!   dependencies.
+//! - `chainreaction-geo`: nodes 0 and 1 are one data centre, and node 2 is the other. The local head acknowledges a
+//!   write.
 
 use std::io::{self, Write};
 

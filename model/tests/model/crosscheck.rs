@@ -2,6 +2,9 @@
 //!
 //! The crate documentation of [`trellis_model`] defines claims, sizes, worlds and mutants. A size's `particulars` are
 //! the configuration of its world.
+//!
+//! The searches of workbench protocols without reductions are exhaustive, except for one size each of `abd`, `caspaxos`
+//! and `trellis`, which stop at a limit.
 
 use std::collections::BTreeSet;
 
