@@ -7,6 +7,8 @@ binaries that were built in the same way. Requires valgrind.
 
 With --cache-misses, it counts the misses of simulated first-level caches instead, which explain CPU time better. With
 --session, it measures each binary a second time with temporary credentials that have a session policy.
+
+The counts include SHA-256 without hardware support.
 """
 
 import argparse

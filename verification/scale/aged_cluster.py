@@ -6,6 +6,9 @@ which costs as many rows, files and messages as one of 1 MiB. If `eatmydata` is 
 
 `measure` starts that cluster with a delay between the nodes, and can be repeated with other binaries. It takes a little over
 an hour, because all timers and rates have their defaults. The exit status is non-zero only if the cluster fails to work.
+
+For a million objects, allow 20 GB and 3 million inodes. The time to catch up excludes the further comparison after
+which a node is in sync, and the time to expire objects excludes the wait for the hourly lifecycle scan.
 """
 
 import argparse
