@@ -1,5 +1,17 @@
 # A pushed tag vX.Y.Z publishes the image and creates a draft release. A manual run is a rehearsal, which publishes nothing.
 # See docs/development/building-and-testing.md#releases.
+#
+# Every download also gets a name without the version, so that releases/latest/download/FILE stays valid.
+#
+# Before the first release:
+# 1. Make the repository public, and enable Actions. In an organisation, also allow public packages.
+# 2. Set `repository` in Cargo.toml to https://github.com/OWNER/NAME. No other file holds the address.
+# 3. Enable private vulnerability reporting in the repository's settings, because SECURITY.md refers to it.
+#
+# After the first release:
+# 1. Make the image's package public in its settings, and check that `docker pull` works without a login.
+# 2. Add the addresses of the downloads and the image to the README, docs/deploy/install.md and docs/deploy/containers.md.
+# 3. Correct what docs/development/building-and-testing.md and docs/reference/deployment.md say has not been run.
 name: Release
 
 on:

@@ -1,4 +1,14 @@
 //! Checks that the OpenAPI document is up to date and well-formed.
+//!
+//! The node embeds the checked-in file, so `schemars` is only a development dependency. To change the document:
+//!
+//! - The doc comment of a row in `routes.rs` is its summary. Describe a new path parameter in `generate.rs`.
+//! - Give a new request or response type `#[cfg_attr(test, derive(schemars::JsonSchema))]`. Its doc comments become the
+//!   descriptions, so write them for API users.
+//! - In `s3api` or another crate of the node, use `#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]`.
+//! - For a type in `spec`, or in a file that the loom tests include, add a mirror to `node/admin/src/schemas.rs`, and
+//!   select it with `schemars(with = "…")` on the field.
+//! - If you rename a type, keep its published name with `schemars(rename = "…")`.
 
 use std::path::Path;
 
