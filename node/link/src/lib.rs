@@ -118,7 +118,9 @@ pub trait Network: Send + Sync {
     /// Sends `message` to `to` and waits for the reply. There is no timeout: the caller abandons the call by dropping
     /// the future, which discards whatever has not been sent yet.
     ///
-    /// A call that returns a reply was served exactly once.
+    /// A request is delivered at most once, so a call that returns a reply was served exactly once. If the connection
+    /// breaks, the call fails, and the caller decides whether to send the request again. Unconditional writes rely on
+    /// this to know whether a replica may have served an earlier copy.
     fn call(&self, to: PeerId, lane: Lane, message: Message) -> Boxed<'static, Result<Message, LinkError>>;
 
     /// The bytes that this node's calls to the peer have transferred on a lane. They never decrease.
