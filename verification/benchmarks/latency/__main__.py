@@ -1,4 +1,4 @@
-"""Measures Trellis and Garage on three sites that are 100 ms apart, and prints the tables of docs/reference/latency.md.
+"""Measures Trellis and Garage on three sites that are 100 ms apart, and prints the figures for docs/reference/latency.md.
 
     python3 verification/benchmarks/latency TRELLIS GARAGE
 
