@@ -10,6 +10,9 @@
 //! operations have a total order in which each sees the state that its predecessors left, and in which all effects of
 //! an operation precede every operation that started after it returned. The checker tries every order.
 //!
+//! `model/tests/model/crosscheck.rs` compares the checker with stateright's `LinearizabilityTester` on every state of small
+//! worlds.
+//!
 //! `docs/design/register.md` describes the register.
 
 use trellis_spec::register::WriteMode;

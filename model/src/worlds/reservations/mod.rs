@@ -3,7 +3,7 @@
 //!
 //! Requests arrive in any order, clocks are in any order, and a straggler timeout can expire at any time, but no message
 //! is lost. A reply and a release take no time. An operation reaches its deadline only if it has used up its retries, or
-//! waits for nothing but the offline replica.
+//! waits for nothing but the offline replica. The world omits the priority with which a retried write passes holds.
 //!
 //! `|` separates the operations of a script, which all run concurrently. A prefix that ends with `:` adds faults: with
 //! `O`, replica C is offline, and with `X`, holds and reservations can expire.
