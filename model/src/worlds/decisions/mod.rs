@@ -5,7 +5,7 @@
 //! the functions of `trellis-spec` that make its decisions.
 //!
 //! A script has one letter for each actor. A prefix that ends with `:` describes the initial state. The module of each
-//! topic defines its letters, and `docs/design/decisions.md` states the claims.
+//! topic defines its letters, and `docs/design/claims.md` states the claims.
 
 mod adoptions;
 mod backup;
