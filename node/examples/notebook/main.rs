@@ -5,10 +5,12 @@
 //!
 //! A real application should lift these limits:
 //!
-//! - The notebook is held in memory, and is rewritten for each edit. A text has up to 128 KiB, and an attachment 32 MiB.
+//! - The notebook is held in memory, and is rewritten for each edit.
+//! - A text has up to 128 KiB, and an attachment 32 MiB.
 //! - Each edit leaves a 16-byte ID, and an interrupted compaction can leave an object.
 //! - The notebook's key cannot be rotated, so only revoking the access key locks a device out.
-//! - A device's directory is unencrypted, and can lose data in a power failure. `join` again to recover what was synced.
+//! - A device's directory is unencrypted, and can lose data in a power failure. `join` again to recover what was
+//!   synced.
 
 #![expect(clippy::print_stderr, reason = "a command-line application")]
 
