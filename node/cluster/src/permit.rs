@@ -2,6 +2,25 @@
 //!
 //! Each job proves by its own protocol that some data is not needed. The `conditions` say when such a proof may be acted
 //! on. The functions through which jobs remove data take a [`Permit`], which only this module can issue.
+//!
+//! Apart from a client's request, only these jobs remove data:
+//!
+//! | Job | Removes | Evidence |
+//! |---|---|---|
+//! | Collector | References, parts and pages | A quorum has proven their version dead |
+//! | Collector | Blocks, after a grace period | A quorum has listed no reference that may be live |
+//! | Usage scan | Block files without a reference | No replica of any row uses the block |
+//! | Tombstone GC | Old tombstones | Every replica has the tombstone |
+//! | Tombstone GC | The K2V items of deleted buckets | A quorum has the deleted bucket |
+//! | Handover | The data of partitions that the node has left | The owners have it intact, or do not need it |
+//! | Sharding | Rows that have moved to another shard | The new shard has them intact |
+//! | Conversion | Copies that shares replace, and the reverse | Every owner has its share; the copy is verified |
+//! | Scrub | Corrupt rows of deleted buckets | A quorum has the deleted bucket |
+//! | Lifecycle | Expired objects, versions and uploads | A quorum read, and an unchanged row |
+//! | Upload expiry | Idle uploads that no lifecycle rule covers | A quorum read, and an unchanged row |
+//!
+//! The scrub only sets corrupt block files aside. The migration and the comparison only copy data, including the
+//! deletions that a replica has missed.
 
 use std::collections::BTreeSet;
 
@@ -55,7 +74,7 @@ struct Conditions {
     ownership: Ownership,
 }
 
-/// The conditions of each job; `None` if it removes nothing. `ARCHITECTURE.md` has the same table for readers.
+/// The conditions of each job; `None` if it removes nothing.
 fn conditions(job: Job) -> Option<Conditions> {
     let (clock, needs_reconciliation, needs_references, ownership) = match job {
         Job::Collector => (Clock::Collection, true, true, Ownership::Collectable),

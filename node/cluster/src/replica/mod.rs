@@ -5,6 +5,10 @@
 //! undo.
 //!
 //! See `docs/concepts/glossary.md` for the terms.
+//!
+//! [`Replica`] owns a node's replicated state, and provides epoch fencing, durability and the date. Types that borrow
+//! it serve the requests: `RowReplica`, `VersionReplica`, `ItemReplica`, `ShardReplica`, `Digests` and `RowRepair`. All
+//! requests about one row or object key go to `step`, which lets `trellis_spec` decide. `cells` stores the rows.
 
 mod background;
 pub mod blocks;
