@@ -2,6 +2,9 @@
 //!
 //! Three requests have no row, and the module `service` serves them by hand: `ENVELOPE` and `HOLD` are on the path of every
 //! client request, and `STORE_FROM` checks the peer's access twice.
+//!
+//! Each module defines its own requests, and implements `Serve` for them. The table gives each request its tag, framing
+//! and reply type, so that `Calls::ask` can send it without importing a later module.
 
 use std::time::Duration;
 
