@@ -358,7 +358,9 @@ fn all_writes_are_logged(script: &Script, state: &State<Hibari>) -> bool {
 }
 
 const FINISHES: Guarantee = Guarantee::Invariant("migrations finish");
+/// Every request is served or dropped, even if all other messages are delayed forever.
 const NO_LOOPS: Guarantee = Guarantee::Invariant("forwarding terminates");
+/// No write is dropped.
 const NO_DROPS: Guarantee = Guarantee::Invariant("every write is served");
 
 pub(crate) fn claim() -> Claim {

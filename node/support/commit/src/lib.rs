@@ -4,6 +4,8 @@
 //! `trellis-node` and all its dependents. With a macro, a new commit recompiles only `main.rs`.
 //!
 //! This crate is internal: its interface can change in any release.
+//!
+//! The result is the commit that is checked out, without regard to uncommitted changes.
 
 mod repository;
 
