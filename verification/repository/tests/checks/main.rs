@@ -8,3 +8,4 @@ mod pages;
 mod permits;
 mod tidy;
 mod tiers;
+mod words;
