@@ -4,6 +4,11 @@
 //! evidence: without an entry, a difference is reported as a conflict, and nothing is lost. The absence of a setting or an
 //! attribute counts as a value, so one that a client has removed is not added again.
 //!
+//! An entry includes an object's modification time or an item's causality token, so a client's write is recognised even
+//! if it repeats the copied value. Responses to writes lack these, except for a single PUT with a kept time, so other
+//! entries get them in the next run. If a run is killed during a copy with SSE-KMS or SSE-C that has neither a kept
+//! time nor a checksum, and the source object then changes, the next run reports a conflict.
+//!
 //! The file is a hash table of digests, and is never loaded into memory. It has levels of pages, each twice as large as
 //! the one before. An entry is in the first level whose page for it had a free slot.
 
