@@ -1,4 +1,6 @@
 //! Makes some reads of rows miss the page cache, so that the nodes have to load the data and repeat their work.
+//!
+//! A read that could wait for the disk under a partition's lock fails the run.
 
 use std::time::Duration;
 
