@@ -3,6 +3,18 @@
 //! Two writes reach the replicas one by one. A survey with its consequence, a read and the settling of the row are one
 //! step each, during which any one replica can be silent.
 //!
+//! Requests between a survey and its consequence, and deletes of a lost row, are not modelled. The protocol has these
+//! limits, each of which needs faults on two of three replicas:
+//!
+//! - If the intact replicas are no quorum but one of them has a value, a corrupt head blocks the row until it is
+//!   overwritten or a layout is forced.
+//! - If the intact replicas are no quorum, the corrupt body of a write that is known to have failed blocks the row
+//!   until it is overwritten or deleted, because declaring the body lost would replace an intact value.
+//! - If a removed replica is offline or another head is corrupt, a failed write can be indistinguishable from an
+//!   acknowledged one. Its lost body then replaces the intact older value.
+//! - A removed replica that returns with an intact head keeps it behind the placeholder. If every quorum includes that
+//!   replica, the row blocks the layout change until it is overwritten or deleted.
+//!
 //! The prefix of a script has an `x` for each corruption. The replicas are ABC, or AB with `2`. With `r`, the operator has
 //! replaced C with D, and with `f`, that layout is forced.
 //!

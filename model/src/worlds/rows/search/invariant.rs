@@ -1,7 +1,10 @@
 //! The invariants of layout changes.
 //!
 //! A short history may not reveal a missing replica, because no read may happen to reach it. These invariants therefore
-//! inspect the rows directly.
+//! inspect the rows directly. A value is *acknowledged* once a client has observed it through a write, a read or a
+//! failed precondition.
+//!
+//! The [proof](crate::proof) relies on I7. No history is known in which clients notice that a sync has violated it.
 //!
 //! [`rows`](crate::worlds::rows) defines *column* and *seat*.
 
