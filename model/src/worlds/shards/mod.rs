@@ -13,6 +13,10 @@
 //! [`super::versions::script`]. Operations before a `:` run first, without faults. A final `|GC` adds the block
 //! collector, which checks whether any object of key 0 can still become current. Those objects share their blocks.
 //!
+//! Epoch fencing is a comparison of views, and an elected layout is known to every node that needs it. Some mutants
+//! need so rare an order of events that their walks start after a fixed *opening*. A defect of similar depth can
+//! therefore escape the walks of the claims.
+//!
 //! With [`LocalReads`], replicas also keep *ledgers* of the rows that are known to be chosen, and compare their
 //! digests, and every state is checked against every local read.
 
