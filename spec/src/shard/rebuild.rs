@@ -48,7 +48,8 @@ pub struct FrozenShard {
 pub struct RebuildContext {
     /// The highest [purge watermark](crate::tombstone) of the shards.
     pub watermark: Stamp,
-    /// A stamp below all writes that followed the forced layout, if its date is known.
+    /// A stamp below all writes that followed the forced layout, if its date is known. Newer rows are merged even if
+    /// they are below the watermark, so a wrong date can drop such rows, or let deleted objects return.
     pub forced: Option<Stamp>,
     /// The bucket's versioned [gate](crate::gate), which new shards need before they store a version.
     pub gate: GateState,

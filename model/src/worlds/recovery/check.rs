@@ -1,5 +1,8 @@
 //! What must hold in every state, and what must be reachable.
 //!
+//! A value *survives* a force if a shard that served its key still holds it. That excludes former owners, and the
+//! copies of a move before its joint stage.
+//!
 //! [`recovery`](crate::worlds::recovery) defines *force* and *map*.
 
 use trellis_spec::row::BucketState;

@@ -4,7 +4,7 @@
 //! newest change is on disk. A crash therefore cannot undo a view under which the node has replied, as fencing
 //! requires.
 //!
-//! `docs/design/layouts.md` defines *announcement*, and `docs/design/forced-layouts.md` defines *decree*.
+//! `docs/design/layouts.md` defines *announcement*, and the module `epochs` defines *decree*.
 
 pub(crate) mod active;
 pub(crate) mod corrupt;
