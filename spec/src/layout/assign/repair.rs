@@ -4,7 +4,8 @@
 //! from an overloaded node to one with free capacity, always along a path of minimum cost. This is the successive
 //! shortest path algorithm for minimum-cost flows (Ahuja, Magnanti and Orlin, *Network Flows*, section 9.7) on the
 //! exchange graph. Its invariant is that no placement with the same load on every node has fewer moves. If an
-//! overloaded node has no path, the nodes without a path form the bottleneck.
+//! overloaded node has no path, the nodes without a path form the bottleneck. No graph library is used, because
+//! `petgraph` has no minimum-cost flow and the exchange graph is small.
 //!
 //! A *move* is a replica on a node that did not hold its partition before. [`super::problem`] defines legal sets.
 
