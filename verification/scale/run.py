@@ -2,7 +2,8 @@
 """Runs a large cluster on this machine, measures its idle nodes, and kills one zone.
 
 The exit status is non-zero only if the cluster fails to work, never because of a measurement.
-Requires Linux, and `ss` from iproute2 for the traffic figures.
+Requires Linux, and `ss` from iproute2 for the traffic figures. With a debug build, pass
+`--nodes 12` for a cheaper run.
 """
 
 import argparse
