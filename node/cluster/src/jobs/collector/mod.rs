@@ -11,6 +11,18 @@
 //! only a hint: only an [`Inquiry`](trellis_spec::block::Inquiry), or the row of a deleted bucket, proves a version dead
 //! and allows the `removal` of its dependents. A block that loses its last reference gets a deletion mark, and is
 //! deleted after the grace period (`marks`), if a quorum supplies the `evidence` that it is unused.
+//!
+//! These are never reclaimed:
+//!
+//! - A few hundred bytes for each finished multipart upload, and for each interrupted creation of a bucket.
+//! - The list of parts of a failed completion, while the object of a later one exists.
+//! - 64 rows for each deleted bucket with K2V items, and 40 bytes per partition for each start of a node that writes
+//!   items.
+//! - Two rows for each former shard, and the rows of a move whose bucket was deleted or whose destination failed.
+//! - The block lists of objects that the first release wrote, tens of bytes per block.
+//!
+//! The reported reclaimable space is extrapolated from samples. It can omit blocks that several deleted objects share,
+//! and those of a multipart upload whose parts are recorded on other nodes, until their last grace period starts.
 
 mod evidence;
 mod lost_parts;
