@@ -43,7 +43,7 @@ pub enum StoreReply {
     Neither,
 }
 
-/// A replica's next action while it stores a block. Each step is durable before the next one starts.
+/// A replica's next action while it stores a block. Each step is durable before the next one has any effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StoreStep {
     /// Write the reference, and remove the mark that schedules the block for deletion, if there is one.
@@ -80,7 +80,7 @@ impl<R: Rules> Storing<R> {
         self.next
     }
 
-    /// Advances after the current step has become durable.
+    /// Advances after the current step [is done](StoreEvent::Done).
     pub fn on_done(self) -> Self {
         let first = Self::new(self.payload).next;
         let next = match (self.next, self.payload) {
@@ -109,7 +109,7 @@ impl<R: Rules> Storing<R> {
 /// An input to [`Storing`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreEvent {
-    /// This step has become durable.
+    /// This step has become durable, or will be before the next one has any effect.
     Done(StoreStep),
     /// The stored data was checked, with this result.
     Looked(Data),
