@@ -12,6 +12,7 @@ from typing import NamedTuple
 from verification.harness import Binary, generate_cluster
 from verification.harness.system import GIB, run
 
+from .block_files import verify_block_files
 from .client import CREDENTIALS, Client
 from .disk import Disk, FileSystem
 from .drive import VolatileDrive
@@ -36,6 +37,7 @@ class Options(NamedTuple):
     previous: Path | None
     cuts: int
     has_default_settings: bool
+    checks_block_files: bool = True
 
 
 class Bench(contextlib.ExitStack):
@@ -109,7 +111,7 @@ class Bench(contextlib.ExitStack):
             raise Failure(f"the node has found damage: {found[0]}")
 
     def cut(self, machines: Sequence[tuple[Disk, Program]]) -> None:
-        """Cuts the power, stops the clients, and mounts the disks again. The programs are not started."""
+        """Cuts the power, stops the clients, mounts the disks again, and checks their block files. It starts nothing."""
         for disk, _ in machines:
             disk.call(VolatileDrive.pause)
         # Any acknowledgement that arrives now counts, because no drive completes a request any more.
@@ -125,6 +127,10 @@ class Bench(contextlib.ExitStack):
         self.counts["cuts"] += 1
         lost_bytes = sum(disk.power_on() for disk, _ in machines)
         self.counts["cuts that lost cached writes"] += lost_bytes > 0
+        if self.options.checks_block_files:
+            for disk, _ in machines:
+                for path in verify_block_files(disk.path / "data"):
+                    self.counts["compressed block files verified" if path.suffix else "plain block files verified"] += 1
 
 
 def start(nodes: Sequence[Node]) -> None:
