@@ -61,6 +61,7 @@ const RULES: [Rule; 27] = [
     Rule {
         package: "trellis-model",
         internal: &["trellis-spec", "trellis-text"],
+        test_only: &["trellis-testkit"],
         forbidden: &["tokio", "sled", "hyper", "rustls"],
         ..DEFAULT
     },
@@ -126,7 +127,7 @@ const RULES: [Rule; 27] = [
             "trellis-store",
             "trellis-text",
         ],
-        test_only: &["trellis-strategies"],
+        test_only: &["trellis-strategies", "trellis-testkit"],
         ..DEFAULT
     },
     Rule { package: "trellis-identity", internal: &["trellis-s3api", "trellis-env", "trellis-store"], ..DEFAULT },
@@ -143,7 +144,7 @@ const RULES: [Rule; 27] = [
             "trellis-config",
             "trellis-identity",
         ],
-        test_only: &["trellis-strategies"],
+        test_only: &["trellis-strategies", "trellis-testkit"],
         ..DEFAULT
     },
     Rule {
