@@ -14,10 +14,10 @@ use crate::worlds::blocks::{Changes, Drains, Lock, Losses, Moves, Plan, Straggle
 pub(super) fn claim() -> Claim {
     Claim {
         name: "C10",
-        sentence: "The blocks of every current acknowledged version are stored and verified on a majority of the oldest \
-             active set, and on every owner in a newer set that has synced since. The space of unreferenced blocks is \
-             reclaimed even if any one node is down. With an erasure code or a witness, E1 and E2 replace the first \
-             guarantee.",
+        sentence: "The blocks of every current acknowledged version, and its references to them, are stored and \
+                   verified on a majority of the oldest active set, and on every owner in a newer set that has synced \
+                   since. The space of unreferenced blocks is reclaimed even if any one node is down. With an erasure \
+                   code or a witness, E1 and E2 replace the first guarantee.",
         source: "own; the fence is CASPaxos' (Rystsov 2018)",
         sizes: sizes(),
         mutants: mutants(),

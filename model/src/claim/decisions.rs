@@ -402,8 +402,9 @@ pub(super) fn lost_rows() -> Claim {
         name: "lost-rows",
         sentence: "An acknowledged row is never read or listed as absent or older, unless a layout is forced, however \
                    many of its replicas are corrupt. A value is declared lost only if no remaining replica has an \
-                   intact copy. The row can then be settled, unless that would expose or replace \
-                   another replica's value. A removed replica keeps its row behind a placeholder.",
+                   intact copy. The row can then be settled, unless that would expose or replace another replica's \
+                   value. No older write succeeds behind a placeholder, and a removed replica keeps its row behind \
+                   one.",
         source: "own",
         sizes: vec![
             size("2xx:WXLSR", 344),

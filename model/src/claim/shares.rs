@@ -56,8 +56,9 @@ pub(super) fn e1() -> Claim {
     let reclaimable = "2+1:ABC 2+1:DBC 2+1:DAC put put delete late parallel read drain";
     Claim {
         name: "E1",
-        sentence: "Unless a disk has lost data, every quorum of the oldest active layout has a copy or enough fragments of \
-                   the blocks of every live version. A read that reaches such a quorum succeeds, even during a conversion.",
+        sentence: "With an erasure code or a witness, and unless a disk has lost data, every quorum of the oldest \
+                   active layout has a copy or enough fragments of the blocks of every live version. A read that \
+                   reaches such a quorum succeeds, even during a conversion.",
         source: "own",
         sizes: vec![
             exhaustive(READ, 5_656),

@@ -53,7 +53,8 @@ pub(super) fn v1() -> Claim {
     Claim {
         name: "V1",
         sentence: "In a versioned bucket, PUT, conditional PUT, GET, GET by ID, DELETE by ID and changes of locks and \
-                   metadata are linearizable. A PUT with an unknown outcome may add its version at any later time.",
+                   metadata are linearizable. An acknowledged PUT adds a version that is current at its linearization \
+                   point. A PUT with an unknown outcome may add its version at any later time.",
         source: "own; linearizability (Herlihy and Wing 1990)",
         sizes: vec![
             exhaustive("W:D0;R", ORDERED, 6, 36_827),

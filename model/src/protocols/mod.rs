@@ -47,7 +47,7 @@ use crate::workbench::trial::{Reductions, Subject, Trial, Verdict};
 use crate::workbench::world::FaultProfile;
 
 /// The claims of all protocols.
-pub(crate) fn claims() -> Vec<Claim> {
+pub fn claims() -> Vec<Claim> {
     vec![
         quorum::plain(),
         quorum::abd(),

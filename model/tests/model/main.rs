@@ -7,6 +7,7 @@ mod engine;
 mod exceptions;
 mod formatting;
 mod history;
+mod manual;
 mod mermaid;
 mod program;
 mod proof;

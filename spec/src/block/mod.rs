@@ -3,9 +3,7 @@
 //! A block is immutable, addressed by its hash, and shared by all object versions with the same content. Each such
 //! version has a *reference* on the block's replicas ([`BlockReference`](crate::row::BlockReference)), and the data is
 //! deleted after the last reference is dropped. Acknowledged data is destroyed only here and when a node drops a
-//! partition that it has left ([`Droppable`](crate::layout::Droppable)). The safety property is claim C10: *the block
-//! and the reference of every current acknowledged version are stored and verified on a majority of the oldest active
-//! replica set, and on every synced owner of a newer one.*
+//! partition that it has left ([`Droppable`](crate::layout::Droppable)). The safety property is claim C10.
 //!
 //! - *Storing.* Under the block's lock, a replica persists the reference, then the data, and then replies
 //!   ([`Storing`]). A reference without data is valid but does not count as a replica. Data never exists without a

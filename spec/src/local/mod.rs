@@ -3,13 +3,8 @@
 //! A coordinator requests a [`Report`] from the nearest replica, and returns its value if the read's [`Mode`]
 //! [accepts](Mode::accepts) it. Otherwise, it runs an ordinary linearizable read. Writes do not change.
 //!
-//! | Claim | Statement |
-//! |---|---|
-//! | L1 | The value was chosen: a majority has accepted it. |
-//! | L2 | The value is no older than any write that was acknowledged more than the staleness bound before the read. |
-//! | L3 | Offline, L1 is weakened: the value can also be that of an unconditional write with an unknown outcome. |
-//! | L4 | In a session, the value is no older than the [`Token`] of the client's previous read or write of the key. |
-//! | A2 | In a content-addressed bucket without deletion, reads are linearizable as to the existence of an object. |
+//! `docs/design/claims.md` states the claims. A value is *chosen* once a majority has accepted it. A session carries
+//! the [`Token`] of the client's previous read or write of the key.
 //!
 //! A report rests on two facts, which the replica keeps in a [`Ledger`].
 //!

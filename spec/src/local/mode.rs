@@ -1,5 +1,4 @@
-//! The coordinator's decision whether one replica's report can be returned as a [local read](super). The parent module
-//! states the claims L1 to L4 and A2.
+//! The coordinator's decision whether one replica's report can be returned as a [local read](super).
 
 use serde::{Deserialize, Serialize};
 

@@ -22,14 +22,7 @@
 //! # Specification
 //!
 //! The state of a key is a set of versions. The current version is the one with the highest creation stamp.
-//!
-//! | Claim | Statement |
-//! |---|---|
-//! | V1 | PUT, conditional PUT, GET, GET by ID, DELETE by ID and changes of the lock or the payload are linearizable. An acknowledged PUT adds a version that is current at its linearization point. |
-//! | V2 | A version that was acknowledged or returned stays live on every quorum, until it is deleted by ID or, for the null version, replaced. |
-//! | V3 | If one PUT is acknowledged before another starts, the second version is newer, regardless of clocks. |
-//! | V4 | A listing of a [`Window`] of a key's versions is linearizable together with the operations of V1. |
-//! | V5 | A version whose lock was acknowledged is not deleted while the lock applies, even if one replica's clock is ahead. |
+//! `docs/design/claims.md` states the claims.
 //!
 //! An unconditional PUT is a [`Once`](crate::register::Once), so it adds at most one version. **The version of a PUT
 //! that has failed can appear later**, in the position of its stamp. That can be below newer versions, but never below

@@ -24,7 +24,8 @@ pub(crate) const ABC_THEN_ADE: [&[u8]; 2] = [&[0, 1, 2], &[0, 3, 4]];
 pub(crate) fn claim() -> Claim {
     Claim {
         name: "C6",
-        sentence: "C1 to C5 hold across any number of successive, overlapping and recurring layouts.",
+        sentence: "C1 to C5 hold across any number of successive, overlapping and recurring layouts, including those \
+                   in which a node rejoins.",
         source: "own; RAMBO (Lynch, Shvartsman 2002), elastic replication (Abu-Libdeh, van Renesse, Vigfusson 2013)",
         sizes: vec![
             Size::small("W;R", "A, then B", 1_289, a_then_b).took(0),

@@ -26,6 +26,14 @@
 //! | `H` | Node 0 hands over its live references, or records the partition as cleared. |
 //! | `F` | Forces a layout without nodes 1 and 2, scans the rows for lost references, or frees the retained blocks. |
 //! | `P` | Checks that node 0 can free its space while the other nodes only reply. |
+//!
+//! # What is not checked
+//!
+//! - A version that is acknowledged during a query is not protected on the querying node. Its write has stored the block
+//!   on a majority.
+//! - The force is atomic. Clocks, disk space, trims and witnesses are not modelled.
+//! - The mutants `in-sync-trusts-mark` and `live-reference-not-adopted` change the world's collector, so they check only
+//!   the design.
 
 mod collector;
 mod layouts;
