@@ -42,7 +42,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, backups: &[BackupFigures]) {
     gauges.gauge("backups", "Number of recorded backups", backups.len() as u64);
     let help = "Time since the start of the last complete run of a backup, or of its first run if none completed";
     gauges.gauge_family("backup_age_seconds", help, samples(|figures| figures.age_s));
-    let help = "Age at which a backup is reported as old";
+    let help = "Age at which a backup is reported as old: the `--max-age` of its last run, or 60 hours";
     gauges.gauge_family("backup_max_age_seconds", help, samples(|figures| figures.max_age_s));
     let help = "1 if a run of the backup has ever completed";
     gauges.gauge_family("backup_completed", help, samples(|figures| figures.has_completed.into()));

@@ -14,7 +14,11 @@ struct ReasonLabel {
 /// Registers the replication state of the cluster, as reported by all nodes.
 pub(super) fn register(gauges: &mut Gauges<'_>, health: &HealthReport) {
     let redundancy = &health.redundancy;
-    gauges.gauge("serving", "1 while the node serves clients", health.serving.into());
+    gauges.gauge(
+        "serving",
+        "1 while `/health` returns 200. It can be 0 while `/health/serving` still returns 200",
+        health.serving.into(),
+    );
     let is_full = redundancy.state == RedundancyState::Full;
     let help = "1 while all replicas are known to be in sync";
     gauges.gauge("copies_full", help, is_full.into());
@@ -25,7 +29,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, health: &HealthReport) {
     );
     gauges.optional_gauge(
         "copies_left_seconds",
-        "Estimated time until all replicas are in sync; omitted if unknown",
+        "Estimated time until all replicas are in sync, which is the remaining time of a repair or a migration",
         redundancy.seconds_left,
     );
     gauges.optional_gauge(
@@ -46,7 +50,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, health: &HealthReport) {
     );
     gauges.gauge(
         "partitions_outdated",
-        "Row and block partitions that are unverified, but not known to be missing data",
+        "Row and block partitions that count as under-replicated only because they have not been compared recently",
         redundancy.partitions_outdated,
     );
     gauges.gauge(
@@ -68,7 +72,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, health: &HealthReport) {
 pub(super) fn register_repairs(gauges: &mut Gauges<'_>, report: &ReplicaReport) {
     let help = "Corrupt blocks found on the disks of this node";
     gauges.counter("damaged_blocks", help, report.damaged_blocks);
-    let help = "Bytes that this node repaired from other replicas";
+    let help = "Bytes that this node was missing and copied from other replicas";
     gauges.counter("repaired_bytes", help, report.repaired.bytes);
     let help = "Blocks referenced on this node of which no replica remains";
     let lost_blocks = report.lost.values().fold(0, |sum: u64, lost_blocks| sum.saturating_add(*lost_blocks));

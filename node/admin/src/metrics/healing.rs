@@ -27,7 +27,8 @@ pub(super) fn register(gauges: &mut Gauges<'_>, healing: &HealingReport) {
     let unblocked = healing.pending.iter().filter(|pending| pending.blocked.is_none());
     gauges.gauge_family(
         "healing_countdown_seconds",
-        "Time until a node is left out or readmitted automatically; omitted while a guard blocks that",
+        "Time until a node is left out (`leave-out`) or readmitted (`readmit`) automatically; omitted while a \
+            guard blocks that change",
         unblocked.map(|pending| (labels(pending), pending.seconds_left)),
     );
     let blocked = |pending: &PendingHealing| {

@@ -11,7 +11,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, layout: &LayoutReport) {
     gauges.gauge("layout_shares", help, layout.shares as u64);
     let help = "Replicas of row and block partitions that are synced in the current layout";
     gauges.gauge("layout_shares_synced", help, layout.shares_synced as u64);
-    let help = "Layout changes staged on this node";
+    let help = "Layout changes that are staged on this node and not yet applied";
     gauges.gauge("layout_staged_changes", help, count_changes(&layout.staged));
 }
 

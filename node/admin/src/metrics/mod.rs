@@ -2,7 +2,7 @@
 //! and its replicas.
 //!
 //! [`Metrics`] is updated as requests are served. All other values are read at scrape time. `docs/reference/metrics.md`
-//! must describe every metric, which a test checks.
+//! is generated from the help texts.
 
 mod backups;
 mod buckets;
@@ -11,6 +11,8 @@ pub mod copies;
 mod gauges;
 mod healing;
 pub mod layout;
+#[cfg(test)]
+mod manual;
 mod nodes;
 mod process;
 mod serving;
@@ -111,13 +113,14 @@ impl Metrics {
     /// Encodes all metrics in the Prometheus text format.
     fn encode(&self, snapshot: &Snapshot) -> String {
         let mut registry = Registry::with_prefix("trellis");
-        let help = "Completed S3 and K2V requests";
+        let help = "Requests that this node served, by S3, K2V, STS or IAM operation, and HTTP status";
         registry.register("s3_requests", help, self.requests.clone());
-        let help = "Time from the request headers to the response headers";
+        let help = "Time from the request headers to the response headers. For `PollItem` and `PollRange`, this includes \
+            the wait";
         registry.register_with_unit("s3_request_duration", help, Unit::Seconds, self.durations.clone());
-        let help = "Request body bytes received before the response";
+        let help = "Bytes of request bodies that were received before the response";
         registry.register("s3_received_bytes", help, self.received.clone());
-        let help = "Response body bytes sent";
+        let help = "Bytes sent in response bodies, except for streamed K2V ranges";
         registry.register("s3_sent_bytes", help, self.sent.clone());
         let version = vec![("version", env!("CARGO_PKG_VERSION"))];
         registry.register("build", "Version of Trellis", Info::new(version));
@@ -152,7 +155,7 @@ impl Metrics {
         certificates::register(&mut gauges, &snapshot.certificates);
         let help = "Corrupt rows on this node that have not been repaired";
         gauges.gauge("corrupt_rows", help, snapshot.corrupt_rows);
-        let help = "Blocks that this node retains after a forced layout";
+        let help = "Size of the blocks that this node retains after a forced layout";
         gauges.gauge("retained_bytes", help, snapshot.retained_bytes);
         let [expired, runs] = snapshot.lifecycle;
         gauges.counter(
@@ -160,8 +163,8 @@ impl Metrics {
             "Objects expired and multipart uploads aborted by lifecycle rules on this node",
             expired,
         );
-        gauges.counter("lifecycle_rounds", "Completed runs of lifecycle rules", runs);
-        let help = "Lines of the log and the access log that could not be written";
+        gauges.counter("lifecycle_rounds", "Completed hourly lifecycle scans", runs);
+        let help = "Lines of the log and the access log that were dropped because their output was blocked";
         gauges.counter("log_lines_dropped", help, trellis_env::logging::dropped_lines());
         let mut text = String::new();
         for registry in [registry, process::registry()] {

@@ -43,7 +43,12 @@ pub(super) fn register(
     let links =
         || labelled_nodes().filter_map(|(labels, node)| Some((labels, LinkStatus::throughput_to(links, &node.id)?)));
     let sent = links().map(|(labels, link)| (labels, link.sent_bytes));
-    gauges.counter_family("node_sent_bytes", "Bytes sent to a node", sent);
+    gauges.counter_family(
+        "node_sent_bytes",
+        "Bytes sent to a node, for clients and background work, without the overhead of TLS and TCP. Its \
+            `rate()` is the throughput of the link",
+        sent,
+    );
     let received = links().map(|(labels, link)| (labels, link.received_bytes));
     gauges.counter_family("node_received_bytes", "Bytes received from a node", received);
     gauges.gauge_family(

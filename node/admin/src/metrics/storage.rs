@@ -32,7 +32,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data_di
     gauges.gauge("blocks_bytes", "Size of the blocks on all disks of the node", storage.blocks_bytes);
     let reclaimable_bytes = storage.reclaimable.map_or(0, |space| space.bytes);
     gauges.gauge("returning_bytes", "Reclaimable space of deleted data", reclaimable_bytes);
-    let help = "Number of times that the node has started";
+    let help = "Number of times that the node has opened its data directory";
     gauges.counter("starts", help, storage.start_counter);
     let blocks = storage.block_dirs.iter();
     let blocks = blocks.filter_map(|directory| Some((directory_labels(&directory.path), directory.free_bytes?)));
@@ -41,7 +41,8 @@ pub(super) fn register(gauges: &mut Gauges<'_>, storage: &StorageStatus, data_di
     let free = free.into_iter().chain(blocks);
     gauges.gauge_family(
         "disk_free_bytes",
-        "Free space for new data on the file system of a directory, excluding the reserve",
+        "Free space for new data on the file system of the data directory or of a block directory, excluding \
+            `storage.min_free_bytes`",
         free,
     );
 }
@@ -56,15 +57,15 @@ pub(super) fn register_disks(gauges: &mut Gauges<'_>, disks: &[DiskReport]) {
         DiskState::ReadOnly | DiskState::Offline | DiskState::Resting => false,
     };
     let in_use = disks.iter().map(|disk| (directory_labels(&disk.directory), is_in_use(disk).into()));
-    gauges.gauge_family("disk_in_use", "0 while a disk is missing or read-only", in_use);
+    gauges.gauge_family("disk_in_use", "0 while a disk is offline or read-only", in_use);
     let in_state = |states: &'static [DiskState]| {
         let disks = disks.iter();
         disks.map(move |disk| (directory_labels(&disk.directory), states.contains(&disk.state).into()))
     };
     let full = in_state(&[DiskState::NearlyFull, DiskState::Full]);
-    gauges.gauge_family("disk_full", "1 if the disk has no free space for new data", full);
+    gauges.gauge_family("disk_full", "1 while a disk has no free space or inodes for new data", full);
     let stalled = in_state(&[DiskState::Stalled]);
-    gauges.gauge_family("disk_stalled", "1 if writes to the disk neither complete nor fail", stalled);
+    gauges.gauge_family("disk_stalled", "1 while a write to a disk has been pending for 10 seconds or more", stalled);
 }
 
 /// Registers the inodes of the file systems that limit them.
@@ -76,7 +77,8 @@ pub(super) fn register_inodes(gauges: &mut Gauges<'_>, inodes: &[(String, Inodes
         .map(|(directory, inodes)| (directory_labels(directory), inodes.free.saturating_sub(Inodes::RESERVE)));
     gauges.gauge_family(
         "disk_free_inodes",
-        "Free inodes on the file system of a directory, excluding the reserve",
+        "Free inodes on the file system of a directory, excluding the reserve; omitted if the file system has \
+            no limit",
         free,
     );
 }
@@ -85,6 +87,6 @@ pub(super) fn register_inodes(gauges: &mut Gauges<'_>, inodes: &[(String, Inodes
 pub(super) fn register_uploads(gauges: &mut Gauges<'_>, uploads: Option<&UploadsStatus>) {
     let help = "Incomplete multipart uploads whose rows this node stores";
     gauges.optional_gauge("unfinished_uploads", help, uploads.map(|uploads| uploads.unfinished));
-    let help = "Size of the parts of incomplete multipart uploads, before replication";
+    let help = "Size, before replication, of the incomplete multipart uploads whose rows this node stores";
     gauges.optional_gauge("unfinished_uploads_bytes", help, uploads.map(|uploads| uploads.bytes));
 }

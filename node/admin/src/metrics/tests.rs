@@ -1,4 +1,4 @@
-//! Checks that the exported metrics match the manual, the alert rules and the dashboard.
+//! Checks that the exported metrics match the alert rules and the dashboard.
 
 use std::collections::BTreeSet;
 use std::iter::repeat_with;
@@ -9,12 +9,11 @@ use super::*;
 use crate::encodings::status;
 use crate::layout::encodings::layout;
 
-const MANUAL: &str = include_str!("../../../../docs/reference/metrics.md");
 const ALERTS: &str = include_str!("../../../../deploy/monitoring/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../../deploy/monitoring/dashboard.json");
 
-/// The names of all exported metrics. Some are optional, so this collects them from many random node states.
-fn exported_metrics() -> BTreeSet<String> {
+/// The metrics of many random node states. Some metrics are optional, so a single state would not show them all.
+pub(super) fn scrapes() -> Vec<String> {
     let mut random = fastrand::Rng::with_seed(1);
     let mut choices = Choices::from_bytes(repeat_with(|| random.u8(..)).take(1 << 20).collect());
     let metrics = Metrics::new(Arc::default());
@@ -25,7 +24,7 @@ fn exported_metrics() -> BTreeSet<String> {
         received_bytes: 1,
         sent_bytes: 1,
     });
-    let mut names = BTreeSet::new();
+    let mut scrapes = Vec::new();
     for _ in 0..50 {
         let status = status(&mut choices);
         let snapshot = Snapshot {
@@ -55,11 +54,9 @@ fn exported_metrics() -> BTreeSet<String> {
             corrupt_rows: choices.any(),
             retained_bytes: choices.any(),
         };
-        let text = metrics.encode(&snapshot);
-        let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-        names.extend(types.filter_map(|line| Some(line.split(' ').next()?.to_owned())));
+        scrapes.push(metrics.encode(&snapshot));
     }
-    names
+    scrapes
 }
 
 /// The metric names in a text, without the `_bucket` suffix of histograms.
@@ -69,15 +66,18 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
     names.map(|name| name.strip_suffix("_bucket").unwrap_or(name)).collect()
 }
 
+pub(super) fn assert_names_only_exported_metrics(text: &str, file: &str, scrapes: &[String]) {
+    let types = scrapes.iter().flat_map(|scrape| scrape.lines()).filter_map(|line| line.strip_prefix("# TYPE "));
+    let exported: BTreeSet<&str> = types.filter_map(|line| line.split(' ').next()).collect();
+    let unknown: Vec<_> = metrics_in(text).difference(&exported).copied().collect();
+    assert!(unknown.is_empty(), "{file}: {unknown:?}");
+}
+
 #[test]
-fn manual_alerts_and_dashboard_match_the_exported_metrics() {
-    let exported = exported_metrics();
-    let exported: BTreeSet<&str> = exported.iter().map(String::as_str).collect();
-    assert_eq!(metrics_in(MANUAL), exported, "docs/reference/metrics.md");
-    for (text, file) in [(ALERTS, "alerts.yaml"), (DASHBOARD, "dashboard.json")] {
-        let unknown: Vec<_> = metrics_in(text).difference(&exported).copied().collect();
-        assert!(unknown.is_empty(), "{file}: {unknown:?}");
-    }
+fn alerts_and_dashboard_use_only_exported_metrics() {
+    let scrapes = scrapes();
+    assert_names_only_exported_metrics(ALERTS, "alerts.yaml", &scrapes);
+    assert_names_only_exported_metrics(DASHBOARD, "dashboard.json", &scrapes);
 }
 
 #[test]

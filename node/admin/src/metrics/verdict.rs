@@ -26,7 +26,7 @@ struct CodeLabels {
 pub(super) fn register(gauges: &mut Gauges<'_>, assessment: &Assessment) {
     gauges.gauge_family(
         "health_state",
-        "1 for the current verdict of this node: healthy, degraded or unavailable",
+        "1 for the current verdict of this node (`healthy`, `degraded` or `unavailable`), and 0 for the other two",
         Verdict::ALL.map(|verdict| (StateLabels { state: verdict.name() }, (verdict == assessment.state).into())),
     );
     let mut counts = BTreeMap::<String, u64>::new();
@@ -39,10 +39,14 @@ pub(super) fn register(gauges: &mut Gauges<'_>, assessment: &Assessment) {
             *counts.entry(kind).or_default() += 1;
         }
     }
-    gauges.gauge_family("problems", "Number of problems behind the verdict, by code", by_code);
+    gauges.gauge_family(
+        "problems",
+        "Number of problems behind the verdict, by code; codes without a problem are omitted",
+        by_code,
+    );
     gauges.gauge_family(
         "health_problems",
-        "Number of problems behind the verdict, by kind",
+        "Number of problems behind the verdict, by kind; kinds without a problem are omitted",
         counts.into_iter().map(|(kind, count)| (KindLabels { kind }, count)),
     );
 }

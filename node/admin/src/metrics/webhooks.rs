@@ -17,12 +17,13 @@ pub(super) fn register(gauges: &mut Gauges<'_>, webhooks: &[WebhookStatus]) {
             (WebhookLabels { webhook }, count(status))
         })
     };
-    let help = "Events that are queued for delivery to a webhook";
+    let help = "Events that are queued on this node for delivery to a webhook";
     gauges.gauge_family("webhook_events_waiting", help, samples(|status| status.waiting));
-    let help = "Events that were discarded because the queue of a webhook was full";
+    let help = "Events that were discarded since the node started because the queue of a webhook was full";
     gauges.counter_family("webhook_events_lost", help, samples(|status| status.lost));
-    let help = "Events that were dropped from the queue of a webhook, by an operator or as corrupt";
+    let help =
+        "Events that were removed since the node started, with `trellis webhook drop` or because they were corrupt";
     gauges.counter_family("webhook_events_dropped", help, samples(|status| status.dropped));
-    let help = "Buckets whose events currently cannot be delivered to a webhook";
+    let help = "Buckets whose events this node currently cannot deliver to a webhook";
     gauges.gauge_family("webhook_failing_buckets", help, samples(|status| status.failing_buckets));
 }

@@ -25,7 +25,7 @@ pub(super) fn register(gauges: &mut Gauges<'_>, workers: &[WorkerReport]) {
     );
     gauges.gauge_family(
         "worker_paused",
-        "1 while a background worker is blocked",
+        "1 while a background worker has work to do but is blocked",
         labelled_reports().map(in_state(WorkerState::Paused)),
     );
     let help = "Total steps (partitions, blocks or rows) of the current or last run; omitted if unknown";
@@ -34,9 +34,9 @@ pub(super) fn register(gauges: &mut Gauges<'_>, workers: &[WorkerReport]) {
     let done = labelled_reports().map(|(labels, report)| (labels, report.steps_done));
     gauges.gauge_family("worker_steps_done", "Completed steps of the current or last run", done);
     let seconds_left = labelled_reports().filter_map(|(labels, report)| Some((labels, report.seconds_left?)));
-    gauges.gauge_family("worker_left_seconds", "Estimated time until the run finishes", seconds_left);
+    gauges.gauge_family("worker_left_seconds", "Estimated time until the current run finishes", seconds_left);
     let runs = labelled_reports().map(|(labels, report)| (labels, report.runs));
-    gauges.counter_family("worker_runs", "Completed runs", runs);
+    gauges.counter_family("worker_runs", "Completed runs of a background worker", runs);
     let end_times = labelled_reports().filter_map(|(labels, report)| Some((labels, report.ended_ms? / 1000)));
     gauges.gauge_family("worker_ended_timestamp_seconds", "Time at which the last run finished", end_times);
     let error_times =

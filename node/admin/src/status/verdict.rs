@@ -175,4 +175,6 @@ fn labels(status: &Status, ids: &[String]) -> String {
 }
 
 #[cfg(test)]
+mod manual;
+#[cfg(test)]
 mod tests;

@@ -61,7 +61,8 @@ pub enum ProblemKind {
     Warning,
 }
 
-/// Defines each code with its name, severity, kind and scope.
+/// Defines each code with its name, severity, kind and scope. Its doc comment appears in the manual and in the OpenAPI
+/// document.
 macro_rules! codes {
     ($($(#[$attribute:meta])* $code:ident = $name:literal, $severity:ident, $kind:ident, $scope:ident;)*) => {
         /// The stable code of a problem.
@@ -98,7 +99,7 @@ enum Scope {
 codes! {
     /// This node is starting or stopping, or has a fault that keeps it from serving.
     NotServing = "not-serving", Critical, NotServing, Local;
-    /// Too few replicas of some partitions can vote.
+    /// Too few replicas of some partitions can vote. If a lost relay is the cause, this is the only problem.
     NoQuorum = "no-quorum", Critical, NotServing, Local;
     /// Too few replicas of some partitions can store new data.
     NoWriteQuorum = "no-write-quorum", Critical, NotServing, Cluster;
@@ -106,7 +107,7 @@ codes! {
     AdoptionNeeded = "adoption-needed", Critical, NotServing, Local;
     /// No node has a replica of some blocks.
     DataLost = "data-lost", Critical, DataLost, Cluster;
-    /// A node of the layout is offline or revoked.
+    /// A node of the layout is offline or revoked. The nodes behind a lost relay are not listed separately.
     NodeUnreachable = "node-unreachable", Error, NodeUnreachable, Cluster;
     /// A disk does not complete writes.
     DiskStalled = "disk-stalled", Error, DiskStalled, Cluster;
@@ -116,9 +117,11 @@ codes! {
     DiskFull = "disk-full", Error, DiskFull, Cluster;
     /// A storage node is connected, but does not count towards quorums.
     CannotVote = "cannot-vote", Error, UnderReplicated, Cluster;
-    /// A node's replicas are incomplete.
+    /// A node's replicas are incomplete. With the subject `unreadable-objects`, and the severity `critical`, some
+    /// objects need an unreachable node or a missing disk.
     UnderReplicated = "under-replicated", Error, UnderReplicated, Cluster;
-    /// A node does not yet have the data that the latest layout assigns to it.
+    /// A node does not yet have the data that the latest layout assigns to it. With the subject `layout`, the node
+    /// stalls the migration to a layout with an erasure code or a witness.
     Migrating = "migrating", Error, UnderReplicated, Cluster;
     /// The other nodes reject this node's data directory.
     DirectoryRejected = "directory-rejected", Error, Warning, Local;
@@ -138,19 +141,21 @@ codes! {
     TooFewReplicas = "too-few-replicas", Warning, Warning, Cluster;
     /// A zone holds a majority of some partitions, which a new layout would avoid.
     ZoneRisk = "zone-risk", Warning, Warning, Cluster;
-    /// A disk will soon reject new data.
+    /// Less than 10% of a disk is free for new data, and that is less than 1 GiB or than the node's data.
     DiskFilling = "disk-filling", Warning, Warning, Cluster;
-    /// A node stores more than the capacity that it offers.
+    /// A node stores more than the capacity that it offers, as of its last anti-entropy repair. Writes continue.
     CapacityExceeded = "capacity-exceeded", Warning, Warning, Cluster;
-    /// A node deletes no block in some partitions, because a forced layout may have lost objects there.
+    /// A node retains blocks after a forced layout, or will once objects are deleted. It deletes no block in the
+    /// partitions that may have lost objects.
     BlocksRetained = "blocks-retained", Warning, Warning, Cluster;
-    /// A command of a recorded backup has failed, its node has left, or no run has completed within 24 hours of the first one.
+    /// No run of a recorded backup has completed within 24 hours of the first one, its node has left the cluster, or
+    /// its last `trellis backup create`, `prune` or `check` has failed.
     BackupFailing = "backup-failing", Warning, Warning, Cluster;
-    /// The last complete run of a recorded backup is older than its maximum age, by default 60 hours.
+    /// The last complete run of a recorded backup is older than its `--max-age`, by default 60 hours.
     BackupOld = "backup-old", Warning, Warning, Cluster;
-    /// The full queue of a webhook has discarded events in the last 24 hours.
+    /// The full queue of a webhook has discarded events in the last 24 hours. A restart does not end this problem.
     EventsLost = "events-lost", Warning, Warning, Cluster;
-    /// Deliveries of events to a webhook keep failing.
+    /// A node's deliveries of some bucket's events to a webhook have failed for at least a minute.
     WebhookFailing = "webhook-failing", Warning, Warning, Cluster;
     /// Deliveries to a destination of notifications keep failing.
     NotificationFailing = "notification-failing", Warning, Warning, Cluster;
@@ -170,7 +175,7 @@ codes! {
     SettingDiffers = "setting-differs", Warning, Warning, Cluster;
     /// The zone or address in a variable of this container is not that of its node.
     VariableIgnored = "variable-ignored", Warning, Warning, Local;
-    /// A node's version is too old to connect to this one.
+    /// A node runs a release that is too old to connect to this one.
     NodeTooOld = "node-too-old", Warning, Warning, Local;
     /// A node that was removed from the layout has connected again.
     RemovedNodeConnected = "removed-node-connected", Warning, Warning, Local;

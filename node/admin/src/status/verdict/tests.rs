@@ -315,8 +315,7 @@ fn problem_of_a_later_version_keeps_its_severity() {
 }
 
 #[test]
-fn every_code_is_documented_and_no_warning_delays_a_wait() {
-    let manual = include_str!("../../../../../docs/reference/status-and-health.md");
+fn no_warning_delays_a_wait() {
     let is_settled_with = |code| {
         let mut status = healthy();
         status.overall.problems.push(Problem::new(code, "", ""));
@@ -324,9 +323,7 @@ fn every_code_is_documented_and_no_warning_delays_a_wait() {
     };
     for code in ProblemCode::ALL {
         let severity = Problem::new(*code, "", "").severity;
-        let row = format!("| `{}` | {} |", code.name(), severity.name());
-        assert!(manual.contains(&row), "{row}");
-        assert!(severity > Severity::Warning || is_settled_with(*code), "{row}");
+        assert!(severity > Severity::Warning || is_settled_with(*code), "{code:?}");
     }
     assert!(!is_settled_with(ProblemCode::CannotVote));
 }
