@@ -22,6 +22,8 @@ use crate::rows::{Batch, Change, Position, Versioned};
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     visible: Position,
+    /// The position up to which batches are to be written. Later ones are deferred.
+    due: Position,
     durable: Position,
     indexed: Position,
     rows: BTreeMap<Bytes, DirtyRow>,
@@ -49,7 +51,7 @@ pub(crate) type DirtyRange = Vec<(Bytes, Versioned<Change>)>;
 impl Dirty {
     /// An empty table for a log that is durable up to `last`.
     pub(crate) fn new(last: Position) -> Self {
-        Self { visible: last, durable: last, indexed: last, ..Self::default() }
+        Self { visible: last, due: last, durable: last, indexed: last, ..Self::default() }
     }
 
     /// The newest assigned position.
@@ -72,6 +74,21 @@ impl Dirty {
         self.queue.is_empty()
     }
 
+    /// The position up to which batches are to be written.
+    pub(crate) fn due(&self) -> Position {
+        self.due
+    }
+
+    /// Whether the write queue has a batch that is not deferred.
+    pub(crate) fn is_due(&self) -> bool {
+        self.queue.front().is_some_and(|(position, _)| *position <= self.due)
+    }
+
+    /// Ends the deferral of all batches up to `position`.
+    pub(crate) fn make_due(&mut self, position: Position) {
+        self.due = self.due.max(position.min(self.visible));
+    }
+
     /// The batches in the write queue.
     pub(crate) fn queued(&self) -> impl ExactSizeIterator<Item = &Batch> {
         self.queue.iter().map(|(_, batch)| batch.as_ref())
@@ -79,12 +96,19 @@ impl Dirty {
 
     /// Makes the batch visible and puts it in the queue.
     pub(crate) fn apply(&mut self, batch: Batch) -> Position {
+        self.due = self.defer(batch);
+        self.due
+    }
+
+    /// Like [`Self::apply`], but the batch need not be written before it, or a later one, is [due](Self::make_due).
+    pub(crate) fn defer(&mut self, batch: Batch) -> Position {
         self.enqueue(batch, Position(self.visible.0 + 1))
     }
 
     /// Queues a copy of rows that are already durable elsewhere in the log. Readers need not wait for it.
     pub(crate) fn copy(&mut self, batch: Batch) -> Position {
-        self.enqueue(batch, Position::default())
+        self.due = self.enqueue(batch, Position::default());
+        self.due
     }
 
     fn enqueue(&mut self, batch: Batch, waits_for: Position) -> Position {

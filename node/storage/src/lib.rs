@@ -61,6 +61,6 @@ pub use memory::blocks::{MemoryBlockDisk, MemoryBlocks};
 pub use memory::{ColdCache, FileDamage, Flush, MemoryDisk, MemoryRows, StoreFile};
 pub use peek::has_other_rows;
 pub use reverse::start_of_last;
-pub use rows::{Batch, Change, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
+pub use rows::{Batch, Change, Commit, Position, Rows, RowsError, SpaceClass, Verification, Versioned, WriteAdmission};
 pub use rows::{CORRUPT_VALUE, corrupt_key};
 pub use write_progress::WriteProgress;

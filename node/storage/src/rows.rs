@@ -1,6 +1,7 @@
 //! The row store of one node: an ordered map from keys to values with group commit.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -143,6 +144,22 @@ impl RowsError {
     }
 }
 
+/// A batch that has been applied, and may not be durable yet.
+#[derive(Clone)]
+pub struct Commit {
+    /// The store that has the batch.
+    pub rows: Arc<dyn Rows>,
+    /// The position of the batch.
+    pub position: Position,
+}
+
+impl Commit {
+    /// Returns when the batch is on disk.
+    pub async fn durable(&self) -> Result<(), RowsError> {
+        self.rows.durable(self.position).await
+    }
+}
+
 /// An ordered map of rows with group commit.
 ///
 /// [`apply`](Self::apply) makes a batch visible immediately, and [`durable`](Self::durable) waits until it is on disk.
@@ -166,6 +183,11 @@ pub trait Rows: Send + Sync {
     }
     /// Makes a batch visible, and queues it for the log. `class` decides which space it may use.
     fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError>;
+    /// Like [`apply_within`](Self::apply_within), but the store may postpone the write until the next commit, or until
+    /// a task waits for the batch to be [`durable`](Self::durable). It can then share a flush with other data.
+    fn apply_deferred(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
+        self.apply_within(batch, class)
+    }
     /// [Applies](Self::apply_within) a batch of new data.
     fn apply(&self, batch: Batch) -> Result<Position, RowsError> {
         self.apply_within(batch, SpaceClass::New)

@@ -221,6 +221,10 @@ impl Rows for DiskRows {
         self.engine.apply_within(batch, class)
     }
 
+    fn apply_deferred(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
+        self.engine.apply_deferred(batch, class)
+    }
+
     fn starts(&self) -> u64 {
         self.engine.starts
     }

@@ -113,7 +113,7 @@ impl Engine {
     fn seal_when_idle(&self) {
         let is_idle = {
             let table = self.table.lock();
-            table.dirty.is_idle() && !matches!(table.state, State::Closed(_))
+            !table.dirty.is_due() && !matches!(table.state, State::Closed(_))
         };
         if is_idle && let Err(error) = self.tail.lock().seal(&self.log) {
             self.fail(error);
@@ -201,7 +201,7 @@ impl Engine {
     /// Waits for batches to write. Returns `false` if there will be no more.
     fn await_batches(&self) -> bool {
         let mut table = self.table.lock();
-        while table.state == State::Open && table.dirty.is_idle() {
+        while table.state == State::Open && !table.dirty.is_due() {
             table = self.to_write.wait(table);
         }
         let needs_more_batches =

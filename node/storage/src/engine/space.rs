@@ -35,7 +35,7 @@ impl Engine {
     /// Whether a batch is waiting for the disk, other than for free space or for the end of a fault.
     pub(crate) fn is_commit_pending(&self) -> bool {
         let table = self.table.lock();
-        table.state == State::Open && !table.is_stalled && table.dirty.visible() > self.durable_so_far()
+        table.state == State::Open && !table.is_stalled && table.dirty.due() > self.durable_so_far()
     }
 
     /// Why commits are stalled, unless the disk is full.

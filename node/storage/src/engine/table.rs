@@ -72,6 +72,19 @@ impl Engine {
     }
 
     pub(crate) fn apply_within(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
+        self.enqueue(batch, class, Dirty::apply)
+    }
+
+    pub(crate) fn apply_deferred(&self, batch: Batch, class: SpaceClass) -> Result<Position, RowsError> {
+        self.enqueue(batch, class, Dirty::defer)
+    }
+
+    fn enqueue(
+        &self,
+        batch: Batch,
+        class: SpaceClass,
+        add: fn(&mut Dirty, Batch) -> Position,
+    ) -> Result<Position, RowsError> {
         cold::check()?;
         let bytes = checked_size(&batch)?;
         let is_removal = removes_client_data(&batch);
@@ -81,17 +94,29 @@ impl Engine {
             table = blocking::run(|| self.capacity_changed.wait(table));
             table.check()?;
         }
-        let is_first = table.dirty.is_idle();
-        let position = table.dirty.apply(batch);
+        let was_due = table.dirty.is_due();
+        let position = add(&mut table.dirty, batch);
         if is_removal {
             table.last_removal = position;
         }
-        let should_wake_writer = is_first || table.gather.is_enough(&table.dirty);
+        let should_wake_writer = table.dirty.is_due() && (!was_due || table.gather.is_enough(&table.dirty));
         drop(table);
         if should_wake_writer {
             self.to_write.notify_one();
         }
         Ok(position)
+    }
+
+    /// Ends the deferral of all batches up to `position`.
+    fn make_due(&self, position: Position) {
+        let mut table = self.table.lock();
+        let was_due = table.dirty.is_due();
+        table.dirty.make_due(position);
+        let should_wake_writer = !was_due && table.dirty.is_due();
+        drop(table);
+        if should_wake_writer {
+            self.to_write.notify_one();
+        }
     }
 
     /// Waits asynchronously until there is memory for more batches.
@@ -112,6 +137,10 @@ impl Engine {
 
     /// Waits until everything up to `position` is on disk.
     pub(crate) async fn durable(&self, position: Position) -> Result<(), RowsError> {
+        // Most reads return the default position, and need not take the lock.
+        if position != Position::default() {
+            self.make_due(position);
+        }
         self.progress.wait(position).await
     }
 

@@ -6,7 +6,7 @@ use loom::future::block_on;
 
 use super::disk::Disk;
 use super::engine::{BATCH_MAX_BYTES, Engine, Step};
-use super::rows::RowsError;
+use super::rows::{RowsError, SpaceClass};
 use super::store::{open, put, run, single};
 use crate::{explore, spawn};
 
@@ -36,6 +36,30 @@ fn caller_is_notified_once_its_batch_is_durable() {
         engine.abandon();
         writer.join().unwrap();
     });
+}
+
+/// This test detects the following bugs: a wait for a deferred batch that does not wake the writer; a batch that does
+/// not wake it because a deferred one is queued.
+#[test]
+fn deferred_batch_is_written_on_demand_or_with_the_next_one() {
+    for is_followed in [false, true] {
+        explore(2, move || {
+            let disk = Disk::default();
+            let engine = open(&disk);
+            let writer = run(&engine, Engine::run_writer);
+            let deferred = engine.apply_deferred(single(put("row a", b"")), SpaceClass::New).unwrap();
+            assert!(!engine.is_commit_pending(), "a deferred batch does not look like a hung disk");
+            if is_followed {
+                write_durably(&engine, &disk, "row b").unwrap();
+            } else {
+                assert!(!disk.has_durable(b"row a"));
+                block_on(engine.durable(deferred)).unwrap();
+            }
+            assert!(disk.has_durable(b"row a"));
+            engine.abandon();
+            writer.join().unwrap();
+        });
+    }
 }
 
 /// This test detects the following bugs: a failure that does not wake the callers that wait for durability.
