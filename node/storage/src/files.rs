@@ -6,6 +6,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -85,6 +86,11 @@ pub(crate) trait Files: Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Makes the directory's created, renamed and removed entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
+    /// Whether data that has been [written back](FileHandle::write_back) becomes durable no later than a rename that
+    /// follows.
+    fn flushes_before_renames(&self) -> bool {
+        false
+    }
     /// Bytes that may still be written to the disk of this path.
     fn free_bytes(&self, path: &Path) -> io::Result<u64>;
     /// The inodes of the file system, if it limits and reports them.
@@ -153,6 +159,14 @@ pub(crate) trait FileHandle: Send + Sync {
     fn size(&self) -> io::Result<u64>;
     /// Makes the content and the length durable.
     fn sync_data(&self) -> io::Result<()>;
+    /// Starts to send the content to the drive, without waiting.
+    fn start_write_back(&self) -> io::Result<()> {
+        Ok(())
+    }
+    /// Waits until the drive has the content, possibly only in its cache. The file must still be synced.
+    fn write_back(&self) -> io::Result<()> {
+        self.sync_data()
+    }
     /// The checksums in the file's extended attribute, or `None` if there are none or attributes are unsupported.
     fn checksums(&self) -> io::Result<Option<Vec<u8>>> {
         Ok(None)
@@ -410,6 +424,14 @@ impl FileHandle for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data().map_err(sync_failed)
+    }
+
+    fn start_write_back(&self) -> io::Result<()> {
+        trellis_mincore::start_write_back(self.file.as_fd()).map_err(sync_failed)
+    }
+
+    fn write_back(&self) -> io::Result<()> {
+        trellis_mincore::write_back(self.file.as_fd()).map_err(sync_failed)
     }
 
     fn checksums(&self) -> io::Result<Option<Vec<u8>>> {

@@ -11,10 +11,10 @@ pub struct WriteProgress {
     pub is_pending: bool,
 }
 
-/// Counts the writes that have started and finished.
+/// Counts the writes that are pending, and those that have finished.
 #[derive(Default)]
 pub(crate) struct WriteCounter {
-    started: AtomicU64,
+    pending: AtomicU64,
     finished: AtomicU64,
 }
 
@@ -23,20 +23,29 @@ pub(crate) struct PendingWrite<'a>(&'a WriteCounter);
 
 impl WriteCounter {
     pub(crate) fn begin(&self) -> PendingWrite<'_> {
-        self.started.fetch_add(1, Ordering::SeqCst);
+        self.pending.fetch_add(1, Ordering::SeqCst);
         PendingWrite(self)
     }
 
     pub(crate) fn progress(&self) -> WriteProgress {
         let finished = self.finished.load(Ordering::SeqCst);
-        let is_pending = self.started.load(Ordering::SeqCst) > finished;
+        let is_pending = self.pending.load(Ordering::SeqCst) > 0;
         WriteProgress { finished, is_pending }
+    }
+}
+
+impl PendingWrite<'_> {
+    /// Ends the write without counting it as finished.
+    pub(crate) fn withdraw(self) {
+        self.0.pending.fetch_sub(1, Ordering::SeqCst);
+        std::mem::forget(self);
     }
 }
 
 impl Drop for PendingWrite<'_> {
     fn drop(&mut self) {
         self.0.finished.fetch_add(1, Ordering::SeqCst);
+        self.0.pending.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -54,6 +63,7 @@ mod tests {
         drop(second);
         assert_eq!(state(), (1, true));
         drop(first);
+        counter.begin().withdraw();
         assert_eq!(state(), (2, false));
     }
 }

@@ -27,7 +27,7 @@ use trellis_spec::layout::Partition;
 use trellis_spec::peer::CallReply;
 use trellis_spec::row::{BlockName, BlockReference, VersionId};
 use trellis_spec::trace::{Record, Release, ReleaseStep};
-use trellis_storage::{Block, Blocks, BlocksError, Rows, SpaceClass, fragment};
+use trellis_storage::{Block, Blocks, BlocksError, Commit, Position, Rows, SpaceClass, fragment};
 
 use super::cleared::ClearedVersions;
 use super::conversions::ConversionQueue;
@@ -298,19 +298,27 @@ impl Inner {
         let recorder = self.recorder.get().map(Arc::as_ref);
         let mut storing = traced::storing(recorder, partition, reference, payload);
         let mut step = storing.step();
+        let mut referred_at = Position::default();
         let result = loop {
             let event = match step {
                 StoreStep::Refer => {
                     self.rows.ready().await.map_err(CellsError::from)?;
                     self.queue_change(reference.block, block.is_some(), class).await?;
                     let refer = || self.references.refer(partition, reference, class);
-                    let position = read(&*self.rows, refer).await?;
-                    self.durable(position).await?;
+                    referred_at = read(&*self.rows, refer).await?;
+                    // Data that follows waits for the reference itself, so that one flush of the disk covers both.
+                    if block.is_none() {
+                        self.durable(referred_at).await?;
+                    }
                     StoreEvent::Done(step)
                 }
                 StoreStep::Fill => {
                     if let Some(block) = block.take() {
-                        match self.blocks.put(block).await {
+                        let commit = Commit { rows: self.rows.clone(), position: referred_at };
+                        let put = self.blocks.put_after(block, commit).await;
+                        // A put that fails may not have waited for the reference.
+                        self.durable(referred_at).await?;
+                        match put {
                             Err(BlocksError::Full { .. }) => return Ok(CallReply::Full),
                             put => put?,
                         }
@@ -397,7 +405,7 @@ impl Inner {
         }
     }
 
-    async fn durable(&self, position: trellis_storage::Position) -> Result<(), CellsError> {
+    async fn durable(&self, position: Position) -> Result<(), CellsError> {
         Ok(self.rows.durable(position).await?)
     }
 }

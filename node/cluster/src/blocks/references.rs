@@ -88,7 +88,8 @@ impl References {
         }
     }
 
-    /// Stores a reference, and removes the block's deletion mark or its record of retention.
+    /// Stores a reference, and removes the block's deletion mark or its record of retention. The batch is
+    /// [deferred](Rows::apply_deferred), so the caller must wait for its position.
     pub fn refer(
         &self,
         partition: Partition,
@@ -108,7 +109,7 @@ impl References {
         }
         let mut trees = self.trees.lock(partition);
         let is_new = !self.exists(&key)?;
-        let position = self.rows.apply_within(batch, class)?;
+        let position = self.rows.apply_deferred(batch, class)?;
         if was_retained {
             self.retention_changes.lock().insert(partition);
         }

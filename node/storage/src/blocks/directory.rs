@@ -5,9 +5,9 @@
 //! with the suffix `.zst`. Data is verified after decompression, so callers see no difference. Per-chunk checksums are
 //! stored in an extended attribute ([`chunks`]). A [fragment](super::fragment) is verified by its trailer instead.
 //!
-//! A new block is written to `incoming/`, synced and renamed, and then its directory is synced. A block file is
-//! therefore always complete, and a crash leaves partial files only in `incoming/`, which the next start empties. A
-//! block is reported as present only once its directory entry is durable too, because readers rely on it.
+//! A new block is [written](writes) to `incoming/`, and then renamed. A crash therefore leaves partial files only in
+//! `incoming/`, which the next start empties. A block is reported as present only once its file and its directory entry
+//! are durable, because readers rely on it.
 //!
 //! All methods block. [`crate::BlockFiles`] calls them from a thread pool.
 
@@ -21,6 +21,7 @@ mod quarantine;
 mod recent;
 mod subdirectories;
 mod usage;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -38,7 +39,7 @@ use super::{BLOCK_MAX_BYTES, Block, BlockName, BlockNames, BlocksError};
 use crate::data_dir::OpenError;
 use crate::direct::DirectWriter;
 use crate::fault::StorageFault;
-use crate::files::{Files, OpenFor, force_dir_sync, is_temporary, remove_leftover};
+use crate::files::{Files, OpenFor, force_dir_sync, remove_leftover};
 use crate::write_progress::{WriteCounter, WriteProgress};
 use cached::Buffers;
 use checksum_cache::ChecksumCache;
@@ -46,6 +47,7 @@ pub(crate) use chunks::CHUNK_BYTES;
 use faults::read_error;
 use recent::RecentBlocks;
 use usage::Usage;
+pub(crate) use writes::NewBlock;
 
 const INCOMING_DIR: &str = "incoming";
 /// The subdirectory to which corrupt and misplaced files are moved.
@@ -76,6 +78,8 @@ pub(crate) struct BlockDir {
     dir: PathBuf,
     min_free_bytes: u64,
     packing: Packing,
+    /// See [`Files::flushes_before_renames`].
+    flushes_before_renames: bool,
     /// Held while subdirectories are created.
     creating_dirs: Mutex<()>,
     /// Held while a corrupt file is checked again and moved.
@@ -119,6 +123,7 @@ impl BlockDir {
     ) -> Result<Self, OpenError> {
         let block_dir = Self {
             usage: Mutex::new(Usage::load(files.as_ref(), dir)),
+            flushes_before_renames: files.flushes_before_renames(),
             files,
             dir: dir.to_owned(),
             min_free_bytes,
@@ -156,7 +161,8 @@ impl BlockDir {
             remove_leftover(self.files.as_ref(), &incoming.join(name))?;
         }
         // An earlier process may have been killed before it synced the directory to which it moved a block. A rename
-        // changes both directories atomically, so this sync makes it durable.
+        // changes both directories atomically, so this sync makes it durable, and with it any data that was only written
+        // back.
         self.files.sync_dir(&incoming)
     }
 
@@ -179,64 +185,10 @@ impl BlockDir {
         self.failed_reads.lock().len()
     }
 
-    /// The blocks whose files may be visible although their directory entries are not durable. They are reported as
-    /// absent until a sync succeeds.
+    /// The blocks whose files may be visible although they are not durable. They are reported as absent until a sync
+    /// succeeds.
     fn unsynced(&self) -> MutexGuard<'_, BTreeSet<BlockName>> {
         self.unsynced.lock()
-    }
-
-    /// Stores a block that has already been verified.
-    pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
-        self.check_open()?;
-        let _write = self.writes.begin();
-        self.ensure_dirs(block.name())?;
-        for form in Form::ALL {
-            if self.has_intact_copy(block, form)? {
-                // A concurrent put may have renamed the file and not yet synced the directory.
-                self.sync_block(block.name())?;
-                self.unsynced().remove(&block.name());
-                return Ok(());
-            }
-        }
-        let min_free_bytes = self.min_free_bytes / if block.uses_reserve { 2 } else { 1 };
-        if self.files.free_bytes(&self.dir).map_err(read_error)? < min_free_bytes || self.is_out_of_inodes() {
-            return Err(self.full_error());
-        }
-        self.write(block)?;
-        self.sync_new(block.name())?;
-        self.is_unexpectedly_full.store(false, Ordering::Relaxed);
-        self.unsynced().remove(&block.name());
-        self.pending_repair.lock().remove(&block.name());
-        Ok(())
-    }
-
-    /// Whether the file holds exactly the block's data. A corrupt file is quarantined and an unreadable one is
-    /// rewritten, so storing a block again repairs it.
-    fn has_intact_copy(&self, block: &Block, form: Form) -> Result<bool, BlocksError> {
-        let path = self.path(block.name(), form);
-        if self.files.size(&path).map_err(read_error)?.is_none() {
-            return Ok(false);
-        }
-        let content = match self.read(block.name(), form) {
-            Ok(content) => content,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
-            // After a temporary error the file may well be intact. It is not rewritten, because a failed rewrite would
-            // remove it.
-            Err(error) if StorageFault::temporary(&error).is_some() => return Err(self.handle_write_error(error)),
-            Err(error) => {
-                tracing::error!(name = %block.name(), %error, "cannot read an existing block; rewriting it");
-                return Ok(false);
-            }
-        };
-        let is_valid = |data: &[u8]| data == block.data();
-        if content.as_deref().is_some_and(is_valid) {
-            return Ok(true);
-        }
-        match self.quarantine(block.name(), form, is_valid) {
-            Ok(intact) => Ok(intact.is_some()),
-            Err(BlocksError::Damaged { .. }) => Ok(false),
-            Err(error) => Err(error),
-        }
     }
 
     /// Reads and decodes a file. Returns `None` if it is not valid in this form, or exceeds the maximum block size.
@@ -247,35 +199,6 @@ impl BlockDir {
             return Ok(None);
         }
         Ok(form.unpack(file.read_at(0, bytes)?))
-    }
-
-    fn write(&self, block: &Block) -> Result<(), BlocksError> {
-        let (form, data) = self.packing.pack(block.data());
-        let incoming = self.unique_path(INCOMING_DIR, block.name(), form);
-        let written = self.files.open(&incoming, OpenFor::Create).and_then(|file| {
-            if self.recent.record_write(block.name(), data.len()) {
-                file.write_uncached(&data, &self.direct)?
-            } else {
-                file.write_at(0, &data)?
-            }
-            // The checksums only speed up reads, so a failure is harmless.
-            let _ = file.set_checksums(&self.cache_checksums(block.name(), block.data()));
-            // A put gets here only if any existing file is unreadable. Even so, that file is replaced only by one that
-            // is complete and durable, and a file in the other form is removed after that.
-            file.sync_data()?;
-            self.unsynced().insert(block.name());
-            self.files.rename(&incoming, &self.path(block.name(), form))?;
-            self.usage.lock().add(block.name(), data.len() as u64);
-            self.remove_if_exists(&self.path(block.name(), form.other()))
-        });
-        match written {
-            Ok(()) => Ok(()),
-            // The next attempt writes a new file, so it does not depend on the state of this one.
-            Err(error) if is_temporary(&error) => {
-                Err(self.handle_write_error(self.remove_if_exists(&incoming).err().unwrap_or(error)))
-            }
-            Err(error) => Err(self.handle_write_error(error)),
-        }
     }
 
     /// Removes a block's file if it exists, and subtracts it from the usage.
@@ -438,30 +361,6 @@ impl BlockDir {
                 return path;
             }
         }
-    }
-
-    /// Makes the directory entry of a written block durable, and checks that the file was not removed externally.
-    fn sync_block(&self, name: BlockName) -> Result<(), BlocksError> {
-        self.sync(&self.leaf(name))?;
-        for form in Form::ALL {
-            if self.files.size(&self.path(name, form)).map_err(read_error)?.is_some() {
-                return Ok(());
-            }
-        }
-        Err(self.handle_write_error(io::ErrorKind::NotFound.into()))
-    }
-
-    /// Like [`Self::sync_block`], for a new block. On failure the file is removed, because the next process could not
-    /// detect that its directory entry exists only in the page cache.
-    fn sync_new(&self, name: BlockName) -> Result<(), BlocksError> {
-        self.sync_block(name).inspect_err(|_| {
-            // Nothing relies on this file, because an unsynced block is reported as absent.
-            for form in Form::ALL {
-                if let Err(error) = self.remove_counted(name, form) {
-                    tracing::warn!(%name, %error, "cannot remove a block that failed to sync");
-                }
-            }
-        })
     }
 
     fn sync(&self, dir: &Path) -> Result<(), BlocksError> {

@@ -19,6 +19,7 @@ pub use trellis_spec::row::BlockName;
 
 use crate::disks::walk::BlockWalk;
 use crate::fault::StorageFault;
+use crate::rows::{Commit, RowsError};
 pub use directory::QUARANTINE_DIR;
 pub use directory::cached::CachedBlock;
 use hashing::hash_block;
@@ -182,6 +183,12 @@ impl BlocksError {
     }
 }
 
+impl From<RowsError> for BlocksError {
+    fn from(error: RowsError) -> Self {
+        Self::failed_write(format!("the block's reference could not be stored: {error}"))
+    }
+}
+
 /// A page of block hashes.
 #[derive(Debug, Default)]
 pub struct BlockNames {
@@ -209,6 +216,17 @@ pub trait Blocks: Send + Sync {
     fn name(&self, data: Bytes, urgency: Urgency) -> Boxed<'_, Result<Block, BlocksError>>;
     /// Stores the block durably. This is idempotent, and repairs an existing corrupt copy.
     fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>>;
+    /// Like [`put`](Self::put), but the block is not stored before `reference` is durable, even if the power fails.
+    fn put_after(&self, block: Block, reference: Commit) -> Boxed<'_, Result<(), BlocksError>> {
+        Box::pin(async move {
+            reference.durable().await?;
+            self.put(block).await
+        })
+    }
+    /// Ensures that a block which is present is also durable, even if the process that wrote it was killed.
+    fn sync(&self, _: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// Reads the block and verifies its hash. Returns `None` if it is absent.
     fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>>;
     /// Like [`get`](Self::get), and also binds the checksums of an intact file to its name if they are not yet bound.

@@ -1,4 +1,4 @@
-//! The block store on real files: a node's disks, accessed through two small thread pools.
+//! The block store on real files: a node's disks, accessed through small thread pools.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,18 +16,18 @@ use trellis_env::{Boxed, Random};
 use super::disk::Disk;
 use super::pool::Pool;
 use super::walk::BlockWalk;
+use super::writer::{DiskWriter, WRITES_MAX};
 use super::{BlockDirectoryConfig, BlockDirectoryInfo, Disks};
+use crate::blocks::directory::BlockDir;
 use crate::blocks::hashing::BlockHasher;
 use crate::blocks::packing::BlocksConfig;
 use crate::blocks::{Block, BlockName, BlockNames, Blocks, BlocksError, CachedBlock, PresentBlocks, Urgency};
 use crate::data_dir::{DataDirectory, OpenError};
+use crate::rows::Commit;
 use crate::write_progress::WriteProgress;
 
 /// The maximum number of reading threads per disk. Reads have a separate pool, so they never queue behind syncs.
 const READ_THREADS: usize = 4;
-/// The maximum number of writing threads per disk. It exceeds the number of cores because they mostly wait for the
-/// disk.
-const WRITE_THREADS: usize = 24;
 /// The interval between checks for disks that went offline or returned.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which a recount of a disk's usage pauses, and the length of the pause as a multiple of the work.
@@ -51,20 +51,27 @@ pub struct BlockSetup {
 pub struct BlockFiles {
     disks: Arc<Disks>,
     reads: Pool,
-    writes: Pool,
+    /// Removes and moves blocks. It never waits for the commit log, as new blocks do.
+    upkeep: Pool,
+    /// The writer of each disk.
+    writers: Vec<DiskWriter>,
     hasher: BlockHasher,
 }
 
 impl BlockFiles {
     /// Opens the block directories, initialises new ones, and removes partial files left by a crash.
     pub fn open(dir: &DataDirectory, setup: &BlockSetup, random: &dyn Random) -> Result<Self, OpenError> {
-        let disks = Arc::new(Disks::open(dir.path(), setup, random)?);
-        let pool = |name, threads| Pool::new(name, threads * disks.count()).map_err(OpenError::io(dir.path()));
+        Self::on_disks(Disks::open(dir.path(), setup, random)?).map_err(OpenError::io(dir.path()))
+    }
+
+    pub(crate) fn on_disks(disks: Disks) -> io::Result<Self> {
+        let pool = |name, threads| Pool::new(name, threads * disks.count());
         Ok(Self {
             reads: pool("blocks-read", READ_THREADS)?,
-            writes: pool("blocks-write", WRITE_THREADS)?,
-            hasher: BlockHasher::new().map_err(OpenError::io(dir.path()))?,
-            disks,
+            upkeep: pool("blocks-upkeep", WRITES_MAX)?,
+            writers: disks.disks.iter().map(|_| DiskWriter::new()).collect::<io::Result<_>>()?,
+            hasher: BlockHasher::new()?,
+            disks: Arc::new(disks),
         })
     }
 
@@ -119,6 +126,24 @@ impl BlockFiles {
         (hashed.name() == name).then_some(hashed).ok_or(BlocksError::Mismatch { name })
     }
 
+    async fn store(&self, block: Block, reference: Option<Commit>) -> Result<(), BlocksError> {
+        let block = self.verify_hash(block).await?;
+        block.check()?;
+        let name = block.name();
+        let candidates = match self.disks.count() {
+            1 => self.disks.candidates(name),
+            _ => self.run(self.put_pool(name), move |disks| Ok(disks.candidates(name))).await?,
+        };
+        let put =
+            |dir: Arc<BlockDir>| self.writers[self.disks.number_of(&dir)].put(dir, block.clone(), reference.as_ref());
+        self.disks.put_into_first(name, candidates, put).await
+    }
+
+    /// The pool of the block's preferred disk, for the work of a put that has not chosen a disk.
+    fn put_pool(&self, name: BlockName) -> &Pool {
+        self.writers[self.disks.preferred(name)].pool()
+    }
+
     fn run<T: Send + 'static>(
         &self,
         pool: &'_ Pool,
@@ -126,7 +151,7 @@ impl BlockFiles {
     ) -> impl Future<Output = Result<T, BlocksError>> + Send {
         let disks = self.disks.clone();
         let result = pool.run(move || job(&disks));
-        async move { result.await.map_err(|unfinished| BlocksError::failed_write(unfinished.to_string()))? }
+        async move { result.await? }
     }
 }
 
@@ -139,10 +164,15 @@ impl Blocks for BlockFiles {
     }
 
     fn put(&self, block: Block) -> Boxed<'_, Result<(), BlocksError>> {
-        Box::pin(async move {
-            let block = self.verify_hash(block).await?;
-            self.run(&self.writes, move |disks| disks.put(&block)).await
-        })
+        Box::pin(self.store(block, None))
+    }
+
+    fn put_after(&self, block: Block, reference: Commit) -> Boxed<'_, Result<(), BlocksError>> {
+        Box::pin(self.store(block, Some(reference)))
+    }
+
+    fn sync(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
+        Box::pin(self.run(self.put_pool(name), move |disks| disks.sync(name)))
     }
 
     fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {
@@ -202,7 +232,7 @@ impl Blocks for BlockFiles {
     }
 
     fn remove(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
-        Box::pin(self.run(&self.writes, move |disks| disks.remove(name)))
+        Box::pin(self.run(&self.upkeep, move |disks| disks.remove(name)))
     }
 
     fn list(&self, after: Option<BlockName>, limit: usize) -> Boxed<'_, Result<BlockNames, BlocksError>> {
@@ -225,7 +255,7 @@ impl Blocks for BlockFiles {
     }
 
     fn accepts_blocks(&self) -> Boxed<'_, bool> {
-        let accepts = self.run(&self.writes, |disks| Ok(disks.accepts_blocks()));
+        let accepts = self.run(&self.upkeep, |disks| Ok(disks.accepts_blocks()));
         Box::pin(async move { accepts.await.unwrap_or(false) })
     }
 
@@ -242,7 +272,7 @@ impl Blocks for BlockFiles {
     }
 
     fn rebalance(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
-        Box::pin(self.run(&self.writes, move |disks| disks.rebalance(name)))
+        Box::pin(self.run(&self.upkeep, move |disks| disks.rebalance(name)))
     }
 }
 

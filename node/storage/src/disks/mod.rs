@@ -17,6 +17,7 @@ mod order;
 pub(crate) mod pool;
 pub(crate) mod rooted;
 pub(crate) mod walk;
+mod writer;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -101,19 +102,61 @@ impl Disks {
         with_capacity.filter_map(Disk::dir).collect()
     }
 
-    pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
-        block.check()?;
-        let name = block.name();
+    /// The number of the block's preferred disk.
+    pub(crate) fn preferred(&self, name: BlockName) -> usize {
+        order(name, &self.weighted_disks)[0]
+    }
+
+    /// The number of the disk that has this directory.
+    fn number_of(&self, dir: &BlockDir) -> usize {
+        let number = self.disks.iter().position(|disk| disk.path() == dir.root());
+        number.expect("every directory belongs to a disk")
+    }
+
+    /// The directories in which a put tries to store the block. With one disk, this does not block.
+    fn candidates(&self, name: BlockName) -> Vec<Arc<BlockDir>> {
         // Prefer a disk that already has the block, so that its copy is verified and repaired if necessary.
         let mut candidates = match self.count() {
             1 => Vec::new(),
             _ => self.holders(name),
         };
         candidates.extend(self.targets(name));
-        let stored = put_into_first(&candidates, block);
-        // The put may have quarantined an open file.
-        self.open_blocks.remove(name);
-        stored.unwrap_or_else(|| Err(self.offline_error(name)))
+        candidates
+    }
+
+    /// Tries each directory in turn. If all fail, a full disk takes precedence over other errors.
+    async fn put_into_first<F: Future<Output = Result<(), BlocksError>>>(
+        &self,
+        name: BlockName,
+        candidates: Vec<Arc<BlockDir>>,
+        put: impl Fn(Arc<BlockDir>) -> F,
+    ) -> Result<(), BlocksError> {
+        let mut failure = None;
+        for target in candidates {
+            let stored = put(target).await;
+            // The put may have quarantined an open file.
+            self.open_blocks.remove(name);
+            match (stored, &failure) {
+                (Ok(()), _) => return Ok(()),
+                (Err(error @ BlocksError::Full { .. }), _) | (Err(error), None) => failure = Some(error),
+                (Err(_), Some(_)) => {}
+            }
+        }
+        Err(failure.unwrap_or_else(|| self.offline_error(name)))
+    }
+
+    /// Stores a block on the calling thread.
+    #[cfg(test)]
+    pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
+        let name = block.name();
+        let stored = self.put_into_first(name, self.candidates(name), |dir| std::future::ready(dir.put(block)));
+        futures_util::FutureExt::now_or_never(stored).unwrap()
+    }
+
+    /// Syncs the file from which the block is read.
+    pub(crate) fn sync(&self, name: BlockName) -> Result<(), BlocksError> {
+        let synced = self.search(name, |dir| dir.sync_existing(name))?;
+        synced.ok_or_else(|| BlocksError::failed_write(format!("block {name} has disappeared")))
     }
 
     /// Whether at least one disk accepts writes, and has space for a new block.
@@ -312,18 +355,4 @@ impl Disks {
         let offline = self.ordered(name).find(|disk| disk.dir().is_none());
         BlocksError::Offline { directory: offline.map(|disk| disk.path().to_owned()).unwrap_or_default() }
     }
-}
-
-/// Tries each directory in turn. If all fail, a full disk takes precedence over other errors. Returns `None` if there
-/// are no directories.
-fn put_into_first(candidates: &[Arc<BlockDir>], block: &Block) -> Option<Result<(), BlocksError>> {
-    let mut failure = None;
-    for target in candidates {
-        match (target.put(block), &failure) {
-            (Ok(()), _) => return Some(Ok(())),
-            (Err(error @ BlocksError::Full { .. }), _) | (Err(error), None) => failure = Some(error),
-            (Err(_), Some(_)) => {}
-        }
-    }
-    failure.map(Err)
 }

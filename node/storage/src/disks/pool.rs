@@ -13,6 +13,8 @@ use std::thread::{self, Builder, JoinHandle, Scope};
 use tokio::sync::{Semaphore, oneshot};
 use trellis_locks::Mutex;
 
+use crate::blocks::BlocksError;
+
 /// The queue length per thread. When the queue is full, callers wait before submitting a job.
 const WAITING_PER_THREAD: usize = 8;
 
@@ -22,6 +24,12 @@ type Job = Box<dyn FnOnce() + Send>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the job did not finish")]
 pub(crate) struct Unfinished;
+
+impl From<Unfinished> for BlocksError {
+    fn from(unfinished: Unfinished) -> Self {
+        Self::failed_write(unfinished.to_string())
+    }
+}
 
 /// A bounded thread pool. Dropping it waits for all submitted jobs.
 pub(crate) struct Pool {

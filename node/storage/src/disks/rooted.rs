@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 
 use rustix::fs::{
-    AtFlags, CWD, Dir, Mode, OFlags, ResolveFlags, Stat, StatVfsMountFlags, fstat, fstatvfs, mkdirat, openat, openat2,
-    renameat, stat, statat, unlinkat,
+    AtFlags, CWD, Dir, Mode, OFlags, ResolveFlags, Stat, StatVfsMountFlags, fstat, fstatfs, fstatvfs, mkdirat, openat,
+    openat2, renameat, stat, statat, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -26,6 +26,8 @@ const DIR_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::
 /// The usual modes for new files and directories, before the umask is applied.
 const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
 const DIR_MODE: Mode = Mode::from_raw_mode(0o777);
+/// The types that statfs(2) reports for ext4 and XFS, which flush the drive before they commit their journals.
+const FLUSHING_MAGICS: [u32; 2] = [0xEF53, 0x5846_5342];
 
 /// The file system below one open directory. All paths must start with that directory's path.
 #[derive(Debug)]
@@ -140,6 +142,10 @@ impl Files for RootedFiles {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         File::from(self.dir(path)?).sync_all().map_err(sync_failed)
+    }
+
+    fn flushes_before_renames(&self) -> bool {
+        fstatfs(&self.handle).is_ok_and(|status| FLUSHING_MAGICS.contains(&(status.f_type as u32)))
     }
 
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {

@@ -1,7 +1,8 @@
 //! A simulated disk that records every operation as a *step*, and can compute its state after a power failure.
 //!
 //! Data covered by `sync_data` survives, as do directory entries covered by `sync_dir`. Any part of the rest may
-//! survive, as chosen by `power_loss`. A flipped bit affects every read until it is overwritten.
+//! survive, as chosen by `power_loss`. With a journal, data that was written back survives if a later rename does. A
+//! flipped bit affects every read until it is overwritten.
 //!
 //! As on Linux, reads come from a page cache that outlives the process. After a failed sync, the cache shows data that
 //! no later sync will write, until that data is evicted.
@@ -61,7 +62,8 @@ impl Content {
             Step::Entry(change) => self.change_entry(change),
             Step::Write { file, offset, data } => self.write(*file, *offset, data),
             Step::Resize { file, bytes } => self.files[*file].resize(*bytes, 0),
-            Step::Sync { .. } | Step::FailedSync { .. } | Step::SyncDir(_) | Step::FailedSyncDir(_) => {}
+            Step::WriteBack { .. } | Step::Sync { .. } | Step::FailedSync { .. } => {}
+            Step::SyncDir(_) | Step::FailedSyncDir(_) => {}
         }
     }
 
@@ -100,6 +102,9 @@ struct Inner {
     is_read_only: bool,
     /// See [`SimDisk::like_zfs`].
     is_like_zfs: bool,
+    /// See [`SimDisk::like_ext4`].
+    is_like_ext4: bool,
+    has_journal: bool,
     /// The number of operations that still succeed before one fails.
     fails_after: Option<usize>,
     flipped: BTreeSet<Bit>,
@@ -127,6 +132,15 @@ impl SimDisk {
         disk
     }
 
+    /// A disk that claims to flush the drive before it commits a rename. That is true only if it has a journal.
+    #[cfg(test)]
+    pub(crate) fn like_ext4(has_journal: bool) -> Self {
+        let disk = Self::new();
+        disk.inner().is_like_ext4 = true;
+        disk.inner().has_journal = has_journal;
+        disk
+    }
+
     fn from_content(mut base: Content, flipped: BTreeSet<Bit>) -> Self {
         base.drop_unlinked();
         let live = base.clone();
@@ -137,6 +151,8 @@ impl SimDisk {
             capacity: u64::MAX,
             is_read_only: false,
             is_like_zfs: false,
+            is_like_ext4: false,
+            has_journal: false,
             fails_after: None,
             flipped,
         };
@@ -170,6 +186,8 @@ impl SimDisk {
         }
         let survivor = Self::from_content(content, inner.flipped.clone());
         survivor.inner().is_like_zfs = inner.is_like_zfs;
+        survivor.inner().is_like_ext4 = inner.is_like_ext4;
+        survivor.inner().has_journal = inner.has_journal;
         survivor
     }
 
@@ -183,6 +201,8 @@ impl SimDisk {
             capacity: inner.capacity,
             is_read_only: false,
             is_like_zfs: inner.is_like_zfs,
+            is_like_ext4: inner.is_like_ext4,
+            has_journal: inner.has_journal,
             fails_after: None,
             flipped: inner.flipped.clone(),
         };
@@ -369,6 +389,10 @@ impl Files for SimDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         self.inner().step(Step::SyncDir(path.to_owned()))
+    }
+
+    fn flushes_before_renames(&self) -> bool {
+        self.inner().is_like_ext4
     }
 
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {

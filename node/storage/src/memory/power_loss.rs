@@ -37,6 +37,7 @@ pub(crate) enum Step {
     Entry(EntryChange),
     Write { file: usize, offset: usize, data: Bytes },
     Resize { file: usize, bytes: usize },
+    WriteBack { file: usize },
     Sync { file: usize },
     FailedSync { file: usize },
     SyncDir(PathBuf),
@@ -52,7 +53,7 @@ impl Step {
     /// The step to record if this one fails.
     pub(super) fn into_failed(self) -> Option<Self> {
         match self {
-            Self::Sync { file } => Some(Self::FailedSync { file }),
+            Self::WriteBack { file } | Self::Sync { file } => Some(Self::FailedSync { file }),
             Self::SyncDir(dir) => Some(Self::FailedSyncDir(dir)),
             Self::Entry(_)
             | Self::Write { .. }
@@ -76,6 +77,7 @@ impl Step {
         match self {
             Self::Write { file, .. } | Self::Resize { file, .. } => Some(*file),
             Self::Entry(_)
+            | Self::WriteBack { .. }
             | Self::Sync { .. }
             | Self::FailedSync { .. }
             | Self::SyncDir(_)
@@ -112,15 +114,16 @@ pub(crate) fn surviving_steps(steps: &[Step], loss: Loss, random: &mut Rng) -> V
     let mut surviving = Vec::new();
     let mut cut_files = BTreeSet::new();
     for (index, step) in steps.iter().enumerate() {
+        let with_its_data = || written_back_before(steps, index).into_iter().chain([step.clone()]);
         if synced.contains(&index) {
-            surviving.push(step.clone());
+            surviving.extend(with_its_data());
             continue;
         }
         match step {
             Step::Entry(_) => match loss {
-                Loss::Nothing | Loss::Data | Loss::Suffix | Loss::Torn => surviving.push(step.clone()),
+                Loss::Nothing | Loss::Data | Loss::Suffix | Loss::Torn => surviving.extend(with_its_data()),
                 Loss::Everything | Loss::Names => {}
-                Loss::Scattered => surviving.extend(random.bool().then(|| step.clone())),
+                Loss::Scattered => surviving.extend(random.bool().then(with_its_data).into_iter().flatten()),
             },
             Step::Write { file, .. } | Step::Resize { file, .. } => match loss {
                 Loss::Nothing | Loss::Names => surviving.push(step.clone()),
@@ -136,10 +139,21 @@ pub(crate) fn surviving_steps(steps: &[Step], loss: Loss, random: &mut Rng) -> V
                 }
                 Loss::Scattered => surviving.extend(sectors(step, random)),
             },
-            Step::Sync { .. } | Step::FailedSync { .. } | Step::SyncDir(_) | Step::FailedSyncDir(_) => {}
+            Step::WriteBack { .. } | Step::Sync { .. } | Step::FailedSync { .. } => {}
+            Step::SyncDir(_) | Step::FailedSyncDir(_) => {}
         }
     }
     surviving
+}
+
+/// The writes that the step at `index` makes durable if it survives: a rename follows the data that was written back.
+fn written_back_before(steps: &[Step], index: usize) -> Vec<Step> {
+    let Step::Entry(EntryChange::Moved(_, _, Node::File(moved))) = &steps[index] else {
+        return Vec::new();
+    };
+    let is_write_back = |step: &Step| matches!(step, Step::WriteBack { file } if file == moved);
+    let end = steps[..index].iter().rposition(is_write_back).unwrap_or(0);
+    steps[..end].iter().filter(|step| step.written_file() == Some(*moved)).cloned().collect()
 }
 
 /// The indices of the steps that a sync has covered. Any other step may or may not be on disk.
@@ -164,6 +178,7 @@ pub(super) fn sync_outcomes(steps: &[Step]) -> SyncOutcomes {
     for (index, step) in steps.iter().enumerate() {
         match step {
             Step::Entry(_) | Step::Resize { .. } | Step::Write { .. } => unsynced.push(index),
+            Step::WriteBack { .. } => {}
             Step::Sync { file } | Step::FailedSync { file } => {
                 if matches!(step, Step::FailedSync { .. }) {
                     failed_files.insert(*file);

@@ -14,7 +14,7 @@ use crate::files::{Files, OpenFor};
 use crate::memory::{LOSSES, Loss, SimDisk};
 use crate::{BlockName, BlocksError};
 
-fn open_dir(disk: &SimDisk, min_free_bytes: u64) -> BlockDir {
+pub(super) fn open_dir(disk: &SimDisk, min_free_bytes: u64) -> BlockDir {
     open_with_packing(disk, min_free_bytes, Packing::Uncompressed)
 }
 
@@ -25,12 +25,12 @@ fn open_with_packing(disk: &SimDisk, min_free_bytes: u64, packing: Packing) -> B
 #[test]
 fn acknowledged_changes_survive_power_failure_at_every_step() {
     for packing in [Packing::Uncompressed, Packing::Zstd { level: 1 }] {
-        cut_the_power_at_every_step(packing);
+        cut_the_power_at_every_step(SimDisk::new(), packing);
     }
+    cut_the_power_at_every_step(SimDisk::like_ext4(true), Packing::Uncompressed);
 }
 
-fn cut_the_power_at_every_step(packing: Packing) {
-    let disk = SimDisk::new();
+fn cut_the_power_at_every_step(disk: SimDisk, packing: Packing) {
     let dir = open_with_packing(&disk, 0, packing);
     let random = SeededRandom::new(1);
     // For each block, the disk steps at which a put (`true`) or a removal (`false`) was acknowledged.

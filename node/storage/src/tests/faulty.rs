@@ -22,6 +22,10 @@ pub(super) struct Faults {
     pub(super) no_inodes: AtomicBool,
     /// The host has unmounted or replaced the disk, but this process still sees it.
     pub(super) detached: AtomicBool,
+    /// Syncs of directories wait while the test holds this lock.
+    pub(super) hang: tokio::sync::RwLock<()>,
+    /// The disk is not treated like ext4.
+    pub(super) syncs_early: AtomicBool,
 }
 
 pub(super) struct FaultyFiles {
@@ -81,7 +85,12 @@ impl Files for FaultyFiles {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        drop(self.faults.hang.try_read().unwrap_or_else(|_| self.faults.hang.blocking_read()));
         self.inner.sync_dir(path)
+    }
+
+    fn flushes_before_renames(&self) -> bool {
+        !self.faults.syncs_early.load(Ordering::Relaxed)
     }
 
     fn free_bytes(&self, path: &Path) -> io::Result<u64> {

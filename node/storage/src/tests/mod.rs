@@ -1,6 +1,7 @@
 //! The conformance tests for row and block stores, and tests of power failures, corrupt files and full disks.
 
 mod block_dir;
+mod block_groups;
 mod blocks;
 mod checkpoints;
 mod claims;
@@ -11,6 +12,7 @@ mod conversion;
 mod damage;
 mod direct;
 mod disk_rows;
+mod disk_writer;
 mod disks;
 mod failed_sync;
 mod faulty;

@@ -1,12 +1,13 @@
-//! Reports which pages of a file are in the page cache. This crate is internal to `trellis-node`.
+//! Reports which pages of a file are in the page cache, and writes them back. This crate is internal to `trellis-node`.
 //!
-//! It contains the only `unsafe` block of the workspace. The available libraries map and query a whole file in each
-//! call, which is too slow to precede every read.
+//! It contains the only `unsafe` blocks of the workspace. The available libraries map and query a whole file in each
+//! call of mincore(2), which is too slow to precede every read, and rustix has no sync_file_range(2).
 
 use std::io;
 use std::ops::Range;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsRawFd, BorrowedFd};
 
+use libc::{SYNC_FILE_RANGE_WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE, c_uint};
 use memmap2::{MmapOptions, MmapRaw};
 use rustix::param::page_size;
 
@@ -39,5 +40,24 @@ impl Mapping {
             0 => Ok(states.into_iter().map(|state| state & 1 != 0).collect()),
             _ => Err(io::Error::last_os_error()),
         }
+    }
+}
+
+/// Starts to write the file's modified pages to the drive.
+pub fn start_write_back(file: BorrowedFd<'_>) -> io::Result<()> {
+    sync_file_range(file, SYNC_FILE_RANGE_WRITE)
+}
+
+/// Writes the file's modified pages to the drive, and waits for them. This neither flushes the drive's cache nor writes
+/// the file's metadata.
+pub fn write_back(file: BorrowedFd<'_>) -> io::Result<()> {
+    sync_file_range(file, SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER)
+}
+
+fn sync_file_range(file: BorrowedFd<'_>, flags: c_uint) -> io::Result<()> {
+    // SAFETY: The call takes no pointers, and the descriptor is open. A length of 0 means the whole file.
+    match unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
     }
 }

@@ -2,7 +2,7 @@
 
 use trellis_spec::layout::Partition;
 use trellis_spec::row::BlockReference;
-use trellis_storage::SpaceClass;
+use trellis_storage::{Position, SpaceClass};
 
 use super::BlockStore;
 use crate::common::keyspace::CellsError;
@@ -19,11 +19,12 @@ impl BlockStore {
         let references = &self.inner.references;
         let restore = || {
             if references.is_corrupt(partition, reference) {
-                references.refer(partition, reference, SpaceClass::Upkeep).map(drop)
+                references.refer(partition, reference, SpaceClass::Upkeep)
             } else {
-                Ok(())
+                Ok(Position::default())
             }
         };
-        read(&*self.inner.rows, restore).await
+        let position = read(&*self.inner.rows, restore).await?;
+        self.inner.durable(position).await
     }
 }

@@ -24,7 +24,8 @@ pub(super) enum Check {
 }
 
 impl Inner {
-    /// Reads and verifies a file instead of only checking that it exists, because a row may refer only to verified data.
+    /// Reads and verifies a file instead of only checking that it exists, because a row may refer only to data that is
+    /// verified and durable.
     pub(super) async fn verify(&self, name: BlockName, check: Check) -> Data {
         let mut result = match check {
             Check::Hash => self.blocks.get(name).await,
@@ -35,6 +36,9 @@ impl Inner {
         if matches!(&result, Ok(Some(content)) if lacks_trailer(content)) {
             // This finds the file corrupt, and sets it aside.
             result = self.blocks.get(name).await;
+        }
+        if let Ok(Some(_)) = result {
+            result = self.blocks.sync(name).await.and(result);
         }
         match result {
             Ok(Some(_)) => Data::Verified,

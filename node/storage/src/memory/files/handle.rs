@@ -85,6 +85,12 @@ impl FileHandle for SimFile {
     fn sync_data(&self) -> io::Result<()> {
         self.disk.inner().step(Step::Sync { file: self.file })
     }
+
+    fn write_back(&self) -> io::Result<()> {
+        let mut inner = self.disk.inner();
+        // Without a journal, the data stays in the drive's cache, where it is no safer than in memory.
+        if inner.has_journal { inner.step(Step::WriteBack { file: self.file }) } else { Ok(()) }
+    }
 }
 
 fn to_usize(bytes: u64) -> io::Result<usize> {
