@@ -185,7 +185,7 @@ impl Engine {
         }
         self.tail.lock().end_segment(only.header.segment);
         let mut table = self.table.lock();
-        let is_idle = table.state == State::Open && table.dirty.indexed() == table.dirty.visible();
+        let is_idle = table.state == State::Open && table.dirty.indexed() >= table.dirty.due();
         if is_idle {
             table.dirty.copy(Batch::new());
             self.to_write.notify_one();
@@ -249,7 +249,7 @@ impl Engine {
             return Ok(Cleaning::Copying(Copying { sweep_key, ..copying }));
         }
         // The barrier is read after the last copy, because it must also cover the writes for which rows were skipped.
-        let barrier = self.table.lock().dirty.visible();
+        let barrier = self.barrier();
         assert!(copying.copied <= barrier, "a segment outlasts the commit of its copies");
         Ok(Cleaning::Copied { segment: copying.segment, barrier, unreadable: copying.unreadable })
     }

@@ -90,7 +90,7 @@ impl Engine {
         // After an error, the pass starts over with the segments that remain.
         pass.stage = match mem::replace(&mut pass.stage, Stage::Start) {
             Stage::Start => {
-                pass.awaited = self.table.lock().dirty.visible();
+                pass.awaited = self.barrier();
                 Stage::Flush
             }
             Stage::Flush => {

@@ -107,6 +107,13 @@ impl Engine {
         Ok(position)
     }
 
+    /// The position of the latest batch, which the writer will reach even if that batch was deferred.
+    pub(super) fn barrier(&self) -> Position {
+        let latest = self.table.lock().dirty.visible();
+        self.make_due(latest);
+        latest
+    }
+
     /// Ends the deferral of all batches up to `position`.
     fn make_due(&self, position: Position) {
         let mut table = self.table.lock();
