@@ -6,8 +6,8 @@
 //! stored in an extended attribute ([`chunks`]). A [fragment](super::fragment) is verified by its trailer instead.
 //!
 //! A new block is [written](writes) to `incoming/`, and then renamed. A crash therefore leaves partial files only in
-//! `incoming/`, which the next start empties. A block is reported as present only once its file and its directory entry
-//! are durable, because readers rely on it.
+//! `incoming/`, which the next start empties. A process reports a block that it writes as present only once its file and
+//! its directory entry are durable, because readers rely on it.
 //!
 //! All methods block. [`crate::BlockFiles`] calls them from a thread pool.
 

@@ -28,9 +28,12 @@ const SAMPLE_BYTES: usize = 8 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BlocksConfig {
-    /// Whether new blocks are compressed where that saves at least an eighth.
+    /// [Compression](../operate/disks.md#compression) of new blocks. A block is stored compressed only if that saves at
+    /// least an eighth.
+    ///
+    /// Values: `"none"`, `"zstd"`
     pub compression: Compression,
-    /// The zstd level. Higher levels save more space and use more CPU time.
+    /// The zstd compression level. Higher levels save more space and use more CPU time.
     pub compression_level: u64,
 }
 

@@ -129,19 +129,9 @@ impl BlockFiles {
     async fn store(&self, block: Block, reference: Option<Commit>) -> Result<(), BlocksError> {
         let block = self.verify_hash(block).await?;
         block.check()?;
-        let name = block.name();
-        let candidates = match self.disks.count() {
-            1 => self.disks.candidates(name),
-            _ => self.run(self.put_pool(name), move |disks| Ok(disks.candidates(name))).await?,
-        };
         let put =
             |dir: Arc<BlockDir>| self.writers[self.disks.number_of(&dir)].put(dir, block.clone(), reference.as_ref());
-        self.disks.put_into_first(name, candidates, put).await
-    }
-
-    /// The pool of the block's preferred disk, for the work of a put that has not chosen a disk.
-    fn put_pool(&self, name: BlockName) -> &Pool {
-        self.writers[self.disks.preferred(name)].pool()
+        self.disks.put_into_first(block.name(), put).await
     }
 
     fn run<T: Send + 'static>(
@@ -172,7 +162,8 @@ impl Blocks for BlockFiles {
     }
 
     fn sync(&self, name: BlockName) -> Boxed<'_, Result<(), BlocksError>> {
-        Box::pin(self.run(self.put_pool(name), move |disks| disks.sync(name)))
+        let pool = self.writers[self.disks.preferred(name)].pool();
+        Box::pin(self.run(pool, move |disks| disks.sync(name)))
     }
 
     fn get(&self, name: BlockName) -> Boxed<'_, Result<Option<Bytes>, BlocksError>> {

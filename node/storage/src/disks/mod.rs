@@ -5,7 +5,7 @@
 //! and almost always succeed on the first. `Disks::rebalance` moves a block to its preferred disk. The scrub calls it
 //! for every block, because it reads them all anyway, at a rate that does not affect clients.
 //!
-//! These methods block, and [`crate::BlockFiles`] calls them from a thread pool. The caller must hold a lock per block,
+//! Most of these methods block, and [`crate::BlockFiles`] calls them from a thread pool. The caller must hold a lock per block,
 //! so that its puts, removals and moves never overlap.
 
 pub(crate) mod block_files;
@@ -113,26 +113,18 @@ impl Disks {
         number.expect("every directory belongs to a disk")
     }
 
-    /// The directories in which a put tries to store the block. With one disk, this does not block.
-    fn candidates(&self, name: BlockName) -> Vec<Arc<BlockDir>> {
-        // Prefer a disk that already has the block, so that its copy is verified and repaired if necessary.
-        let mut candidates = match self.count() {
-            1 => Vec::new(),
-            _ => self.holders(name),
-        };
-        candidates.extend(self.targets(name));
-        candidates
-    }
-
-    /// Tries each directory in turn. If all fail, a full disk takes precedence over other errors.
+    /// Calls `put` for each directory in the block's order, until one succeeds. If all fail, a full disk takes precedence
+    /// over other errors.
+    ///
+    /// Later disks are not searched for the block, because that would cost each a seek, and one may hang. If one has
+    /// it, the scrub removes that file.
     async fn put_into_first<F: Future<Output = Result<(), BlocksError>>>(
         &self,
         name: BlockName,
-        candidates: Vec<Arc<BlockDir>>,
         put: impl Fn(Arc<BlockDir>) -> F,
     ) -> Result<(), BlocksError> {
         let mut failure = None;
-        for target in candidates {
+        for target in self.targets(name) {
             let stored = put(target).await;
             // The put may have quarantined an open file.
             self.open_blocks.remove(name);
@@ -148,15 +140,14 @@ impl Disks {
     /// Stores a block on the calling thread.
     #[cfg(test)]
     pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
-        let name = block.name();
-        let stored = self.put_into_first(name, self.candidates(name), |dir| std::future::ready(dir.put(block)));
+        let stored = self.put_into_first(block.name(), |dir| std::future::ready(dir.put(block)));
         futures_util::FutureExt::now_or_never(stored).unwrap()
     }
 
     /// Syncs the file from which the block is read.
     pub(crate) fn sync(&self, name: BlockName) -> Result<(), BlocksError> {
-        let synced = self.search(name, |dir| dir.sync_existing(name))?;
-        synced.ok_or_else(|| BlocksError::failed_write(format!("block {name} has disappeared")))
+        let holder = self.dirs(name).into_iter().find(|dir| dir.has(name) == Ok(true));
+        holder.ok_or_else(|| BlocksError::failed_write(format!("block {name} has disappeared")))?.sync_existing(name)
     }
 
     /// Whether at least one disk accepts writes, and has space for a new block.

@@ -47,7 +47,7 @@ impl DiskWriter {
         Ok(Self { pool, slots: Semaphore::new(2 * WRITES_MAX), queue: Some(queue), thread: Some(thread) })
     }
 
-    /// The pool for the other blocking work of a put.
+    /// The pool, for other work that waits for this disk.
     pub(super) fn pool(&self) -> &Pool {
         &self.pool
     }

@@ -102,7 +102,18 @@ fn file_of_a_killed_process_is_synced_before_it_is_acknowledged() {
         let restarted = open_dir(&killed, 0);
         assert_eq!(restarted.has(block.name()), Ok(true));
         assert!(!is_durable(&killed, &block));
-        if has_data { restarted.put(&block) } else { restarted.sync_existing(block.name()).map(drop) }.unwrap();
+        if has_data { restarted.put(&block) } else { restarted.sync_existing(block.name()) }.unwrap();
         assert!(is_durable(&killed, &block));
     }
+}
+
+#[test]
+fn failed_sync_of_an_existing_file_is_not_repeated() {
+    let (disk, dir, [block, ..]) = prepared(true);
+    dir.put(&block).unwrap();
+    disk.fail_after(0);
+    for _ in 0..2 {
+        assert!(matches!(dir.sync_existing(block.name()), Err(BlocksError::Closed { .. })));
+    }
+    assert_eq!(dir.get(block.name()), Ok(Some(block.into_data())), "the block may have been acknowledged before");
 }

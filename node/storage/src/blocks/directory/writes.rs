@@ -100,14 +100,9 @@ impl BlockDir {
         blocks: &[NewBlock],
         mut await_reference: impl FnMut(usize) -> Result<(), BlocksError>,
     ) -> Vec<Result<(), BlocksError>> {
-        if blocks.is_empty() {
-            return Vec::new();
-        }
-        let write = self.writes.begin();
         let mut files: Vec<_> = blocks.iter().map(|block| self.create(block)).collect();
         advance(&mut files, |_, file| self.write_out(file));
-        // A slow commit log is no fault of this disk.
-        drop(write);
+        // No write is pending during this wait, because a slow commit log is no fault of this disk.
         advance(&mut files, |index, file| await_reference(index).inspect_err(|_| self.discard(file)));
         let _write = self.writes.begin();
         advance(&mut files, |_, file| self.rename(file));
@@ -116,14 +111,14 @@ impl BlockDir {
         files.into_iter().map(|file| file.map(drop)).collect()
     }
 
-    /// Makes the data of a block durable. Returns `None` if the block is absent.
-    pub(crate) fn sync_existing(&self, name: BlockName) -> Result<Option<()>, BlocksError> {
+    /// Makes the data of a block that is present durable.
+    pub(crate) fn sync_existing(&self, name: BlockName) -> Result<(), BlocksError> {
         for form in Form::ALL {
             if self.files.size(&self.path(name, form)).map_err(read_error)?.is_some() {
-                return self.sync_file(name, form).map(Some);
+                return self.sync_file(name, form);
             }
         }
-        Ok(None)
+        Err(read_error(io::ErrorKind::NotFound.into()))
     }
 
     /// Syncs an existing file, because a process may have been killed between its rename and its sync.
@@ -131,6 +126,11 @@ impl BlockDir {
         if !self.flushes_before_renames {
             return Ok(());
         }
+        // After a failed sync, the next one could succeed without writing anything.
+        if let Some(reason) = self.closed.get() {
+            return Err(BlocksError::failed_write(reason.clone()));
+        }
+        let _write = self.writes.begin();
         let handle = self.files.open(&self.path(name, form), OpenFor::Read).map_err(read_error)?;
         self.sync_named(handle.as_ref())
     }
@@ -168,6 +168,7 @@ impl BlockDir {
     /// seeks when they are read.
     fn create<'a>(&self, block: &'a NewBlock) -> Result<NewFile<'a>, BlocksError> {
         self.check_open()?;
+        let _write = self.writes.begin();
         let min_free_bytes = self.min_free_bytes / if block.uses_reserve { 2 } else { 1 };
         if self.files.free_bytes(&self.dir).map_err(read_error)? < min_free_bytes || self.is_out_of_inodes() {
             return Err(self.full_error());
@@ -195,6 +196,7 @@ impl BlockDir {
     /// Ensures that the file's data will be durable no later than its name. The kernel reports a failed write-back only
     /// once, so it counts as a failed sync.
     fn write_out(&self, file: &NewFile<'_>) -> Result<(), BlocksError> {
+        let _write = self.writes.begin();
         let written = if file.syncs_late { file.handle.write_back() } else { file.handle.sync_data() };
         written.map_err(|error| self.abandon(&file.incoming, error))
     }
