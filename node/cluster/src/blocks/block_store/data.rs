@@ -37,17 +37,31 @@ impl Inner {
             // This finds the file corrupt, and sets it aside.
             result = self.blocks.get(name).await;
         }
-        if let Ok(Some(_)) = result {
-            result = self.blocks.sync(name).await.and(result);
-        }
-        match result {
+        match self.synced(name, result).await {
             Ok(Some(_)) => Data::Verified,
             Ok(None) => Data::Absent,
             Err(error) => {
-                tracing::error!(%error, "cannot read a block; requesting its data again");
+                tracing::error!(%error, "cannot verify a block; requesting its data again");
                 Data::Absent
             }
         }
+    }
+
+    /// Reads a file and verifies its hash, as evidence that other copies may be deleted.
+    pub(super) async fn get_durable(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
+        self.synced(name, self.blocks.get(name).await).await
+    }
+
+    /// Returns the result of a read once the file that it found is durable.
+    async fn synced(
+        &self,
+        name: BlockName,
+        read: Result<Option<Bytes>, BlocksError>,
+    ) -> Result<Option<Bytes>, BlocksError> {
+        if let Ok(Some(_)) = read {
+            self.blocks.sync(name).await?;
+        }
+        read
     }
 }
 

@@ -51,7 +51,7 @@ impl BlockStore {
         let mut error = files.error;
         // The copy is last in the list, and makes reading the fragments unnecessary.
         for (share, file) in files_of(name, files.pieces).into_iter().rev() {
-            match inner.blocks.get(file).await {
+            match inner.get_durable(file).await {
                 Ok(Some(_)) => verified.pieces = verified.pieces | share.into(),
                 Ok(None) => {}
                 Err(failure) => error = Some(failure),

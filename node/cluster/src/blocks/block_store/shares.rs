@@ -190,7 +190,7 @@ impl Inner {
         let local = self.local(name, &state);
         let source = if state.pieces.contains(local.share) { local.share } else { Share::Copy };
         let content = match files_of(name, source.into()).pop() {
-            Some((_, file)) => self.blocks.get(file).await?,
+            Some((_, file)) => self.get_durable(file).await?,
             None => None,
         };
         let verified = content.as_ref().map_or(Pieces::NONE, |_| source.into());
