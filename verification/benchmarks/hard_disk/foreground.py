@@ -54,6 +54,7 @@ async def writes(bench: Bench) -> None:
             ("200kb", 200_000, 50, 1),
             ("200kb", 200_000, 160, 8),
             ("3mb", 3_000_000, 20, 1),
+            ("3mb", 3_000_000, 32, 4),
             ("3mb", 3_000_000, 48, 8),
         ]:
             await bench.measure(f"put_{name}_x{clients}", server, puts(new_keys(name, count), size), clients)
