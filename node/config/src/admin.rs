@@ -14,7 +14,10 @@ pub const ADMIN_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOS
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AdminConfig {
-    /// The listen address. If unset, the node uses [`ADMIN_PORT`], provided that it is free.
+    /// Address of the console and the [admin API](admin-api.md#address). If unset, the node uses the default address
+    /// only if it is free, and if no two nodes of `[initial_layout]` share a host.
+    ///
+    /// Values: address, `"off"`
     pub listen: Option<AdminListen>,
 }
 

@@ -11,9 +11,11 @@ use trellis_s3api::settings::encryption::{Defaults, InvalidDefaults};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct EncryptionConfig {
-    /// The encryption of objects for which neither the request nor the bucket specifies one.
+    /// [Encryption](../use/encryption.md) for objects when neither the request nor the bucket specifies one.
+    ///
+    /// Values: `"none"`, `"AES256"`, `"aws:kms:NAME"`
     pub default: DefaultEncryption,
-    /// Whether clients on other machines may send SSE-C keys without TLS.
+    /// Accept SSE-C keys over unencrypted connections from other machines.
     pub customer_keys_over_http: bool,
 }
 

@@ -17,7 +17,8 @@ use crate::{BadValue, Config, ConfigError, bad_value, listen, quantities, web};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpsConfig {
-    /// The second address, which is disabled if unset. It requires a certificate.
+    /// Second address of the S3 server, such as `"0.0.0.0:443"`. Requires a [certificate](#certificates). Disabled if
+    /// unset.
     #[serde(deserialize_with = "listen::deserialize_optional")]
     pub listen: Option<SocketAddr>,
 }
@@ -40,7 +41,7 @@ impl HttpsConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct K2vConfig {
-    /// The address of the K2V port, which is disabled if unset.
+    /// Address of the [K2V API](../use/k2v.md). Disabled if unset.
     #[serde(deserialize_with = "listen::deserialize_optional")]
     pub listen: Option<SocketAddr>,
 }
@@ -49,12 +50,17 @@ pub struct K2vConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BandwidthConfig {
-    /// The limit on the data that this node sends to other zones for repairs, migrations and shard moves. 0 means
-    /// unlimited. A limit that an operator sets at run time takes precedence.
+    /// [Limit](../deploy/home-networks.md#limit-background-traffic) on the data that this node sends to other zones for
+    /// repairs, migrations and shard moves. 0 means unlimited. `trellis bandwidth set` takes precedence.
+    ///
+    /// Values: 0, or 10 kB to 1 TiB
     pub background_bytes_per_s: u64,
-    /// Whether uploads skip the blocks that the replicas already have.
+    /// Whether uploads skip the blocks that the replicas already have. The duration of an upload then reveals whether
+    /// anyone stores the same data, so enable it only if all users trust each other. It also slows the upload of new
+    /// data on a slow link, because some data is sent twice.
     pub deduplicate_uploads: bool,
-    /// The share of the disks' time that background work may use while clients are being served.
+    /// The [share of disk time](../operate/repair-and-scrub.md#share-of-disk-time) that background work may use while
+    /// clients are being served.
     pub background_disk_percent: u64,
 }
 
@@ -70,10 +76,6 @@ impl Default for BandwidthConfig {
 
 impl BandwidthConfig {
     pub(crate) fn check(&self) -> Result<(), BadValue> {
-        if !(1..=100).contains(&self.background_disk_percent) {
-            let problem = format!("{} is not between 1 and 100", self.background_disk_percent);
-            return Err(bad_value("bandwidth.background_disk_percent", problem));
-        }
         match self.background_bytes_per_s {
             rate if rate == 0 || RATES.contains(&rate) => Ok(()),
             rate => Err(bad_value("bandwidth.background_bytes_per_s", InvalidLimit::Rate(rate))),

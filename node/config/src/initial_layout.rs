@@ -17,12 +17,18 @@ const ZONE_MAX_BYTES: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InitialLayout {
-    /// The number of replicas of each partition.
+    /// Number of replicas of each partition.
+    ///
+    /// Values: 1 to the number of nodes
     pub replication_factor: u8,
-    /// The number of zones across which each partition is spread.
+    /// Minimum number of zones that hold each partition.
+    ///
+    /// Values: integer, `"maximum"`
     #[serde(default)]
     pub zone_redundancy: Redundancy,
-    /// The number of partitions.
+    /// Number of partitions. See [Large clusters](../operate/large-clusters.md#choose-the-number-of-partitions).
+    ///
+    /// Values: power of two, up to 32,768
     #[serde(default = "default_partitions")]
     pub partitions: u32,
     /// The nodes.
@@ -33,14 +39,24 @@ pub struct InitialLayout {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LayoutNode {
-    /// The output of `trellis node id` on that node.
+    /// Output of `trellis node id`.
+    ///
+    /// Values: node ID
     pub id: NodeName,
-    /// The node's failure domain.
+    /// Failure domain of the node.
+    ///
+    /// Values: 1 to 64 bytes
     pub zone: String,
-    /// The node's capacity, written as a number of bytes or as a size with a unit.
+    /// Capacity that determines the node's share of the data. It is not a quota.
+    ///
+    /// Values: integer, or a size such as `"2TB"`
     #[serde(deserialize_with = "deserialize_capacity")]
     pub capacity_bytes: u64,
-    /// The `host:port` at which peers first dial the node. Nodes learn later changes from each other.
+    /// Address at which peers first try to reach the node. Host names are resolved on every attempt.
+    ///
+    /// Nodes learn later changes from each other.
+    ///
+    /// Values: `HOST:PORT`
     pub address: String,
 }
 

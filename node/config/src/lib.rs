@@ -3,6 +3,9 @@
 //! Every limit and timeout has its unit in its name, a default, and a line in `deploy/trellis.example.toml`. An unknown
 //! key is an error that reports the key and its line, so that a misspelt limit never silently keeps its default.
 //!
+//! The first paragraph of a key's doc comment is its description in `docs/reference/configuration.md`, so its links are
+//! relative to that page. A paragraph that starts with `Values:` replaces the type or range that the page would show.
+//!
 //! This crate is internal: its interface can change in any release.
 
 pub(crate) mod access_log;
@@ -72,18 +75,21 @@ pub const SECRET_VARIABLE: &str = "TRELLIS_CLUSTER_SECRET";
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// The data directory.
+    /// The node's data directory, created by `trellis node init`.
     pub data_dir: PathBuf,
-    /// The file with the cluster secret. The secret may come from the environment instead.
+    /// File that contains the cluster secret. It must be owned by the node's user and have mode 600, unless its whole
+    /// directory is handed to a group of that user, as by `fsGroup` in Kubernetes. Set either this key or the
+    /// environment variable `TRELLIS_CLUSTER_SECRET`, not both.
     pub cluster_secret_file: Option<PathBuf>,
-    /// A credentials file with an access key that is created when the cluster first starts.
+    /// File (mode 600) with `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY` of an [access
+    /// key](../use/access-keys.md#provision-the-first-key) to create when the cluster first starts.
     pub first_access_key_file: Option<PathBuf>,
-    /// The directory for this node's trace. If unset, no trace is recorded.
+    /// Directory for a [protocol trace](failures.md#record-a-protocol-trace). Tracing is disabled if unset.
     pub trace: Option<PathBuf>,
-    /// The maximum total size of this node's trace files.
+    /// Maximum size of the trace. The oldest files are deleted first.
     #[serde(default = "trace_max_bytes")]
     pub trace_max_bytes: u64,
-    /// The percentage of rows that are traced.
+    /// Percentage of rows, listing pages, blocks and partition syncs that are traced.
     #[serde(default = "trace_percent")]
     pub trace_percent: u8,
     /// The S3 server.
@@ -142,42 +148,57 @@ pub struct Config {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct S3Config {
-    /// The listen address. It defaults to the loopback interface, because the server uses plain HTTP unless it has a
-    /// certificate.
+    /// Address of the S3 server. With a [certificate](#certificates), it serves plain HTTP only to [local
+    /// clients](../deploy/tls.md#local-clients).
+    ///
+    /// The default is the loopback interface, because the server uses plain HTTP unless it has a certificate.
     #[serde(deserialize_with = "listen::deserialize")]
     pub listen: SocketAddr,
-    /// The region that requests must be signed for, or `*` for any region.
+    /// Region that clients must sign requests for. With `"*"`, any region is accepted, and responses name `us-east-1`.
     pub region: String,
-    /// The base domain for virtual-hosted-style requests. Path-style requests always work.
+    /// Enables virtual-hosted-style requests to `BUCKET.DOMAIN`. Path-style requests always work. A scheme, a port, a
+    /// leading `*.` or `.`, and a trailing dot or slash are ignored. A list, a path, an IP address, any other wildcard
+    /// or a non-ASCII name (use Punycode) is an error.
+    ///
+    /// Values: host name
     pub domain: Option<String>,
-    /// The URL at which users reach S3, if it differs from the listen address. The console uses it for the URLs that it
-    /// generates.
+    /// Address at which users reach the S3 server, if it differs from `s3.listen`. The console uses it in presigned
+    /// URLs.
+    ///
+    /// Values: URL
     pub public_url: Option<String>,
-    /// The networks of the proxies that are trusted to report the client's address.
+    /// [Reverse proxies](../deploy/reverse-proxy.md#preserve-client-addresses) whose forwarding headers are trusted.
+    ///
+    /// Values: addresses or networks
     pub trusted_proxies: Vec<Network>,
-    /// The header in which trusted proxies report the client's address.
+    /// Header in which trusted proxies report the client's address.
+    ///
+    /// Values: `"x-forwarded-for"`, `"forwarded"`
     pub proxy_header: ProxyHeader,
-    /// The maximum size of a request's headers.
+    /// Maximum size of a request line and its headers.
     pub header_max_bytes: usize,
-    /// The maximum size of an XML request body.
+    /// Maximum size of an XML request body.
     pub xml_max_bytes: u64,
-    /// The time limit for receiving a request's headers.
+    /// Timeout for receiving the request headers.
     pub header_read_timeout_ms: u64,
-    /// How long a client may stall in the middle of a body.
+    /// Maximum time that a client may pause while it sends a request body.
     pub body_idle_timeout_ms: u64,
-    /// How long a connection may stay open between two requests.
+    /// Keep-alive timeout between requests. It must exceed the idle timeout of any reverse proxy.
     pub idle_timeout_ms: u64,
-    /// How long a node keeps serving during shutdown, while `/health` already reports it as unavailable.
+    /// Time for which a stopping node keeps serving while `/health` already returns 503.
     pub shutdown_delay_ms: u64,
-    /// How long shutdown waits for requests in progress.
+    /// Time that requests in progress get to finish when the node stops.
     pub shutdown_grace_ms: u64,
-    /// The number of keys of one DeleteObjects request that are deleted concurrently.
+    /// Number of keys in one DeleteObjects request that are deleted concurrently. Raise it only if the data directories
+    /// are on SSDs: a hard disk's queue rejects the excess with `SlowDown`.
     pub delete_parallelism: usize,
-    /// The request rate limit of an access key that has no individual limit. 0 means unlimited.
+    /// Default [rate limit](../use/access-keys.md#rate-limits) per access key and node, in requests. 0 means unlimited.
     pub key_requests_per_s: u64,
-    /// The bandwidth limit, for bodies, of an access key that has no individual limit. 0 means unlimited.
+    /// Default rate limit per access key and node, in bytes of request and response bodies. 0 means unlimited.
     pub key_bytes_per_s: u64,
-    /// The format of the access log on standard output.
+    /// Format of the [access log](access-log.md) on standard output.
+    ///
+    /// Values: `"off"`, `"text"`, `"json"`
     pub access_log: AccessLog,
 }
 
@@ -185,10 +206,10 @@ pub struct S3Config {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MetricsConfig {
-    /// The listen address. If unset, the listener is disabled.
+    /// Address of the Prometheus [metrics](metrics.md) endpoint. Disabled if unset.
     #[serde(deserialize_with = "listen::deserialize_optional")]
     pub listen: Option<SocketAddr>,
-    /// Whether the listener uses TLS, with the certificates for S3.
+    /// Serve metrics over TLS. Requires a [certificate](#certificates), which the listener shares with S3.
     pub tls: bool,
 }
 
@@ -196,11 +217,14 @@ pub struct MetricsConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LinksConfig {
-    /// The listen address for peer connections.
+    /// Address for connections from other nodes. `"[::]:3901"` accepts IPv6 and IPv4. See [IPv6](networking.md#ipv6).
     #[serde(deserialize_with = "listen::deserialize")]
     pub listen: SocketAddr,
-    /// The `host:port` at which peers should dial this node. If unset, the node advertises its address in
-    /// `initial_layout` and its listen address or, failing both, the source address that peers observe.
+    /// Address that other nodes connect to. If unset, they try the node's address in `[initial_layout]`, then
+    /// `links.listen`. In both cases they also try the [source address](../deploy/home-networks.md#changing-addresses)
+    /// of the node's connections.
+    ///
+    /// Values: `HOST:PORT`
     pub advertise: Option<String>,
     /// Timeouts and intervals.
     pub timing: Timing,
@@ -210,9 +234,15 @@ pub struct LinksConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogConfig {
-    /// The filter that selects log levels and modules.
+    /// Log level (`error`, `warn`, `info`, `debug`, `trace`), globally or per module, as in
+    /// `"info,trellis_node::link=debug"`. Names such as `warning` and `critical` also work. `--log` and `RUST_LOG` also
+    /// set it. The [audit trail](audit-trail.md) needs `info` for `trellis_node::audit`.
+    ///
+    /// Values: filter
     pub filter: String,
-    /// The format of log lines.
+    /// Log format. `"json"` writes one object per line.
+    ///
+    /// Values: `"human"`, `"json"`
     pub format: LogFormat,
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn check(config: &Config) -> Result<(), BadValue> {
 
 /// The key, value and allowed range of each limit, except those that [`Limits::check`](trellis_cluster::Limits::check)
 /// validates.
-fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
+pub(crate) fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
     let s3 = &config.s3;
     let timing = &config.links.timing;
     let limits = &config.limits;
@@ -58,6 +58,7 @@ fn ranges(config: &Config) -> Vec<(&'static str, u64, RangeInclusive<u64>)> {
         ("links.timing.reconnect_min_ms", timing.reconnect_min_ms, 1..=600_000),
         ("links.timing.reconnect_max_ms", timing.reconnect_max_ms, 1..=600_000),
         ("links.timing.close_grace_ms", timing.close_grace_ms, 0..=600_000),
+        ("bandwidth.background_disk_percent", config.bandwidth.background_disk_percent, 1..=100),
         ("limits.request_deadline_ms", limits.request_deadline_ms, 100..=600_000),
         ("limits.straggler_timeout_ms", limits.straggler_timeout_ms, 1..=60_000),
         ("limits.hedge_ms", limits.hedge_ms, 1..=60_000),

@@ -13,10 +13,13 @@ use crate::{BadValue, Config, bad_value, listen};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct WebsiteConfig {
-    /// The listen address. If unset, the listener is disabled.
+    /// Address of the [website](../use/websites.md) endpoint. Disabled if unset.
     #[serde(deserialize_with = "listen::deserialize_optional")]
     pub listen: Option<SocketAddr>,
-    /// The base domain whose subdomains are bucket names. A complete host name can also be the name of a bucket.
+    /// Serves the bucket `blog` at `blog.DOMAIN`. A complete host name can also be the name of a bucket. The syntax is
+    /// that of `s3.domain`.
+    ///
+    /// Values: host name
     pub domain: Option<String>,
 }
 
@@ -48,9 +51,9 @@ impl WebsiteConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CertificateConfig {
-    /// The file with the certificate, followed by its chain.
+    /// PEM certificate chain, with the server certificate first.
     pub file: PathBuf,
-    /// The file with the private key.
+    /// PEM private key without a passphrase.
     pub key: PathBuf,
 }
 

@@ -86,18 +86,21 @@ impl Message {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Timing {
-    /// A connection closes if it receives no data for this long. Rounded down to a multiple of the heartbeat interval,
-    /// with a minimum of two intervals.
+    /// A peer that sends nothing for this long is considered unreachable. The timeout is rounded down to a multiple of
+    /// the heartbeat interval.
+    ///
+    /// The connection then closes. It waits for at least two heartbeat intervals.
     pub peer_timeout_ms: u64,
-    /// The interval between pings. It should be a fraction of `peer_timeout_ms`.
+    /// Interval between heartbeats. At most half of the peer timeout. [Idle connections](networking.md#idle-traffic)
+    /// send fewer.
     pub heartbeat_interval_ms: u64,
-    /// The time limit for opening a TCP connection, and again for the handshake on it.
+    /// Timeout for opening a TCP connection, and again for the handshake on it.
     pub handshake_timeout_ms: u64,
-    /// The minimum delay between two attempts to connect to a peer.
+    /// Minimum backoff between connection attempts.
     pub reconnect_min_ms: u64,
-    /// The maximum delay between two attempts to connect to a peer.
+    /// Maximum backoff between connection attempts.
     pub reconnect_max_ms: u64,
-    /// How long shutdown waits for peer requests in progress.
+    /// Time for which a stopping node keeps replying to its peers.
     pub close_grace_ms: u64,
 }
 

@@ -1,5 +1,7 @@
 //! The configurable limits of the cluster layer. Each name includes its unit.
 
+use std::ops::RangeInclusive;
+
 use serde::{Deserialize, Serialize};
 use trellis_s3api::store::multipart::PART_MIN_BYTES;
 use trellis_spec::block::GracePeriods;
@@ -11,99 +13,123 @@ use trellis_storage::BLOCK_MAX_BYTES;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// The maximum time that an operation on a row waits for replicas.
+    /// Timeout for an operation on a row. The client then receives 503. It is extended to at most 24 times this value
+    /// while slow links to a connected quorum are busy.
     pub request_deadline_ms: u64,
-    /// How long to wait for a replica whose reply is useful but not required.
+    /// Time to wait for a slow replica whose reply is not required.
     pub straggler_timeout_ms: u64,
-    /// How long a replica may deliver no data before a block read also queries the next.
+    /// Time for which a replica may deliver no data before a download also requests the block from another. The
+    /// download waits for at least three round trips.
     pub hedge_ms: u64,
-    /// The delay before a request is resent after a lost or rejected connection, within one operation.
+    /// Delay before an operation retries a lost or refused connection.
     pub resend_delay_ms: u64,
-    /// How long requests are still delivered to replicas that were not needed for the acknowledgement.
+    /// Time for which an acknowledged write is still sent to replicas outside its quorum. A block is sent for as long
+    /// as it makes progress.
     pub linger_ms: u64,
-    /// The maximum backoff between two attempts of competing conditional writes.
+    /// Maximum backoff between attempts of competing conditional writes.
     pub contention_backoff_max_ms: u64,
-    /// The time without progress after which storing or fetching a block fails.
+    /// Time without progress after which storing or fetching a block fails.
     pub block_deadline_ms: u64,
-    /// The interval at which nodes exchange their log positions and clock readings.
+    /// Interval at which nodes exchange log positions, clock readings and addresses. [Idle
+    /// nodes](networking.md#idle-traffic) skip most rounds. In a large cluster, each round includes only some peers.
     pub status_interval_ms: u64,
-    /// The interval at which nodes exchange layouts. A node also starts an exchange as soon as it learns something.
+    /// Interval at which nodes exchange layouts. They also do so on every change, and skip most rounds while nothing
+    /// changes. In a large cluster, each round includes only some peers.
     pub gossip_interval_ms: u64,
-    /// The number of partitions that are synced concurrently.
+    /// Partitions that a node syncs concurrently after a layout change.
     pub sync_parallelism: usize,
-    /// The delay before an interrupted sync is retried.
+    /// Delay before an interrupted sync is retried.
     pub sync_retry_delay_ms: u64,
-    /// The rate limit for copying rows and blocks under client load, shared by all syncs of a node.
+    /// Rate limit under client load, shared by all syncs of a node. It applies to rows and to blocks; together they can
+    /// reach 1.5 times this rate.
     pub sync_busy_bytes_per_s: u64,
-    /// The interval of anti-entropy repair for blocks; rows are compared ten times as often. Detected corruption also
-    /// triggers a repair.
+    /// Interval between anti-entropy repairs of blocks. Rows are compared 10 times as often. Detected corruption also
+    /// starts a repair.
     pub repair_interval_ms: u64,
-    /// A node that has been unreachable for this long stores no data in a newly applied layout.
+    /// A node that has been unreachable for this long is [left
+    /// out](../operate/add-and-remove-nodes.md#nodes-that-stay-offline) of the next layout that you apply.
     pub absent_after_s: u64,
-    /// The delay between the end of a scrub, which verifies the hash of every block, and the start of the next.
+    /// Time between the end of one scrub and the start of the next. Also the interval of the [sweep for
+    /// garbage](storage.md#the-sweep).
     pub scrub_interval_s: u64,
-    /// The maximum read rate of a scrub under client load. A scrub is faster on an idle node, or if an operator requested it.
+    /// Maximum scrub rate under client load. An idle node scrubs 10 times faster. A scrub that an operator requested is
+    /// also faster.
     pub scrub_bytes_per_s: u64,
-    /// How far a stamp may be ahead of a replica's clock. A node with more clock skew cannot coordinate requests.
+    /// Maximum clock skew between nodes. A node with more skew cannot coordinate requests.
+    ///
+    /// A replica rejects a stamp that is further ahead of its clock.
     pub clock_skew_max_ms: u64,
     /// Objects up to this size are stored inline in their row.
     pub inline_max_bytes: usize,
-    /// The maximum size of the blocks into which larger objects are split.
+    /// Maximum size of the blocks into which larger objects are split.
     pub block_bytes: usize,
-    /// The number of blocks of one upload that are sent to replicas concurrently. A block above 1 MiB counts twice.
+    /// Blocks in flight to replicas, per upload. A block above 1 MiB counts twice, but an upload in such blocks has
+    /// three times the window while memory is spare. With N > 3 replicas and slow links, an upload in smaller blocks
+    /// has N − 2 times the window.
     pub upload_window_blocks: usize,
-    /// The number of blocks that one download prefetches. Each MiB of a larger block counts as one.
+    /// Blocks prefetched per download. Each MiB of a larger block counts as one.
     pub download_window_blocks: usize,
-    /// The memory for blocks in flight, shared by all uploads.
+    /// Memory for the blocks of all uploads. It is part of the [memory budget](memory.md#response-budget).
     pub blocks_in_flight_bytes: usize,
-    /// The memory for prefetched blocks, shared by all downloads. When it is exhausted, a download holds one block at a
-    /// time.
+    /// Memory for the prefetched blocks of all downloads. Beyond it, a download holds one block at a time. It is part
+    /// of the [memory budget](memory.md#response-budget).
     pub download_ahead_bytes: usize,
-    /// The memory for messages to replicas that were not needed for the acknowledgement.
+    /// Memory for messages to replicas outside the quorum. It bounds the backlog of third copies.
     pub linger_bytes: usize,
-    /// The maximum duration of an upload. After it, no row that refers to the upload's blocks is written, and only then
-    /// may those blocks be collected.
+    /// Maximum duration of an upload, and the timeout for an upload of unknown size. An upload's space is not
+    /// [reclaimed](storage.md#space-reclamation) before its timeout.
+    ///
+    /// After the timeout, no row that refers to the upload's blocks is written.
     pub upload_timeout_max_s: u64,
-    /// Multipart uploads are aborted after this long without a write; 0 disables this.
+    /// Multipart uploads that receive no writes for this long are aborted, unless a lifecycle rule sets their time. 0
+    /// disables this.
     pub upload_idle_s: u64,
-    /// The minimum timeout of an upload of known size.
+    /// Base timeout for an upload of known size.
     pub upload_timeout_min_s: u64,
-    /// The slowest transfer rate that the timeout of an upload of known size allows for.
+    /// Slowest supported rate of each upload. The transfer time at this rate is added to the base timeout, and an
+    /// upload fails with 503 when its timeout expires. A lower rate [delays the
+    /// reclamation](storage.md#space-reclamation) of new objects. On links slower than 2 MiB/s, the rate is reduced in
+    /// proportion.
     pub upload_min_rate_kib_s: u64,
-    /// The time within which the completion of a multipart upload must finish; otherwise it is restarted.
+    /// Time after which the completion of a multipart upload is restarted.
     pub completion_valid_ms: u64,
     /// The minimum size of each part of a multipart upload except the last. S3 specifies it and clients rely on it, so
     /// it is not configurable. Only simulations, whose objects are small, lower it.
     #[serde(skip)]
     pub part_min_bytes: u64,
-    /// The maximum number of rows in one scan of a replica. The default is one more than a listing page, so that a full
-    /// page needs one scan.
+    /// Maximum number of rows that a replica returns for one step of a listing.
+    ///
+    /// The default is one more than a listing page, so that a full page needs one scan.
     pub scan_max_rows: usize,
-    /// The approximate maximum size of one scan of a replica.
+    /// Approximate maximum size of one step of a listing.
     pub scan_max_bytes: usize,
-    /// How long a listing keeps scanning while it finds nothing to return.
+    /// Time for which a listing keeps scanning without finding an entry to return.
     pub scan_deadline_ms: u64,
-    /// How long buckets and access keys are cached. The outcome of a write never depends on a cached bucket.
+    /// Time for which buckets and access keys are cached. The outcome of a write never depends on a cached bucket.
     pub metadata_cache_ttl_ms: u64,
-    /// If a bucket's deletion has not finished within this time, the next request that encounters it reopens the
-    /// bucket.
+    /// Time after which an unfinished bucket deletion is rolled back by the next request that encounters it.
     pub deletion_abandoned_ms: u64,
-    /// The delay between two rounds of block garbage collection.
+    /// Interval between rounds of block garbage collection.
     pub gc_interval_ms: u64,
-    /// How long a block's data is kept after its last reference is gone. A download that lasts longer than this after
-    /// its object was deleted fails.
+    /// Time for which an unreferenced block is kept so that downloads in progress can finish. It can [apply
+    /// twice](storage.md#space-reclamation). A download that outlasts this period after its object was deleted fails.
     pub gc_grace_ms: u64,
-    /// The grace period while new data is rejected for lack of space. It is shorter because writes are waiting, and
-    /// most downloads finish within it.
+    /// The grace period while a disk is full.
+    ///
+    /// It is shorter because writes are waiting, and most downloads finish within it.
     pub gc_grace_full_ms: u64,
-    /// The rate limit for garbage collection under client load, in row lookups and block deletions. Collection is
-    /// faster on an idle node, and when it falls behind.
+    /// Rate limit for garbage collection under client load, in row lookups and block deletions. Garbage is removed 10
+    /// times faster on an idle node, and up to 16 times faster when collection falls behind.
     pub gc_steps_per_s: u64,
-    /// The age at which tombstones are purged.
+    /// Minimum age at which a tombstone is purged. It must be at least six times `limits.clock_skew_max_ms`, and should
+    /// be the same on all nodes.
+    ///
+    /// Values: up to 365 days
     pub tombstone_age_s: u64,
-    /// The interval between two checks of how evenly the shards of each bucket are spread.
+    /// Interval between checks of how evenly the [shards](../operate/shards.md) of each large bucket are spread.
     pub shard_interval_ms: u64,
-    /// A range of a bucket is moved only if the rows on some node differ from that node's share by at least this much.
+    /// A range of a bucket is moved only if the rows on some node differ from that node's share by at least this much,
+    /// and by 8%. A very large value turns automatic splits off.
     pub shard_min_imbalance_bytes: u64,
 }
 
@@ -198,18 +224,24 @@ impl Limits {
 
     /// Rejects limits with which a node could not work.
     pub fn check(&self) -> Result<(), LimitError> {
-        let check_range = |name, value, min, max| match value {
-            value if (min..=max).contains(&value) => Ok(()),
-            value => Err(LimitError { name, value, least: min, most: max }),
-        };
-        check_range("inline_max_bytes", self.inline_max_bytes, 0, 512 << 10)?;
-        check_range("block_bytes", self.block_bytes, 64 << 10, BLOCK_MAX_BYTES)?;
-        check_range("upload_window_blocks", self.upload_window_blocks, 1, 1024)?;
-        check_range("download_window_blocks", self.download_window_blocks, 1, 1024)?;
-        check_range("blocks_in_flight_bytes", self.blocks_in_flight_bytes, self.small_block_bytes(), usize::MAX)?;
-        check_range("tombstone_age_s", self.tombstone_age(), self.tombstone_age_min(), TOMBSTONE_AGE_MAX_S)?;
-        check_range("scan_max_rows", self.scan_max_rows, 1, 100_000)?;
-        check_range("scan_max_bytes", self.scan_max_bytes, 1, 768 << 10)
+        match self.ranges().into_iter().find(|(_, value, range)| !range.contains(value)) {
+            Some((name, value, range)) => Err(LimitError { name, value, least: *range.start(), most: *range.end() }),
+            None => Ok(()),
+        }
+    }
+
+    /// The name, value and allowed range of each limit that [`Limits::check`] validates.
+    pub fn ranges(&self) -> [(&'static str, usize, RangeInclusive<usize>); 8] {
+        [
+            ("inline_max_bytes", self.inline_max_bytes, 0..=512 << 10),
+            ("block_bytes", self.block_bytes, 64 << 10..=BLOCK_MAX_BYTES),
+            ("upload_window_blocks", self.upload_window_blocks, 1..=1024),
+            ("download_window_blocks", self.download_window_blocks, 1..=1024),
+            ("blocks_in_flight_bytes", self.blocks_in_flight_bytes, self.small_block_bytes()..=usize::MAX),
+            ("tombstone_age_s", self.tombstone_age(), self.tombstone_age_min()..=TOMBSTONE_AGE_MAX_S),
+            ("scan_max_rows", self.scan_max_rows, 1..=100_000),
+            ("scan_max_bytes", self.scan_max_bytes, 1..=768 << 10),
+        ]
     }
 }
 

@@ -16,17 +16,23 @@ const NAME_MAX_BYTES: usize = 64;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookConfig {
-    /// Its name in `arn:minio:sqs::NAME:webhook`.
+    /// Name by which buckets refer to the webhook, as in `arn:minio:sqs::NAME:webhook`.
+    ///
+    /// Values: letters, digits, `-`, `_`, `.`
     pub name: String,
-    /// The `http://` or `https://` URL to post events to. A `user:password@` in it is sent as Basic authorization.
+    /// Endpoint that receives the events. `user:password@` is sent as Basic authentication, and cannot be combined with
+    /// `webhook.authorization_file`.
+    ///
+    /// Values: `http://` or `https://` URL
     pub url: String,
-    /// A file with the value of the `Authorization` header, or with only a bearer token.
+    /// File, readable only by the node's user, that contains a token (sent as `Authorization: Bearer TOKEN`) or the
+    /// complete header value.
     #[serde(default)]
     pub authorization_file: Option<PathBuf>,
-    /// A file with the certificate authorities to trust instead of the system's.
+    /// CA certificates to trust instead of the system's. Without this key, `SSL_CERT_FILE` and `SSL_CERT_DIR` apply.
     #[serde(default)]
     pub ca_file: Option<PathBuf>,
-    /// The maximum number of queued events of one bucket. All buckets together hold at most twice as many.
+    /// Maximum number of queued events per bucket. All buckets together hold at most twice as many.
     #[serde(default = "queue_max")]
     pub queue_max: u64,
 }

@@ -1,11 +1,10 @@
 //! Tests of configuration by environment variables.
 use std::path::{Path, PathBuf};
 
-use super::{Variables, all_keys, find};
+use super::{Variables, all_keys, find, key_names};
 use crate::{AdminListen, Config};
 
 const EXAMPLE: &str = include_str!("../../../../deploy/trellis.example.toml");
-const MANUAL: &str = include_str!("../../../../docs/reference/configuration.md");
 
 fn variables(pairs: &[(&str, &str)]) -> Variables {
     let pair = |(name, value): &(&str, &str)| (format!("TRELLIS_{name}").into(), value.into());
@@ -42,12 +41,11 @@ fn variables_alone_give_the_same_configuration_as_the_example_file() {
 }
 
 #[test]
-fn every_documented_key_has_a_variable() {
+fn every_key_has_a_variable() {
     let keys = all_keys();
-    let documented = MANUAL.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
-    let documented: Vec<&str> = documented.filter(|key| !key.starts_with(['T', '['])).collect();
-    assert!(documented.len() > 100, "{documented:?}");
-    for key in documented {
+    let names = key_names();
+    assert!(names.len() > 100, "{names:?}");
+    for key in names {
         let name = format!("TRELLIS_{}", key.replace('.', "_").to_uppercase());
         assert_eq!(find(&keys, &name).map(|(_, found)| found), Some(name.as_str()));
     }

@@ -56,9 +56,12 @@ pub fn is_system_dir(name: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BlockDirectoryConfig {
-    /// The path of the directory.
+    /// A [block directory](../operate/disks.md#add-a-disk). Repeat the `[[block_dir]]` table for each disk. Without
+    /// one, blocks are stored in the data directory.
     pub path: PathBuf,
-    /// The directory's share of the node's blocks is proportional to this. At zero, its blocks are moved to the others.
+    /// Determines the directory's share of the blocks. `"0"` drains it.
+    ///
+    /// Values: size, such as `"2TB"`
     pub capacity: Capacity,
 }
 

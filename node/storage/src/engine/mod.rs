@@ -64,17 +64,16 @@ const LOOKUPS_MAX: usize = 16;
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RowsConfig {
-    /// New data is rejected when the disk has less free space than this.
+    /// Free space below which the node [rejects new data](../operate/disks.md#full-disks).
     pub min_free_bytes: u64,
-    /// The part of `min_free_bytes` that deletes and other maintenance may use, limited to three quarters of it. The
-    /// rest is reserved for cleaning the log and for restarts.
+    /// Part of `storage.min_free_bytes` that deletes and maintenance may use, capped at three quarters of it. The rest
+    /// is reserved for compaction and restarts.
     pub reserve_bytes: u64,
-    /// The length at which a new log segment is started, at most 1 GiB. It is reduced to an eighth of `min_free_bytes`,
-    /// but not below 8 MiB.
+    /// Size of a commit log segment, capped at an eighth of `storage.min_free_bytes` or 8 MiB, whichever is larger.
     pub segment_bytes: u64,
-    /// The log is not cleaned until it has this much garbage, unless the disk is nearly full.
+    /// Amount of garbage in the commit log below which compaction does not run, unless the disk is nearly full.
     pub compaction_min_garbage_bytes: u64,
-    /// The size of the cache for index pages.
+    /// Size of the index page cache. Recent index changes use up to 8 MiB more.
     pub cache_bytes: u64,
 }
 

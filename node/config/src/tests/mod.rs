@@ -1,4 +1,6 @@
-//! Checks that the example and the manual list every key with its default, and that errors identify the invalid key.
+//! Checks that the example lists every key with its default, and that errors identify the invalid key.
+
+mod manual;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,8 +9,7 @@ use serde::Serialize;
 
 use super::*;
 
-const EXAMPLE: &str = include_str!("../../../deploy/trellis.example.toml");
-const MANUAL: &str = include_str!("../../../docs/reference/configuration.md");
+const EXAMPLE: &str = include_str!("../../../../deploy/trellis.example.toml");
 
 fn parse(text: &str) -> Result<Config, String> {
     Config::parse(text, Path::new("node.toml")).map_err(|error| error.to_string())
@@ -60,20 +61,6 @@ fn the_example_names_every_key_with_its_default() {
 
 fn is_number(text: &str) -> bool {
     text.trim().parse::<u64>().is_ok()
-}
-
-#[test]
-fn the_manual_lists_every_number_with_its_default() {
-    let numbers = defaults().into_iter().filter(|(_, value)| is_number(value));
-    let numbers: Vec<(String, String)> = numbers.collect();
-    assert!(numbers.len() > 30, "{numbers:?}");
-    for (key, default) in &numbers {
-        let row = format!("| `{key}` | {default} |");
-        assert!(MANUAL.contains(&row), "docs/reference/configuration.md has no row {row}");
-    }
-    let is_limit = |line: &&str| line.starts_with("| `") && line.split('|').nth(2).is_some_and(is_number);
-    let listed = MANUAL.lines().filter(is_limit).count();
-    assert_eq!(listed, numbers.len(), "docs/reference/configuration.md lists a limit that does not exist");
 }
 
 #[test]
