@@ -26,6 +26,7 @@ struct MoveLabels {
 pub(super) struct BucketFigures {
     /// A bucket is omitted if no replica reports its usage.
     usage: Vec<(String, Usage)>,
+    /// A bucket is omitted if its settings cannot be read.
     quotas: Vec<(String, Quota)>,
     shards: Vec<(String, u64)>,
     moves: Vec<BucketMove>,
@@ -34,7 +35,7 @@ pub(super) struct BucketFigures {
 pub(super) async fn collect_figures(context: &AdminContext) -> BucketFigures {
     let store = context.store();
     let listed = store.buckets.buckets_with_quotas().await.unwrap_or_default();
-    let quotas = listed.iter().map(|(bucket, quota)| (bucket.name.to_string(), *quota)).collect();
+    let quotas = listed.iter().filter_map(|(bucket, quota)| Some((bucket.name.to_string(), (*quota)?))).collect();
     let buckets: Vec<_> = listed.into_iter().map(|(bucket, _)| bucket).collect();
     let (usage, moves) = join(store.buckets.usage(&buckets), store.sharding.moves(&buckets)).await;
     let usage = buckets.iter().filter_map(|bucket| Some((bucket.name.to_string(), *usage.get(&bucket.id)?)));
@@ -55,8 +56,16 @@ fn register_quotas(gauges: &mut Gauges<'_>, quotas: &[(String, Quota)]) {
     let samples = |limit: fn(&Quota) -> Option<u64>| {
         quotas.iter().filter_map(move |(name, quota)| Some((BucketLabels { bucket: name.clone() }, limit(quota)?)))
     };
-    gauges.gauge_family("bucket_quota_objects", "Limit on the objects of a bucket", samples(|quota| quota.objects));
-    gauges.gauge_family("bucket_quota_bytes", "Limit on the size of a bucket", samples(|quota| quota.bytes));
+    gauges.gauge_family(
+        "bucket_quota_objects",
+        "Number of objects that the quota of a bucket allows; omitted without a limit",
+        samples(|quota| quota.objects),
+    );
+    gauges.gauge_family(
+        "bucket_quota_bytes",
+        "Size that the quota of a bucket allows; omitted without a limit",
+        samples(|quota| quota.bytes),
+    );
 }
 
 fn register_shards(gauges: &mut Gauges<'_>, shards: &[(String, u64)], moves: &[BucketMove]) {
@@ -68,7 +77,11 @@ fn register_shards(gauges: &mut Gauges<'_>, shards: &[(String, u64)], moves: &[B
         let stage = moving.stage.name();
         (MoveLabels { bucket, stage }, 1)
     });
-    gauges.gauge_family("bucket_move_in_progress", "1 for the stage of a move between shards", stages);
+    gauges.gauge_family(
+        "bucket_move_in_progress",
+        "1 for the current stage of a move between shards: `copying`, `joint`, `moved` or `abandoned`",
+        stages,
+    );
     let samples = |value_of: fn(&ShardMove) -> Option<u64>| {
         moves.iter().filter_map(move |bucket_move| Some((labels(&bucket_move.bucket), value_of(&bucket_move.moving)?)))
     };
@@ -84,7 +97,7 @@ fn register_shards(gauges: &mut Gauges<'_>, shards: &[(String, u64)], moves: &[B
     );
     gauges.gauge_family(
         "bucket_move_copied_bytes",
-        "Size of the rows that have arrived in the new shard",
+        "Size of the rows that have arrived in the new shard; omitted for a merge",
         samples(|moving| moving.copied_bytes),
     );
 }

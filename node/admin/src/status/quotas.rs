@@ -23,6 +23,8 @@ pub struct QuotaWarning {
 /// The buckets, with the fullest first. `None` if the quotas cannot be read.
 pub(crate) async fn warnings(store: &ClusterStore) -> Option<Vec<QuotaWarning>> {
     let listed = store.buckets.buckets_with_quotas().await.ok()?;
+    // Without one of the quotas, the list would wrongly imply that this bucket has room.
+    let listed: Vec<_> = listed.into_iter().map(|(bucket, quota)| Some((bucket, quota?))).collect::<Option<_>>()?;
     let (buckets, quotas): (Vec<_>, Vec<_>) = listed.into_iter().filter(|(_, quota)| !quota.is_none()).unzip();
     if buckets.is_empty() {
         return Some(Vec::new());

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::stream::{self, StreamExt, TryStreamExt};
+use futures_util::stream::{self, StreamExt};
 use trellis_env::boxed;
 use trellis_locks::Mutex;
 use trellis_s3api::bucket::{BucketId, BucketInfo};
@@ -24,22 +24,22 @@ use crate::common::ids::bucket_id;
 pub(super) type QuotaCache = Mutex<BTreeMap<BucketId, (BlockName, Quota)>>;
 
 impl Buckets {
-    /// All buckets with their quotas, ordered by name.
+    /// All buckets with their quotas, ordered by name. The quota is `None` if the bucket's settings cannot be read.
     #[boxed]
-    pub async fn buckets_with_quotas(&self) -> Result<Vec<(BucketInfo, Quota)>, StoreError> {
+    pub async fn buckets_with_quotas(&self) -> Result<Vec<(BucketInfo, Option<Quota>)>, StoreError> {
         let buckets = self.listed_buckets().await?;
         let ids: BTreeSet<BucketId> = buckets.iter().map(|bucket| bucket.info.id).collect();
         self.quotas.lock().retain(|id, _| ids.contains(id));
         let reads = buckets.into_iter().map(|ListedBucket { info, settings_digest, .. }| async move {
             let cached = self.quotas.lock().get(&info.id).copied();
             let quota = match (settings_digest, cached) {
-                (None, _) => Quota::default(),
-                (Some(digest), Some((cached_digest, quota))) if digest == cached_digest => quota,
-                (Some(_), _) => self.read_quota(&info).await?,
+                (None, _) => Some(Quota::default()),
+                (Some(digest), Some((cached_digest, quota))) if digest == cached_digest => Some(quota),
+                (Some(_), _) => self.read_quota(&info).await.ok(),
             };
-            Ok((info, quota))
+            (info, quota)
         });
-        stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await
+        Ok(stream::iter(reads).buffered(CONCURRENT_READS).collect().await)
     }
 
     async fn read_quota(&self, bucket: &BucketInfo) -> Result<Quota, StoreError> {

@@ -7,8 +7,10 @@ use trellis_cluster::common::keyspace::physical;
 use trellis_cluster::replica::Payload;
 use trellis_env::simulation::Simulation;
 use trellis_env::tags::table::HEADS;
+use trellis_s3api::bucket::BucketName;
 use trellis_s3api::error::StoreError;
 use trellis_s3api::object::condition::{EtagSet, WriteCondition};
+use trellis_s3api::settings::quota::Quota;
 use trellis_s3api::store::ObjectStore;
 use trellis_spec::peer::{Call, CallReply};
 use trellis_spec::register::{Accepted, Content, Fetch, Purpose, Reply, Request};
@@ -234,5 +236,26 @@ fn corrupt_row_of_a_deleted_bucket_is_discarded() {
         simulation.sleep(REPAIR_TIME).await;
         assert!(cluster.reply(0, "object", Request::Read(Fetch::Metadata)).await.is_some());
         assert!(cluster.corrupt_rows(0).is_empty());
+    });
+}
+
+#[test]
+fn unreadable_settings_of_one_bucket_do_not_hide_the_quotas_of_others() {
+    Simulation::run(7, |simulation| async move {
+        let cluster = Cluster::three_nodes(&simulation).await;
+        let store = &cluster.nodes[0].store;
+        let other = store.create_bucket(&origin(), &BucketName::parse("other").unwrap(), None).await.unwrap();
+        let intact = Quota { objects: Some(5), bytes: None };
+        let lost = Quota { objects: Some(987_654_321), bytes: None };
+        store.buckets.set_quota(&other, &intact).await.unwrap();
+        store.buckets.set_quota(&cluster.bucket, &lost).await.unwrap();
+        simulation.sleep(Duration::from_secs(1)).await;
+        for node in &cluster.nodes {
+            assert!(node.durable.rows.damage_value(b"987654321"));
+        }
+
+        let listed = store.buckets.buckets_with_quotas().await.unwrap();
+        let quotas: Vec<_> = listed.iter().map(|(bucket, quota)| (bucket.id, *quota)).collect();
+        assert_eq!(quotas, [(cluster.bucket.id, None), (other.id, Some(intact))]);
     });
 }
