@@ -17,6 +17,8 @@ use crate::runs::simulate;
 
 /// A lower bound on the number of saved scenarios, so that none is lost unnoticed.
 const SAVED_MIN: usize = 53;
+/// A lower bound on the number of scenarios whose flaw is detected in nodes.
+const DETECTED_MIN: usize = 35;
 
 fn saved_scenarios() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../model/scenarios");
@@ -36,30 +38,34 @@ const SOUND: [&str; 2] = ["blocks-move", "space-comes-back"];
 #[test]
 fn correct_nodes_diverge_from_exactly_the_counterexamples() {
     let files = saved_scenarios();
-    let mut documented = documented();
+    let mut expected = expected_results();
     assert!(files.len() >= SAVED_MIN);
     for file in files {
         let report = replay_file(&file);
         let name = file.file_stem().unwrap().to_str().unwrap();
         assert_eq!(report.divergence.is_none(), SOUND.contains(&name), "{name}: {report}");
         assert!(report.is_good(), "{name}: {report}");
-        assert_eq!(documented.remove(name), Some(report.followed()), "{name}: {report}");
+        let followed = expected.remove(name).map(|result| result.followed);
+        assert_eq!(followed, Some(report.followed()), "{name}: {report}");
     }
-    assert_eq!(documented, BTreeMap::new(), "documented scenarios have no file");
+    assert!(expected.is_empty(), "these scenarios have no file: {:?}", expected.keys());
 }
 
-/// The step up to which correct nodes follow each scenario, according to the documentation.
-fn documented() -> BTreeMap<String, usize> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/development/verification/scenarios.md");
-    let page = fs::read_to_string(page).unwrap();
-    let (_, table) = page.split_once("sound nodes follow to step").unwrap();
-    let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
-    let row = |line: &str| {
-        let mut cells = line.split('|').map(str::trim);
-        let name = cells.nth(1).unwrap().trim_matches('`').to_owned();
-        (name, cells.nth(1).unwrap().parse().unwrap())
+/// A line of `scenarios.txt`.
+struct Expected {
+    followed: usize,
+    is_detected: bool,
+}
+
+fn expected_results() -> BTreeMap<&'static str, Expected> {
+    let lines = include_str!("scenarios.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let parse = |line: &'static str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [name, followed, detected @ ("detected" | "-"), ..] => {
+            (name, Expected { followed: followed.parse().unwrap(), is_detected: detected == "detected" })
+        }
+        _ => panic!("scenarios.txt has the malformed line {line:?}"),
     };
-    rows.map(row).collect()
+    lines.map(parse).collect()
 }
 
 /// Scenarios about blocks and layouts, with the number of steps that correct nodes follow and a fragment of the
@@ -115,44 +121,6 @@ fn scenario_replay_is_deterministic() {
     }
 }
 
-/// The seeded flaws with which nodes follow their counterexample to its violation, which the checkers then detect.
-const DETECTED_BUGS: [&str; 34] = [
-    "accept-ignores-promise",
-    "answers-kept-across-views",
-    "base-ignores-floor",
-    "block-newest-set-only",
-    "block-sync-from-one",
-    "data-before-reference",
-    "dropped-without-fence",
-    "drops-early",
-    "election-overwrites",
-    "filter-before-merge",
-    "floor-unchecked",
-    "forced-asks-one",
-    "forced-majority-of-left",
-    "forgets-own-proposal",
-    "forgotten-taken-for-never",
-    "gate-unchecked",
-    "goes-back",
-    "listing-from-one",
-    "no-view-on-requests",
-    "no-write-back",
-    "prepare-below-quorum",
-    "proposed-beyond-until",
-    "quorum-of-newest",
-    "read-below-quorum",
-    "reference-without-data",
-    "refuses-unsettled",
-    "repeats-replaced-proposal",
-    "serves-older-hi",
-    "serves-older-lo",
-    "sync-from-one",
-    "view-not-adopted",
-    "write-back-below-quorum",
-    "write-below-quorum",
-    "write-ignores-promise",
-];
-
 /// Replays a flaw's counterexample on nodes with that flaw. Returns whether the run passed, and its output.
 fn replay_with_flaw(flaw: &str) -> (bool, String) {
     let file = format!("{}/../model/scenarios/{flaw}.json", env!("CARGO_MANIFEST_DIR"));
@@ -163,7 +131,10 @@ fn replay_with_flaw(flaw: &str) -> (bool, String) {
 
 #[test]
 fn nodes_with_the_flaw_reproduce_the_violation() {
-    for flaw in DETECTED_BUGS {
+    let mut detected = expected_results();
+    detected.retain(|_, result| result.is_detected);
+    assert!(detected.len() >= DETECTED_MIN);
+    for flaw in detected.into_keys() {
         let (is_good, stdout) = replay_with_flaw(flaw);
         assert!(!is_good && stdout.contains("FAULT"), "{flaw}: {stdout}");
         let divergence = stdout.lines().find(|line| line.starts_with("diverged"));
@@ -171,6 +142,10 @@ fn nodes_with_the_flaw_reproduce_the_violation() {
             // The violation, a wrongly acknowledged write, occurs in step 21. In the next step, the model's replica
             // purges a tombstone based on earlier replies of its peers, which the replay cannot delay.
             assert!(divergence.is_some_and(|line| line.contains("step 22: B purges")), "{stdout}");
+        } else if flaw == "forced-retires-on-few" {
+            // Only the last step differs from the model. The acknowledged write is lost nevertheless.
+            assert!(divergence.is_some_and(|line| line.contains("step 11: B treats layout 2")), "{stdout}");
+            assert!(stdout.contains("LostWrite"), "{stdout}");
         } else {
             assert_eq!(divergence, None, "{flaw}: {stdout}");
         }
