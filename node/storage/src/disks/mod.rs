@@ -5,7 +5,7 @@
 //! and almost always succeed on the first. `Disks::rebalance` moves a block to its preferred disk. The scrub calls it
 //! for every block, because it reads them all anyway, at a rate that does not affect clients.
 //!
-//! These methods block, and [`crate::BlockFiles`] calls them from a thread pool. The caller must hold a lock per block,
+//! Most of these methods block, and [`crate::BlockFiles`] calls them from a thread pool. The caller must hold a lock per block,
 //! so that its puts, removals and moves never overlap.
 
 pub(crate) mod block_files;
@@ -17,6 +17,7 @@ mod order;
 pub(crate) mod pool;
 pub(crate) mod rooted;
 pub(crate) mod walk;
+mod writer;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -101,19 +102,52 @@ impl Disks {
         with_capacity.filter_map(Disk::dir).collect()
     }
 
+    /// The number of the block's preferred disk.
+    pub(crate) fn preferred(&self, name: BlockName) -> usize {
+        order(name, &self.weighted_disks)[0]
+    }
+
+    /// The number of the disk that has this directory.
+    fn number_of(&self, dir: &BlockDir) -> usize {
+        let number = self.disks.iter().position(|disk| disk.path() == dir.root());
+        number.expect("every directory belongs to a disk")
+    }
+
+    /// Calls `put` for each directory in the block's order, until one succeeds. If all fail, a full disk takes precedence
+    /// over other errors.
+    ///
+    /// Later disks are not searched for the block, because that would cost each a seek, and one may hang. If one has
+    /// it, the scrub removes that file.
+    async fn put_into_first<F: Future<Output = Result<(), BlocksError>>>(
+        &self,
+        name: BlockName,
+        put: impl Fn(Arc<BlockDir>) -> F,
+    ) -> Result<(), BlocksError> {
+        let mut failure = None;
+        for target in self.targets(name) {
+            let stored = put(target).await;
+            // The put may have quarantined an open file.
+            self.open_blocks.remove(name);
+            match (stored, &failure) {
+                (Ok(()), _) => return Ok(()),
+                (Err(error @ BlocksError::Full { .. }), _) | (Err(error), None) => failure = Some(error),
+                (Err(_), Some(_)) => {}
+            }
+        }
+        Err(failure.unwrap_or_else(|| self.offline_error(name)))
+    }
+
+    /// Stores a block on the calling thread.
+    #[cfg(test)]
     pub(crate) fn put(&self, block: &Block) -> Result<(), BlocksError> {
-        block.check()?;
-        let name = block.name();
-        // Prefer a disk that already has the block, so that its copy is verified and repaired if necessary.
-        let mut candidates = match self.count() {
-            1 => Vec::new(),
-            _ => self.holders(name),
-        };
-        candidates.extend(self.targets(name));
-        let stored = put_into_first(&candidates, block);
-        // The put may have quarantined an open file.
-        self.open_blocks.remove(name);
-        stored.unwrap_or_else(|| Err(self.offline_error(name)))
+        let stored = self.put_into_first(block.name(), |dir| std::future::ready(dir.put(block)));
+        futures_util::FutureExt::now_or_never(stored).unwrap()
+    }
+
+    /// Syncs the file from which the block is read.
+    pub(crate) fn sync(&self, name: BlockName) -> Result<(), BlocksError> {
+        let holder = self.dirs(name).into_iter().find(|dir| dir.has(name) == Ok(true));
+        holder.ok_or_else(|| BlocksError::failed_write(format!("block {name} has disappeared")))?.sync_existing(name)
     }
 
     /// Whether at least one disk accepts writes, and has space for a new block.
@@ -312,18 +346,4 @@ impl Disks {
         let offline = self.ordered(name).find(|disk| disk.dir().is_none());
         BlocksError::Offline { directory: offline.map(|disk| disk.path().to_owned()).unwrap_or_default() }
     }
-}
-
-/// Tries each directory in turn. If all fail, a full disk takes precedence over other errors. Returns `None` if there
-/// are no directories.
-fn put_into_first(candidates: &[Arc<BlockDir>], block: &Block) -> Option<Result<(), BlocksError>> {
-    let mut failure = None;
-    for target in candidates {
-        match (target.put(block), &failure) {
-            (Ok(()), _) => return Some(Ok(())),
-            (Err(error @ BlocksError::Full { .. }), _) | (Err(error), None) => failure = Some(error),
-            (Err(_), Some(_)) => {}
-        }
-    }
-    failure.map(Err)
 }

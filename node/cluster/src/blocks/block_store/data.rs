@@ -24,7 +24,8 @@ pub(super) enum Check {
 }
 
 impl Inner {
-    /// Reads and verifies a file instead of only checking that it exists, because a row may refer only to verified data.
+    /// Reads and verifies a file instead of only checking that it exists, because a row may refer only to data that is
+    /// verified and durable.
     pub(super) async fn verify(&self, name: BlockName, check: Check) -> Data {
         let mut result = match check {
             Check::Hash => self.blocks.get(name).await,
@@ -36,14 +37,31 @@ impl Inner {
             // This finds the file corrupt, and sets it aside.
             result = self.blocks.get(name).await;
         }
-        match result {
+        match self.synced(name, result).await {
             Ok(Some(_)) => Data::Verified,
             Ok(None) => Data::Absent,
             Err(error) => {
-                tracing::error!(%error, "cannot read a block; requesting its data again");
+                tracing::error!(%error, "cannot verify a block; requesting its data again");
                 Data::Absent
             }
         }
+    }
+
+    /// Reads a file and verifies its hash, as evidence that other copies may be deleted.
+    pub(super) async fn get_durable(&self, name: BlockName) -> Result<Option<Bytes>, BlocksError> {
+        self.synced(name, self.blocks.get(name).await).await
+    }
+
+    /// Returns the result of a read once the file that it found is durable.
+    async fn synced(
+        &self,
+        name: BlockName,
+        read: Result<Option<Bytes>, BlocksError>,
+    ) -> Result<Option<Bytes>, BlocksError> {
+        if let Ok(Some(_)) = read {
+            self.blocks.sync(name).await?;
+        }
+        read
     }
 }
 
