@@ -167,6 +167,9 @@ impl Objects {
 
     /// Admits an object to the quota, and logs the first attempt to add it as a version. The stamp of a conditional
     /// write depends on the current version, so it cannot be logged yet.
+    ///
+    /// This runs while the block of a small body is being stored. Long transfers are excluded, because an admission to
+    /// a quota can delay other writers, and the logged stamp would grow old.
     #[boxed]
     async fn prepare(
         &self,
