@@ -181,6 +181,8 @@ impl Sharding {
         } else {
             None
         };
+        // A shard that grows at its end, as with ascending keys, is cut at its last key. That redirects new writes to
+        // other nodes, and copies almost nothing.
         let tail = cut.as_ref().and_then(|cut| cut.tail.clone()).filter(|_| is_growing);
         let is_tail = tail.is_some();
         let (from, bytes) = match (tail, cut) {
