@@ -10,7 +10,8 @@
 //!    changes.
 //! 3. In the *recovery phase*, all faults have ended. Every operation must succeed again, and every key must have the
 //!    same value through every node, even while any one node is down. A cluster that reports itself as healthy must
-//!    survive the failures that it states. Finally, every unused file must disappear.
+//!    survive the failures that it states. In runs that collect garbage, the clocks finally advance past all deadlines.
+//!    Every unused file must then disappear, unless the status reports it as retained.
 //!
 //! Some profiles replace these phases with their own course. In all of them, one check covers every removal of data,
 //! and others compare the status with the disks. The checkers in [`crate::history`] validate the recorded responses.
