@@ -26,6 +26,9 @@
 //!
 //! The cost falls on old live rows that are missing on a replica whose watermark has risen, because they cannot be
 //! written back there. A read detects this and settles the row.
+//!
+//! The age at which tombstones are purged also limits how long a retried conditional delete is recognised. Until the
+//! purge, the retry finds its own operation ID in the tombstone and succeeds. Afterwards, its precondition fails.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -6,6 +6,9 @@
 //! scripts, and [`crate::worlds::causal::index_size`] those of K6.
 //!
 //! The [K2V world](crate::worlds::causal) defines *item*, *dot*, *token* and *marker*.
+//!
+//! Only random walks cover transitions between layouts of three replicas. Some mutants are found only after thousands
+//! of walks from a prepared state, so a defect of similar depth could have been missed.
 
 use trellis_spec::flaw::Flaw;
 

@@ -3,6 +3,9 @@
 //! These claims use the world of [range shards](crate::worlds::shards), which also has layouts, purges, gates and
 //! versioned keys. A local read is served by one replica, within a *staleness bound*; see `docs/design/local-reads.md`.
 //! Every size checks all five claims, and is listed under the claim that it exercises most.
+//!
+//! Some mutants are detected only by walks that start after a fixed sequence of steps, so defects of similar depth can
+//! escape the walks of the claims. Names of buckets and the text form of tokens are not modelled.
 
 use trellis_spec::flaw::Flaw;
 

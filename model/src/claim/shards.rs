@@ -4,6 +4,10 @@
 //! A mutant's seed is that of a walk that detects it, so the search normally ends with the first walk.
 //! [`crate::worlds::shards`] explains the scripts, and defines *map*, *mover* and the *joint* stage. X and Y are the
 //! first two shards, and `X2` is node 2 of X.
+//!
+//! Some mutants need a rare order of events, so their walks start after a fixed sequence of steps. Defects of similar
+//! depth can escape the walks of the claims. The world has no inline bodies, forced layouts or dropped partitions, and
+//! every node that needs an elected layout knows it. C6, C7 and C13 cover those layout changes.
 
 use trellis_spec::flaw::Flaw;
 

@@ -1,6 +1,9 @@
 //! E1 to E4: erasure coding and witnesses. [`crate::worlds::shares`] explains the scripts.
 //!
 //! Every size checks the properties of E1 to E3, and a size with `drain` also checks that of E4.
+//!
+//! E4 is checked with one fixed schedule of background work, which runs from each state or from the end of each walk.
+//! The model omits the limit on the references of a converted block, and the amount of free space.
 
 use trellis_spec::flaw::Flaw;
 

@@ -6,6 +6,8 @@
 //!
 //! A *position* is an incarnation of the node and its number of commits. The node's *history* has an entry for each
 //! time that it started, so that it can check the position that a peer has stored. See `docs/design/stale-copies.md`.
+//!
+//! A real node that crashes between the check and its record is rejected again when it next reaches that peer.
 
 use serde::{Deserialize, Serialize};
 use stateright::{Model, Property};

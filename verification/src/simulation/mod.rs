@@ -7,7 +7,7 @@
 //!    point and restart with their durable state, links are cut in one or both directions, messages are lost,
 //!    duplicated and delayed, disks fill up, slow down and fail, clocks are skewed, and the selected faults occur.
 //! 2. In the *progress phase*, only one node is still faulty. The others must complete writes, shard moves and layout
-//!    changes.
+//!    changes. This detects a step that waits for every node.
 //! 3. In the *recovery phase*, all faults have ended. Every operation must succeed again, and every key must have the
 //!    same value through every node, even while any one node is down. A cluster that reports itself as healthy must
 //!    survive the failures that it states. In runs that collect garbage, the clocks finally advance past all deadlines.

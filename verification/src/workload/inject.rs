@@ -106,6 +106,8 @@ impl Injection<'_> {
     }
 
     /// Cuts the node off from one peer, or from all.
+    ///
+    /// A cut from one peer is bypassed through a relay if it lasts long enough, which takes at least four seconds.
     async fn cut(&mut self, directions: Directions) {
         let mut others = self.others();
         if self.rng.bool() {

@@ -1,6 +1,10 @@
 //! `adoption`: replicas that were restored from backups keep every value that one of them still has.
 //!
 //! The scripts and titles are as in [C6](super::c6_transition). The last operation of each client follows the adoption.
+//!
+//! The model has no backups from before a purge or a layout change, and none with operations in flight. With such
+//! backups, a deleted object returns if the other replicas have purged its tombstone, and the replicas of a retired
+//! layout are not read.
 
 use stateright::Property;
 

@@ -3,6 +3,9 @@
 //! [`crate::operations::script`] explains the scripts. In titles, `ABC, then BCD` lists the replicas of successive
 //! layouts. A *sync* copies the rows to the replicas of the new layout, and *settles* (runs a Paxos round for) those
 //! that it cannot copy. See `docs/design/layouts.md`.
+//!
+//! A pull transfers complete rows, so the separate fetch of inline bodies is not modelled. Neither is a flush that
+//! covers several rows.
 
 use stateright::Property;
 

@@ -3,6 +3,8 @@
 //! A key's row shows this for its present secret, by the [generation](trellis_spec::secret) of the cluster secret that
 //! encrypts it. Before a secret is replaced or deleted, an [entry](crate::api::entries) records its digest under the same
 //! generation. An import therefore cannot make an old secret look new, under any key ID.
+//!
+//! A secret that an earlier release has replaced or deleted can lack such an entry, and can then be imported again.
 
 use trellis_cluster::SINCE_ENTRIES;
 use trellis_env::boxed;

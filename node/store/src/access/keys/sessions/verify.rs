@@ -1,4 +1,7 @@
 //! Verifies the token of a request. With warm caches, that needs no round trip.
+//!
+//! Expiry depends on clocks. A node whose clock is not confirmed issues no session, because it could last too long. If
+//! its clock is ahead, it also rejects sessions early, while other nodes still accept them.
 
 use std::sync::Arc;
 
