@@ -1,6 +1,6 @@
 //! `simulate --seed S`: runs deterministic simulations of complete nodes, and reports their coverage and failures.
 //!
-//! docs/development/verification/simulation.md describes the phases of a run, its features and the profiles.
+//! docs/development/verification/simulation.md explains how to choose a profile and investigate a failure.
 
 use std::fs;
 use std::io::{self, Write};

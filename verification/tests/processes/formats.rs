@@ -1,10 +1,7 @@
 //! Data directories of every format that was ever used open with all their data. `tests/formats` has one of each, with
 //! the same objects.
 //!
-//! `docs/development/format-changes.md` explains how to create the next one.
-//!
-//! These commits introduced the formats 3 to 14, in order: `3423183`, `9443a92`, `1d99866`, `1b5e2c6`, `27185d7`,
-//! `241da94`, `64480e85`, `1654198`, `4b8a76f8`, `502fad01`, `5254c4f3`, `19dab005`.
+//! `docs/development/format-changes.md` lists their commits, and explains how to create the next one.
 
 use std::path::Path;
 use std::process::Command;
