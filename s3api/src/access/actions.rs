@@ -239,6 +239,17 @@ pub(crate) fn for_version(action: &'static str) -> &'static str {
     translate(VERSIONED_ANNOTATIONS, translate(VERSIONED, action))
 }
 
+/// The inverse of [`for_version`]. `None` unless `action` applies only to requests that name a version.
+pub(crate) fn without_version(action: &str) -> Option<&'static str> {
+    let mut pairs = VERSIONED.iter().chain(VERSIONED_ANNOTATIONS);
+    pairs.find(|(_, versioned)| *versioned == action).map(|(plain, _)| *plain)
+}
+
+/// The second action that every request for `action` requires.
+pub(crate) fn also_required(action: &str) -> Option<&'static str> {
+    (action == "GetObjectAttributes").then_some("GetObject")
+}
+
 /// Looks up `name` in a table of pairs. A name without an entry is returned unchanged.
 fn translate(names: &[(&'static str, &'static str)], name: &'static str) -> &'static str {
     let found = names.iter().find(|(from, _)| *from == name);

@@ -308,7 +308,7 @@ fn without_account(arn: &str) -> String {
 
 /// Parses a time into seconds since the epoch. It is either that number, or a date such as `2026`, `2026-01-31`,
 /// `2026-01-31T12:00Z` or `2026-01-31T12:00:00.5+02:00`.
-fn parse_time(text: &str) -> Option<i64> {
+pub(super) fn parse_time(text: &str) -> Option<i64> {
     let text = text.trim();
     let seconds = text.parse().ok().filter(|_| text.len() != "YYYY".len());
     seconds.or_else(|| clock::parse_iso(text).map(WallTime::seconds))

@@ -178,8 +178,8 @@ impl<'c> Authorizer<'c> {
         let action = actions::for_operation(self.request.context.operation.name);
         let key = self.request.target.key();
         self.require(server, action, grant, key).await?;
-        if action == "GetObjectAttributes" {
-            self.require(server, "GetObject", grant, key).await?;
+        if let Some(second_action) = actions::also_required(action) {
+            self.require(server, second_action, grant, key).await?;
         }
         // The tags of a multipart upload were authorised when it was created.
         let is_part = self.request.context.upload.get().is_some();

@@ -19,6 +19,9 @@ use crate::settings::Settings;
 use crate::store::HeadObject;
 use crate::tags::Tags;
 
+/// The actions of STS that an access key can sign.
+const STS_ACTIONS: [&str; 3] = ["sts:AssumeRole", "sts:GetCallerIdentity", "sts:GetSessionToken"];
+
 /// An access decision, and the rule that made it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
@@ -76,6 +79,10 @@ pub async fn explain(
         facts.explain(&decision)
     };
     if action.get(..4).is_some_and(|service| service.eq_ignore_ascii_case("sts:")) {
+        if !STS_ACTIONS.iter().any(|known| known.eq_ignore_ascii_case(action)) {
+            let message = format!("\"{action}\" is not an STS action of a key; use {}", STS_ACTIONS.join(", "));
+            return Err(StoreError::InvalidRequest(message));
+        }
         return Ok(global(Query::Service { action, resource }, true));
     }
     let (action, kind) = parse_action(action)?;
@@ -118,7 +125,45 @@ pub async fn explain(
 }
 
 impl BucketCheck<'_> {
+    /// Evaluates the same actions as the authorizer does for a real request.
     fn explain(&self, action: &'static str, kind: ResourceKind) -> Explanation {
+        let plain_action = actions::without_version(action);
+        let names_version = plain_action.is_some();
+        let action = plain_action.unwrap_or(action);
+        let first = self.explain_required(action, names_version, kind);
+        match actions::also_required(action) {
+            Some(second_action) if first.is_allowed => {
+                let mut second = self.explain_required(second_action, names_version, kind);
+                second.tested_keys.extend(first.tested_keys);
+                if second.is_allowed {
+                    second.reason = first.reason;
+                } else {
+                    let name = if names_version { actions::for_version(second_action) } else { second_action };
+                    second.reason = format!("the request also requires s3:{name}: {}", second.reason);
+                }
+                second
+            }
+            Some(_) | None => first,
+        }
+    }
+
+    /// Decides one required action or, if the request names a version, its variant for versions.
+    fn explain_required(&self, action: &'static str, names_version: bool, kind: ResourceKind) -> Explanation {
+        let (plain, is_explicit_denial) = self.evaluate(action, kind);
+        // Without versioning, the only version is the object itself, so a denial of either action applies to both.
+        let is_versioned = self.settings.rules(&self.bucket).is_versioned;
+        if !names_version || (is_explicit_denial && !is_versioned) {
+            return plain;
+        }
+        let (mut explanation, _) = self.evaluate(actions::for_version(action), kind);
+        if !is_versioned {
+            explanation.tested_keys.extend(plain.tested_keys);
+        }
+        explanation
+    }
+
+    /// The decision for exactly this action, and whether it is an explicit denial.
+    fn evaluate(&self, action: &'static str, kind: ResourceKind) -> (Explanation, bool) {
         let caller = Caller::Key(AccessKey(self.identity.id.clone()));
         let mut facts = ContextFacts::new(self.context);
         facts.tags = self.metadata.as_ref().map(Tags::from_metadata).unwrap_or_default();
@@ -146,14 +191,16 @@ impl BucketCheck<'_> {
         let facts = RecordedFacts::new(&facts);
         match decide(Some(&self.identity), &request, &facts) {
             Decision::Denied(reason) if !reason.is_explicit() && UPLOAD_ACTIONS.contains(&action) => {
-                let mut explanation = self.explain("PutObject", kind);
+                let (mut explanation, _) = self.evaluate("PutObject", kind);
                 if explanation.is_allowed {
                     explanation.reason += ", but only for the caller's own uploads";
                 }
                 explanation.tested_keys.extend(facts.tested_keys.take());
-                explanation
+                (explanation, false)
             }
-            decision @ (Decision::Allowed(_) | Decision::Denied(_) | Decision::NeedsObject) => facts.explain(&decision),
+            decision @ (Decision::Allowed(_) | Decision::Denied(_) | Decision::NeedsObject) => {
+                (facts.explain(&decision), matches!(&decision, Decision::Denied(reason) if reason.is_explicit()))
+            }
         }
     }
 }

@@ -90,6 +90,33 @@ fn group_gives_each_key_its_folder_and_a_dependent_key_no_more() {
 }
 
 #[test]
+fn check_evaluates_the_actions_of_the_real_request_and_rejects_impossible_input() {
+    let node = Node::start();
+    let anna = node.key("anna --no-buckets");
+    node.run("bucket allow photos --key anna --write");
+    assert_eq!(node.s3_status(&anna, "PUT /photos/a"), 200);
+    let requests = [
+        ("s3:GetObjectVersion", "GET /photos/a?versionId=null"),
+        ("s3:GetObjectAttributes", "GET /photos/a?attributes="),
+        ("s3:GetObjectVersionAttributes", "GET /photos/a?attributes=&versionId=null"),
+        ("s3:DeleteObjectVersion", "DELETE /photos/a?versionId=null"),
+    ];
+    for (action, _) in requests {
+        assert!(node.explain(&format!("anna {action} photos/a")).starts_with("allowed"), "{action}");
+    }
+    let denial = json!({"Effect": "Deny", "Action": ["s3:GetObject", "s3:DeleteObject"], "Resource": "*"});
+    node.create_identity_policy("blind", &json!({"Statement": denial}).to_string());
+    node.run("policy attach blind --key anna");
+    for (action, request) in requests {
+        assert_eq!(node.s3_status(&anna, request), 403, "{request}");
+        assert!(node.explain(&format!("anna {action} photos/a")).starts_with("denied"), "{action}");
+    }
+    assert!(node.error("key check anna sts:Nonsense job").contains("sts:AssumeRole"));
+    let error = node.error("key check anna s3:PutObject photos/a --context aws:SecureTransport=no");
+    assert!(error.contains("true or false"), "{error}");
+}
+
+#[test]
 fn key_under_a_deny_cannot_obtain_a_wider_credential() {
     let node = Node::start();
     let operator = node.key("operator --operator");

@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use super::Identity;
 use crate::access::budget::Evaluation;
-use crate::access::facts::{Facts, GROUPS, Key, Source};
+use crate::access::condition::parse_time;
+use crate::access::facts::{Facts, GROUPS, Key, Kind, Source};
 use crate::http::clock::{self, WallTime};
 use crate::http::connection::peer::Peer;
 use crate::tags::Tags;
@@ -37,15 +38,29 @@ impl Context {
         Context { values: values.collect() }
     }
 
-    /// Replaces the values of the keys that `other` has. Fails if one of them is not a condition key.
+    /// Replaces the values of the keys that `other` has. Fails if one of them is not a condition key, or has a value that
+    /// no request can have.
     pub fn overridden(mut self, other: Context) -> Result<Context, String> {
-        for (name, _) in &other.values {
+        for (name, value) in &other.values {
             let key = Key::parse(name)?;
+            check_value(key.kind(), value).map_err(|valid| format!("{name} must be {valid}, not \"{value}\""))?;
             self.values.retain(|(name, _)| Key::parse(name).as_ref() != Ok(&key));
         }
         self.values.extend(other.values);
         Ok(self)
     }
+}
+
+/// Fails with a description of the valid values.
+fn check_value(kind: Kind, value: &str) -> Result<(), &'static str> {
+    let (is_valid, valid) = match kind {
+        Kind::Text | Kind::Texts | Kind::Arn => return Ok(()),
+        Kind::Bool => (["true", "false"].iter().any(|word| word.eq_ignore_ascii_case(value)), "true or false"),
+        Kind::Address => (value.parse::<IpAddr>().is_ok(), "an IP address such as 192.0.2.1"),
+        Kind::Number | Kind::Epoch => (value.parse().is_ok_and(f64::is_finite), "a number"),
+        Kind::Date => (parse_time(value).is_some(), "a time such as 2030-01-31T12:00:00Z"),
+    };
+    if is_valid { Ok(()) } else { Err(valid) }
 }
 
 /// The facts of a [`Context`].
