@@ -80,6 +80,7 @@ pub use api::operations::forget::{ForgetNode, ForgottenNode};
 pub use api::operations::healing::{NewHealingPeriod, NewHold};
 pub use api::operations::import_block::{BlockImport, ImportOutcome};
 pub use api::operations::nodes::{InvitationResponse, NewInvitation, NewNode};
+pub use api::operations::quantities::{Quantity, QuantityKind};
 pub use api::operations::retained::FreedBlocks;
 pub use api::operations::secrets::NewSecret;
 pub use api::routes;

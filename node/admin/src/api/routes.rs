@@ -37,8 +37,8 @@ use super::buckets::{
 use super::macros::routes;
 use super::openapi;
 use super::operations::{
-    backups, bandwidth, clock, cluster_secret, forget, healing, import_block, nodes, repair, reports, retained,
-    secrets, traffic, webhooks,
+    backups, bandwidth, clock, cluster_secret, forget, healing, import_block, nodes, quantities, repair, reports,
+    retained, secrets, traffic, webhooks,
 };
 use crate::layout::adopt::{Adopt, AdoptionReport};
 use crate::layout::join::JoinProgress;
@@ -55,8 +55,8 @@ use crate::{
     ListedWorker, MaintenanceResult, MergeShards, NewAlias, NewBucket, NewBucketKey, NewHealingPeriod, NewHold,
     NewImportedKey, NewInvitation, NewKeyEnd, NewKeyName, NewKeyRights, NewNode, NewPolicy, NewPublicAccessBlock,
     NewRedundancy, NewRight, NewRun, NewSecret, NewToken, NewVersioning, NodeStatus, ObjectLock, PolicyReport,
-    PreviewRotation, Profile, PurgePage, PurgeRequest, RedundancyPreview, RotateSecret, RotationPreview, SearchRequest,
-    SearchResults, SplitShard, Status, TokenSecret, TokenSummary, VersioningReport, layout, sign_in,
+    PreviewRotation, Profile, PurgePage, PurgeRequest, Quantity, RedundancyPreview, RotateSecret, RotationPreview,
+    SearchRequest, SearchResults, SplitShard, Status, TokenSecret, TokenSummary, VersioningReport, layout, sign_in,
 };
 
 routes! {
@@ -320,6 +320,8 @@ routes! {
         GetBandwidth: GET "/v1/bandwidth" () -> BandwidthReport, ReadToken => bandwidth::show.await;
         /// Set or remove a limit on background traffic
         ChangeBandwidth: POST "/v1/bandwidth" (BandwidthChange) -> BandwidthLimits, Operator => bandwidth::change.await;
+        /// Convert a size to bytes, or a rate to bytes per second
+        ParseQuantity: POST "/v1/quantities" (Quantity) -> u64, Operator [Query] => quantities::parse;
         /// Get the client traffic of the cluster during the last hour
         GetTraffic: GET "/v1/traffic" () -> traffic::Traffic, ReadToken [DuringOutage] => traffic::show.await;
         /// List the workers that maintain replicas and membership

@@ -9,8 +9,9 @@ use super::matrix::{routes, with_arguments};
 use crate::support::{Process, free_ports, ok, spawn, text, trellis};
 
 /// The routes that change nothing, although their method is not GET.
-const QUERIES: [&str; 7] = [
+const QUERIES: [&str; 8] = [
     "/search",
+    "/quantities",
     "/providers/missing/check",
     "/keys/import/check",
     "/cluster-secret/preview",

@@ -255,6 +255,7 @@ pub(super) const ADMIN_ROUTES: &[Rule] = &[
         "POST /v1/cluster-secret/rotate",
         "POST /v1/clock/confirm",
         "POST /v1/bandwidth",
+        "POST /v1/quantities",
         "POST /v1/backups/{backup}/start",
         "POST /v1/backups/{backup}/complete",
         "POST /v1/backups/{backup}/maintenance",

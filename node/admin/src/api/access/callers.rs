@@ -79,7 +79,7 @@ impl Principal {
         let describe = |other: &Principal| {
             format!(
                 "the keys {} and {} are both named {name}, so they have the same aws:username and share the folders that \
-                 it selects; rename one of them",
+                 it selects; replace one of them with a key of another name",
                 self.id(),
                 other.id()
             )

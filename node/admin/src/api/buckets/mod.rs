@@ -166,6 +166,9 @@ pub struct BucketReport {
     pub bucket_keys: Vec<String>,
     /// The IDs of the disabled access keys among the owner and the keys in `rights`.
     pub disabled_keys: Vec<String>,
+    /// The IDs of the expired access keys among the owner and the keys in `rights`. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expired_keys: Vec<String>,
     /// Whether the bucket uses full copies or the erasure code of the layout.
     pub redundancy: BucketRedundancy,
     /// The erasure code of the layout, such as `2+1`. If it is null, coded buckets are stored as full copies too.
@@ -201,6 +204,8 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
     let has_permission = |id: &String| *id == summary.owner || summary.rights.iter().any(|right| right.key == *id);
     let bucket_keys = key_ids(&|report| report.key.is_for_bucket(&summary.id));
     let disabled_keys = key_ids(&|report| report.disabled && has_permission(&report.key.id));
+    let has_expired = |report: &KeyReport| report.key.ends_ms.is_some_and(|ends_ms| ends_ms <= context.now_ms());
+    let expired_keys = key_ids(&|report| has_expired(report) && has_permission(&report.key.id));
     let key_names = KeyNames::new(keys.iter().map(|report| &report.key));
     let named_key = |key: AccessKey| NamedKey { name: key_names.name_of(&key), key: key.0 };
     let is_shown = |name: &&str| *name != Setting::PolicyKeys.name();
@@ -218,6 +223,7 @@ pub(crate) async fn show(context: &AdminContext, bucket: &BucketInfo) -> Result<
         counts,
         bucket_keys,
         disabled_keys,
+        expired_keys,
         redundancy,
         erasure_code: redundancy::erasure_code(context),
     })

@@ -8,6 +8,7 @@ pub(crate) mod forget;
 pub(crate) mod healing;
 pub(crate) mod import_block;
 pub(crate) mod nodes;
+pub(crate) mod quantities;
 pub(crate) mod repair;
 pub(crate) mod reports;
 pub(crate) mod retained;
