@@ -38,6 +38,7 @@ const FILES: &[(&str, &[u8])] = files![
     "health.js"
     "icon.svg"
     "index.html"
+    "input.js"
     "k2v.js"
     "listing.js"
     "main.js"

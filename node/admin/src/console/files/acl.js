@@ -1,6 +1,6 @@
 // Repeats the access control list (ACL) of an object in the request that copies it, because S3 does not copy it.
 
-import { call, parse, pathOf, read } from "./s3.js";
+import { call, pathOf, read, resultOf } from "./s3.js";
 
 const ALL_USERS = "http://acs.amazonaws.com/groups/global/AllUsers";
 
@@ -12,7 +12,7 @@ export async function aclHeaders(bucket, key, version) {
   const response = await call("GET", pathOf(bucket, key), { query }).catch((error) => {
     throw new Error(`Its ACL cannot be read, and would be lost: ${error.message}`);
   });
-  const xml = parse(response.text);
+  const xml = resultOf(response, "AccessControlPolicy");
   // If this grant were stored, the object would stay public after its bucket has become private.
   const isPublicReadImplied = response.headers.has("x-trellis-implied-public-read");
   const grants = [...xml.querySelectorAll("Grant")]

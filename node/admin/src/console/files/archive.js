@@ -1,6 +1,6 @@
 // Builds a ZIP archive of objects in the browser.
 
-import { local } from "./s3.js";
+import { local, STORED_BYTES } from "./s3.js";
 import { reach, refusal, withCredentials } from "./session.js";
 import { makeZip } from "./vendor/zip.mjs";
 
@@ -34,8 +34,8 @@ function withPaths(items, prefix) {
 
 /** @param {string} bucket @param {string} key @param {AbortSignal} stop */
 async function download(bucket, key, stop) {
-  // The browser would otherwise decompress an object that is stored with a Content-Encoding.
-  const response = await reach(local(bucket, key, { "response-content-encoding": "identity" }), { signal: stop });
+  const options = { signal: stop, timeoutMs: Number.POSITIVE_INFINITY };
+  const response = await reach(local(bucket, key, STORED_BYTES), options, async (response) => response);
   if (response.ok) return response;
   const error = refusal(response.status, await response.text());
   error.message = `${key}: ${error.message}`;

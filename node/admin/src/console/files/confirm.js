@@ -1,21 +1,67 @@
-// The question before an action that destroys data or access.
+// The question before an action that destroys data or access. The action does only what the question has shown.
 
-import { FormDialog, html } from "./ui.js";
+import { FormDialog, html, Problem, useLoad } from "./ui.js";
+import { useState } from "./vendor/hooks.mjs";
 import { render } from "./vendor/preact.mjs";
 
-/** Asks in front of the page and of any open dialog. Returns false if the user cancels, or leaves the page.
- * @param {{ title: any, button: string, body: any }} question
+/** Fails unless the state that decides the effect of an action is the one that the user has seen. @param {unknown} shown @param {unknown} current */
+export function requireShown(shown, current) {
+  if (JSON.stringify(shown) === JSON.stringify(current)) return;
+  throw new Error("The effect of this action has changed, so nothing was done. Review it, and confirm again.");
+}
+
+/** Reads the state that decides the effect of an action. The action must start with `verify`, which reads the state again. If
+ * it has changed, `verify` fails and `state` becomes the new one.
+ * @template {object} T @param {() => Promise<T>} read
+ * @param {(state: T) => unknown} [effectOf] The part of the state that must not change. By default, all of it.
+ */
+export function useReview(read, effectOf = (state) => state) {
+  const { value, error } = useLoad(read, []);
+  const [later, setLater] = useState(/** @type {T | null} */ (null));
+  const state = later ?? value;
+  const verify = async () => {
+    const current = await read();
+    try {
+      requireShown(state && effectOf(state), effectOf(current));
+    } catch (changed) {
+      setLater(current);
+      throw changed;
+    }
+  };
+  return { state, error, verify };
+}
+
+/** A dialog that describes an action with the state from `read`. It also takes the props of `FormDialog`.
+ * @template {object} T
+ * @param {{ read: () => Promise<T>, effectOf?: (state: T) => unknown, describe: (state: T) => any,
+ *   save: () => Promise<unknown> }} props
+ */
+export function ReviewDialog({ read, effectOf, describe, save, ...dialog }) {
+  const { state, error, verify } = useReview(read, effectOf);
+  return html`<${FormDialog} isDanger=${true} ...${dialog} about=${state} save=${() => verify().then(save)}>
+    ${state ? describe(state) : !error && html`<p role="status">Checking the effect…</p>`}
+    <${Problem} error=${error} />
+  <//>`;
+}
+
+/** Asks in front of the page and of any open dialog. Returns false if the user cancels, or leaves the page. A question has
+ * either a fixed `body`, or the props of `ReviewDialog`.
+ * @template {object} T
+ * @param {{ title: any, button: string } & ({ body: any } | Omit<Parameters<typeof ReviewDialog<T>>[0], "save">)} question
  * @returns {Promise<boolean>}
  */
-export async function confirmed({ title, button, body }) {
+export async function confirmed(question) {
   const root = document.body.appendChild(document.createElement("div"));
   const closed = new AbortController();
   const answer = await new Promise((resolve) => {
     const accept = async () => resolve(true);
     const decline = () => resolve(false);
     addEventListener("hashchange", decline, { signal: closed.signal });
+    const props = { ...question, isDanger: true, save: accept, onClose: decline };
     render(
-      html`<${FormDialog} ...${{ title, button }} isDanger=${true} save=${accept} onClose=${decline}>${body}<//>`,
+      "body" in question
+        ? html`<${FormDialog} ...${props}>${question.body}<//>`
+        : html`<${ReviewDialog} ...${props} />`,
       root,
     );
   });

@@ -1,13 +1,14 @@
 // Copies an object of any size. The nodes copy the data; none of it passes through the browser.
 
-import { call, head, inXml, parse, pathOf, read, tagsOf } from "./s3.js";
+import { call, createUpload, head, inXml, parse, pathOf, read, tagsOf } from "./s3.js";
 import { encode, encodeQuery } from "./sign.js";
 
 export const COPY_OBJECT_MAX_BYTES = 5 * 2 ** 30;
 const PART_MIN_BYTES = 256 * 2 ** 20;
 const PARTS_MAX = 10_000;
 /** CopyObject resets these properties unless the request repeats them. */
-const NOT_COPIED = /^x-amz-(server-side-encryption(-aws-kms-key-id)?|storage-class|website-redirect-location)$/;
+const NOT_COPIED =
+  /^x-amz-(server-side-encryption(-aws-kms-key-id|-context|-bucket-key-enabled)?|storage-class|website-redirect-location)$/;
 /** A multipart upload also needs these. */
 const METADATA = /^(x-amz-meta-.*|content-(type|disposition|encoding|language)|cache-control|expires)$/;
 
@@ -48,7 +49,7 @@ export async function copyObject({ bucket, key, version, stored }, target, onPro
   }
   const tagging = encodeQuery(Object.fromEntries(await tagsOf(bucket, key, version)));
   const headers = { ...properties, ...matching(METADATA), ...(tagging && { "x-amz-tagging": tagging }) };
-  const uploadId = read(parse((await call("POST", path, { query: { uploads: "" }, headers })).text), "UploadId");
+  const uploadId = await createUpload(path, headers);
   try {
     const partBytes = Math.max(PART_MIN_BYTES, Math.ceil(size / PARTS_MAX));
     const parts = [];

@@ -1,6 +1,6 @@
 // The form for everything that is stored: it changes only what the user has changed, and never overwrites another client's change.
 
-import { Dialog, html, ignoreRepeatedClick, Problem, useAction, useLoad } from "./ui.js";
+import { Dialog, html, ignoreRepeatedClick, Problem, useAction, useCloseGuard, useLoad } from "./ui.js";
 import { useEffect, useRef, useState } from "./vendor/hooks.mjs";
 
 /**
@@ -15,14 +15,15 @@ import { useEffect, useRef, useState } from "./vendor/hooks.mjs";
  * @property {T} [stored] The item as the page has loaded it, or null for a new one. Without it, the form reads the item itself.
  * @property {boolean} [isNew] Whether an untouched form has something to save, such as the defaults of a new website.
  * @property {(item: T) => Values} fields
- * @property {(draft: Draft) => any} build The change to save. It throws an error for invalid input.
+ * @property {(draft: Draft) => any} build The change to save, or a promise of it. It fails for invalid input.
  * @property {(change: any, draft: Draft) => boolean | Promise<boolean>} [confirm]
  * @property {(change: any, draft: Draft) => Promise<unknown>} save It also reloads `stored`.
  * @property {(draft: Draft) => boolean} [canSave]
  * @property {(draft: Draft) => any} children
  * @property {string} [noun] The name of the item in errors.
  * @property {string} [button]
- * @property {(draft: Draft) => any} [actions] Further buttons.
+ * @property {(draft: Draft, discardEdits: () => void) => any} [actions] Further buttons. One that changes the item must discard the
+ *   edits, which would otherwise conflict with its change.
  * @property {any} [title] With a title, the form is a dialog that closes when it is saved.
  * @property {boolean} [isWide]
  * @property {() => void} [onClose]
@@ -35,6 +36,10 @@ const canonical = (value) => JSON.stringify(Array.isArray(value) ? value.toSorte
  * @template D, T @param {D} document @param {() => Promise<D>} load @param {(document: D) => T} select
  */
 export const partOf = (document, load, select) => ({ stored: select(document), read: () => load().then(select) });
+
+/** Waits for the values that `changes` has passed to asynchronous converters. @param {Values} values @returns {Promise<Values>} */
+export const awaited = async (values) =>
+  Object.fromEntries(await Promise.all(Object.entries(values).map(async ([name, value]) => [name, await value])));
 
 /** Fails if an item is no longer what the user has seen.
  * @param {unknown} seen Null for a new item. @param {unknown} current @param {string} noun
@@ -58,6 +63,8 @@ function draftOf(stored, initial, edits, set) {
     set,
     /** Whether the user has changed one of these fields. */
     isChanged,
+    /** The text of a field, or an empty one unless the user has changed it. @param {string} name @returns {string} */
+    typed: (name) => (isChanged(name) ? values[name] : ""),
     isDirty: isChanged(...Object.keys(edits)),
     /** Converts the fields that the user has changed, and omits the others. For a new item, it converts all.
      * @param {Record<string, (value: any) => unknown>} converters @returns {Values}
@@ -86,24 +93,22 @@ export function Form(props) {
   const { stored, read, title, onClose = () => {} } = props;
   const loaded = useLoad(async () => (stored === undefined ? { item: await read({}) } : null), []);
   const item = stored === undefined ? loaded.value?.item : stored;
-  const content =
-    item === undefined
-      ? loaded.error && html`<${Problem} error=${loaded.error} />`
-      : html`<${LoadedForm} ...${props} stored=${item} />`;
-  if (!title || !content) return content;
-  return html`<${Dialog} title=${title} isWide=${props.isWide} onClose=${onClose}>${content}<//>`;
+  if (item !== undefined) return html`<${LoadedForm} ...${props} stored=${item} />`;
+  const problem = loaded.error && html`<${Problem} error=${loaded.error} />`;
+  return title && problem ? html`<${Dialog} title=${title} onClose=${onClose}>${problem}<//>` : problem;
 }
 
 /** @template T @param {FormProps<T> & { stored: T }} props */
 function LoadedForm(props) {
-  const { stored, read, fields, build, confirm, save, canSave, children, actions, title, onClose } = props;
-  const { isNew = stored === null, noun = "setting", button = "Save" } = props;
+  const { stored, read, fields, build, confirm, save, canSave, children, actions, title, isWide } = props;
+  const { onClose = () => {}, isNew = stored === null, noun = "setting", button = "Save" } = props;
   const element = useRef(/** @type {HTMLFormElement | null} */ (null));
   // An untouched form follows `stored`. The first edit fixes `base`, so that a refresh neither resets the fields nor hides
   // another client's change.
   const [editing, setEditing] = useState(/** @type {{ base: T, edits: Values } | null} */ (null));
   const [savedJson, setSavedJson] = useState("");
   const { isBusy, error, act } = useAction();
+  const { close, notice } = useCloseGuard(isBusy, onClose);
   const base = editing ? editing.base : stored;
   const set = (/** @type {Values} */ edits) => {
     setSavedJson("");
@@ -118,12 +123,12 @@ function LoadedForm(props) {
   const store = async () => {
     setSavedJson("");
     const hasChange = isNew || draft.isDirty;
-    const change = hasChange && build(draft);
+    const change = hasChange && (await build(draft));
     if (hasChange && confirm && !(await confirm(change, draft))) return;
     // This comes after the confirmation, which can stay open for a long time.
     checkUnchanged(base, await read(draft.values), noun);
     if (hasChange) await save(change, draft);
-    if (title) return onClose?.();
+    if (title) return onClose();
     const saved = hasChange ? await read(draft.values) : base;
     // Input that arrived during the request is not saved yet.
     setEditing((now) => (now && now !== editing ? { ...now, base: saved } : null));
@@ -135,20 +140,22 @@ function LoadedForm(props) {
   };
   const isSaved = !editing && savedJson === JSON.stringify(stored);
   const isDisabled = isBusy || canSave?.(draft) === false;
-  return html`<form ref=${element} onSubmit=${submit} onClickCapture=${ignoreRepeatedClick}>
+  const form = html`<form ref=${element} onSubmit=${submit} onClickCapture=${ignoreRepeatedClick}>
     ${children(draft)}
+    ${notice}
     <${Problem} error=${error} />
     ${
       title
         ? html`<footer>
-            <button type="button" onClick=${onClose}>Cancel</button>
+            <button type="button" onClick=${close}>Cancel</button>
             <button class="primary" disabled=${isDisabled}>${button}</button>
           </footer>`
         : html`<div class="row">
             <button disabled=${isDisabled}>${button}</button>
             <span role="status" class=${isSaved ? "good" : "hint"}>${isSaved ? "✓ Saved" : draft.isDirty && "Has changes"}</span>
-            ${actions?.(draft)}
+            ${actions?.(draft, () => setEditing(null))}
           </div>`
     }
   </form>`;
+  return title ? html`<${Dialog} title=${title} isWide=${isWide} onClose=${close}>${form}<//>` : form;
 }

@@ -18,7 +18,7 @@ import { bytes, duration, shortId, some } from "./text.js";
  * @typedef {{ name: string, destination: string | null, node: string | null, complete_as_of_ms: number | null, checked_ms: number | null,
  *   old_damage: string | null, errors: { task: string, failed_ms: number, cause: string | null }[] }} Backup
  * @typedef {{ id: string, version: string, uptime_seconds: number, overall: { state: Verdict, problems: Problem[] }, nodes: Node[], disks: NodeDisks[],
- *   former_owners?: FormerOwner[],
+ *   former_owners?: FormerOwner[], staged_on: Record<string, string>,
  *   backups: Backup[],
  *   health: { state: "well" | "unwell" },
  *   copies: { state: "full" | "lacking", partitions: number, partitions_below: number, worst_missing: number, missing: Missing,
@@ -103,6 +103,14 @@ export function offers(node, witness) {
 }
 
 export const isUp = (/** @type {Node} */ node) => node.state === "this-node" || node.state === "connected";
+
+/** Whether this node reaches none of several others. It then cannot tell their failure from one of its own network.
+ * @param {Status} status
+ */
+export function isIsolated({ nodes }) {
+  const others = nodes.filter(({ role, state }) => ["storage", "gateway"].includes(role) && state !== "this-node");
+  return others.length > 1 && !others.some(isUp);
+}
 
 /** The name of a node on every page, in the status and in commands. @param {Node | undefined} node @param {string} [id] */
 export const called = (node, id = "") => node?.name || shortId(node?.id ?? id);

@@ -1,6 +1,6 @@
 // K2V items, through the K2V API on the same port. The node applies the same permissions as on the K2V port.
 
-import { jsonOf, reach, withCredentials } from "./session.js";
+import { fetchJson, withCredentials } from "./session.js";
 import { authorize, encode, encodeQuery } from "./sign.js";
 
 /**
@@ -12,13 +12,15 @@ import { authorize, encode, encodeQuery } from "./sign.js";
 const PAGE_PARTITIONS = 100;
 /** A page contains the values of its items, each of which can be 1 MiB. */
 const PAGE_ITEMS = 25;
+const PAGE_TIMEOUT_MS = 120_000;
 
 /** @param {string} method @param {string} bucket @param {import("./sign.js").Texts} query @param {string} [body] */
 export async function call(method, bucket, query, body = "") {
   const path = `/k2v/${encode(bucket)}`;
   return withCredentials(async (signer) => {
     const headers = authorize(signer, { service: "k2v", method, path, query, body });
-    return jsonOf(await reach(`${path}?${encodeQuery(query)}`, { method, headers, body: body || undefined }));
+    const effect = { isRead: method === "GET" || "search" in query, timeoutMs: PAGE_TIMEOUT_MS };
+    return fetchJson(`${path}?${encodeQuery(query)}`, { method, headers, body: body || undefined, ...effect });
   });
 }
 

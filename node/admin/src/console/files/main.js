@@ -17,7 +17,7 @@ import { SignIn } from "./pages/signin.js";
 import { Uploads } from "./pages/uploads.js";
 import { admin, isSignedIn, signOut, who } from "./session.js";
 import { finishSignIn, forwardResponse, takeResponse } from "./sso.js";
-import { html, Name, Problem, useLoad } from "./ui.js";
+import { awaitsResult, html, Name, Problem, useLoad } from "./ui.js";
 import { useEffect, useMemo, useRef, useState } from "./vendor/hooks.mjs";
 import { render } from "./vendor/preact.mjs";
 
@@ -53,7 +53,7 @@ function usePlace() {
   useEffect(() => {
     let shownUrl = location.href;
     const moved = async () => {
-      if (showsSecret() && !(await confirmDiscard())) return history.pushState(null, "", shownUrl);
+      if (awaitsResult() || (showsSecret() && !(await confirmDiscard()))) return history.pushState(null, "", shownUrl);
       shownUrl = location.href;
       setAt(place());
     };

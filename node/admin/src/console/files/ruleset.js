@@ -30,18 +30,23 @@ export function withChildren(name, old, replacements) {
 /** @param {string} text @param {RuleSet} set */
 export const rulesIn = (text, set) => [...parse(text).querySelectorAll(set.rule)];
 
-/** The props of a form for one rule, which is identified by its content.
+/** The position of a rule among the current ones, or -1. A rule is identified by its content and, because equal rules are
+ * permitted, by the number of equal ones before it.
+ * @param {Element} rule As it was loaded. @param {Element[]} current
+ */
+function positionOf(rule, current) {
+  const isEqual = (/** @type {Element} */ other) => serialize(other) === serialize(rule);
+  const rank = [...(rule.parentElement?.children ?? [])].filter(isEqual).indexOf(rule);
+  const match = current.filter(isEqual)[rank];
+  return match ? current.indexOf(match) : -1;
+}
+
+/** The props of a form for one rule.
  * @param {import("./configuration.js").Document} stored @param {RuleSet} set @param {Element} [rule] None for a new rule.
  */
 export function ruleForm(stored, set, rule) {
   const xml = rule ? serialize(rule) : null;
-  const read = async () =>
-    xml &&
-    (rulesIn(await stored.read(), set)
-      .map(serialize)
-      .includes(xml)
-      ? xml
-      : null);
+  const read = async () => (rule && positionOf(rule, rulesIn(await stored.read(), set)) >= 0 ? xml : null);
   return { stored: xml, read, noun: "rule", save: (/** @type {string} */ next) => saveRule(stored, set, rule, next) };
 }
 
@@ -52,8 +57,12 @@ export function ruleForm(stored, set, rule) {
  */
 export async function saveRule(stored, set, old, xml) {
   const current = await stored.read();
-  const texts = rulesIn(current, set).map(serialize);
-  const index = old ? texts.indexOf(serialize(old)) : texts.length;
+  if (parse(current).querySelector("parsererror")) {
+    throw new Error("The rules contain a character that browsers cannot process. Change them with an S3 client.");
+  }
+  const rules = rulesIn(current, set);
+  const texts = rules.map(serialize);
+  const index = old ? positionOf(old, rules) : texts.length;
   if (old) checkUnchanged(serialize(old), texts[index], "rule");
   const content = texts.toSpliced(index, 1, xml).join("");
   const suffix = current.endsWith(VARYING_MINIMUM_SIZE) ? VARYING_MINIMUM_SIZE : "";

@@ -1,6 +1,6 @@
 // Objects, by the S3 API on the same port.
 
-import { Refused, reach, refusal, who, withCredentials } from "./session.js";
+import { exchange, Refused, refusal, unreadable, who, withCredentials } from "./session.js";
 import { authorize, encode, encodeQuery, presign } from "./sign.js";
 
 /**
@@ -12,6 +12,8 @@ import { authorize, encode, encodeQuery, presign } from "./sign.js";
 
 const PREFIX = "/s3";
 const DELETE_MAX = 1000;
+/** The characters that XML forbids, and references to them. Responses repeat keys, which can contain any character. */
+const NOT_IN_XML = /&#x0*([0-8bcef]|1[\da-f]|fff[ef]);|(?![\t\n\r\x7f-\x9f])[\p{Cc}\ufffe\uffff]/giu;
 /** @type {Record<number, string>} */
 const HEAD_ERRORS = {
   400: "The object cannot be read. The console does not support objects with a customer-provided key (SSE-C).",
@@ -33,6 +35,9 @@ export function pathOf(bucket, key) {
  */
 export const NO_CACHE_CONTROL = { "cache-control": "" };
 
+/** The query for a download. The browser would otherwise decompress an object that is stored with a `Content-Encoding`. */
+export const STORED_BYTES = { "response-content-encoding": "identity" };
+
 /** Sends a request that is answered with a text. `body` is signed.
  * @param {string} method @param {string} path @param {{ query?: Texts, headers?: Texts, body?: string, signal?: AbortSignal }} [more]
  */
@@ -46,12 +51,22 @@ export async function call(method, path, { query = {}, headers = {}, body = "", 
     // The console must show its own changes, whatever the bucket's read mode is.
     const defaults = ["GET", "HEAD"].includes(method) ? { "x-trellis-consistency": "linearizable" } : NO_CACHE_CONTROL;
     const signed = { ...defaults, ...authorize(signer, { method, path: full, query, headers, body }) };
-    const answer = await reach(address, { method, headers: signed, body: body || undefined, signal });
-    const text = await answer.text();
+    const reply = await exchange(address, { method, headers: signed, body: body || undefined, signal });
     // Long work begins its answer before it is done, so that an error may come with a good status.
-    if (!answer.ok || isError(text)) throw refusal(answer.status, text);
-    return { text, headers: answer.headers };
+    if (reply.status >= 300 || isError(reply.text)) throw refusal(reply.status, reply.text);
+    return reply;
   });
+}
+
+/** Parses a response that must be a complete document. Otherwise, a truncated listing would look like a short one.
+ * @param {{ text: string }} response @param {string} root The name of its root element. @param {string} [method] That of the request.
+ */
+export function resultOf({ text }, root, method = "GET") {
+  // The browser's error page for a truncated document would violate the console's content security policy.
+  if (!new RegExp(`(</${root}>|<${root}[^>]*/>)\\s*$`).test(text)) throw unreadable({ method });
+  const xml = parse(text.trimStart().replace(NOT_IN_XML, "\ufffd"));
+  if (xml.querySelector("parsererror")) throw unreadable({ method });
+  return xml;
 }
 
 /** The query that addresses a version, or else the current one. @param {string} [version] @returns {Texts} */
@@ -69,13 +84,20 @@ export async function head(bucket, key, version) {
 
 /** The tags of an object, as pairs. @param {string} bucket @param {string} key @param {string} [version] */
 export async function tagsOf(bucket, key, version) {
-  const { text } = await call("GET", pathOf(bucket, key), { query: { ...versionQuery(version), tagging: "" } });
-  const tags = [...parse(text).querySelectorAll("Tag")];
+  const response = await call("GET", pathOf(bucket, key), { query: { ...versionQuery(version), tagging: "" } });
+  const tags = [...resultOf(response, "Tagging").querySelectorAll("Tag")];
   return tags.map((tag) => /** @type {[string, string]} */ ([read(tag, "Key"), read(tag, "Value")]));
 }
 
+/** Starts a multipart upload, and returns its ID. @param {string} path @param {Texts} headers */
+export async function createUpload(path, headers) {
+  const response = await call("POST", path, { query: { uploads: "" }, headers });
+  return read(resultOf(response, "InitiateMultipartUploadResult", "POST"), "UploadId");
+}
+
 /** Whether a request without credentials can read an object, for whatever reason. @param {string} bucket @param {string} key */
-export const isPublic = async (bucket, key) => (await reach(PREFIX + pathOf(bucket, key), { method: "HEAD" })).ok;
+export const isPublic = async (bucket, key) =>
+  (await exchange(PREFIX + pathOf(bucket, key), { method: "HEAD" })).status === 200;
 
 /** @param {string} text */
 export const isError = (text) => /^\s*(<\?xml[^>]*>)?\s*<Error>/.test(text.slice(0, 4096));
@@ -117,8 +139,7 @@ export async function find(bucket, prefix, search, token) {
 /** @param {string} bucket @param {Texts} query @param {string | null} token @returns {Promise<Page>} */
 async function listing(bucket, query, token) {
   const asked = token ? { ...query, "continuation-token": token } : query;
-  const { text } = await call("GET", `/${bucket}`, { query: asked });
-  const xml = parse(text);
+  const xml = resultOf(await call("GET", `/${bucket}`, { query: asked }), "ListBucketResult");
   return {
     folders: [...xml.querySelectorAll("CommonPrefixes")].map((entry) => decodedKey(entry, "Prefix")),
     items: [...xml.querySelectorAll("Contents")].map((entry) => ({
@@ -146,13 +167,24 @@ export async function removeObjects(bucket, targets, bypassesGovernance = false)
       const id = version === undefined ? "" : `<VersionId>${inXml(version)}</VersionId>`;
       return `<Object><Key>${inXml(key)}</Key>${id}</Object>`;
     });
-    const body = `<Delete><Quiet>true</Quiet>${objects.join("")}</Delete>`;
+    const body = `<Delete>${objects.join("")}</Delete>`;
     const { text } = await call("POST", `/${bucket}`, { query: { delete: "" }, headers, body });
-    for (const error of parse(text).querySelectorAll("Error")) {
-      failed.push({ key: read(error, "Key"), message: read(error, "Message") });
+    const xml = resultOf({ text: percentEncoded(text) }, "DeleteResult", "POST");
+    if (xml.querySelectorAll("Deleted, Error").length !== objects.length) throw unreadable({ method: "POST" });
+    for (const error of xml.querySelectorAll("Error")) {
+      const field = (/** @type {string} */ name) => decodeURIComponent(read(error, name));
+      failed.push({ key: field("Key"), message: field("Message") });
     }
   }
   return failed;
+}
+
+/** The failures of DeleteObjects must be matched to their exact keys, and it has no `encoding-type`. @param {string} xml */
+function percentEncoded(xml) {
+  const referenced = (/** @type {string} */ match) => String.fromCodePoint(Number(`0${match.slice(2, -1)}`));
+  return xml.replace(/&#(x[\da-fA-F]+|\d+);|%|(?![\t\n\r])[\p{Cc}\ufffe\uffff]/gu, (match) =>
+    encodeURIComponent(match.startsWith("&") ? referenced(match) : match),
+  );
 }
 
 /** Characters that XML has no room for as they are. @param {string} text */

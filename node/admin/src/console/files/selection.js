@@ -9,6 +9,18 @@ import { listWithDeleted } from "./versions.js";
 /** The list of objects is kept in the browser's memory. */
 const OBJECTS_MAX = 100_000;
 
+/** The entries to transfer or download. A search lists the empty object that represents a folder, which stands for the whole folder here,
+ * so its other results in that folder are already included.
+ * @template {Pick<Entry, "key" | "item">} T @param {T[]} selection @returns {T[]}
+ */
+export function withWholeFolders(selection) {
+  const entries = selection.map((entry) =>
+    entry.key.endsWith("/") && entry.item?.size === 0 ? { ...entry, item: undefined } : entry,
+  );
+  const folders = entries.filter(({ item }) => !item);
+  return entries.filter(({ key }) => !folders.some((folder) => key !== folder.key && key.startsWith(folder.key)));
+}
+
 /** Returns each object with the selected entry that contains it.
  * @template {Entry} T @param {string} bucket @param {T[]} entries @param {AbortSignal} stop
  */

@@ -3,13 +3,21 @@
 /**
  * @typedef {{ provider: import("./sso.js").Provider, subject: string, name: string, expiresMs: number }} Session
  * @typedef {import("./sign.js").Credentials & { session?: Session }} Credentials
+ * @typedef {{ isRead?: boolean, timeoutMs?: number, ifLost?: string }} Effect `isRead`: the request changes nothing, which is the
+ *   default for GET and HEAD. `ifLost`: what may have happened if the response to a change does not arrive.
+ * @typedef {{ status: number, headers: Headers, text: string }} Reply
  */
 
 import { authorize } from "./sign.js";
 
 const PLACE = "trellis";
-/** A node that accepts a connection and never responds must not block polling. */
+/** A node that accepts a connection and never responds must not block a page. A change has no time limit, because giving up
+ * would not undo it.
+ */
 const READ_TIMEOUT_MS = 30_000;
+/** The statuses with which a proxy reports that it got no response from the node. */
+const GATEWAY_ERRORS = [502, 504];
+const IF_LOST = "The change may have been made, so check before you repeat it.";
 /** No request starts this close to the expiry of its session, because the node's clock is known only to the second. */
 const EXPIRY_MARGIN_MS = 5000;
 /** The statuses with which a node rejects a session token. */
@@ -59,7 +67,7 @@ export function secondsLeft() {
   return credentials === rejected ? 0 : Math.max(0, (session.expiresMs - EXPIRY_MARGIN_MS - now()) / 1000);
 }
 
-/** The region and the clock of the node, which signatures depend on. @param {Response} response Any response of the admin API. */
+/** The region and the clock of the node, which signatures depend on. @param {Reply} response Any response of the admin API. */
 export function signingContext({ headers }) {
   const date = Date.parse(headers.get("date") ?? "");
   return {
@@ -70,12 +78,15 @@ export function signingContext({ headers }) {
 
 /** Keeps the key, if the node knows it. @param {string} key @param {string} secret */
 export async function signIn(key, secret) {
-  const candidate = { key, secret, ...signingContext(await reach("/v1/me", {})) };
+  const candidate = { key, secret, ...signingContext(await exchange("/v1/me")) };
   try {
     // Without a quorum, a node can verify the key only for a request of its status.
     await Promise.any([adminAs(candidate, "GET", "/v1/me"), adminAs(candidate, "GET", "/v1/status")]);
   } catch (error) {
-    throw /** @type {AggregateError} */ (error).errors[0];
+    const [first] = /** @type {AggregateError} */ (error).errors;
+    // Errors of the admin API have no code.
+    if (!/signature .* does not match/.test(first.message)) throw first;
+    throw new Error("The secret key does not belong to this access key, or a proxy has altered the request.");
   }
   keep(candidate);
 }
@@ -132,35 +143,81 @@ async function isSessionRejected(signer, error) {
   return adminAs(signer, "GET", "/v1/me").then(() => false, isRejection);
 }
 
-/** Asks the admin API.
- * @param {string} method @param {string} path @param {unknown} [json] @param {number} [readTimeoutMs] @returns {Promise<any>}
+/** Sends a request to the admin API.
+ * @param {string} method @param {string} path @param {unknown} [json] @param {Effect} [effect] @returns {Promise<any>}
  */
-export const admin = (method, path, json, readTimeoutMs) =>
-  withCredentials((signer) => adminAs(signer, method, path, json, readTimeoutMs));
+export const admin = (method, path, json, effect) =>
+  withCredentials((signer) => adminAs(signer, method, path, json, effect));
 
-/** @param {Credentials} signer @param {string} method @param {string} path @param {unknown} [json] */
-async function adminAs(signer, method, path, json, readTimeoutMs = READ_TIMEOUT_MS) {
+/** Sends a POST that changes nothing to the admin API. @param {string} path @param {unknown} json */
+export const inquire = (path, json) => admin("POST", path, json, { isRead: true });
+
+/** @param {Credentials} signer @param {string} method @param {string} path @param {unknown} [json] @param {Effect} [effect] */
+async function adminAs(signer, method, path, json, effect) {
   const body = json === undefined ? "" : JSON.stringify(json);
   const headers = authorize(signer, { method, path, body });
   if (body) headers["content-type"] = "application/json";
-  const signal = method === "GET" ? AbortSignal.timeout(readTimeoutMs) : undefined;
-  return jsonOf(await reach(path, { method, headers, signal, body: body || undefined }));
+  return fetchJson(path, { method, headers, body: body || undefined, ...effect });
 }
 
-/** The JSON of a response, or else its error. @param {Response} response @returns {Promise<any>} */
-export async function jsonOf(response) {
-  const text = await response.text();
-  if (response.ok) return text ? JSON.parse(text) : null;
-  throw refusal(response.status, text);
-}
+/** @param {string} address @param {RequestInit & Effect} [options] @returns {Promise<any>} */
+export const fetchJson = async (address, options = {}) => jsonOf(await exchange(address, options), options);
 
-/** A fetch whose failure is told in a sentence. @param {string} address @param {RequestInit} options */
-export async function reach(address, options) {
+/** The JSON of a response, or else its error. @param {Reply} reply @param {RequestInit & Effect} options @returns {any} */
+export function jsonOf({ status, text }, options) {
+  if (status >= 300) throw refusal(status, text);
   try {
-    return await fetch(address, { cache: "no-store", ...options });
+    return status === 204 ? null : JSON.parse(text);
+  } catch {
+    throw unreadable(options);
+  }
+}
+
+/** @param {RequestInit & Effect} options */
+const isReadOnly = ({ method = "GET", isRead = ["GET", "HEAD"].includes(method) }) => isRead;
+
+/** The error for a request whose result is unknown. @param {string} cause @param {RequestInit & Effect} options */
+const unanswered = (cause, options) =>
+  new Refused(0, "", isReadOnly(options) ? cause : `${cause} ${options.ifLost ?? IF_LOST}`.trim());
+
+/** The error for a response that has a good status, but not the expected content. @param {RequestInit & Effect} options */
+export const unreadable = (options) => unanswered("The response is incomplete, or is not from the node.", options);
+
+/** Sends a request, and reads the response as a text.
+ * @param {string} address @param {RequestInit & Effect} [options] @returns {Promise<Reply>}
+ */
+export async function exchange(address, options = {}) {
+  const reply = await reach(address, options, async (response) => ({
+    status: response.status,
+    headers: response.headers,
+    text: await response.text(),
+  }));
+  if (GATEWAY_ERRORS.includes(reply.status) && !refusal(reply.status, reply.text).code) {
+    throw unanswered(`A proxy got no response from the node (HTTP status ${reply.status}).`, options);
+  }
+  return reply;
+}
+
+/** Sends a request. A read fails unless `consume` finishes within the time limit.
+ * @template T @param {string} address @param {RequestInit & Effect} options @param {(response: Response) => Promise<T>} consume
+ */
+export async function reach(address, options, consume) {
+  const { timeoutMs = READ_TIMEOUT_MS } = options;
+  const isRead = isReadOnly(options);
+  const timeout = isRead && Number.isFinite(timeoutMs) ? AbortSignal.timeout(timeoutMs) : null;
+  const signal = AbortSignal.any([options.signal, timeout].filter((signal) => signal != null));
+  // This is outside the `try`, because an invalid header is no failure of the connection.
+  const request = new Request(address, { cache: "no-store", ...options, signal });
+  try {
+    return await consume(await fetch(request));
   } catch (error) {
-    if (options.signal?.aborted && options.signal.reason?.name !== "TimeoutError") throw error;
-    throw new Refused(0, "", "The node does not respond. Check that it is running and that you can reach its network.");
+    options.signal?.throwIfAborted();
+    if (error instanceof Refused) throw error;
+    if (timeout?.aborted) throw unanswered(`The node has not responded within ${timeoutMs / 1000} seconds.`, options);
+    const cause = isRead
+      ? "The node does not respond. Check that it is running and that you can reach its network."
+      : "The connection to the node failed.";
+    throw unanswered(cause, options);
   }
 }
 

@@ -1,7 +1,7 @@
 // Single sign-on with OpenID Connect: the authorization code flow with PKCE. The node redeems the code, so the page connects to no
 // other origin and never sees the provider's tokens.
 
-import { jsonOf, keep, reach, SIGNED_OUT, signingContext } from "./session.js";
+import { exchange, fetchJson, jsonOf, keep, SIGNED_OUT, signingContext } from "./session.js";
 import { sha256 } from "./vendor/sha256.mjs";
 
 /**
@@ -22,7 +22,7 @@ const CHANNEL = "trellis-renewal";
 export const consoleUrl = () => new URL(".", location.href).href;
 
 /** @returns {Promise<ProviderChoice[]>} */
-export const listProviders = async () => jsonOf(await reach("/v1/sign-in", {}));
+export const listProviders = () => fetchJson("/v1/sign-in");
 
 /** @param {Iterable<number>} bytes */
 const base64Url = (bytes) =>
@@ -61,7 +61,7 @@ function authorizationUrl({ provider, state, nonce, verifier }) {
 
 /** Leaves the console for the sign-in page of a provider. @param {string} name */
 export async function startSignIn(name) {
-  const attempt = newAttempt(await jsonOf(await reach(`/v1/sign-in/${encodeURIComponent(name)}`, {})), "");
+  const attempt = newAttempt(await fetchJson(`/v1/sign-in/${encodeURIComponent(name)}`), "");
   sessionStorage.setItem(ATTEMPT, JSON.stringify(attempt));
   const url = authorizationUrl(attempt);
   // The provider's own session outlives a sign-out, and would sign the next person in as the previous one.
@@ -135,8 +135,9 @@ async function redeem({ provider, nonce, verifier }, response) {
   }
   const request = { provider: provider.name, code: response.get("code"), verifier, nonce, redirect_uri: consoleUrl() };
   const headers = { "content-type": "application/json" };
-  const reply = await reach("/v1/sign-in", { method: "POST", headers, body: JSON.stringify(request) });
-  const issued = await jsonOf(reply);
+  const options = { method: "POST", headers, body: JSON.stringify(request), ifLost: "Sign in again." };
+  const reply = await exchange("/v1/sign-in", options);
+  const issued = jsonOf(reply, options);
   return {
     key: issued.access_key_id,
     secret: issued.secret_access_key,

@@ -1,7 +1,6 @@
 // Numbers, times and names as people read them.
 
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-const SIZE = /^\s*([\d.,_]+)\s*([kmgtpe]?)(i?)b?\s*$/i;
 
 /** A size in binary units, rounded down to a tenth exactly as the command line prints it. @param {number} count */
 export function bytes(count) {
@@ -33,31 +32,6 @@ export const shellQuoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 
 /** Escapes the characters that would be wildcards or variables in a policy. @param {string} text */
 export const literalPattern = (text) => text.replace(/[*?$]/g, (sign) => `\${${sign}}`);
-
-/** The pattern for the start of the keys in a folder. Without the slash, `photos` would also match `photos-private/`.
- * @param {string} folder As the user typed it, such as `/photos`. Empty for the whole bucket.
- */
-export const folderPattern = (folder) => literalPattern(folder.replace(/^\/+/, "").replace(/[^/]$/, "$&/"));
-
-/** A size such as `2 TB` or `500 GiB` in bytes; nothing if it is none, or is ambiguous. @param {string} text */
-export function parseBytes(text) {
-  const [, digits, unit = "", binary] = SIZE.exec(text) ?? [];
-  // In `1,500 GB` and in a plain `500.000`, the separator could mark thousands or decimals.
-  if (!digits || (unit ? /^[1-9]\d{0,2},\d{3}$/ : /^[1-9]\d{0,2}[.,]\d{3}$/).test(digits)) return null;
-  const power = ["", "k", "m", "g", "t", "p", "e"].indexOf(unit.toLowerCase());
-  const count = Number(digits.replaceAll("_", "").replace(",", ".")) * (binary ? 1024 : 1000) ** power;
-  if (count >= 2 ** 63) throw new Error(`The size ${text.trim()} is too large. Enter less than 8 EiB.`);
-  return Number.isFinite(count) ? Math.round(count) : null;
-}
-
-/** A quota or a capacity in bytes. It needs a unit, because `100` is hardly meant as 100 bytes.
- * @param {string} text @param {string} noun
- */
-export function parseSize(text, noun) {
-  const size = parseBytes(text);
-  if (size === 0 || (size !== null && /[a-z]/i.test(text))) return size;
-  throw new Error(`Enter the ${noun} as a size with a unit, such as 100 GiB.`);
-}
 
 export const count = (/** @type {number} */ number) => number.toLocaleString("en");
 

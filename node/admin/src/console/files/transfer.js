@@ -6,61 +6,37 @@ import { COPY_OBJECT_MAX_BYTES, copyObject } from "./copy.js";
 import { call, head, parse, pathOf, read } from "./s3.js";
 import { expand } from "./selection.js";
 import { Refused } from "./session.js";
-import { currentUser, runEach } from "./unfinished.js";
-import { nullOn } from "./versions.js";
+import { runEach } from "./unfinished.js";
+import { hasNullVersion, nullOn, replacesNullVersions } from "./versions.js";
 
 /**
  * @typedef {import("./listing.js").Entry} Entry
- * @typedef {{ from: string, to: string, replaces?: string, isSameContent?: boolean, hasChanged?: boolean }} Step `replaces` is the ETag of an object
- *   at the destination. `hasChanged`: it is not the one whose replacement the user confirmed.
+ * @typedef {{ from: string, to: string, replaces?: string, isDeleted?: boolean, isSameContent?: boolean, hasChanged?: boolean }} Step
+ *   `replaces` is the ETag of an object at the destination. `isDeleted`: that object is deleted, but the copy would replace one of
+ *   its versions. `hasChanged`: it is not the one whose replacement the user confirmed.
  * @typedef {{ action: "Rename" | "Move" | "Copy", bucket: string, toBucket: string, entries: (Entry & { to: string })[],
- *   isResumed?: boolean }} Transfer `isResumed`: an earlier page has done an unknown part of it.
+ *   newestMs?: number, isResumed?: boolean }} Transfer `newestMs`: the time of the newest object in its first listing. `isResumed`:
+ *   an earlier page has done an unknown part of it.
+ * @typedef {{ source: boolean, destination: boolean }} Risks Whether a request to each bucket can replace a noncurrent version.
  * @typedef {import("./unfinished.js").Remainder<Step> & { done: number, conflicts: Step[] }} Outcome
  */
 
-const REMEMBERED = "trellis-transfer:";
-
-/** The name under which an unfinished transfer is stored. @param {Transfer} transfer */
-const nameOf = ({ action, bucket, toBucket, entries }) =>
-  REMEMBERED + JSON.stringify([currentUser(), bucket, action, toBucket, entries.map(({ key, to }) => [key, to])]);
-
-/** Records that a transfer is unfinished, so that it can be continued after a reload.
- * @param {Transfer} transfer @param {number} remaining The number of objects.
+/** Lists the objects to transfer. `newer` has the keys that a resumed transfer omits, because they were written after its start.
+ * @param {Transfer} transfer @param {AbortSignal} stop @returns {Promise<{ steps: Step[], newer: string[], newestMs: number }>}
  */
-export const remember = (transfer, remaining) =>
-  localStorage.setItem(nameOf(transfer), JSON.stringify({ transfer, remaining }));
-
-/** @param {Transfer} transfer */
-export const forget = (transfer) => localStorage.removeItem(nameOf(transfer));
-
-/** This user's unfinished transfers from a bucket. @param {string} bucket @returns {{ transfer: Transfer, remaining: number }[]} */
-export const remembered = (bucket) =>
-  Object.entries(localStorage)
-    .filter(([name]) => name.startsWith(REMEMBERED))
-    .map(([name, text]) => ({ name, ...JSON.parse(text) }))
-    .filter(({ name, transfer }) => transfer.bucket === bucket && name === nameOf(transfer));
-
-/** The entries of a transfer. A search lists the empty object that represents a folder, which stands for the whole folder here,
- * so its other results in that folder are already included.
- * @param {Entry[]} selection @returns {Entry[]}
- */
-export function withWholeFolders(selection) {
-  const entries = selection.map((entry) =>
-    entry.key.endsWith("/") && entry.item?.size === 0 ? { ...entry, item: undefined } : entry,
-  );
-  const folders = entries.filter(({ item }) => !item);
-  return entries.filter(({ key }) => !folders.some((folder) => key !== folder.key && key.startsWith(folder.key)));
-}
-
-/** Lists the objects to transfer. @param {Transfer} transfer @param {AbortSignal} stop @returns {Promise<Step[]>} */
-export async function plan({ bucket, toBucket, entries }, stop) {
+export async function plan({ bucket, toBucket, entries, newestMs }, stop) {
   for (const { key, item, to } of bucket === toBucket ? entries : []) {
     if (to === key) throw new Error("The destination is the same as the source. Choose another one.");
     if (!item && to.startsWith(key)) {
       throw new Error("A folder cannot be placed inside itself. Choose another destination.");
     }
   }
-  const objects = await expand(bucket, entries, stop);
+  const listed = await expand(bucket, entries, stop);
+  // The time of a selected object is a text once it has been stored in the browser.
+  const timeOf = (/** @type {(typeof listed)[number]} */ { item }) => new Date(item.modified).getTime();
+  const limitMs = newestMs ?? listed.reduce((newest, object) => Math.max(newest, timeOf(object)), 0);
+  const objects = listed.filter((object) => timeOf(object) <= limitMs);
+  const newer = listed.filter((object) => timeOf(object) > limitMs).map(({ item }) => item.key);
   const steps = objects.map(({ item, entry }) => ({
     from: item.key,
     to: entry.to + item.key.slice(entry.key.length),
@@ -71,7 +47,7 @@ export async function plan({ bucket, toBucket, entries }, stop) {
     if (taken.has(to)) throw new Error(`Two selected objects would use the key “${to}”. Choose another destination.`);
     taken.add(to);
   }
-  return steps;
+  return { steps, newer, newestMs: limitMs };
 }
 
 /** Runs the steps until `stop` is aborted. A failed step does not affect the others.
@@ -82,8 +58,12 @@ export async function run(transfer, steps, onProgress, stop) {
   /** @type {Step[]} */
   const conflicts = [];
   let done = 0;
+  const [source, destination] = await Promise.all([
+    transfer.action !== "Copy" && replacesNullVersions(transfer.bucket),
+    replacesNullVersions(transfer.toBucket),
+  ]);
   const work = async (/** @type {Step} */ step) => {
-    const conflict = await runStep(transfer, step, stop);
+    const conflict = await runStep(transfer, step, { source, destination }, stop);
     if (conflict) conflicts.push(conflict);
     else done++;
   };
@@ -92,9 +72,9 @@ export async function run(transfer, steps, onProgress, stop) {
 }
 
 /** If an object at the destination prevents the copy, returns the step that would replace it.
- * @param {Transfer} transfer @param {Step} step @param {AbortSignal} stop @returns {Promise<Step | null>}
+ * @param {Transfer} transfer @param {Step} step @param {Risks} risks @param {AbortSignal} stop @returns {Promise<Step | null>}
  */
-async function runStep({ action, bucket, toBucket, isResumed }, { from, to, replaces }, stop) {
+async function runStep({ action, bucket, toBucket, isResumed }, { from, to, replaces, isDeleted }, risks, stop) {
   const isMove = action !== "Copy";
   const stored = await head(bucket, from).catch(async (error) => {
     const wasMoved = isMove && isResumed && error.status === 404 && (await head(toBucket, to).catch(nullOn(404)));
@@ -103,6 +83,16 @@ async function runStep({ action, bucket, toBucket, isResumed }, { from, to, repl
   if (!stored) return null;
   const size = Number(stored.get("content-length"));
   if (isMove && size > COPY_OBJECT_MAX_BYTES) await requireNoAnnotations(bucket, from);
+  const isNullVersion = (stored.get("x-amz-version-id") ?? "null") === "null";
+  if (risks.source && !isNullVersion && (await hasNullVersion(bucket, from))) {
+    throw new Error(
+      "Versioning is suspended, so deleting the original would destroy an earlier version. Enable it first.",
+    );
+  }
+  if (risks.destination && !replaces && !isDeleted && (await hasNullVersion(toBucket, to))) {
+    // A current object makes the conditional copy fail, and is then reported with its ETag.
+    if (!(await head(toBucket, to).catch(nullOn(404)))) return { from, to, isDeleted: true };
+  }
   // Another bucket can have another owner and other rules for ACLs.
   const acl = isMove && toBucket === bucket ? await aclHeaders(bucket, from) : {};
   try {

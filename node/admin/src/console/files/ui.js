@@ -1,5 +1,6 @@
 // What all pages are made of.
 
+import { Refused } from "./session.js";
 import { codePoint, duration, pieces, some } from "./text.js";
 import { useCallback, useEffect, useLayoutEffect, useMemo, useRef, useState } from "./vendor/hooks.mjs";
 import htm from "./vendor/htm.mjs";
@@ -15,6 +16,13 @@ const NAMES_SHOWN = 10;
 const ARMED_AFTER_MS = 500;
 
 let dialogsOpened = 0;
+let resultsAwaited = 0;
+
+/** The function that repeats a failed load. @type {WeakMap<Error, () => Promise<void>>} */
+const retries = new WeakMap();
+
+/** Whether a dialog waits for a result that cannot be requested again, such as a new secret. */
+export const awaitsResult = () => resultsAwaited > 0;
 
 /**
  * @template T
@@ -52,6 +60,7 @@ export function useLoad(load, about, everySeconds) {
       const value = await load();
       show(() => ({ value, error: null, loadedMs: Date.now() }));
     } catch (error) {
+      if (error instanceof Refused && (error.status === 0 || error.status >= 500)) retries.set(error, reload);
       show((before) => ({ ...before, error: /** @type {Error} */ (error) }));
     } finally {
       requests.pending--;
@@ -118,6 +127,22 @@ export function useAction() {
   return { isBusy, isDone, error, act };
 }
 
+/** Like `useAction`, for the rows of a table. `problemIn` shows the error in the row whose action has failed. */
+export function useRowAction() {
+  const { isBusy, error, act } = useAction();
+  const [row, setRow] = useState("");
+  return {
+    isBusy,
+    row,
+    /** @param {string} id @param {() => Promise<unknown>} work */
+    act(id, work) {
+      setRow(id);
+      return act(work);
+    },
+    problemIn: (/** @type {string} */ id) => id === row && html`<${Problem} error=${error} />`,
+  };
+}
+
 /** A signal that is aborted when the component is removed. */
 export function useUnmountSignal() {
   const controller = useMemo(() => new AbortController(), []);
@@ -125,8 +150,15 @@ export function useUnmountSignal() {
   return controller.signal;
 }
 
-/** What went wrong, in the words of the server. @param {{ error: Error | null | undefined }} props */
-export const Problem = ({ error }) => error && html`<p class="problem" role="alert">${error.message}</p>`;
+/** What went wrong, with a button to repeat a load that may succeed next time. @param {{ error: Error | null | undefined }} props */
+export function Problem({ error }) {
+  const { isBusy, act } = useAction();
+  if (!error) return null;
+  const retry = retries.get(error);
+  return html`<p class="problem" role="alert">
+    ${error.message}${retry && html` <button type="button" disabled=${isBusy} onClick=${() => act(retry)}>Retry</button>`}
+  </p>`;
+}
 
 /** A card of a settings page, which starts folded unless its setting is in use. It opens when the setting comes into use or
  * an error occurs. Only the user folds it again, so that a form does not disappear when it is saved.
@@ -229,35 +261,60 @@ export function Dialog({ title, onClose, children, isWide, isPane }) {
   </dialog>`;
 }
 
-/** A dialog with a form: `save` gets what was filled in, and closes it unless it fails. With `staysOpen`, the caller
- * shows a result instead, and the user cannot close the dialog while `save` runs.
- * @param {{ title: any, button: string, isDanger?: boolean, isWide?: boolean, staysOpen?: boolean,
- *   save: (form: FormData) => Promise<unknown>, onClose: () => void, children?: any }} props
+/** The handler for every way to close a dialog whose request cannot be taken back. While that is pending, the dialog stays
+ * open for the result, and `notice` says why.
+ * @param {boolean} isBusy @param {() => void} onClose
  */
-export function FormDialog({ title, button, isDanger, isWide, staysOpen, save, onClose, children }) {
+export function useCloseGuard(isBusy, onClose) {
+  const [wasRefused, setRefused] = useState(false);
+  useEffect(() => setRefused(false), [isBusy]);
+  const close = (/** @type {Event} */ { target }) => {
+    if (!isBusy) return onClose();
+    setRefused(true);
+    // The browser has already closed the dialog after Escape.
+    if (target instanceof HTMLDialogElement) target.showModal();
+  };
+  const notice =
+    isBusy &&
+    wasRefused &&
+    html`<p class="notice warning" role="status">The request has been sent, and cannot be cancelled. Waiting for its result…</p>`;
+  return { close, notice };
+}
+
+/** A dialog with a form: `save` gets what was filled in, and closes it unless it fails. With `staysOpen`, the caller shows a
+ * result instead, and the user cannot leave the page before that. With `onStop`, the user can interrupt `save`, which must then
+ * fail. The button is disabled for a moment whenever `about` changes, and for as long as it is null.
+ * @param {{ title: any, button: string, isDanger?: boolean, isWide?: boolean, staysOpen?: boolean, about?: unknown,
+ *   save: (form: FormData) => Promise<unknown>, onStop?: () => void, onClose: () => void, children?: any }} props
+ */
+export function FormDialog({ title, button, isDanger, isWide, staysOpen, about, save, onStop, onClose, children }) {
   const { isBusy, error, act } = useAction();
+  const guard = useCloseGuard(isBusy, onClose);
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
     void act(async () => {
-      await save(form);
-      if (!staysOpen) onClose();
+      if (!staysOpen) return save(form).then(onClose);
+      resultsAwaited++;
+      return save(form).finally(() => resultsAwaited--);
     });
   };
-  const close = (/** @type {Event} */ { target }) => {
-    if (!(staysOpen && isBusy)) onClose();
-    else if (target instanceof HTMLDialogElement) target.showModal();
+  const close = (/** @type {Event} */ event) => {
+    if (isBusy) onStop?.();
+    guard.close(event);
   };
+  const isDisabled = isBusy || about === null;
   return html`<${Dialog} title=${title} isWide=${isWide} onClose=${close}>
     <form onSubmit=${submit}>
       ${children}
+      ${guard.notice}
       <${Problem} error=${error} />
       <footer>
-        <button type="button" onClick=${close}>Cancel</button>
+        <button type="button" onClick=${close}>${isBusy && onStop ? "Stop" : "Cancel"}</button>
         ${
           isDanger
-            ? html`<${ConfirmButton} disabled=${isBusy}>${button}<//>`
-            : html`<button class="primary" disabled=${isBusy}>${button}</button>`
+            ? html`<${ConfirmButton} about=${about} disabled=${isDisabled}>${button}<//>`
+            : html`<button class="primary" disabled=${isDisabled}>${button}</button>`
         }
       </footer>
     </form>

@@ -10,7 +10,13 @@ import { useRef, useState } from "./vendor/hooks.mjs";
  * @typedef {{ failures: { item: T, message: string }[], untried: T[] }} Remainder
  */
 
+/**
+ * @typedef {{ place: string, noun: string, verb: string, names: string[], dialog: object }} Job Work of several requests. `place` is
+ *   the page that shows its notice, and `dialog` is the state of that page's dialog that continues it. `verb` is a participle.
+ */
+
 const CONCURRENT_ITEMS = 4;
+const REMEMBERED = "trellis-unfinished:";
 
 /** Runs the work of a dialog, which the user can stop. `isStopped`: the work threw because of that. */
 export function useTask() {
@@ -85,6 +91,44 @@ export const Remaining = ({ remainder: { failures, untried }, verb, nameOf }) =>
       <${Names} names=${failures.map(({ item, message }) => `${nameOf(item)}: ${message}`)} />`
   }
 `;
+
+/** The name under which a job is stored. @param {Job} job */
+const nameOf = ({ place, noun, names }) => REMEMBERED + JSON.stringify([currentUser(), place, noun, names]);
+
+/** Records that a job is unfinished. This precedes its first request, because the page can disappear at any time.
+ * @param {Job} job @param {number} [remaining] The number of objects, if it is known.
+ */
+export const remember = (job, remaining) => localStorage.setItem(nameOf(job), JSON.stringify({ job, remaining }));
+
+/** @param {Job} job */
+export const forget = (job) => localStorage.removeItem(nameOf(job));
+
+/** This user's unfinished jobs on a page. @param {string} place @returns {{ job: Job, remaining?: number }[]} */
+export const remembered = (place) =>
+  Object.entries(localStorage)
+    .filter(([name]) => name.startsWith(REMEMBERED))
+    .map(([name, text]) => ({ name, ...JSON.parse(text) }))
+    .filter(({ name, job }) => job.place === place && name === nameOf(job));
+
+/** The notices of a page's unfinished jobs. @param {{ place: string, open: (dialog: object) => void }} props */
+export function UnfinishedWork({ place, open }) {
+  const [, redraw] = useState({});
+  return remembered(place).map(({ job, remaining }) => {
+    const dismiss = () => {
+      forget(job);
+      redraw({});
+    };
+    const extent = remaining ? `with up to ${some(remaining, "object")} not yet` : "so some of this may not be";
+    return html`<div class="notice warning" role="group" aria-label="Unfinished work">
+      This ${job.noun} is unfinished, ${extent} ${job.verb}:
+      <${Names} names=${job.names} />
+      <p class="row">
+        <button type="button" onClick=${() => open(job.dialog)}>Continue</button>
+        <button type="button" class="quiet" onClick=${dismiss}>Dismiss</button>
+      </p>
+    </div>`;
+  });
+}
 
 /** Identifies the user in the names of stored work. It is the same in all sessions of one user. */
 export function currentUser() {

@@ -4,10 +4,11 @@
 import { addressedKey, isContentAddressed } from "./addressing.js";
 import { compare, headersOf, isPartEqual } from "./compare.js";
 import { contentType } from "./filetypes.js";
-import { call, inXml, isError, NO_CACHE_CONTROL, parse, pathOf, read } from "./s3.js";
-import { Refused, refusal, who, withCredentials } from "./session.js";
+import { call, createUpload, inXml, isError, NO_CACHE_CONTROL, pathOf, read, resultOf } from "./s3.js";
+import { Refused, refusal, unreadable, who, withCredentials } from "./session.js";
 import { authorize, encodeQuery } from "./sign.js";
 import { currentUser } from "./unfinished.js";
+import { hasNullVersion, replacesNullVersions } from "./versions.js";
 
 /**
  * @typedef {import("./sign.js").Texts} Texts
@@ -15,8 +16,8 @@ import { currentUser } from "./unfinished.js";
  *   must choose whether to replace an object. `stopped`: after an error; it can resume. `unchanged`: the object has the file's
  *   content. `skipped`: the user kept the object.
  * @typedef {{ bucket: string, key: string, file: File, state: State, sent: number, error: string, replaces: boolean,
- *   isAddressed: Promise<boolean>, stop: AbortController, existing?: Headers | null }} Upload `existing`: the headers of the
- *   object that has its key.
+ *   isAddressed: Promise<boolean>, stop: AbortController, existing?: Headers | null, isDeleted?: boolean }} Upload `existing`: the
+ *   headers of the object that has its key. `isDeleted`: that object is deleted, but the upload would replace one of its versions.
  */
 
 const MIB = 1 << 20;
@@ -30,6 +31,8 @@ const TRIES = 4;
 const TOLD_EVERY_MS = 150;
 const REMEMBERED = "trellis-upload:";
 const CONFLICTS = {
+  deleted:
+    "A deleted object has this key. Versioning is suspended, so uploading permanently replaces one of its versions.",
   changed: "The object has changed since you were asked, so it was not replaced.",
   equal: "An object with this key already exists. Its content is the same.",
   different: "An object with this key already exists. Its content is different.",
@@ -77,13 +80,14 @@ export function add(bucket, files) {
     ...{ state: /** @type {State} */ ("waiting"), stop: new AbortController() },
   }));
   uploads = [...uploads.filter((upload) => !isFinished(upload)), ...added];
-  for (const upload of added) void run(upload);
+  const isAtRisk = replacesNullVersions(bucket);
+  for (const upload of added) void run(upload, isAtRisk);
   changed();
 }
 
 /** Goes on after an error. @param {Upload} upload */
 export function resume(upload) {
-  void run(upload);
+  void run(upload, upload.replaces ? Promise.resolve(false) : replacesNullVersions(upload.bucket));
 }
 
 /** Replaces the object that is there. @param {Upload} upload */
@@ -138,8 +142,8 @@ addEventListener("online", () => {
   for (const upload of uploads) if (upload.state === "stopped") resume(upload);
 });
 
-/** @param {Upload} upload */
-async function run(upload) {
+/** @param {Upload} upload @param {Promise<boolean>} isAtRisk Whether a write can replace a noncurrent version. */
+async function run(upload, isAtRisk) {
   const stop = new AbortController();
   const set = (/** @type {State} */ state, error = "") => {
     if (stop.signal.aborted) return;
@@ -155,6 +159,8 @@ async function run(upload) {
       const path = pathOf(upload.bucket, upload.key);
       const check = async () => {
         upload.existing = await headersOf(path, stop.signal);
+        upload.isDeleted = !upload.existing && (await isAtRisk) && (await hasNullVersion(upload.bucket, upload.key));
+        if (upload.isDeleted) return "deleted";
         return upload.existing && compare(upload.file, path, upload.existing, stop.signal);
       };
       const result = await persist(stop.signal, () => inTurn(check, comparisons));
@@ -175,6 +181,7 @@ async function run(upload) {
     if (isConflict) {
       const reason = upload.replaces ? CONFLICTS.changed : CONFLICTS.unknown;
       upload.replaces = false;
+      upload.isDeleted = false;
       upload.existing = await headersOf(pathOf(upload.bucket, upload.key), stop.signal).catch(() => upload.existing);
       set("exists", reason);
     } else {
@@ -241,14 +248,15 @@ async function inParts(upload, stop) {
   const body = `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`;
   const completion = { query: { uploadId: id }, headers: conditionOf(upload), body, signal: stop };
   // It may be said twice, if the answer was lost.
-  await persist(stop, () => call("POST", path, completion));
+  await persist(stop, async () =>
+    resultOf(await call("POST", path, completion), "CompleteMultipartUploadResult", "POST"),
+  );
   forget(upload);
 }
 
 /** @param {Upload} upload @param {string} path */
 async function begin(upload, path) {
-  const { text } = await call("POST", path, { query: { uploads: "" }, headers: await typeOf(upload) });
-  const id = read(parse(text), "UploadId");
+  const id = await createUpload(path, await typeOf(upload));
   localStorage.setItem(nameOf(upload), id);
   return { id, tags: /** @type {Map<number, string>} */ (new Map()) };
 }
@@ -266,8 +274,8 @@ async function begun(upload, path, slice, stop) {
   const tags = new Map();
   try {
     for (let marker = "0"; marker;) {
-      const { text } = await call("GET", path, { query: { uploadId: id, "part-number-marker": marker } });
-      const xml = parse(text);
+      const query = { uploadId: id, "part-number-marker": marker };
+      const xml = resultOf(await call("GET", path, { query }), "ListPartsResult");
       for (const part of xml.querySelectorAll("Part")) {
         const number = Number(read(part, "PartNumber"));
         const etag = read(part, "ETag");
@@ -347,8 +355,10 @@ function sendOnce({ bucket, key }, stop, query, headers, body, tell) {
   return new Promise((done, fail) => {
     request.onload = () => {
       const { status, responseText } = request;
-      if (status === 200 && !isError(responseText)) done(request.getResponseHeader("etag") ?? "");
-      else fail(refusal(status, responseText));
+      const etag = request.getResponseHeader("etag");
+      if (status !== 200 || isError(responseText)) fail(refusal(status, responseText));
+      else if (etag) done(etag);
+      else fail(unreadable({ method: "PUT" }));
     };
     request.onabort = () => fail(new Refused(0, "", "The upload was cancelled."));
     request.onerror = () => fail(new Refused(0, "", "The connection was lost."));
@@ -367,8 +377,8 @@ async function typeOf({ file }) {
 /** A replacement applies only to the object that the user was asked about, if that could be read.
  * @param {Upload} upload @returns {Texts}
  */
-function conditionOf({ replaces, existing }) {
-  if (!replaces) return { "if-none-match": "*" };
+function conditionOf({ replaces, existing, isDeleted }) {
+  if (!replaces || isDeleted) return { "if-none-match": "*" };
   // A proxy that compresses responses marks the ETag as weak.
   const etag = existing?.get("etag")?.replace(/^W\//, "");
   return etag ? { "if-match": etag } : {};

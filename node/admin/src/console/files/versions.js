@@ -2,7 +2,7 @@
 
 import { aclHeaders } from "./acl.js";
 import { restoreVersion } from "./copy.js";
-import { call, decodedKey, head, list, parse, pathOf, read, removeObjects } from "./s3.js";
+import { call, decodedKey, head, list, pathOf, read, removeObjects, resultOf } from "./s3.js";
 import { Refused } from "./session.js";
 
 /**
@@ -18,9 +18,8 @@ const FOLDER_PAGE_REQUESTS = 10;
 
 /** @param {string} bucket @returns {Promise<Versioning>} */
 async function loadVersioning(bucket) {
-  const get = async (/** @type {string} */ name) =>
-    parse((await call("GET", `/${bucket}`, { query: { [name]: "" } })).text);
-  const status = read(await get("versioning"), "Status");
+  const get = (/** @type {string} */ name) => call("GET", `/${bucket}`, { query: { [name]: "" } });
+  const status = read(resultOf(await get("versioning"), "VersioningConfiguration"), "Status");
   const lock = status === "Enabled" ? await get("object-lock").catch(nullOn(404)) : null;
   return { status, hasLock: lock !== null };
 }
@@ -46,8 +45,8 @@ export const setVersioning = (bucket, status) =>
  */
 async function listVersions(bucket, query) {
   const given = Object.fromEntries(Object.entries(query).filter(([, value]) => value));
-  const { text } = await call("GET", `/${bucket}`, { query: { versions: "", "encoding-type": "url", ...given } });
-  const xml = parse(text);
+  const response = await call("GET", `/${bucket}`, { query: { versions: "", "encoding-type": "url", ...given } });
+  const xml = resultOf(response, "ListVersionsResult");
   return {
     folders: [...xml.querySelectorAll("CommonPrefixes")].map((entry) => decodedKey(entry, "Prefix")),
     /** @type {Version[]} */
@@ -124,14 +123,33 @@ async function findHidden(bucket, key) {
   }
 }
 
-/** Whether a write would permanently replace another version than `source`, as it can while versioning is suspended.
+/** Whether a write or a deletion in this bucket can destroy a noncurrent version. While versioning is suspended, each
+ * replaces the null version of its key. If the state is unknown, that must be assumed.
+ * @param {string} bucket
+ */
+export async function replacesNullVersions(bucket) {
+  const state = await visibleVersioning(bucket).catch(() => null);
+  return state === null || state.status === "Suspended";
+}
+
+/** Whether a key has a null version with content. False also if the caller may not read versions.
+ * @param {string} bucket @param {string} key
+ */
+export async function hasNullVersion(bucket, key) {
+  try {
+    return Boolean(await head(bucket, key, "null"));
+  } catch (error) {
+    // 405 is the response for a delete marker, and 400 that for a version with a customer-provided key.
+    if (error instanceof Refused && [400, 403, 404, 405].includes(error.status)) return error.status === 400;
+    throw error;
+  }
+}
+
+/** Whether a copy of `source` to its own key would permanently replace another version.
  * @param {string} bucket @param {Version} source
  */
-async function writeReplacesVersion(bucket, { key, version }) {
-  if (version === "null" || (await visibleVersioning(bucket))?.status === "Enabled") return false;
-  // 405 is the response for a delete marker.
-  return (await head(bucket, key, "null").catch(nullOn(404)).catch(nullOn(405))) !== null;
-}
+export const copyReplacesVersion = async (bucket, { key, version }) =>
+  version !== "null" && (await replacesNullVersions(bucket)) && hasNullVersion(bucket, key);
 
 /** Makes a copy of the newest version of a deleted object current. That needs only the write permission, and keeps the
  * deletion in the history.
@@ -140,7 +158,7 @@ async function writeReplacesVersion(bucket, { key, version }) {
 export async function undelete(bucket, key, stop) {
   const { newest, markers } = await findHidden(bucket, key);
   if (markers.length === 0) return;
-  if (await writeReplacesVersion(bucket, newest)) {
+  if (await copyReplacesVersion(bucket, newest)) {
     throw new Error("A copy would permanently replace another version, because versioning is suspended.");
   }
   const options = { acl: await aclHeaders(bucket, key, newest.version), condition: { "if-none-match": "*" } };

@@ -25,7 +25,8 @@ import { LockWarning } from "./versioning.js";
  *   redundancy?: "copies" | "coded",
  *   consistency: import("./consistency.js").Consistency, content_addressing: import("./consistency.js").Addressing | null }} BucketSummary
  * @typedef {BucketSummary & { id: string, website_url: string | null, policy_warnings: string[],
- *   versioning: "enabled" | "suspended" | null, bucket_keys: string[], disabled_keys: string[], erasure_code?: string | null,
+ *   versioning: "enabled" | "suspended" | null, bucket_keys: string[], disabled_keys: string[], expired_keys?: string[],
+ *   erasure_code?: string | null,
  *   is_sharded?: boolean, policy_keys: { key: string }[],
  *   object_lock: { default_retention: import("./versioning.js").DefaultRetention | null } | null }} BucketDetails
  */
@@ -48,7 +49,13 @@ export const settingOf = (bucket, select) => partOf(bucket, () => loadBucket(buc
 export function AllBuckets({ me, refreshMe, status }) {
   const [isMaking, setMaking] = useState(false);
   const [isSharing, setSharing] = useState(false);
-  const { value, error, reload } = useLoad(async () => (me.restricted ? [] : admin("GET", "/v1/buckets")), [me]);
+  const { value, error, reload } = useLoad(
+    async () => (me.restricted ? [] : admin("GET", "/v1/buckets")),
+    [me.restricted],
+  );
+  // The buckets of others may have been shared or revoked since this key signed in.
+  useLoad(refreshMe, []);
+  const refresh = () => Promise.all([refreshMe(), reload()]);
   // Operators see all buckets, and others those that are their own.
   const shared = me.operator ? [] : me.buckets.filter(({ owns }) => !owns || me.restricted);
   const made = async (/** @type {string} */ name, /** @type {Options} */ { hasVersioning, hasLock, addressing }) => {
@@ -68,7 +75,7 @@ export function AllBuckets({ me, refreshMe, status }) {
         `The bucket was created, but versioning was not enabled: ${/** @type {Error} */ (error).message}`,
       );
     } finally {
-      await Promise.all([refreshMe(), reload()]);
+      await refresh();
     }
     location.hash = `/buckets/${name}`;
   };
@@ -83,7 +90,7 @@ export function AllBuckets({ me, refreshMe, status }) {
     ${shared.length > 0 && html`<${Shared} buckets=${shared} me=${me} />`}
     ${value?.length === 0 && !shared.length && html`<p class="empty">${me.operator || me.creates_buckets ? "There are no buckets yet." : "You have no access to any bucket. Ask an operator for permissions."}</p>`}
     ${isMaking && html`<${NewBucket} make=${made} onClose=${() => setMaking(false)} />`}
-    ${isSharing && html`<${ShareDialog} me=${me} status=${status.value} onChanged=${refreshMe} onClose=${() => setSharing(false)} />`}
+    ${isSharing && html`<${ShareDialog} me=${me} status=${status.value} onChanged=${refresh} onClose=${() => setSharing(false)} />`}
   `;
 }
 

@@ -1,9 +1,9 @@
 // The decision for one request of a key or role, and the rule that makes it.
 
-import { admin } from "../session.js";
+import { inquire } from "../session.js";
 import { sentence } from "../text.js";
 import { html, Name, Problem, useAction } from "../ui.js";
-import { useState } from "../vendor/hooks.mjs";
+import { useRef, useState } from "../vendor/hooks.mjs";
 import { pathOf, textOf } from "./entities.js";
 import { describeConditions } from "./exposure.js";
 
@@ -36,6 +36,12 @@ function parseContext(text) {
 export function AccessCheck({ directory: { keys }, query }) {
   const [decision, setDecision] = useState(/** @type {Decision | null} */ (null));
   const { isBusy, error, act } = useAction();
+  // A slow response must not appear below a request that was typed after it.
+  const edits = useRef(0);
+  const edit = () => {
+    edits.current++;
+    setDecision(null);
+  };
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
@@ -43,12 +49,14 @@ export function AccessCheck({ directory: { keys }, query }) {
     void act(async () => {
       const context = parseContext(textOf(form, "context"));
       const request = { action: textOf(form, "action"), resource: textOf(form, "resource"), context };
-      setDecision(await admin("POST", `${pathOf("keys", textOf(form, "key"))}/check`, request));
+      const editsBefore = edits.current;
+      const result = await inquire(`${pathOf("keys", textOf(form, "key"))}/check`, request);
+      if (edits.current === editsBefore) setDecision(result);
     });
   };
   const option = (/** @type {import("./keys.js").Key} */ { id, name, qualified_name: qualifiedName, role }) =>
     html`<option key=${id} value=${id} defaultSelected=${id === query.get("key")}>${qualifiedName ?? name} (${role ? "role" : id})</option>`;
-  return html`<form class="card check-access" onSubmit=${submit} onInput=${() => setDecision(null)}>
+  return html`<form class="card check-access" onSubmit=${submit} onInput=${edit}>
     <p class="hint">Evaluates permissions, policies and bucket settings for a request, without sending it.</p>
     <label>Access key or role <select name="key" required>${keys.map(option)}</select></label>
     <label>Action <input name="action" required list="actions" placeholder="s3:GetObject" spellcheck="false" autocapitalize="off" /></label>

@@ -2,8 +2,9 @@
 
 import { Form } from "../form.js";
 import { called, DISK, isDiskFine, isUp, linkState, offers, POLL_SECONDS } from "../health.js";
+import { parseSize, Reading } from "../input.js";
 import { admin } from "../session.js";
-import { bytes, duration, parseSize, percent, shortId, some } from "../text.js";
+import { bytes, duration, percent, shortId, some } from "../text.js";
 import { Copyable, Dialog, FormDialog, html, Live, Meter, Name, useDialog, useLoad } from "../ui.js";
 import { Bandwidth } from "./bandwidth.js";
 import { CodeDialog, CodingFacts, CodingNotes } from "./coding.js";
@@ -53,7 +54,7 @@ export function Cluster({ status }) {
       ${layout.nodes.map((/** @type {Node} */ node) => node.former_zone && html`<${Leaving} key=${node.id} node=${node} layout=${layout} status=${status.value} />`)}
       <div class="cards">
         <${Applied} layout=${layout} open=${open} />
-        <${Staged} layout=${layout} reload=${reload} />
+        <${Staged} layout=${layout} status=${status.value} reload=${reload} />
         <${Healing} status=${status.value} reload=${status.reload} />
       </div>
     <//>
@@ -82,6 +83,9 @@ function Nodes({ layout, status, open }) {
         return `to ${peers.map(nameOf).join()} via ${relays.map(nameOf).join(", ")}`;
       });
   const unassigned = (/** @type {Node} */ node) => {
+    // A second role that is staged here would leave the first one behind, where it could later undo this one.
+    const stagedOn = status?.staged_on[node.id];
+    if (stagedOn && stagedOn !== status.id) return html`<span class="tag warning">join staged</span>`;
     if (isUp(node)) {
       const [label, style] = node.former_zone ? ["Add again…", "quiet"] : ["Assign role…", ""];
       return html`<button type="button" class=${style} onClick=${() => open({ role: node })}>${label}</button>`;
@@ -302,27 +306,33 @@ function RoleDialog({ node, layout, stage, onClose }) {
     gateway: isGateway,
     witness: isWitness,
   });
-  const roleOf = (/** @type {Draft} */ { stored, values, isChanged }) => {
+  const roleOf = async (/** @type {Draft} */ { stored, values, isChanged }) => {
     if (values.gateway) return { kind: "gateway" };
     const entered = () => (values.capacity.trim() ? parseSize(values.capacity, "capacity") : 0);
-    const capacity = isChanged("capacity") ? entered() : stored.capacity;
+    const capacity = isChanged("capacity") ? await entered() : stored.capacity;
     if (!capacity && !values.witness) throw new Error("Enter the capacity as a size with a unit, such as 2 TiB.");
     return { kind: "storage", capacity_bytes: capacity ?? 0 };
   };
-  const build = (/** @type {Draft} */ draft) => {
+  const build = async (/** @type {Draft} */ draft) => {
     const { zone, gateway, witness } = draft.values;
     if (witness && gateway) throw new Error("A node cannot be both a gateway and a witness.");
     const hasNewRole = isNew || draft.isChanged("capacity", "gateway", "witness");
-    const assignment = { change: "assign", node: node.id, zone: zone.trim(), role: hasNewRole ? roleOf(draft) : null };
+    const assignment = {
+      change: "assign",
+      node: node.id,
+      zone: zone.trim(),
+      role: hasNewRole ? await roleOf(draft) : null,
+    };
     const witnesses = { change: "shares", witnesses: { [node.id]: witness } };
     return draft.isChanged("witness") ? [assignment, witnesses] : [assignment];
   };
   const save = async (/** @type {object[]} */ changes) => {
     for (const change of changes) await stage(change);
   };
-  const content = (/** @type {Draft} */ { stored, field, checkbox }) => html`
+  const content = (/** @type {Draft} */ { stored, typed, field, checkbox }) => html`
     <${Zone} layout=${layout} ...${field("zone")} />
     <label>Capacity <input ...${field("capacity")} placeholder="2 TiB" /></label>
+    <${Reading} as="size" text=${typed("capacity")} />
     <label><input ...${checkbox("gateway")} /> Gateway: serves clients but stores no data</label>
     <${Witness} layout=${layout} isWitness=${stored.isWitness} ...${checkbox("witness")} />
     <p class="hint">Staged changes take effect when you apply them.</p>

@@ -1,7 +1,7 @@
 // Erasure coding and the witness: the setting of a bucket, and their part of the layout.
 
 import { Form } from "../form.js";
-import { admin } from "../session.js";
+import { admin, inquire } from "../session.js";
 import { bytes, sentence } from "../text.js";
 import { FormDialog, html, Problem, SettingCard, useAction, useDialog } from "../ui.js";
 
@@ -26,7 +26,7 @@ export function Redundancy({ bucket, canEdit, reload }) {
   const [isCoded, code] = [bucket.redundancy === "coded", bucket.erasure_code];
   const [path, request] = [`/v1/buckets/${bucket.name}/redundancy`, { redundancy: isCoded ? "copies" : "coded" }];
   const action = isCoded ? "Use full copies" : "Use erasure coding";
-  const preview = () => act(async () => open(await admin("POST", `${path}/preview`, request)));
+  const preview = () => act(async () => open(await inquire(`${path}/preview`, request)));
   const save = async () => {
     await admin("POST", path, request);
     await reload();

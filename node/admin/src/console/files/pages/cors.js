@@ -63,6 +63,7 @@ function fieldsOf(rule) {
 function buildRule(draft, rule) {
   if (draft.values.AllowedMethod.length === 0) throw new Error("Select at least one method.");
   const words = (/** @type {string} */ text) => text.match(/[^\s,]+/g) ?? [];
+  if (words(draft.values.AllowedOrigin).length === 0) throw new Error("Enter at least one origin, or * for all.");
   // Origins that an S3 client has stored stay as they are.
   const keptOrigin = (/** @type {string} */ text) =>
     values(rule, "AllowedOrigin").includes(text) ? text : origin(text);

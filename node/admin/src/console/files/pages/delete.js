@@ -1,10 +1,10 @@
 // The dialog that deletes objects and folders: their current versions, or all versions permanently.
 
-import { Recovery } from "../confirm.js";
+import { Recovery, useReview } from "../confirm.js";
 import { listAll, removeObjects } from "../s3.js";
 import { some } from "../text.js";
-import { Checkbox, ConfirmButton, Dialog, html, Names, Problem, useLoad } from "../ui.js";
-import { useTask } from "../unfinished.js";
+import { Checkbox, ConfirmButton, Dialog, html, Names, Problem } from "../ui.js";
+import { forget, remember, useTask } from "../unfinished.js";
 import { useState } from "../vendor/hooks.mjs";
 import { purge, visibleVersioning } from "../versions.js";
 import { Bypass } from "./lock.js";
@@ -40,17 +40,27 @@ async function* removeAllVersions(bucket, keys, folders, bypassesGovernance, sto
 
 /** Deletes objects, and all objects in folders. An object whose key ends in a slash is not a folder.
  * `alreadyDeleted` lists the keys and folders that have no current version. `isWholeBucket` empties the bucket.
+ * `wasPermanent`: the dialog continues a deletion of all versions.
  * @param {{ bucket: string, keys: string[], folders?: string[], alreadyDeleted?: string[], onDone: () => Promise<void>,
- *   onClose: () => void, isWholeBucket?: boolean }} props
+ *   onClose: () => void, isWholeBucket?: boolean, wasPermanent?: boolean }} props
  */
-export function DeleteDialog({ bucket, keys, folders = [], alreadyDeleted = [], onDone, onClose, isWholeBucket }) {
-  // The dialog promises that a deletion can be undone, so it does not rely on the state that the page loaded earlier.
-  const { value: loaded, error: unloaded } = useLoad(
-    async () => ({ state: await visibleVersioning(bucket) }),
-    [bucket],
-  );
+export function DeleteDialog({
+  bucket,
+  keys,
+  folders = [],
+  alreadyDeleted = [],
+  onDone,
+  onClose,
+  isWholeBucket,
+  wasPermanent = false,
+}) {
+  const {
+    state: loaded,
+    error: unloaded,
+    verify,
+  } = useReview(async () => ({ state: await visibleVersioning(bucket) }));
   const [deleted, setDeleted] = useState(0);
-  const [wantsPermanent, setPermanent] = useState(false);
+  const [wantsPermanent, setPermanent] = useState(wasPermanent);
   const [bypasses, setBypasses] = useState(false);
   const [typed, setTyped] = useState("");
   const { isBusy, isStopped, error, start, stopOr } = useTask();
@@ -61,6 +71,12 @@ export function DeleteDialog({ bucket, keys, folders = [], alreadyDeleted = [], 
   const unit = isPermanent ? "version" : "object";
   const work = async (/** @type {AbortSignal} */ stop) => {
     if (!isStopped) setDeleted(0);
+    await verify();
+    const job = {
+      ...{ place: bucket, noun: "deletion", verb: "deleted", names: names.map((name) => `${bucket}/${name}`) },
+      dialog: { delete: { keys, folders, alreadyDeleted, isWholeBucket, wasPermanent: isPermanent } },
+    };
+    if (isPermanent || folders.length > 0) remember(job);
     const batches = isPermanent
       ? removeAllVersions(bucket, keys, folders, bypasses, stop)
       : removeCurrent(bucket, keys.filter(exists), folders, stop);
@@ -72,6 +88,7 @@ export function DeleteDialog({ bucket, keys, folders = [], alreadyDeleted = [], 
         if (failed[0]) firstFailure ||= `${failed[0].key}: ${failed[0].message}`;
       }
       if (failures) throw new Error(`${some(failures, unit)} could not be deleted. ${firstFailure}`);
+      forget(job);
       onClose();
     } finally {
       await onDone();
@@ -105,7 +122,7 @@ export function DeleteDialog({ bucket, keys, folders = [], alreadyDeleted = [], 
     <${Problem} error=${error ?? unloaded} />
     <footer>
       <button type="button" autofocus=${!isWholeBucket} onClick=${stopOr(onClose)}>${isBusy ? "Stop" : isStopped ? "Close" : "Cancel"}</button>
-      <${ConfirmButton} about=${Boolean(loaded)} disabled=${isBusy || !loaded || !isConfirmed} onClick=${() => start(work)}>
+      <${ConfirmButton} about=${loaded} disabled=${isBusy || !loaded || !isConfirmed} onClick=${() => start(work)}>
         ${isStopped ? "Continue deleting" : isWholeBucket ? "Empty bucket" : isPermanent ? "Delete permanently" : "Delete"}
       <//>
     </footer>

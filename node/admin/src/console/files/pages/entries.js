@@ -3,7 +3,7 @@
 import { FileIcon, kindOf } from "../filetypes.js";
 import { bytes, date } from "../text.js";
 import { html, Name } from "../ui.js";
-import { save } from "./object.js";
+import { DownloadButton } from "./object.js";
 
 /**
  * @typedef {import("../listing.js").Entry} Entry
@@ -70,7 +70,6 @@ function Row({ bucket, prefix, isVersioned, open, canWrite, entry, isChosen, tog
   const name = key.slice(prefix.length) || key;
   const action = (/** @type {string} */ title, /** @type {string} */ label, /** @type {() => void} */ onClick) =>
     html`<button type="button" class="quiet" aria-label=${`${label} ${name}`} onClick=${onClick}>${title}</button>`;
-  const download = () => (item ? save(bucket, key) : open({ download: [entry] }));
   return html`<tr class=${isChosen ? "chosen" : ""}>
     <td class="check"><input type="checkbox" aria-label=${name} checked=${isChosen} onChange=${toggle} /></td>
     <th scope="row">
@@ -90,7 +89,7 @@ function Row({ bucket, prefix, isVersioned, open, canWrite, entry, isChosen, tog
       ${item && (isVersioned || isDeleted) && action("Versions", "Versions of", () => open({ history: key }))}
       ${isDeleted && canWrite && action("Undelete", "Undelete", () => open({ undelete: targetsOf([entry]) }))}
       ${item && !isDeleted && action("Link", "Link to", () => open({ link: item }))}
-      ${!isDeleted && action("Download", "Download", download)}
+      ${!isDeleted && html`<${DownloadButton} class="quiet" aria-label=${`Download ${name}`} bucket=${bucket} entries=${[entry]} open=${open} />`}
     </td>
   </tr>`;
 }

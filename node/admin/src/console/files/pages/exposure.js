@@ -42,7 +42,8 @@ export function describeAccess({ operations, prefix, partial, source, through_ro
 }
 
 /** @param {string} bucket @returns {Promise<Exposure>} */
-const loadExposure = (bucket) => admin("GET", `/v1/buckets/${bucket}/exposure`, undefined, SEARCH_TIMEOUT_MS);
+const loadExposure = (bucket) =>
+  admin("GET", `/v1/buckets/${bucket}/exposure`, undefined, { timeoutMs: SEARCH_TIMEOUT_MS });
 
 /** @param {Exposure} exposure */
 const mayHavePublicObjects = (exposure) => exposure.public_object !== null || exposure.search_timed_out;
@@ -152,13 +153,20 @@ export function PublicAccess({ bucket, isSearched, reload }) {
   const { dialog, open, close } = useDialog();
   const { isBusy, error, act } = useAction();
   const setPermission = (/** @type {string} */ change) => admin("POST", `${path}/rights`, { key: "*", change });
-  const makePrivate = () =>
-    setPermission("deny-all").catch((error) => {
+  const makePrivate = async () => {
+    await setPermission("deny-all").catch((error) => {
       if (!(error instanceof Refused && error.status === 409)) throw error;
       throw new Error(
         "The bucket is not private yet, because of its policy or an ACL. Remove the causes above, or choose “Block all public access”.",
       );
     });
+    // The server does not count a policy for specific networks as public.
+    if ((await loadExposure(bucket.name)).anonymous.length > 0) {
+      throw new Error(
+        "The bucket is not private yet, because its policy admits anonymous users. Change it in the Settings tab.",
+      );
+    }
+  };
   const unblock = async () => {
     checkUnchanged(dialog.unblocked, (await loadExposure(bucket.name)).unblocked, "bucket");
     await admin("POST", `${path}/public-access-block/settings`, { settings: dialog.unblocked.public_access_block });
@@ -169,13 +177,15 @@ export function PublicAccess({ bucket, isSearched, reload }) {
     html`<button type="button" disabled=${isBusy} onClick=${() => act(() => action().finally(reload))}>${label}</button>`;
   const isOpen = exposure && isPublic(exposure);
   const isRestricted = bucket.blocks_public_access;
+  // The block only overrides the read permission for everyone, which would apply again without it.
+  const hasBlockedPermission = exposure?.unblocked?.public_through.includes("permission");
   return html`<section class="card public" onClickCapture=${ignoreRepeatedClick}>
     <h2>Public access ${isOpen && html`<span class="tag warning">public</span>`}</h2>
     <div role="status">${exposure ? html`<${Statements} exposure=${exposure} />` : !unknown && html`<p class="hint">Checking…</p>`}</div>
     ${isSearched && html`<p class="hint">The ACLs of objects are checked only when you open this tab or a setting changes.</p>`}
     <${Problem} error=${error ?? unknown} />
     <div class="row">
-      ${!isRestricted && button("Make private", makePrivate)}
+      ${(!isRestricted || hasBlockedPermission) && button("Make private", makePrivate)}
       ${!isRestricted && !bucket.public_through.includes("permission") && button("Make public", () => setPermission("allow-read"))}
       ${!exposure?.is_fully_blocked && button("Block all public access", () => admin("POST", `${path}/public-access-block`))}
       ${exposure?.unblocked && html`<button type="button" onClick=${() => open({ unblocked: exposure.unblocked })}>Unblock public access…</button>`}

@@ -1,5 +1,6 @@
 // Groups, which are lists of policies, and the policies and groups of one access key.
 
+import { confirmed } from "../confirm.js";
 import { Form } from "../form.js";
 import { admin } from "../session.js";
 import { sentence } from "../text.js";
@@ -15,7 +16,7 @@ import {
   pathOf,
   RemoveDialog,
 } from "./entities.js";
-import { confirmDenial, includesDenial, ownGroups } from "./lockout.js";
+import { confirmDenial, documentsOf, includesDenial, ownGroups } from "./lockout.js";
 import { indented } from "./policies.js";
 
 /**
@@ -128,8 +129,11 @@ export function AttachDialog({ me, accessKey: { id, name }, keys, onSaved, onClo
   const title = html`Policies of <${Name} text=${name || id} />`;
   if (!value) return error && html`<${Dialog} title=${title} onClose=${onClose}><${Problem} error=${error} /><//>`;
   const [policies, groups, details] = value;
-  const confirm = (/** @type {ReturnType<typeof buildAttachments>} */ { attach, join }) =>
-    !(id === me.id && includesDenial({ policies, groups }, attach, join)) || confirmDenial();
+  const confirm = async (/** @type {ReturnType<typeof buildAttachments>} */ { attach, join }) => {
+    if (id === me.id && includesDenial({ policies, groups }, attach, join) && !(await confirmDenial())) return false;
+    const usesName = documentsOf({ policies, groups }, attach, join).some((text) => /aws:username/i.test(text));
+    return !usesName || confirmNamesake(name, id);
+  };
   const document = (/** @type {any} */ summary, /** @type {string} */ text) =>
     html`<details><summary>${summary}</summary><pre tabindex="0">${indented(text)}</pre></details>`;
   const content = (/** @type {Draft} */ draft) => {
@@ -157,6 +161,27 @@ export function AttachDialog({ me, accessKey: { id, name }, keys, onSaved, onClo
     save=${(/** @type {object} */ change) => admin("POST", path, change).then(onSaved)}
     onClose=${onClose}
   >${content}<//>`;
+}
+
+/** Asks before a key gets, or is identified by, a name that another key has.
+ * @param {string} name @param {string} [ownId] None for a new key.
+ */
+export async function confirmNamesake(name, ownId) {
+  /** @type {import("./keys.js").Key[]} */
+  const keys = await admin("GET", "/v1/keys");
+  const fullName = (/** @type {import("./keys.js").Key} */ key) => key.qualified_name ?? key.name;
+  const own = keys.find(({ id }) => id === ownId);
+  const namesakes = keys.filter((key) => key !== own && !key.role && fullName(key) === (own ? fullName(own) : name));
+  if (!name || namesakes.length === 0) return true;
+  return confirmed({
+    title: "Use the same name for several keys?",
+    button: "Use the name anyway",
+    body: html`<p>The name <${Name} text=${name} /> is also that of <${NameList} names=${namesakes.map(({ id }) => id)} />.</p>
+      <p class="notice warning">
+        A policy with a folder for each key gives these keys <strong>the same folder</strong>. A key cannot be renamed, so create one
+        with another name unless they belong to the same person.
+      </p>`,
+  });
 }
 
 /** @param {{ warnings: string[] }} props */

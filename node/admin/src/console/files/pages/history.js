@@ -1,13 +1,14 @@
 // The versions of one object, and the actions on a single version.
 
-import { restoreVersion } from "../copy.js";
+import { ReviewDialog } from "../confirm.js";
+import { COPY_OBJECT_MAX_BYTES, restoreVersion } from "../copy.js";
 import { removeObjects } from "../s3.js";
 import { bytes, versionDate } from "../text.js";
 import { Dialog, FormDialog, html, Name, Pager, Problem, useDialog, useLoad } from "../ui.js";
-import { useEffect, useMemo, useState } from "../vendor/hooks.mjs";
-import { listHistory } from "../versions.js";
+import { useEffect, useRef, useState } from "../vendor/hooks.mjs";
+import { copyReplacesVersion, listHistory, visibleVersioning } from "../versions.js";
 import { Bypass, LockDialog, LockFacts, loadLock } from "./lock.js";
-import { Details, nameOf, save } from "./object.js";
+import { Details, DownloadButton, nameOf } from "./object.js";
 import { UndeleteDialog } from "./undelete.js";
 
 /**
@@ -56,7 +57,7 @@ export function HistoryDialog({ bucket, objectKey: key, versioning, canWrite, on
     return [
       canWrite && isDeleted && isCurrent && button("Undelete", () => open({ undelete: true })),
       canWrite && !isDeleted && !isCurrent && button("Restore…", () => open({ restore: version })),
-      !isDeleted && button("Download", () => save(bucket, key, version.version)),
+      !isDeleted && html`<${DownloadButton} class="quiet" bucket=${bucket} entries=${[{ key, item: version }]} />`,
       !isDeleted && versioning.hasLock && button("Lock…", () => open({ lock: version })),
       canWrite && button("Delete…", () => open({ delete: version })),
     ];
@@ -99,7 +100,7 @@ const VersionDialog = ({ bucket, version, onClose }) =>
     <${Details} bucket=${bucket} item=${version} />
     <footer>
       <button type="button" onClick=${onClose}>Back</button>
-      <button type="button" class="primary" onClick=${() => save(bucket, version.key, version.version)}>Download</button>
+      <${DownloadButton} class="primary" bucket=${bucket} entries=${[{ key: version.key, item: version }]} />
     </footer>
   <//>`;
 
@@ -112,23 +113,37 @@ const Facts = ({ version, children }) => html`<dl class="facts">
 </dl>`;
 
 /** @param {ActionProps} props */
-function RestoreDialog({ bucket, version, versioning, onDone, onClose }) {
+function RestoreDialog({ bucket, version, onDone, onClose }) {
   const [copied, setCopied] = useState(0);
-  const stop = useMemo(() => new AbortController(), []);
-  useEffect(() => () => stop.abort(), []);
-  const restore = () => restoreVersion(bucket, version, setCopied, stop.signal).then(onDone);
-  return html`<${FormDialog} title="Restore this version?" button="Restore" isDanger=${versioning.status !== "Enabled"} save=${restore} onClose=${onClose}>
+  const stopper = useRef(new AbortController());
+  const stop = () => stopper.current.abort(new Error("The restore was stopped, and no version was added."));
+  useEffect(() => stop, []);
+  const restore = () => {
+    stopper.current = new AbortController();
+    return restoreVersion(bucket, version, setCopied, stopper.current.signal).then(onDone);
+  };
+  const read = async () => ({
+    status: (await visibleVersioning(bucket))?.status,
+    replacesVersion: await copyReplacesVersion(bucket, version),
+  });
+  const describe = (/** @type {Awaited<ReturnType<typeof read>>} */ { replacesVersion }) => html`
     <${Facts} version=${version} />
     ${
-      versioning.status === "Enabled"
-        ? html`<p>A copy of this version becomes the current version. All existing versions are kept.</p>`
-        : html`<p class="notice warning">
-            Versioning is suspended, so the copy of this version <strong>permanently replaces</strong> any version that was
+      replacesVersion
+        ? html`<p class="notice warning">
+            Versioning is suspended, so the copy of this version <strong>permanently replaces</strong> the version that was
             written while versioning was not enabled. To keep that version, enable versioning first.
           </p>`
+        : html`<p>A copy of this version becomes the current version. The content of all existing versions is kept.</p>`
     }
+    <p>
+      The copy does not keep the ACL, the retention or the legal hold. It is <strong>private</strong> unless the bucket's settings
+      give access to it.
+    </p>
     ${copied > 0 && html`<progress aria-label="Bytes copied" max=${version.size} value=${copied}></progress>`}
-  <//>`;
+  `;
+  const onStop = version.size > COPY_OBJECT_MAX_BYTES ? stop : undefined;
+  return html`<${ReviewDialog} title="Restore this version?" button="Restore" save=${restore} ...${{ read, describe, onStop, onClose }} />`;
 }
 
 /** @param {ActionProps} props */

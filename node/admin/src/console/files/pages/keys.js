@@ -1,13 +1,14 @@
 // All access keys.
 
-import { Form } from "../form.js";
+import { awaited, Form } from "../form.js";
+import { parseCount, parseName, parseRate, Reading } from "../input.js";
 import { admin, keep, now, signOut, who } from "../session.js";
-import { bytes, count, date, parseBytes } from "../text.js";
-import { FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { bytes, count, date } from "../text.js";
+import { FormDialog, html, Name, Problem, useDialog, useLoad, useRowAction } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { NameList } from "./entities.js";
 import { describeAccess } from "./exposure.js";
-import { AttachDialog, KeyWarnings } from "./groups.js";
+import { AttachDialog, confirmNamesake, KeyWarnings } from "./groups.js";
 import { confirmLockout, ProviderWarning } from "./lockout.js";
 import { SecretDialog } from "./secret.js";
 import { DisableDialog, Who } from "./sharing.js";
@@ -40,12 +41,13 @@ function limits({ rate = {} }) {
   return [requests, size].filter(Boolean).join(", ");
 }
 
-/** A limit as somebody wrote it; nothing for an empty field. @param {string} text */
-function limit(text) {
-  if (text.trim() === "") return null;
-  const value = parseBytes(text.replace(/\/s\s*$/, ""));
-  if (value === null) throw new Error(`Enter a limit such as 1500 or 1.5 MB instead of ${text}.`);
-  return value;
+/** An empty field selects the default of the nodes. @param {Draft} draft */
+async function buildRate({ stored, changes }) {
+  const changed = changes({
+    requests: (text) => (text.trim() ? parseCount(text, "number of requests") : null),
+    bytes: (text) => (text.trim() ? parseRate(text, "bandwidth") : null),
+  });
+  return { ...stored, ...(await awaited(changed)) };
 }
 
 /** @param {number} endsMs */
@@ -81,11 +83,12 @@ function ExpiryDialog({ accessKey: { id, name }, isOwn, save, onClose }) {
 function RateDialog({ accessKey: { id, name }, save, onClose }) {
   const fields = (/** @type {NonNullable<Key["rate"]>} */ rate) => ({
     requests: `${rate.requests ?? ""}`,
-    bytes: rate.bytes ? bytes(rate.bytes) : `${rate.bytes ?? ""}`,
+    bytes: rate.bytes ? `${bytes(rate.bytes)}/s` : `${rate.bytes ?? ""}`,
   });
-  const content = (/** @type {Draft} */ { field }) => html`
+  const content = (/** @type {Draft} */ { field, typed }) => html`
     <label>Requests per second <input ...${field("requests")} inputmode="numeric" /></label>
-    <label>Bytes per second, such as 10 MiB <input ...${field("bytes")} /></label>
+    <label>Bandwidth, such as 10 MiB/s or 80 Mbit/s <input ...${field("bytes")} /></label>
+    <${Reading} as="rate" text=${typed("bytes")} />
     <p class="hint">Limits apply per node. Enter 0 for no limit, or leave a field empty to use the nodes’ default.</p>
   `;
   return html`<${Form}
@@ -93,7 +96,7 @@ function RateDialog({ accessKey: { id, name }, save, onClose }) {
     noun="rate limit"
     read=${async () => (await admin("GET", `/v1/keys/${id}`)).rate ?? {}}
     fields=${fields}
-    build=${(/** @type {Draft} */ { stored, changes }) => ({ ...stored, ...changes({ requests: limit, bytes: limit }) })}
+    build=${buildRate}
     save=${save}
     onClose=${onClose}
   >${content}<//>`;
@@ -124,8 +127,9 @@ export function Keys({ me }) {
   const { dialog, open, close } = useDialog();
   const { value, error, reload } = useLoad(() => admin("GET", "/v1/keys"), []);
   const permissions = useLoad(() => admin("GET", "/v1/permissions"), []);
-  const { isBusy, error: failed, act } = useAction();
-  const [warnings, setWarnings] = useState(/** @type {string[]} */ ([]));
+  const { isBusy, act, problemIn } = useRowAction();
+  const [warned, setWarned] = useState({ id: "", warnings: /** @type {string[]} */ ([]) });
+  const [filter, setFilter] = useState("");
   const call = async (/** @type {string} */ method, /** @type {string} */ path, /** @type {unknown} */ json) => {
     const answer = await admin(method, `/v1/keys${path}`, json);
     await reload();
@@ -137,10 +141,15 @@ export function Keys({ me }) {
   };
   const make = async (/** @type {FormData} */ form) => {
     const rights = { creates_buckets: form.has("creates"), ...(form.has("operator") && { operator: true }) };
-    open({ made: await call("POST", "", { name: String(form.get("name")).trim(), ...rights }) });
+    const name = parseName(String(form.get("name")), "name of the key");
+    if (!(await confirmNamesake(name))) return;
+    const ifLost = "The key may have been created, but its secret is lost. If the list shows it, rotate or delete it.";
+    open({ made: await admin("POST", "/v1/keys", { name, ...rights }, { ifLost }).finally(reload) });
   };
   const rotate = async () => {
-    const made = await admin("POST", `/v1/keys/${dialog.renew.id}/secret`, null);
+    const ifLost =
+      "The secret may have been rotated, so that the old one no longer works. Rotate it again to get a new one.";
+    const made = await admin("POST", `/v1/keys/${dialog.renew.id}/secret`, null, { ifLost });
     const isOwn = made.id === who().key;
     // The page keeps polling while the new secret is shown.
     if (isOwn) keep({ ...who(), secret: made.secret });
@@ -150,7 +159,7 @@ export function Keys({ me }) {
     const { id } = dialog.attach;
     await Promise.all([reload(), permissions.reload()]);
     // The policies are saved even if this fails, as it does for an operator who is now locked out.
-    setWarnings((await admin("GET", `/v1/keys/${id}`).catch(() => null))?.warnings ?? []);
+    setWarned({ id, warnings: (await admin("GET", `/v1/keys/${id}`).catch(() => null))?.warnings ?? [] });
   };
   /** @param {Key} key @param {string} route */
   const setting = (key, route) => ({
@@ -166,19 +175,23 @@ export function Keys({ me }) {
   const principal = (/** @type {Key} */ key) => byId.get(key.user ?? "") ?? key;
   /** Whether this tab is signed in with the key, or as the user. */
   const isSigner = (/** @type {Key} */ key) => key.id === me.id || key.id === who().key;
+  const nameOf = (/** @type {Key} */ key) => principal(key).qualified_name ?? principal(key).name;
+  const shown = keys
+    .filter((key) => `${nameOf(key)} ${key.id}`.toLowerCase().includes(filter.trim().toLowerCase()))
+    .sort((a, b) => nameOf(a).localeCompare(nameOf(b), "en", { numeric: true }) || a.created_ms - b.created_ms);
   return html`
     <header class="page">
-      <h1>Access keys</h1>
+      <h1 class="push">Access keys</h1>
+      <input type="search" aria-label="Filter keys" placeholder="Filter by name or ID" value=${filter} onInput=${(/** @type {any} */ { target }) => setFilter(target.value)} />
       <button type="button" class="primary" onClick=${() => open({ isNew: true })}>New key</button>
     </header>
-    <${Problem} error=${failed ?? error ?? permissions.error} />
-    <${KeyWarnings} warnings=${warnings} />
+    <${Problem} error=${error ?? permissions.error} />
     <div class="scroll"><table class="keys">
       <thead>
         <tr><th>Key</th><th>Buckets</th><th>Can create buckets</th><th>Created</th><th>Expires</th><th><span class="unseen">Actions</span></th></tr>
       </thead>
       <tbody>
-        ${keys.map(
+        ${shown.map(
           (key) => html`<tr key=${key.id}>
             <th scope="row">
               <${Who} id=${key.id} name=${key.qualified_name ?? key.name} me=${me} />
@@ -192,6 +205,8 @@ export function Keys({ me }) {
               ${limits(key) && html` <span class="tag">${limits(key)}</span>`}
               <${Attachments} title="Policies" names=${key.policies} />
               <${Attachments} title="Groups" names=${key.groups} />
+              ${key.id === warned.id && html`<${KeyWarnings} warnings=${warned.warnings} />`}
+              ${problemIn(key.id)}
             </th>
             <td data-label="Buckets">${permissions.value && html`<${KeyBuckets} id=${key.user ?? key.id} all=${permissions.value} />`}</td>
             <td data-label="Can create buckets">
@@ -200,7 +215,7 @@ export function Keys({ me }) {
                 aria-label=${`${key.name || key.id} can create buckets`}
                 checked=${principal(key).creates_buckets}
                 disabled=${isBusy || Boolean(key.parent || key.user)}
-                onChange=${() => act(() => call("POST", `/${key.id}/rights`, { creates_buckets: !key.creates_buckets }))}
+                onChange=${() => act(key.id, () => call("POST", `/${key.id}/rights`, { creates_buckets: !key.creates_buckets }))}
               />
             </td>
             <td data-label="Created">${date(key.created_ms)}</td>
@@ -212,7 +227,7 @@ export function Keys({ me }) {
               ${!key.role && key.has_secret !== false && html`<button type="button" class="quiet" onClick=${() => open({ renew: key })}>Rotate…</button>`}
               ${
                 key.disabled
-                  ? html`<button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => enable(key))}>Enable</button>`
+                  ? html`<button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(key.id, () => enable(key))}>Enable</button>`
                   : !isSigner(key) &&
                     html`<button type="button" class="quiet" onClick=${() => open({ disable: key })}>Disable…</button>`
               }
@@ -222,9 +237,10 @@ export function Keys({ me }) {
         )}
       </tbody>
     </table></div>
+    ${keys.length > 0 && shown.length === 0 && html`<p class="empty">No key matches the filter.</p>`}
     ${
       dialog.isNew &&
-      html`<${FormDialog} title="New access key" button="Create key" save=${make} onClose=${close}>
+      html`<${FormDialog} title="New access key" button="Create key" staysOpen=${true} save=${make} onClose=${close}>
         <label>Name <input name="name" required autofocus maxlength="200" /></label>
         <label><input type="checkbox" name="creates" checked /> Allow creating buckets</label>
         <label><input type="checkbox" name="operator" /> Operator: can manage the cluster, all access keys and all buckets</label>
@@ -250,6 +266,7 @@ export function Keys({ me }) {
         title=${html`Rotate the secret of <${Name} text=${dialog.renew.name || dialog.renew.id} />?`}
         button="Rotate secret"
         isDanger=${true}
+        staysOpen=${true}
         save=${rotate}
         onClose=${close}
       >

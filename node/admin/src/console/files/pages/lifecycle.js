@@ -2,11 +2,14 @@
 
 import { confirmed } from "../confirm.js";
 import { Form } from "../form.js";
+import { parsePrefix, Reading } from "../input.js";
 import { LIFECYCLE, serialize, textElement, withChildren } from "../ruleset.js";
-import { inXml, listAll, parse, read } from "../s3.js";
-import { admin, now } from "../session.js";
+import { inXml, parse, read } from "../s3.js";
+import { inquire, now } from "../session.js";
 import { bytes, count, some } from "../text.js";
-import { html, Name, Problem, useLoad } from "../ui.js";
+import { html, Name } from "../ui.js";
+import { versionPages } from "../versions.js";
+import { loadBucket } from "./buckets.js";
 import { RuleList } from "./ruleset.js";
 
 /**
@@ -119,6 +122,7 @@ function checkActions({ values: { days, markers, noncurrentDays, retained } }, o
 /** @param {Draft} draft @param {Element | undefined} old */
 function buildRule(draft, old) {
   checkActions(draft, old);
+  parsePrefix(draft.typed("prefix"));
   const { id, prefix, days, markers, noncurrentDays, retained, uploadDays, enabled } = draft.values;
   const number = (/** @type {string} */ name, /** @type {string} */ text) =>
     textElement(name, text && `${Number(text)}`);
@@ -165,18 +169,28 @@ function Editor({ bucket, rule, versioning, form }) {
   const expiryDate = read(rule, "Expiration > Date").slice(0, 10);
   const confirm = (/** @type {string} */ xml) => {
     const next = parse(xml).documentElement;
-    const body = html`<div class="part"><${Summary} rule=${next} /></div>
-      <${Impact} bucket=${bucket} rule=${next} versioning=${versioning} />`;
-    return (
-      !deletesData(next) || confirmed({ title: "Delete data automatically?", button: "Save and apply rule", body })
-    );
+    if (!deletesData(next)) return true;
+    return confirmed({
+      title: "Delete data automatically?",
+      button: "Save and apply rule",
+      read: () => loadImpact(bucket, next),
+      // The rule keeps deleting, so the counts of a bucket in use may grow. It must not start to delete after none was shown.
+      effectOf: ({ versioning, current, noncurrent }) => [
+        versioning,
+        current.expired > 0,
+        Boolean(noncurrent?.expired),
+      ],
+      describe: (impact) =>
+        html`<div class="part"><${Summary} rule=${next} /></div><${Impact} rule=${next} ...${impact} />`,
+    });
   };
-  const content = (/** @type {Draft} */ { field, checkbox }) => {
+  const content = (/** @type {Draft} */ { field, checkbox, typed }) => {
     const number = (/** @type {string} */ name, /** @type {string} */ label, placeholder = "never") =>
       html`<label>${label} <input ...${field(name)} type="number" min="1" placeholder=${placeholder} /></label>`;
     return html`
       <label>Rule name <input ...${field("id")} required=${!rule || stored.id !== ""} autofocus maxlength="255" /></label>
       <label>Key prefix <input ...${field("prefix")} placeholder="all objects" spellcheck="false" /></label>
+      <${Reading} as="prefix" text=${typed("prefix")} />
       ${number("days", "Days until objects are deleted", expiryDate || "never")}
       ${expiryDate && html`<p class="notice">This rule deletes objects from ${expiryDate} on. A number of days replaces that date.</p>`}
       <div hidden=${!versioning && !stored.noncurrentDays && !stored.markers}>
@@ -198,59 +212,95 @@ function Editor({ bucket, rule, versioning, form }) {
   >${content}<//>`;
 }
 
-/** A page of the objects below a prefix. An operator without read access gets it from the admin API.
- * @param {MyBucket} bucket @param {string} prefix @param {string | null} cursor
- * @returns {Promise<{ items: { size: number, modified: Date }[], next: string | null }>}
+/** Yields the versions below a prefix in pages. An operator without read access gets only the current ones, from the admin API.
+ * @param {MyBucket} bucket @param {string} prefix
+ * @returns {AsyncGenerator<Omit<import("../versions.js").Version, "version">[]>}
  */
-async function listPage({ name, reads }, prefix, cursor) {
-  if (reads) return listAll(name, prefix, cursor);
-  /** @type {{ objects: { size: number, modified_ms: number }[], cursor: string | null }} */
-  const page = await admin("POST", `/v1/buckets/${name}/search`, { query: "size >= 0", prefix, cursor });
-  const items = page.objects.map(({ size, modified_ms: modifiedMs }) => ({ size, modified: new Date(modifiedMs) }));
-  return { items, next: page.cursor };
+async function* listPages({ name, reads }, prefix) {
+  if (reads) return yield* versionPages(name, { prefix });
+  let cursor = null;
+  do {
+    /** @type {{ objects: { key: string, size: number, modified_ms: number }[], cursor: string | null }} */
+    const page = await inquire(`/v1/buckets/${name}/search`, { query: "size >= 0", prefix, cursor });
+    yield page.objects.map(({ key, size, modified_ms: ms }) => ({
+      key,
+      size,
+      modified: new Date(ms),
+      isCurrent: true,
+      isDeleted: false,
+    }));
+    cursor = page.cursor;
+  } while (cursor);
 }
 
-/** Counts the current objects that are already old enough to expire. Tags are not evaluated.
+/** Whether a rule deletes a version now, apart from its tag filters. The node rounds each deadline up to midnight, so it can act
+ * up to a day later.
+ * @param {Element} rule @param {{ size: number, modified: Date }} version
+ * @param {{ since: Date, newer: number } | null} noncurrent When the version was superseded, and the number of newer noncurrent ones.
+ */
+function isExpired(rule, { size, modified }, noncurrent) {
+  const number = (/** @type {string} */ name, absent = Number.NaN) => Number(read(rule, name) || absent);
+  const isOlder = (/** @type {Date} */ time, /** @type {number} */ days) => time.getTime() + days * DAY_MS <= now();
+  if (size <= number("ObjectSizeGreaterThan") || size >= number("ObjectSizeLessThan")) return false;
+  if (!noncurrent)
+    return isOlder(modified, number("Expiration > Days")) || Date.parse(read(rule, "Expiration > Date")) <= now();
+  const days = number("NoncurrentVersionExpiration > NoncurrentDays");
+  return (
+    rule.querySelector("NoncurrentVersionExpiration") !== null &&
+    noncurrent.newer >= number("NoncurrentVersionExpiration > NewerNoncurrentVersions", 0) &&
+    (Number.isNaN(days) || isOlder(noncurrent.since, days))
+  );
+}
+
+/** Counts the objects and the noncurrent versions that a rule deletes now. `noncurrent` is null if they cannot be listed.
  * @param {MyBucket} bucket @param {Element} rule
  */
-async function countExpired(bucket, rule) {
-  const [days, date] = [Number(read(rule, "Expiration > Days")), Date.parse(read(rule, "Expiration > Date"))];
-  const larger = Number(read(rule, "ObjectSizeGreaterThan") || -1);
-  const smaller = Number(read(rule, "ObjectSizeLessThan") || Infinity);
-  const found = { scanned: 0, objects: 0, bytes: 0, next: /** @type {string | null} */ (null) };
-  for (let pages = 0; pages < IMPACT_PAGES && (pages === 0 || found.next); pages++) {
-    const page = await listPage(bucket, read(rule, "Prefix"), found.next);
-    for (const { size, modified } of page.items) {
-      const expiry = days ? modified.getTime() + days * DAY_MS : date;
-      if (expiry > now() || size <= larger || size >= smaller) continue;
-      found.objects++;
-      found.bytes += size;
+async function loadImpact(bucket, rule) {
+  const { versioning } = await loadBucket(bucket.name);
+  const current = { scanned: 0, expired: 0, bytes: 0 };
+  const noncurrent = { ...current };
+  let pages = 0;
+  let successor = { since: new Date(), newer: 0 };
+  const scans = rule.querySelector("Expiration > Days, Expiration > Date, NoncurrentVersionExpiration");
+  for await (const page of scans ? listPages(bucket, read(rule, "Prefix")) : []) {
+    if (++pages > IMPACT_PAGES) break;
+    // The versions of a key are listed from the newest to the oldest.
+    for (const version of page) {
+      const position = version.isCurrent ? null : successor;
+      // Delete markers count as newer versions here, so the result is an upper bound.
+      successor = { since: version.modified, newer: position ? position.newer + 1 : 0 };
+      if (version.isDeleted) continue;
+      const tally = version.isCurrent ? current : noncurrent;
+      tally.scanned++;
+      if (!isExpired(rule, version, position)) continue;
+      tally.expired++;
+      tally.bytes += version.size;
     }
-    found.scanned += page.items.length;
-    found.next = page.next;
   }
-  return found;
+  return { versioning, current, noncurrent: bucket.reads ? noncurrent : null, isPartial: pages > IMPACT_PAGES };
 }
 
-/** @param {{ bucket: MyBucket, rule: Element, versioning: Versioning }} props */
-function Impact({ bucket, rule, versioning }) {
+/** @param {Awaited<ReturnType<typeof loadImpact>> & { rule: Element }} props */
+function Impact({ rule, versioning, current, noncurrent, isPartial }) {
   const expires = rule.querySelector("Expiration > Days, Expiration > Date") !== null;
-  const { value: found, error } = useLoad(async () => (expires ? countExpired(bucket, rule) : null), [rule]);
-  const isPermanent = versioning !== "enabled" || rule.querySelector("NoncurrentVersionExpiration");
-  const among = found && `${found.next ? "the first " : ""}${some(found.scanned, "object")}`;
+  const erasesVersions = rule.querySelector("NoncurrentVersionExpiration") !== null;
+  const isPermanent = versioning !== "enabled" || erasesVersions;
+  /** @param {typeof current} tally @param {string} noun */
+  const describe = ({ scanned, expired, bytes: size }, noun) =>
+    `${rule.querySelector("Tag") ? "up to " : ""}${count(expired)} of ${isPartial ? "the first " : ""}${some(scanned, noun)} (${bytes(size)})`;
+  const counts = [
+    expires && describe(current, "object"),
+    erasesVersions && noncurrent && describe(noncurrent, "noncurrent version"),
+  ].filter(Boolean);
   return html`
     <p class="notice warning">
       The rule also applies to existing data, starting within an hour.
       ${isPermanent ? html` Deleted data <strong>cannot be recovered</strong>.` : expires && " While versioning is enabled, expired objects become noncurrent versions."}
       ${expires && versioning === "suspended" && " Versioning is suspended, so only versions that were written while it was enabled survive their expiry."}
     </p>
-    <${Problem} error=${error} />
     <p role="status">
-      ${
-        found
-          ? `Already old enough to be deleted: ${rule.querySelector("Tag") ? "up to " : ""}${count(found.objects)} of ${among} (${bytes(found.bytes)}).`
-          : expires && !error && "Counting the affected objects…"
-      }
+      ${counts.length > 0 && `Already old enough to be deleted: ${counts.join(", and ")}.`}
+      ${erasesVersions && !noncurrent && " The noncurrent versions cannot be counted without read access to this bucket."}
     </p>
   `;
 }

@@ -16,14 +16,17 @@ export function hasDenial(document) {
   }
 }
 
-/** Whether one of these policies, or a policy of one of these groups, has a `Deny`.
+/** The documents of these policies, and of the policies of these groups.
  * @param {Pick<Directory, "policies" | "groups">} directory @param {string[]} policies @param {string[]} [groups]
  */
-export function includesDenial(directory, policies, groups = []) {
+export function documentsOf(directory, policies, groups = []) {
   const inGroups = directory.groups.filter(({ name }) => groups.includes(name)).flatMap((group) => group.policies);
   const names = [...policies, ...inGroups];
-  return directory.policies.some(({ name, document }) => names.includes(name) && hasDenial(document));
+  return directory.policies.filter(({ name }) => names.includes(name)).map(({ document }) => document);
 }
+
+/** @param {Parameters<typeof documentsOf>} selection */
+export const includesDenial = (...selection) => documentsOf(...selection).some(hasDenial);
 
 /** The groups that the signed-in user can be in. The console does not know the claims of a provider's user.
  * @param {import("../main.js").Me} me @param {Directory} directory

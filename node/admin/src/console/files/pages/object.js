@@ -1,10 +1,11 @@
 // One object: what it is, what it looks like, and links to it.
 
-import { endpointOf, head, isHere, isPublic, link, local, pathOf, tagsOf, versionQuery } from "../s3.js";
+import { endpointOf, head, isHere, isPublic, link, local, pathOf, STORED_BYTES, tagsOf, versionQuery } from "../s3.js";
+import { withWholeFolders } from "../selection.js";
 import { secondsLeft, who } from "../session.js";
 import { encode } from "../sign.js";
 import { bytes, count, date, duration, exactDate } from "../text.js";
-import { Copyable, Dialog, html, Name, Problem, useLoad } from "../ui.js";
+import { Copyable, Dialog, html, Name, Problem, useAction, useLoad } from "../ui.js";
 import { useMemo, useState } from "../vendor/hooks.mjs";
 import { nullOn } from "../versions.js";
 import { Preview } from "./preview.js";
@@ -31,13 +32,30 @@ const ENDS = [
 
 export const nameOf = (/** @type {string} */ key) => key.slice(key.lastIndexOf("/", key.length - 2) + 1) || key;
 
-/** Has the browser save an object as a file. @param {string} bucket @param {string} key @param {string} [version] */
-export function save(bucket, key, version) {
+/** Has the browser save the stored bytes of an object as a file. @param {string} bucket @param {Item} item */
+async function save(bucket, { key, version }) {
+  // The browser does not tell the page when a download fails.
+  await head(bucket, key, version);
   const anchor = document.createElement("a");
   const disposition = `attachment; filename*=UTF-8''${encode(nameOf(key).replace(/\/$/, ""))}`;
-  anchor.href = local(bucket, key, { ...versionQuery(version), "response-content-disposition": disposition });
+  const query = { ...versionQuery(version), ...STORED_BYTES, "response-content-disposition": disposition };
+  anchor.href = local(bucket, key, query);
   anchor.download = "";
   anchor.click();
+}
+
+/** Downloads one object as a file, or opens the dialog for an archive. Without `open`, it downloads the object of its only entry.
+ * @param {{ bucket: string, entries: Pick<import("../listing.js").Entry, "key" | "item">[], open?: (dialog: any) => void }} props
+ *   And the attributes of the button.
+ */
+export function DownloadButton({ bucket, entries, open, ...button }) {
+  const { error, act } = useAction();
+  const download = async () => {
+    const whole = open ? withWholeFolders(entries) : entries;
+    if (whole.length === 1 && whole[0]?.item) await save(bucket, whole[0].item);
+    else open?.({ download: whole });
+  };
+  return html`<button type="button" ...${button} onClick=${() => act(download)}>Download</button><${Problem} error=${error} />`;
 }
 
 /** The details pane. `actions` are the buttons that change the object.
@@ -47,7 +65,7 @@ export function save(bucket, key, version) {
 export const ObjectPane = ({ me, bucket, item, actions, isVersioned, open, onClose }) =>
   html`<${Dialog} title=${html`<${Name} text=${nameOf(item.key)} />`} isPane=${true} onClose=${onClose}>
     <div class="row">
-      <button type="button" class="primary" onClick=${() => save(bucket, item.key)}>Download</button>
+      <${DownloadButton} class="primary" bucket=${bucket} entries=${[{ key: item.key, item }]} open=${open} />
       <button type="button" onClick=${() => open({ link: item })}>Link</button>
       ${isVersioned && html`<button type="button" onClick=${() => open({ history: item.key })}>Versions</button>`}
       ${actions}
@@ -86,17 +104,19 @@ export function Details({ bucket, item }) {
   const tags = useLoad(loadTags, [headers]);
   const metadata = [...(headers ?? [])].filter(([name]) => name.startsWith(METADATA));
   const expiry = /expiry-date="([^"]+)"/.exec(headers?.get("x-amz-expiration") ?? "")?.[1];
+  // The object may have been overwritten since it was listed. A proxy that compresses responses can remove the length.
+  const size = Number(headers?.get("content-length") ?? item.size);
   const properties = [
     ["Key", item.key],
-    ["Size", bytes(item.size) + (item.size < 1024 ? "" : ` (${count(item.size)} bytes)`)],
-    ["Last modified", exactDate(item.modified)],
+    ["Size", (headers || error) && bytes(size) + (size < 1024 ? "" : ` (${count(size)} bytes)`)],
+    ["Last modified", (headers || error) && exactDate(new Date(headers?.get("last-modified") ?? item.modified))],
     ...Object.entries(PROPERTIES).map(([name, title]) => [title, headerText(headers?.get(name) ?? "")]),
     ["Encryption", headers && encryptionOf(headers)],
     ["Expires", expiry && date(Date.parse(expiry))],
   ];
   return html`
     <${Problem} error=${error ?? tags.error} />
-    ${headers && html`<${Preview} bucket=${bucket} item=${item} type=${headers.get("content-type") ?? ""} />`}
+    ${headers && html`<${Preview} bucket=${bucket} item=${item} size=${size} headers=${headers} />`}
     <${Facts} pairs=${properties.filter(([, value]) => value)} />
     ${metadata.length > 0 && html`<h3>Metadata</h3><${Facts} pairs=${metadata.map(([name, value]) => [name.slice(METADATA.length), headerText(value)])} />`}
     ${tags.value && html`<h3>Tags</h3><${Facts} pairs=${tags.value} />`}

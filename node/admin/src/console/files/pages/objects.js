@@ -1,9 +1,11 @@
 // The objects of a bucket, by folder and page by page.
 
+import { parsePath } from "../input.js";
 import { sorted, useListing } from "../listing.js";
 import { admin, Refused, who } from "../session.js";
 import { count, some } from "../text.js";
 import { Checkbox, FormDialog, html, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
+import { UnfinishedWork } from "../unfinished.js";
 import { add } from "../uploads.js";
 import { useEffect, useMemo, useRef, useState } from "../vendor/hooks.mjs";
 import { visibleVersioning } from "../versions.js";
@@ -13,9 +15,9 @@ import { Entries, place, targetsOf } from "./entries.js";
 import { dropped, picked } from "./files.js";
 import { canWriteSomewhere, OwnFolders, permissionsAt } from "./folders.js";
 import { HistoryDialog } from "./history.js";
-import { LinkDialog, ObjectPane, save } from "./object.js";
+import { DownloadButton, LinkDialog, ObjectPane } from "./object.js";
 import { RestoreFolderDialog } from "./restore.js";
-import { TransferDialog, UnfinishedTransfers } from "./transfer.js";
+import { TransferDialog } from "./transfer.js";
 import { UndeleteDialog } from "./undelete.js";
 import { useUploads } from "./uploads.js";
 
@@ -118,8 +120,7 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
   const isVersioned = Boolean(versioning);
   const isQuery = search.scope === "query" && search.text !== "";
   const isUnlistable = !search.text && !showsDeleted && error instanceof Refused && error.code === "AccessDenied";
-  const download = () =>
-    chosen.length === 1 && chosen[0]?.item ? save(bucket, chosen[0].key) : open({ download: chosen });
+  const isWorking = dialog.transfer || dialog.delete || dialog.undelete || dialog.restore || dialog.history;
   const actions = (/** @type {Entry[]} */ targets, /** @type {string} */ deleteLabel) =>
     html`<${Actions} me=${me} mine=${mine} entries=${targets} deleteLabel=${deleteLabel} open=${open} />`;
   const pager = (/** @type {string} */ label) =>
@@ -134,7 +135,7 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
     <div class="bar">
       <${Trail} bucket=${bucket} prefix=${prefix} />
       <span class="push"></span>
-      ${versioning && manages && html`<button type="button" onClick=${() => open({ restore: true })}>Restore folder…</button>`}
+      ${versioning && manages && html`<button type="button" onClick=${() => open({ restore: { prefix } })}>Restore folder…</button>`}
       ${
         mine.writes &&
         html`<button type="button" onClick=${() => open({ folder: true })}>New folder</button>
@@ -151,11 +152,11 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
       chosen.length > 0 &&
       html`<div class="bar" role="group" aria-label="Selection">
         <strong>${count(chosen.length)} selected</strong>
-        ${!chosen.some(({ isDeleted }) => isDeleted) && html`<button type="button" onClick=${download}>Download</button>`}
+        ${!chosen.some(({ isDeleted }) => isDeleted) && html`<${DownloadButton} bucket=${bucket} entries=${chosen} open=${open} />`}
         ${actions(chosen, `Delete ${some(chosen.length, "item")}`)}
       </div>`
     }
-    ${!dialog.transfer && html`<${UnfinishedTransfers} bucket=${bucket} onContinue=${(/** @type {object} */ transfer) => open({ transfer })} />`}
+    ${!isWorking && html`<${UnfinishedWork} place=${bucket} open=${open} />`}
     <${Problem} error=${isUnlistable ? null : error} />
     ${isUnlistable && html`<p class="empty">You may not list this folder. That requires the permission <code>s3:ListBucket</code>.</p>`}
     ${
@@ -184,7 +185,7 @@ function Folder({ me, bucket, mine, manages, prefix, versioning, showsDeleted, s
     ${pager("Pages of this folder, below the list")}
     ${dialog.show && html`<${ObjectPane} ...${{ me, bucket, isVersioned, open }} item=${dialog.show.item} actions=${actions([dialog.show], "Delete")} onClose=${close} />`}
     ${dialog.history && html`<${HistoryDialog} bucket=${bucket} objectKey=${dialog.history} versioning=${versioning} canWrite=${mine.writes} onChanged=${changed} onClose=${close} />`}
-    ${dialog.restore && html`<${RestoreFolderDialog} bucket=${bucket} prefix=${prefix} onChanged=${changed} onClose=${close} />`}
+    ${dialog.restore && html`<${RestoreFolderDialog} bucket=${bucket} ...${dialog.restore} onChanged=${changed} onClose=${close} />`}
     ${dialog.link && html`<${LinkDialog} me=${me} bucket=${bucket} item=${dialog.link} onClose=${close} />`}
     ${dialog.download && html`<${DownloadDialog} bucket=${bucket} prefix=${prefix} entries=${dialog.download} onClose=${close} />`}
     ${dialog.transfer && html`<${TransferDialog} ...${{ me, bucket, prefix, isVersioned }} ...${dialog.transfer} onDone=${changed} onClose=${close} />`}
@@ -304,7 +305,7 @@ function Pick({ label, isFolder, isPrimary, onFiles }) {
 /** @param {{ bucket: string, prefix: string, onClose: () => void }} props */
 const FolderDialog = ({ bucket, prefix, onClose }) => {
   const make = async (/** @type {FormData} */ form) => {
-    const name = String(form.get("name")).replace(/\/+$/, "");
+    const name = parsePath(String(form.get("name")), "folder name").replace(/\/$/, "");
     add(bucket, [{ key: `${prefix}${name}/`, file: new File([], `${name}/`) }]);
     location.hash = place(bucket, `${prefix}${name}/`);
   };

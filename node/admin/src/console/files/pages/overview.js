@@ -1,7 +1,7 @@
 // The verdict on the cluster, its problems, and its main figures.
 
 import { describeContent } from "../counts.js";
-import { amount, isUp, POLL_SECONDS, VERDICTS, verdictOf } from "../health.js";
+import { amount, isIsolated, isUp, POLL_SECONDS, VERDICTS, verdictOf } from "../health.js";
 import { admin, now } from "../session.js";
 import { bytes, date, duration, percent, sentence, shortId, some } from "../text.js";
 import { html, Live, Meter, Names, useLoad } from "../ui.js";
@@ -82,10 +82,10 @@ function Backups({ status: { backups, nodes } }) {
             </p>
             ${errors.map(
               ({ task, failed_ms: failed, cause }) => html`<p class="hint" key=${task}>
-                <span class="tag warning">${task} failed</span> ${date(failed)}${cause && `: ${cause}`}
+                <span class="tag warning">${task} failed</span> ${date(failed)}${cause && html`: <${WithCode} text=${cause} />`}
               </p>`,
             )}
-            ${damage && html`<p class="hint">Note: ${damage}</p>`}
+            ${damage && html`<p class="hint">Note: <${WithCode} text=${damage} /></p>`}
           </section>`,
       )}
     </div>`;
@@ -149,13 +149,21 @@ const Conversion = ({ status: { shares } }) =>
   </p>`;
 
 /** A message of the node, in which backticks enclose commands. @param {{ text: string }} props */
-const Message = ({ text }) =>
-  sentence(text)
-    .split("`")
-    .map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+const WithCode = ({ text }) => text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+
+/** @param {{ text: string }} props */
+const Message = ({ text }) => html`<${WithCode} text=${sentence(text)} />`;
 
 /** The number of complete replicas of the partition that has the fewest. @param {{ status: Status }} props */
-function Replication({ status: { copies, layout, shares } }) {
+function Replication({ status }) {
+  const { copies, layout, shares } = status;
+  if (copies.state !== "full" && isIsolated(status)) {
+    return html`<section class="card">
+      <h3>Replication</h3>
+      <p class="figure">Unknown</p>
+      <p class="hint">This node cannot reach any other node.</p>
+    </section>`;
+  }
   const scope = shares?.witness ? "One of them is the witness." : "For every object.";
   const all = layout.replication_factor;
   const isVerifying = copies.worst_missing === 0 && copies.state === "lacking";

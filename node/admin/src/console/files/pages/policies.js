@@ -1,8 +1,9 @@
 // Identity policies, which apply to the keys, roles and groups that they are attached to.
 
 import { Form } from "../form.js";
+import { parseFolderPattern, Reading } from "../input.js";
 import { admin } from "../session.js";
-import { folderPattern, formatJson, sentence } from "../text.js";
+import { formatJson, sentence } from "../text.js";
 import { html, Name, Problem, useDialog, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { EntityTable, entityForm, keyNames, NameField, NameList, pathOf, RemoveDialog } from "./entities.js";
@@ -51,6 +52,17 @@ export function indented(text) {
 /** @param {object[]} Statement */
 export const policyText = (Statement) => JSON.stringify({ Version: "2012-10-17", Statement }, null, 2);
 
+/** The policy of an example. It is empty while the prefix is invalid, so that it cannot be saved.
+ * @param {Exclude<Example, object[]>} example @param {string} bucket @param {string} folder
+ */
+function exampleText(example, bucket, folder) {
+  try {
+    return policyText(example(bucket, parseFolderPattern(folder)));
+  } catch {
+    return "";
+  }
+}
+
 /** A text area for a policy, with examples that replace its content until the user edits it.
  * @param {{ label: string, draft: Draft, name: string, examples: Record<string, Example>, rows: number }} props
  */
@@ -61,7 +73,7 @@ export function PolicyField({ label, draft, name, examples, rows }) {
     const { title, bucket, folder } = { ...choice, ...change };
     setChoice({ title, bucket, folder });
     const example = examples[title];
-    if (typeof example === "function") setText(bucket ? policyText(example(bucket, folderPattern(folder))) : "");
+    if (typeof example === "function") setText(bucket ? exampleText(example, bucket, folder) : "");
     else if (example) setText(policyText(example));
   };
   const edit = (/** @type {any} */ { target }) => {
@@ -104,6 +116,7 @@ function ScopeFields({ bucket, folder, onChange }) {
         <input value=${folder} placeholder="the whole bucket" spellcheck="false" autocapitalize="off" onInput=${(/** @type {any} */ { target }) => onChange({ folder: target.value })} />
       </label>
     </div>
+    <${Reading} as="folder" text=${folder} />
     <${Problem} error=${error} />`;
 }
 

@@ -1,7 +1,7 @@
 // OpenID Connect providers, for workloads and for single sign-on.
 
 import { Form } from "../form.js";
-import { admin } from "../session.js";
+import { inquire } from "../session.js";
 import { consoleUrl } from "../sso.js";
 import { date, sentence, some } from "../text.js";
 import { Dialog, html, Name, Problem, useAction, useDialog } from "../ui.js";
@@ -239,7 +239,7 @@ function TestDialog({ name, roles, onClose }) {
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
     const request = { token: textOf(form, "token") || undefined, role: textOf(form, "role") || undefined };
     setReport(null);
-    void act(async () => setReport(await admin("POST", `${pathOf("providers", name)}/test`, request)));
+    void act(async () => setReport(await inquire(`${pathOf("providers", name)}/test`, request)));
   };
   const line = (/** @type {Report["checks"][number]} */ { name, passed, detail }) =>
     html`<li><strong class=${passed ? "good" : "bad"}>${passed ? "✓" : "✕"} ${name}</strong> <${Name} text=${detail} /></li>`;

@@ -1,9 +1,10 @@
 // The usage and the quota of a bucket.
 
 import { describeContent } from "../counts.js";
-import { Form } from "../form.js";
+import { awaited, Form } from "../form.js";
+import { parseCount, parseSize, Reading } from "../input.js";
 import { admin } from "../session.js";
-import { bytes, parseSize } from "../text.js";
+import { bytes } from "../text.js";
 import { html, Meter, Name, Problem, SettingCard, useLoad } from "../ui.js";
 import { settingOf } from "./buckets.js";
 import { loadAccess } from "./sharing.js";
@@ -17,20 +18,18 @@ const fieldsOf = (quota) => ({
 });
 
 /** @param {Draft} draft */
-const build = ({ stored, changes }) => ({
-  ...stored,
-  ...changes({
+async function build({ stored, changes }) {
+  const changed = changes({
     bytes: (text) => (text.trim() ? parseSize(text, "maximum size") : null),
-    objects: (text) => {
-      if (!Number.isSafeInteger(Number(text))) throw new Error(`The number of objects ${text} is too large.`);
-      return text ? Number(text) : null;
-    },
-  }),
-});
+    objects: (text) => (text ? parseCount(text, "number of objects") : null),
+  });
+  return { ...stored, ...(await awaited(changed)) };
+}
 
-/** @param {(name: "bytes" | "objects") => object} attributes */
-const inputs = (attributes) => html`
+/** @param {(name: "bytes" | "objects") => object} attributes @param {string} [typedSize] */
+const inputs = (attributes, typedSize) => html`
   <label>Maximum size <input ...${attributes("bytes")} placeholder="no limit" /></label>
+  <${Reading} as="size" text=${typedSize} />
   <label>Maximum number of objects <input ...${attributes("objects")} type="number" min="0" placeholder="no limit" /></label>
   <p class="hint">Versions, delete markers and K2V items count toward the quota. A limit of 0 rejects all uploads.</p>
 `;
@@ -48,7 +47,7 @@ export function Quota({ bucket, canEdit, reload }) {
     ${
       canEdit
         ? html`<${Form} ...${settingOf(bucket, ({ quota }) => quota)} noun="quota" fields=${fieldsOf} build=${build} save=${save}>
-            ${(/** @type {Draft} */ { field }) => inputs(field)}
+            ${(/** @type {Draft} */ { field, typed }) => inputs(field, typed("bytes"))}
           <//>`
         : html`<form>${inputs((field) => ({ value: fieldsOf(quota)[field], disabled: true }))}</form>
             <p class="hint">Only an operator can change the quota.</p>`

@@ -3,7 +3,7 @@
 import { called, isUp, POLL_SECONDS } from "../health.js";
 import { admin } from "../session.js";
 import { shortId } from "../text.js";
-import { html, Live, Problem, useAction, useLoad } from "../ui.js";
+import { html, Live, Name, Problem, useAction, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { Command, invite, Migration } from "./cluster.js";
 import { Staged } from "./staged.js";
@@ -11,7 +11,8 @@ import { Staged } from "./staged.js";
 /**
  * @typedef {import("../health.js").Node} Node
  * @typedef {import("./cluster.js").Layout} Layout
- * @typedef {{ old: Node, layout: Layout, handover?: import("../health.js").FormerOwner, reload: () => Promise<void> }} StepProps
+ * @typedef {{ old: Node, layout: Layout, handover?: import("../health.js").FormerOwner,
+ *   reload: () => Promise<void> }} StepProps
  */
 
 const STEPS = [
@@ -21,12 +22,14 @@ const STEPS = [
   { title: "Forget the old node", view: Forget },
 ];
 
-/** The index of the current step. @param {Node | undefined} old @param {Layout} layout */
-function currentStep(old, layout) {
-  if (!old) return STEPS.length;
-  const isLeaving = layout.staged.nodes.some(({ id, change }) => id === old.id && change === "remove");
-  if (old.role !== "none") return isLeaving ? 1 : 0;
-  return layout.state === "moving" || layout.shares_synced < layout.shares ? 2 : 3;
+/** The index of the current step. @param {Node} old @param {Layout} layout */
+function currentStep(old, { staged, roles, state, shares, shares_synced: synced }) {
+  if (old.role === "none") return state === "moving" || synced < shares ? 2 : 3;
+  const isLeaving = staged.nodes.some(({ id, change }) => id === old.id && change === "remove");
+  const hasSuccessor = staged.nodes.some(
+    ({ id, change }) => change === "assign" && !roles.some((role) => role.id === id),
+  );
+  return isLeaving && hasSuccessor ? 1 : 0;
 }
 
 /** @param {import("../main.js").PageProps} props */
@@ -36,12 +39,14 @@ export function Replacement({ path, status }) {
   /** @type {Layout | null} */
   const layout = loaded.value;
   const old = layout?.nodes.find((node) => id && node.id.startsWith(id));
-  const step = layout ? currentStep(old, layout) : -1;
+  const step = layout && old ? currentStep(old, layout) : -1;
+  // Once the old node has lost its role, the layout no longer shows whether another node was added for it.
+  const firstStep = step > 1 ? 1 : 0;
   const handover = status.value?.former_owners?.find((node) => node.id === old?.id);
   // A node can be replaced while only uploads fail, which may be what restores them.
   const isUnavailable = status.value?.health.state === "unwell";
   return html`
-    <header class="page"><h1><a href="#/cluster">Cluster</a> / Replace node ${called(old, id)}</h1></header>
+    <header class="page"><h1><a href="#/cluster">Cluster</a> / Replace node <${Name} text=${old?.former_zone ?? old?.zone ?? ""} /> <code class="hint">${shortId(old?.id ?? id)}</code></h1></header>
     <${Live} sources=${[loaded, status]}>
       ${
         isUnavailable &&
@@ -49,15 +54,22 @@ export function Replacement({ path, status }) {
           A node cannot be replaced while the cluster is unavailable. The <a href="#/overview">overview</a> shows the next step.
         </p>`
       }
-      <ol class="steps">
+      ${
+        old?.state === "this-node" &&
+        html`<p class="notice warning">This console runs on the old node. Use the console of another node for the last step.</p>`
+      }
+      <ol class="steps" start=${firstStep + 1}>
         ${STEPS.map(
-          ({ title, view }, index) => html`<li key=${title} aria-current=${index === step ? "step" : null}>
-            <h2>${title} ${index < step && html`<span class="tag">done</span>`}</h2>
-            ${index === step && !isUnavailable && html`<${view} old=${old} layout=${layout} handover=${handover} reload=${loaded.reload} />`}
-          </li>`,
+          ({ title, view }, index) =>
+            old &&
+            index >= firstStep &&
+            html`<li key=${title} aria-current=${index === step ? "step" : null}>
+              <h2>${title} ${index < step && html`<span class="tag">done</span>`}</h2>
+              ${index === step && !isUnavailable && html`<${view} ...${{ old, layout, handover }} status=${status.value} reload=${loaded.reload} />`}
+            </li>`,
         )}
       </ol>
-      ${step === STEPS.length && html`<p class="notice" role="status">Node ${id} is not part of the cluster. <a href="#/overview">Go to the overview</a></p>`}
+      ${layout && !old && html`<p class="notice" role="status">Node ${id} is not part of the cluster. <a href="#/overview">Go to the overview</a></p>`}
     <//>
   `;
 }
@@ -107,6 +119,9 @@ function Forget({ old, handover, reload }) {
   if (handover && !handover.is_empty) return html`<p class="notice warning">The old node ${handover.summary}.</p>`;
   if (!handover && isUp(old) && old.no_role !== "kept" && old.no_role !== "lost") {
     return html`<p class="notice warning">Keep the old node running until it reports that it has handed over all its data.</p>`;
+  }
+  if (old.state === "this-node") {
+    return html`<p class="notice">The migration has finished. Stop this node, and then forget it on the Cluster page of another node's console.</p>`;
   }
   return html`<section class="card">
     <p>The migration has finished. ${isUp(old) ? "Stop the old node, then remove it" : "Remove the old node"} from the list of nodes.</p>

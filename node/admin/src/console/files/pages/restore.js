@@ -1,10 +1,12 @@
 // Restores a folder to a point in time: first a preview, then the changes.
 
+import { requireShown } from "../confirm.js";
 import { admin, now } from "../session.js";
 import { bytes, count, exactDate, localInput, sentence, some, versionDate } from "../text.js";
 import { Checkbox, ConfirmButton, Dialog, html, Name, Problem } from "../ui.js";
-import { useTask } from "../unfinished.js";
+import { forget, remember, useTask } from "../unfinished.js";
 import { useState } from "../vendor/hooks.mjs";
+import { loadBucket } from "./buckets.js";
 
 /**
  * @typedef {{ objects: number, bytes: number, sample: string[] }} Group
@@ -66,10 +68,16 @@ const changesOf = (/** @type {Report} */ report) =>
   );
 const checkedOf = (/** @type {Report} */ report) => objectsIn(report, GROUPS) + report.failed;
 
-/** @param {{ bucket: string, prefix: string, onChanged: () => Promise<void>, onClose: () => void }} props */
-export function RestoreFolderDialog({ bucket, prefix, onChanged, onClose }) {
-  const [time, setTime] = useState(() => localInput(now() - HOUR_MS));
-  const [keepsNewer, setKeepsNewer] = useState(false);
+/** The changes that a preview promises. @param {Report | null} report */
+const effectOf = (report) => GROUPS.filter(({ isChange }) => isChange).map(({ name }) => report?.groups[name]);
+
+/** `chosen` has the choices of an unfinished restore.
+ * @param {{ bucket: string, prefix: string, chosen?: { time: string, keepsNewer: boolean }, onChanged: () => Promise<void>,
+ *   onClose: () => void }} props
+ */
+export function RestoreFolderDialog({ bucket, prefix, chosen, onChanged, onClose }) {
+  const [time, setTime] = useState(() => chosen?.time ?? localInput(now() - HOUR_MS));
+  const [keepsNewer, setKeepsNewer] = useState(chosen?.keepsNewer ?? false);
   const [preview, setPreview] = useState(/** @type {Report | null} */ (null));
   const [result, setResult] = useState(/** @type {Report | null} */ (null));
   const { isBusy, error, start, stopOr } = useTask();
@@ -82,17 +90,42 @@ export function RestoreFolderDialog({ bucket, prefix, onChanged, onClose }) {
   ) => {
     const show = isDryRun ? setPreview : setResult;
     const request = { prefix, to_ms: toMs, dry_run: isDryRun, keep_newer: keepsNewer };
+    if ((await loadBucket(bucket)).versioning !== "enabled") {
+      throw new Error(
+        "Versioning is suspended, so a restore would replace objects permanently. Enable it in the Settings tab first.",
+      );
+    }
     show(report);
     while (!report.isComplete && !stop.aborted) {
-      report = add(report, await admin("POST", `/v1/buckets/${bucket}/restore`, { ...request, cursor: report.cursor }));
+      const body = { ...request, cursor: report.cursor };
+      report = add(report, await admin("POST", `/v1/buckets/${bucket}/restore`, body, { isRead: isDryRun }));
       show(report);
     }
+    return report;
   };
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     if (!result) void start((stop) => run(true, EMPTY, stop));
   };
-  const restore = () => start((stop) => run(false, result ?? EMPTY, stop).finally(onChanged));
+  const restore = () =>
+    start(async (stop) => {
+      // Once the restore has started, the node leaves later writes alone.
+      if (!result?.cursor) {
+        setResult(null);
+        const current = await run(true, EMPTY, stop);
+        stop.throwIfAborted();
+        requireShown(effectOf(preview), effectOf(current));
+      }
+      const dialog = { restore: { prefix, chosen: { time, keepsNewer } } };
+      const job = { place: bucket, noun: "restore", verb: "restored", names: [`${bucket}/${prefix}`], dialog };
+      remember(job);
+      try {
+        const { isComplete, failed } = await run(false, result?.cursor ? result : EMPTY, stop);
+        if (isComplete && !failed) forget(job);
+      } finally {
+        await onChanged();
+      }
+    });
   /** A preview is valid only for the choices that it was made with. @template T @param {(value: T) => void} set */
   const choose = (set) => (/** @type {T} */ value) => {
     set(value);

@@ -1,5 +1,6 @@
 // The default encryption and the policy of a bucket.
 
+import { confirmed } from "../confirm.js";
 import { checkUnchanged, Form } from "../form.js";
 import { textElement, withChildren } from "../ruleset.js";
 import { call, parse, read } from "../s3.js";
@@ -66,13 +67,16 @@ function EncryptionForm({ bucket, configuration, onSaved }) {
     });
     await Promise.all([reload(), onSaved()]);
   };
-  const disable = async () => {
+  const disable = async (/** @type {() => void} */ discardEdits) => {
+    const body = html`<p>New objects are stored <strong>unencrypted</strong>, unless the upload or the default of the nodes asks for encryption. Existing objects stay encrypted.</p>`;
+    if (!(await confirmed({ title: "Disable default encryption?", button: "Disable", body }))) return;
     checkUnchanged(text, await load(), "setting");
     await save(blocksCustomerKeys ? withMethod(text, "") : "");
+    discardEdits();
   };
-  const actions = () =>
+  const actions = (/** @type {Draft} */ _, /** @type {() => void} */ discardEdits) =>
     configuration.encryption &&
-    html`<button type="button" disabled=${isBusy} onClick=${() => act(disable)}>Disable</button>`;
+    html`<button type="button" disabled=${isBusy} onClick=${() => act(() => disable(discardEdits))}>Disable…</button>`;
   const facts = [
     algorithm &&
       `New objects are encrypted with ${algorithm}${configuration.encryption ? "" : ", the nodes' default"}.`,

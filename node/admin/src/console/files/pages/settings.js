@@ -50,7 +50,7 @@ export function Settings({ me, bucket, mine, refreshMe }) {
     Deletion: html`
       ${details.content_addressing?.allow_delete !== false && html`<${EmptyBucket} bucket=${mine} isVersioned=${isVersioned} onDone=${reload} />`}
       ${me.operator && html`<${DeleteItems} bucket=${details} onDone=${reload} />`}
-      <${DeleteBucket} bucket=${mine} onDone=${refreshMe} />`,
+      <${DeleteBucket} bucket=${mine} hasLock=${details.object_lock !== null} onDone=${refreshMe} />`,
   };
   // A link cannot be used, because the fragment of the URL selects the page.
   const jumpTo = (/** @type {number} */ index) => {

@@ -2,9 +2,10 @@
 // gets only such a key, and an existing key gets only the permission.
 
 import { checkUnchanged } from "../form.js";
+import { parseName, parseSize, Reading } from "../input.js";
 import { isHere } from "../s3.js";
 import { admin, Refused, who } from "../session.js";
-import { bytes, parseSize, sentence, shellQuoted } from "../text.js";
+import { bytes, sentence, shellQuoted } from "../text.js";
 import { Copyable, CopyButton, FormDialog, html, Name, Problem, useLoad } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 import { BucketNameField, loadBucket } from "./buckets.js";
@@ -69,10 +70,13 @@ const LocalOnlyWarning = () => html`<p class="notice warning">
   a reverse proxy. Then restart the node.
 </p>`;
 
+/** The dialog describes each lost response itself, together with the steps before it. @param {string} path @param {object} [json] */
+const post = (path, json) => admin("POST", path, json, { ifLost: "" });
+
 /** Fails if the bucket exists, whose objects must not be shared by accident. @param {string} name @param {string} owner */
 async function createBucket(name, owner) {
   try {
-    await admin("POST", "/v1/buckets", { name, owner });
+    await post("/v1/buckets", { name, owner });
   } catch (error) {
     if (!(error instanceof Refused && error.status === 409)) throw error;
     throw new Error(`The bucket ${name} already exists. Choose another name, or share it from its Sharing tab.`);
@@ -91,23 +95,25 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
   const [share, setShare] = useState(/** @type {Share | null} */ (null));
   const [initialQuota, setInitialQuota] = useState(/** @type {number | null} */ (bucket?.quota.bytes ?? null));
   const shownQuota = initialQuota === null ? "" : bytes(initialQuota);
+  const [typedQuota, setTypedQuota] = useState("");
   const isPerson = recipient === "person";
   const isExisting = recipient === "existing";
   const setsQuota = isPerson && me.operator && writes;
 
   /** The new quota, or null if the user has not changed it. @param {FormData} form */
-  const quotaOf = (form) => {
+  const quotaOf = async (form) => {
     const text = String(form.get("quota")).trim();
     if (text && text === shownQuota) return null;
-    return parseSize(text, "quota");
+    const quota = await parseSize(text, "quota");
+    if (quota === 0) throw new Error("A quota of 0 would block all uploads. Enter a size such as 100 GiB.");
+    return quota;
   };
 
   // The key comes last, so that it never exists without its quota. After a failure, the same form continues.
   const createKey = async (/** @type {FormData} */ form) => {
     const name = bucket?.name ?? String(form.get("bucket")).trim();
-    const keyName = String(form.get("name")).trim();
-    if (!keyName) throw new Error("Enter a name for the key.");
-    const wanted = setsQuota ? quotaOf(form) : null;
+    const keyName = parseName(String(form.get("name")), `name of the ${recipient}`);
+    const wanted = setsQuota ? await quotaOf(form) : null;
     const done = created ? [`The bucket ${name} was created.`] : [];
     let ifUnknown = `The bucket ${name} may have been created. If so, continue in its Sharing tab.`;
     let isKeyRequested = false;
@@ -119,7 +125,7 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
       }
       ifUnknown = "";
       // Otherwise the key could publish objects on this cluster's domain through their ACLs.
-      if (!bucket) await admin("POST", `/v1/buckets/${name}/public-access-block`);
+      if (!bucket) await post(`/v1/buckets/${name}/public-access-block`);
       const { quota, usage } = await loadBucket(name);
       if (wanted !== null && wanted !== quota.bytes) {
         if (bucket) checkUnchanged([initialQuota], [quota.bytes], "quota");
@@ -127,13 +133,13 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
           throw new Error(`The bucket already holds ${bytes(usage.bytes)}, so this quota would block all uploads.`);
         }
         ifUnknown = "The quota may have been set.";
-        await admin("POST", `/v1/buckets/${name}/quota`, { ...quota, bytes: wanted });
+        await post(`/v1/buckets/${name}/quota`, { ...quota, bytes: wanted });
         if (bucket) setInitialQuota(wanted);
       }
       if (wanted !== null) done.push(`The bucket's quota is ${bytes(wanted)}.`);
       ifUnknown = "A key may have been created, but its secret is lost. If the Sharing tab lists it, revoke it.";
       isKeyRequested = true;
-      const key = await admin("POST", `/v1/buckets/${name}/keys`, { name: keyName, writes });
+      const key = await post(`/v1/buckets/${name}/keys`, { name: keyName, writes });
       setShare({ key, bucket: name, writes, quota: wanted ?? quota.bytes ?? null });
     } catch (error) {
       const isUnknown = error instanceof Refused && (error.status === 0 || error.status >= 500);
@@ -176,7 +182,8 @@ export function ShareDialog({ me, status, bucket, onChanged, onClose }) {
     }
     ${
       setsQuota &&
-      html`<label>Quota <input name="quota" required placeholder="100 GiB" defaultValue=${shownQuota} /></label>
+      html`<label>Quota <input name="quota" required placeholder="100 GiB" defaultValue=${shownQuota} onInput=${(/** @type {any} */ { target }) => setTypedQuota(target.value)} /></label>
+        <${Reading} as="size" text=${typedQuota} />
         <p class="hint">The quota limits the whole bucket, including your own uploads.</p>`
     }
     ${

@@ -1,11 +1,12 @@
 // Who may use a bucket.
 
 import { loadConfiguration } from "../configuration.js";
+import { ReviewDialog } from "../confirm.js";
 import { checkUnchanged } from "../form.js";
 import { POLL_SECONDS } from "../health.js";
 import { admin } from "../session.js";
-import { FormDialog, html, ignoreRepeatedClick, Live, Name, Problem, useAction, useDialog, useLoad } from "../ui.js";
-import { useRef } from "../vendor/hooks.mjs";
+import { FormDialog, html, ignoreRepeatedClick, Live, Name, Problem, useDialog, useLoad, useRowAction } from "../ui.js";
+import { useRef, useState } from "../vendor/hooks.mjs";
 import { liveRights, loadBucket } from "./buckets.js";
 import { describeAccess, PublicAccess, SEARCH_TIMEOUT_MS, searchesObjects } from "./exposure.js";
 import { ShareDialog } from "./share.js";
@@ -43,7 +44,8 @@ function useSettings(name) {
 /** @param {import("./bucket.js").BucketProps} props */
 export function Sharing({ me, bucket, status }) {
   const { dialog, open, close } = useDialog();
-  const { isBusy, error: failed, act } = useAction();
+  const { isBusy, row, act, problemIn } = useRowAction();
+  const [revocation, setRevocation] = useState("");
   const settings = useSettings(bucket);
   const { error, reload } = settings;
   /** @param {string} key @param {string} change */
@@ -59,9 +61,13 @@ export function Sharing({ me, bucket, status }) {
     }
     await setPermission(seen.key, change);
   };
-  const revoke = async (/** @type {string} */ key) => {
+  const revoke = async (/** @type {import("./buckets.js").Right} */ { key, name }) => {
+    setRevocation("");
     await setPermission(key, "deny-all");
-    await (me.operator ? checkRevoked : checkRevokedAsOwner)(bucket, key);
+    const rest = await (me.operator ? remainingAccess : remainingAccessForOwner)(bucket, key).catch(
+      (error) => `Its other access could not be checked: ${error.message}`,
+    );
+    setRevocation(`The permission of ${name || key} was revoked. ${rest}`);
   };
   const setState = (/** @type {string} */ key, /** @type {"disable" | "enable"} */ action) =>
     admin("POST", `/v1/buckets/${bucket}/keys/${key}/${action}`).then(reload);
@@ -69,10 +75,13 @@ export function Sharing({ me, bucket, status }) {
   if (!settings.value) return html`<${Problem} error=${error} />`;
   const { details: value, isSearched } = settings.value;
   const isDisabled = (/** @type {string} */ key) => value.disabled_keys.includes(key);
-  const stateTag = (/** @type {string} */ key) => isDisabled(key) && html` <span class="tag bad">disabled</span>`;
+  const stateTag = (/** @type {string} */ key) => [
+    isDisabled(key) && html` <span class="tag bad">disabled</span>`,
+    value.expired_keys?.includes(key) && html` <span class="tag bad">expired</span>`,
+  ];
   const stateButton = (/** @type {string} */ key, /** @type {string} */ name) =>
     isDisabled(key)
-      ? html`<button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => setState(key, "enable"))}>Enable</button>`
+      ? html`<button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(key, () => setState(key, "enable"))}>Enable</button>`
       : html`<button type="button" class="quiet" onClick=${() => open({ disable: key, name })}>Disable…</button>`;
   return html`
     <div class="bar">
@@ -80,7 +89,6 @@ export function Sharing({ me, bucket, status }) {
       <span class="push"></span>
       <button type="button" class="primary" onClick=${() => open({ share: true })}>Share with someone</button>
     </div>
-    <${Problem} error=${failed} />
     <${Live} sources=${[settings]}>
       <div class="scroll"><table onClickCapture=${ignoreRepeatedClick}>
         <thead><tr><th>Access key</th><th>Permissions</th><th><span class="unseen">Actions</span></th></tr></thead>
@@ -93,13 +101,13 @@ export function Sharing({ me, bucket, status }) {
           ${liveRights(value).map((right) => {
             const { key, name, writes } = right;
             return html`<tr key=${key}>
-              <th scope="row"><${Who} id=${key} name=${name} me=${me} />${stateTag(key)}</th>
+              <th scope="row"><${Who} id=${key} name=${name} me=${me} />${stateTag(key)}${problemIn(key)}</th>
               <td data-label="Permissions">
                 <select
                   aria-label=${`Permissions of ${name || key}`}
                   disabled=${isBusy}
                   value=${writes ? "allow-write" : "deny-write"}
-                  onChange=${(/** @type {any} */ event) => act(() => changePermission(right, event.target.value))}
+                  onChange=${(/** @type {any} */ event) => act(key, () => changePermission(right, event.target.value))}
                 >
                   <option value="deny-write">read</option>
                   <option value="allow-write">read, write and delete</option>
@@ -107,20 +115,21 @@ export function Sharing({ me, bucket, status }) {
               </td>
               <td class="actions">
                 ${value.bucket_keys.includes(key) && key !== me.id && stateButton(key, name || key)}
-                <button type="button" class="quiet" disabled=${isBusy} onClick=${() => act(() => revoke(key))}>
-                  Revoke
-                </button>
+                <button type="button" class="quiet" onClick=${() => open({ revoke: right })}>Revoke…</button>
               </td>
             </tr>`;
           })}
         </tbody>
       </table></div>
+      ${!liveRights(value).some(({ key }) => key === row) && problemIn(row)}
+      <div role="status">${revocation && html`<p class="notice"><${Name} text=${revocation} /></p>`}</div>
 
       ${me.operator ? html`<${EffectiveAccess} bucket=${value} />` : html`<p class="hint">Policies and roles can give further access, which operators can see.</p>`}
       <${PublicAccess} bucket=${value} isSearched=${isSearched} reload=${reload} />
     <//>
 
     ${dialog.share && html`<${ShareDialog} me=${me} status=${status.value} bucket=${value} onChanged=${reload} onClose=${close} />`}
+    ${dialog.revoke && html`<${RevokeDialog} me=${me} bucket=${bucket} right=${dialog.revoke} save=${() => revoke(dialog.revoke)} onClose=${close} />`}
     ${dialog.disable && html`<${DisableDialog} name=${dialog.name} save=${() => setState(dialog.disable, "disable")} onClose=${close} />`}
   `;
 }
@@ -128,24 +137,36 @@ export function Sharing({ me, bucket, status }) {
 /** @param {string} bucket @returns {Promise<BucketAccess>} */
 export const loadAccess = (bucket) => admin("GET", `/v1/buckets/${bucket}/access`);
 
-/** Fails if a key whose grant was revoked may still have access. @param {string} bucket @param {string} key */
-async function checkRevoked(bucket, key) {
+/** @param {{ me: import("../main.js").Me, bucket: string, right: import("./buckets.js").Right, save: () => Promise<void>,
+ *   onClose: () => void }} props
+ */
+function RevokeDialog({ me, bucket, right: { key, name }, save, onClose }) {
+  const read = async () => ({ writes: (await loadBucket(bucket)).rights.find((right) => right.key === key)?.writes });
+  const describe = (/** @type {{ writes?: boolean }} */ { writes }) =>
+    writes === undefined
+      ? html`<p>Another client has already revoked it.</p>`
+      : html`<p>The key loses its permission to ${writes ? "read, write and delete" : "read"} all objects. Access through policies and ACLs stays.</p>
+          ${!me.operator && html`<p class="notice warning"><strong>You cannot undo this here.</strong> Only an operator can share the bucket with an existing key.</p>`}`;
+  const title = html`Revoke the permission of <${Name} text=${name || key} />?`;
+  return html`<${ReviewDialog} button="Revoke" ...${{ title, read, describe, save, onClose }} />`;
+}
+
+/** Describes the access that a key has without its permission. @param {string} bucket @param {string} key */
+async function remainingAccess(bucket, key) {
   /** @type {BucketAccess} */
-  const report = await admin("GET", `/v1/buckets/${bucket}/access/objects`, undefined, SEARCH_TIMEOUT_MS);
+  const report = await admin("GET", `/v1/buckets/${bucket}/access/objects`, undefined, {
+    timeoutMs: SEARCH_TIMEOUT_MS,
+  });
   const remaining = report.permissions.find((permission) => permission.key === key)?.access ?? [];
-  if (remaining.length === 0 && !report.search_timed_out) return;
-  const rest = remaining.length
-    ? `can still ${remaining.map(describeAccess).join("; ")}`
-    : "may keep access through the ACLs of objects";
-  throw new Error(
-    `The grant was revoked, but the key ${rest}. Change those rules, or disable the key under Access keys.`,
-  );
+  const rules = remaining.length > 0 ? `It can still ${remaining.map(describeAccess).join("; ")}.` : "";
+  if (report.search_timed_out) return `${rules} It may keep access through the ACLs of objects.`;
+  return rules || "It has only the access that everyone has.";
 }
 
 /** An owner may see only the bucket's own policy. @param {string} bucket @param {string} key */
-async function checkRevokedAsOwner(bucket, key) {
-  if (!(await loadBucket(bucket)).policy_keys.some((named) => named.key === key)) return;
-  throw new Error("The grant was revoked, but the bucket policy still names the key. Check it in the Settings tab.");
+async function remainingAccessForOwner(bucket, key) {
+  const isNamed = (await loadBucket(bucket)).policy_keys.some((named) => named.key === key);
+  return isNamed ? "The bucket policy still names the key; see the Settings tab." : "";
 }
 
 /** @param {{ bucket: BucketSummary }} props */

@@ -1,5 +1,6 @@
 // The sign-in page: single sign-on, or an access key and its secret.
 
+import { parseCredential } from "../input.js";
 import { signIn } from "../session.js";
 import { consoleUrl, listProviders, startSignIn } from "../sso.js";
 import { html, Name, Problem, useAction, useLoad } from "../ui.js";
@@ -31,9 +32,8 @@ export function SignIn({ ssoError, onDone }) {
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const text = (/** @type {string} */ name) => String(form.get(name)).trim();
     void act(async () => {
-      await signIn(text("key"), text("secret"));
+      await signIn(parseCredential(String(form.get("key")), "access key"), String(form.get("secret")).trim());
       onDone();
     });
   };

@@ -3,7 +3,7 @@
 import { called } from "../health.js";
 import { admin } from "../session.js";
 import { bytes, duration } from "../text.js";
-import { html, Problem, useAction, useLoad } from "../ui.js";
+import { html, Name, Problem, useAction, useLoad } from "../ui.js";
 import { Blocking, desired, inZones } from "./cluster.js";
 import { CodingFacts, CodingNotes, describeStagedShares } from "./coding.js";
 
@@ -18,11 +18,15 @@ import { CodingFacts, CodingNotes, describeStagedShares } from "./coding.js";
  *   nodes: { id: string, zone: string, role: object | null, before: number, after: number }[] }} Preview
  */
 
-/** @param {{ layout: Layout, reload: () => Promise<void> }} props */
-export function Staged({ layout, reload }) {
+/** A preview counts data on all nodes, so it is polled less often than the layout. */
+const PREVIEW_POLL_SECONDS = 10;
+
+/** @param {import("./cluster.js").Role} role @param {string} zone */
+const describeRole = (role, zone) => `${role.kind === "gateway" ? "gateway" : bytes(role.capacity_bytes)} in ${zone}`;
+
+/** @param {{ layout: Layout, status: import("../health.js").Status | null, reload: () => Promise<void> }} props */
+export function Staged({ layout, status, reload }) {
   const { staged } = layout;
-  const about = JSON.stringify([layout.version, staged, layout.tolerance]);
-  const { value: preview, error } = useLoad(() => admin("GET", "/v1/layout/preview"), [about]);
   const { isBusy, error: failed, act } = useAction();
   const name = (/** @type {string} */ id) =>
     called(
@@ -30,21 +34,38 @@ export function Staged({ layout, reload }) {
       id,
     );
   const lines = [
-    ...staged.nodes.map((node) =>
-      node.change === "remove"
-        ? `Remove ${name(node.id)}`
-        : `${name(node.id)}: ${node.role.kind === "gateway" ? "gateway" : bytes(node.role.capacity_bytes)} in ${node.zone}`,
-    ),
+    ...staged.nodes.map((node) => {
+      if (node.change === "remove") return `Remove ${name(node.id)}`;
+      // The role may have been assigned on another node since this change was staged.
+      const current = layout.roles.find(({ id }) => id === node.id);
+      const replaced = current ? `, instead of its current role (${describeRole(current.role, current.zone)})` : "";
+      return `${name(node.id)}: ${describeRole(node.role, node.zone)}${replaced}`;
+    }),
     staged.replication_factor && `Replication factor ${staged.replication_factor}`,
     staged.zone_redundancy && `Replicas ${inZones(staged.zone_redundancy)}`,
     ...describeStagedShares(staged.shares, name),
     staged.away && (staged.away === "keep" ? "Wait for offline nodes" : "Leave out offline nodes"),
   ].filter(Boolean);
+  const about = JSON.stringify([layout.version, staged, layout.tolerance]);
+  const loaded = useLoad(
+    () => admin("GET", "/v1/layout/preview"),
+    [about],
+    lines.length === 0 ? undefined : PREVIEW_POLL_SECONDS,
+  );
+  const { error } = loaded;
+  const preview = error ? null : loaded.value;
+  const joins = Object.entries(status?.staged_on ?? {}).filter(([, stagedOn]) => stagedOn !== status?.id);
+  const elsewhere = joins.map(
+    ([id, stagedOn]) => html`<p key=${id} class="notice warning">
+      The join of <${Name} text=${name(id)} /> is staged on node <${Name} text=${name(stagedOn)} />. Apply or discard it in that
+      node's console, or run <code>trellis layout apply</code> there.
+    </p>`,
+  );
   // With nothing staged there is a next layout only if it protects the data better, for example with more replicas.
   if (!lines.length && !preview) {
     return html`<section class="card">
       <h2>Staged changes</h2>
-      <p class="hint">No changes are staged. Changes to nodes and replication appear here until you apply them.</p>
+      ${joins.length > 0 ? elsewhere : html`<p class="hint">No changes are staged. Changes to nodes and replication appear here until you apply them.</p>`}
     </section>`;
   }
   const apply = async () => {
@@ -57,6 +78,7 @@ export function Staged({ layout, reload }) {
   };
   return html`<section class="card">
     <h2>${lines.length ? "Staged" : "Suggested"} changes${preview && ` for layout ${preview.version}`}</h2>
+    ${elsewhere}
     <ul class="names">${lines.map((line) => html`<li key=${line}>${line}</li>`)}</ul>
     ${preview && html`<${Effects} preview=${preview} name=${name} />`}
     ${preview?.not_connected.map((/** @type {string} */ id) => html`<${Blocking} key=${id} id=${id} layout=${layout} />`)}

@@ -1,6 +1,7 @@
 // Templates for common statements of a bucket policy.
 
-import { folderPattern, formatJson } from "../text.js";
+import { parseFolderPattern, Reading } from "../input.js";
+import { formatJson } from "../text.js";
 import { FormDialog, html } from "../ui.js";
 import { useState } from "../vendor/hooks.mjs";
 
@@ -92,9 +93,10 @@ function withStatements(text, statements) {
  */
 export function TemplateDialog({ bucket, policy, onChange, onClose }) {
   const [template, setTemplate] = useState(TEMPLATES[0]);
+  const [folder, setFolder] = useState("");
   const insert = async (/** @type {FormData} */ form) => {
     const text = (/** @type {string} */ name) => String(form.get(name) ?? "");
-    const prefix = `${folderPattern(text("prefix"))}*`;
+    const prefix = `${parseFolderPattern(text("prefix"))}*`;
     const arn = `arn:aws:s3:::${bucket}`;
     const networks = text("networks").match(/[^\s,]+/g) ?? [];
     const values = { bucket: arn, objects: `${arn}/${prefix}`, prefix, key: text("key").trim(), networks };
@@ -109,7 +111,7 @@ export function TemplateDialog({ bucket, policy, onChange, onClose }) {
       </select>
     </label>
     ${has("key") && html`<label>Access key ID or name <input name="key" required spellcheck="false" /></label>`}
-    ${has("prefix") && html`<label>Key prefix, such as public/ <input name="prefix" placeholder="all objects" spellcheck="false" /></label>`}
+    ${has("prefix") && html`<label>Key prefix, such as public/ <input name="prefix" placeholder="all objects" spellcheck="false" value=${folder} onInput=${(/** @type {any} */ { target }) => setFolder(target.value)} /></label><${Reading} as="folder" text=${folder} />`}
     ${has("networks") && html`<label>Allowed networks <input name="networks" required placeholder="192.0.2.0/24, 2001:db8::/32" /></label>`}
     <p class="notice">${template.effect}</p>
     <p class="hint">Nothing changes until you save the policy.</p>

@@ -1,11 +1,13 @@
 // The dialog that renames, moves or copies objects and folders.
 
-import { Recovery } from "../confirm.js";
+import { Recovery, requireShown } from "../confirm.js";
+import { parsePath } from "../input.js";
 import { list } from "../s3.js";
+import { withWholeFolders } from "../selection.js";
 import { count, some } from "../text.js";
-import { forget, plan, remember, remembered, run, withWholeFolders } from "../transfer.js";
+import { plan, run } from "../transfer.js";
 import { ConfirmButton, Dialog, html, Name, Names, Problem, useLoad } from "../ui.js";
-import { itemsOf, Remaining, useTask } from "../unfinished.js";
+import { forget, itemsOf, Remaining, remember, useTask } from "../unfinished.js";
 import { useEffect, useState } from "../vendor/hooks.mjs";
 import { visibleVersioning } from "../versions.js";
 import { canWriteSomewhere } from "./folders.js";
@@ -26,6 +28,21 @@ const parentOf = (/** @type {string} */ key) => key.slice(0, -nameOf(key).length
 const NOTHING = { done: 0, conflicts: [], failures: [], untried: [] };
 
 const remainingOf = (/** @type {Outcome} */ outcome) => outcome.conflicts.length + itemsOf(outcome).length;
+
+/** @param {Transfer} transfer @returns {import("../unfinished.js").Job} */
+function jobOf(transfer) {
+  const { action, bucket, toBucket, entries } = transfer;
+  return {
+    place: bucket,
+    noun: action.toLowerCase(),
+    verb: PAST_TENSE[action],
+    names: entries.map(({ key, to }) => `${bucket}/${key} → ${toBucket}/${to}`),
+    dialog: { transfer: { action, entries, resumed: transfer } },
+  };
+}
+
+/** The versioning state of the destination. A failure only makes the warning stricter. @param {Transfer} transfer */
+const versioningOf = async ({ toBucket }) => (await visibleVersioning(toBucket).catch(() => null))?.status;
 
 /** With `resumed`, the dialog continues that transfer at once.
  * @param {{ me: import("../main.js").Me, bucket: string, prefix: string, action: Transfer["action"], entries: Entry[],
@@ -49,82 +66,95 @@ export function TransferDialog({
   const [result, setResult] = useState(
     /** @type {{ transfer: Transfer, outcome: Outcome, versioning?: string } | null} */ (null),
   );
+  const [newer, setNewer] = useState(/** @type {string[]} */ ([]));
   const { isBusy, error, start, stopOr } = useTask();
   const entries = withWholeFolders(selection);
   const only = entries.length === 1 ? entries[0] : undefined;
   const oldName = only && nameOf(only.key).replace(/\/$/, "");
 
-  /** @param {Transfer} transfer @param {Step[] | null} chosen The steps to run, or null for all.
-   * @param {Outcome} before The outcome of the other steps.
+  /** @param {Transfer} transfer @param {Step[]} steps @param {Outcome} before The outcome of the other steps.
+   * @param {AbortSignal} stop @param {boolean} [omitsObjects]
    */
-  const proceed = (transfer, chosen, before) =>
-    start(async (stop) => {
-      setProgress(null);
-      const steps = chosen ?? (await plan(transfer, stop));
-      const record = (/** @type {number} */ remaining) => {
-        // A single object cannot be left split.
-        if (remaining > 0 && (entries.length > 1 || !only?.item)) remember(transfer, remaining);
-        else forget(transfer);
-      };
-      const report = (/** @type {number} */ finished, /** @type {number} */ done) => {
-        setProgress({ finished, of: steps.length });
-        record(remainingOf(before) + steps.length - done);
-      };
-      report(0, 0);
-      const { done, conflicts, failures, untried } = await run(transfer, steps, report, stop);
-      const outcome = {
-        done: before.done + done,
-        conflicts: [...before.conflicts, ...conflicts],
-        failures: [...before.failures, ...failures],
-        untried: [...before.untried, ...untried],
-      };
-      record(remainingOf(outcome));
+  const proceed = async (transfer, steps, before, stop, omitsObjects = newer.length > 0) => {
+    const job = jobOf(transfer);
+    const record = (/** @type {number} */ remaining) => (remaining > 0 ? remember(job, remaining) : forget(job));
+    const report = (/** @type {number} */ finished, /** @type {number} */ done) => {
+      setProgress({ finished, of: steps.length });
+      record(remainingOf(before) + steps.length - done);
+    };
+    report(0, 0);
+    const { done, conflicts, failures, untried } = await run(transfer, steps, report, stop);
+    const outcome = {
+      done: before.done + done,
+      conflicts: [...before.conflicts, ...conflicts],
+      failures: [...before.failures, ...failures],
+      untried: [...before.untried, ...untried],
+    };
+    record(remainingOf(outcome));
+    await onDone();
+    if (!remainingOf(outcome) && !omitsObjects) return onClose();
+    setResult({ transfer, outcome, versioning: conflicts.length ? await versioningOf(transfer) : result?.versioning });
+  };
+  /** @param {Transfer} transfer @param {AbortSignal} stop */
+  const begin = async (transfer, stop) => {
+    setProgress(null);
+    const { steps, newer, newestMs } = await plan(transfer, stop);
+    if (steps.length === 0 && !resumed) {
       await onDone();
-      if (!remainingOf(outcome)) return onClose();
-      // A failure only makes the warning stricter.
-      const state = outcome.conflicts.length ? await visibleVersioning(transfer.toBucket).catch(() => null) : null;
-      setResult({ transfer, outcome, versioning: state?.status });
-    });
+      throw new Error(`Nothing was ${PAST_TENSE[action]}, because the selection no longer has any objects.`);
+    }
+    setNewer(newer);
+    await proceed({ ...transfer, newestMs }, steps, NOTHING, stop, newer.length > 0);
+  };
   useEffect(() => {
-    if (resumed) void proceed({ ...resumed, isResumed: true }, null, NOTHING);
+    if (resumed) void start((stop) => begin({ ...resumed, isResumed: true }, stop));
   }, []);
+  /** The entries with their destinations. Only typed text is parsed, because existing names can be anything. @param {string} name */
+  const targetsFor = (name) => {
+    const kept = folder.startsWith(prefix) ? prefix : "";
+    const destination = kept + parsePath(folder.slice(kept.length), "destination folder").replace(/[^/]$/, "$&/");
+    // A text field drops line breaks, which must not rename the object.
+    const isRenamed = only && name !== oldName?.replace(/[\r\n]/g, "");
+    const newName = isRenamed && parsePath(name, "name").replace(/\/$/, "");
+    return entries.map((entry) => {
+      const last = newName ? newName + (entry.key.endsWith("/") ? "/" : "") : nameOf(entry.key);
+      return { ...entry, to: (action === "Rename" ? parentOf(entry.key) : destination) + last };
+    });
+  };
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const name = String(new FormData(/** @type {HTMLFormElement} */ (event.target)).get("name"));
-    // A typed "/photos" means the folder photos/, but the folder that is open may really start with a slash.
-    const typed = folder.replace(/^\/+/, "").replace(/[^/]$/, "$&/");
-    const destination = folder === prefix ? prefix : typed;
-    const target = (/** @type {Entry} */ { key }) => {
-      // A text field drops line breaks, which must not rename the object.
-      const isRenamed = only && name !== oldName?.replace(/[\r\n]/g, "");
-      const last = isRenamed ? name.replace(/\/+$/, "") + (key.endsWith("/") ? "/" : "") : nameOf(key);
-      return (action === "Rename" ? parentOf(key) : destination) + last;
-    };
-    const targets = entries.map((entry) => ({ ...entry, to: target(entry) }));
-    void proceed({ action, bucket, toBucket, entries: targets }, null, NOTHING);
+    void start((stop) => begin({ action, bucket, toBucket, entries: targetsFor(name) }, stop));
   };
 
   const subject = only ? html`<${Name} text=${only.key} />` : some(entries.length, "item");
   const form = html`<fieldset disabled=${isBusy}>
     ${action !== "Rename" && html`<${Destination} ...${{ writable, toBucket, setToBucket, folder, setFolder }} />`}
-    ${only && html`<label>Name <input name="name" required pattern="[^\\/].*" spellcheck="false" autofocus=${action === "Rename"} defaultValue=${oldName} /></label>`}
+    ${only && html`<label>Name <input name="name" required spellcheck="false" autofocus=${action === "Rename"} defaultValue=${oldName} /></label>`}
     <p class="hint">
       ${entries.some(({ item }) => !item) && `A folder is ${PAST_TENSE[action]} with all its objects. `}
       You are asked before any object is replaced.
+      ${action === "Copy" || toBucket !== bucket ? " The ACL, the retention and the legal hold are not kept." : " The retention and the legal hold are not kept."}
       ${isVersioned && action !== "Copy" && " Earlier versions stay under the old name."}
     </p>
   </fieldset>`;
-  const choices = (/** @type {NonNullable<typeof result>} */ { transfer, outcome }) => {
+  const choices = (/** @type {NonNullable<typeof result>} */ { transfer, outcome, versioning }) => {
     const { conflicts } = outcome;
     const others = itemsOf(outcome);
     const skip = () => {
-      forget(transfer);
+      forget(jobOf(transfer));
       onClose();
     };
-    const resume = () => proceed(transfer, others, { ...outcome, failures: [], untried: [] });
-    const replace = () => proceed(transfer, conflicts, { ...outcome, conflicts: [] });
+    const resume = () => start((stop) => proceed(transfer, others, { ...outcome, failures: [], untried: [] }, stop));
+    const replace = () =>
+      start(async (stop) => {
+        const current = await versioningOf(transfer);
+        setResult({ transfer, outcome, versioning: current });
+        requireShown(versioning, current);
+        await proceed(transfer, conflicts, { ...outcome, conflicts: [] }, stop);
+      });
     return html`
-      <button type="button" onClick=${stopOr(others.length ? onClose : skip)}>${isBusy ? "Stop" : others.length ? "Close" : "Skip"}</button>
+      <button type="button" onClick=${stopOr(others.length ? onClose : skip)}>${isBusy ? "Stop" : others.length || !conflicts.length ? "Close" : "Skip"}</button>
       ${conflicts.length > 0 && html`<${ConfirmButton} about=${outcome} disabled=${isBusy} onClick=${replace}>Replace ${some(conflicts.length, "object")}<//>`}
       ${others.length > 0 && html`<button type="button" class="primary" disabled=${isBusy} onClick=${resume}>Continue</button>`}
     `;
@@ -132,6 +162,11 @@ export function TransferDialog({
   return html`<${Dialog} title=${html`${action} ${subject}`} onClose=${stopOr(onClose)}>
     <form onSubmit=${submit}>
       ${result ? html`<${Result} ...${result} />` : !resumed && form}
+      ${
+        newer.length > 0 &&
+        html`<p class="notice warning">${some(newer.length, "object")} written since the start of this ${action.toLowerCase()} ${newer.length > 1 ? "are" : "is"} not included:</p>
+          <${Names} names=${newer} />`
+      }
       ${
         isBusy &&
         html`<p role="status">${progress ? `${count(progress.finished)} of ${some(progress.of, "object")}` : "Listing objects…"}</p>
@@ -144,26 +179,6 @@ export function TransferDialog({
       </footer>
     </form>
   <//>`;
-}
-
-/** The transfers from a bucket that were interrupted. @param {{ bucket: string, onContinue: (props: object) => void }} props */
-export function UnfinishedTransfers({ bucket, onContinue }) {
-  const [, redraw] = useState({});
-  return remembered(bucket).map(({ transfer, remaining }) => {
-    const { action, toBucket, entries } = transfer;
-    const dismiss = () => {
-      forget(transfer);
-      redraw({});
-    };
-    return html`<div class="notice warning" role="group" aria-label="Unfinished work">
-      This ${action.toLowerCase()} is unfinished, with up to ${some(remaining, "object")} not yet ${PAST_TENSE[action]}:
-      <${Names} names=${entries.map(({ key, to }) => `${bucket}/${key} → ${toBucket}/${to}`)} />
-      <p class="row">
-        <button type="button" onClick=${() => onContinue({ action, entries, resumed: transfer })}>Continue</button>
-        <button type="button" class="quiet" onClick=${dismiss}>Dismiss</button>
-      </p>
-    </div>`;
-  });
 }
 
 /** @param {{ writable: string[], toBucket: string, setToBucket: (name: string) => void, folder: string,
@@ -198,7 +213,7 @@ function Result({ transfer: { action, toBucket }, outcome, versioning }) {
     ${
       conflicts.length > 0 &&
       html`<p class="notice warning" role="alert">The destination already has ${some(conflicts.length, "object")} with the same key:</p>
-        <${Names} names=${conflicts.map(({ to, isSameContent }) => `${toBucket}/${to}${isSameContent ? " (same content)" : ""}`)} />
+        <${Names} names=${conflicts.map(({ to, isSameContent, isDeleted }) => `${toBucket}/${to}${isSameContent ? " (same content)" : isDeleted ? " (a version of a deleted object)" : ""}`)} />
         ${conflicts.some(({ hasChanged }) => hasChanged) && html`<p><strong>The destination has changed since you were asked, so it was not replaced.</strong></p>`}
         <p>Replacing an object also replaces its encryption, tags, metadata, annotations and ACL.</p>
         <${Recovery} status=${versioning} />`

@@ -4,7 +4,7 @@ import { COPY_OBJECT_MAX_BYTES } from "../copy.js";
 import { expandDeleted } from "../selection.js";
 import { bytes, count, some } from "../text.js";
 import { ConfirmButton, Dialog, html, Names, Problem, useLoad, useUnmountSignal } from "../ui.js";
-import { itemsOf, Remaining, runEach, useTask } from "../unfinished.js";
+import { forget, itemsOf, Remaining, remember, runEach, useTask } from "../unfinished.js";
 import { useState } from "../vendor/hooks.mjs";
 import { mayDeleteVersions, removeMarkers, undelete, visibleVersioning } from "../versions.js";
 
@@ -31,9 +31,19 @@ export function UndeleteDialog({ bucket, keys, folders = [], onDone, onClose }) 
     start(async (stop) => {
       const others = [...new Set(remaining).difference(new Set(chosen))];
       const report = (/** @type {number} */ number) => setFinished(all.length - remaining.length + number);
+      const names = [...folders, ...keys].map((name) => `${bucket}/${name}`);
+      const job = {
+        place: bucket,
+        noun: "recovery",
+        verb: "undeleted",
+        names,
+        dialog: { undelete: { keys, folders } },
+      };
+      if (all.length > 1) remember(job);
       report(0);
       const { failures, untried } = await runEach(chosen, (key) => method(key, stop), report, stop);
       const next = { failures, untried: [...untried, ...others] };
+      if (itemsOf(next).length === 0) forget(job);
       await onDone();
       if (itemsOf(next).length) setRemainder(next);
       else onClose();

@@ -1,11 +1,12 @@
 // Files on their way, in a corner of every page.
 
-import { Recovery } from "../confirm.js";
+import { Recovery, useReview } from "../confirm.js";
+import { call, parse, read } from "../s3.js";
 import { bytes, some } from "../text.js";
-import { ConfirmButton, html, ignoreRepeatedClick, Name, useLoad } from "../ui.js";
+import { ConfirmButton, html, ignoreRepeatedClick, Name, Problem, useAction, useLoad } from "../ui.js";
 import { all, cancel, isFinished, reconsider, replace, resume, skip, tidy, watch } from "../uploads.js";
 import { useEffect, useState } from "../vendor/hooks.mjs";
-import { visibleVersioning } from "../versions.js";
+import { nullOn, visibleVersioning } from "../versions.js";
 
 /** @typedef {import("../uploads.js").Upload} Upload */
 
@@ -81,11 +82,17 @@ export function Uploads() {
 function Conflicts({ bucket, uploads, layout }) {
   // A failure only makes the warning stricter.
   const load = async () => ({ status: (await visibleVersioning(bucket).catch(() => null))?.status });
-  const { value: versioning } = useLoad(load, [bucket]);
+  const { state: versioning, verify } = useReview(load);
+  const { value: encryption } = useLoad(() => defaultEncryption(bucket), [bucket]);
+  const { error, act } = useAction();
+  // The user may have skipped a file during the check.
+  const replaceAll = (/** @type {Upload[]} */ chosen) =>
+    act(() => verify().then(() => chosen.filter(({ state }) => state === "exists").forEach(replace)));
   const button = (/** @type {string} */ label, /** @type {Upload[]} */ chosen) =>
-    html`<${ConfirmButton} about=${layout + Boolean(versioning)} disabled=${!versioning} onClick=${() => chosen.forEach(replace)}>${label}<//>`;
+    html`<${ConfirmButton} about=${layout + JSON.stringify(versioning)} disabled=${!versioning} onClick=${() => replaceAll(chosen)}>${label}<//>`;
   return html`
     ${versioning && html`<${Recovery} status=${versioning.status} />`}
+    <${Problem} error=${error} />
     <p class="hint">
       A new object has the bucket's default encryption, and none of the old one's tags, metadata, annotations or ACL.
     </p>
@@ -105,7 +112,7 @@ function Conflicts({ bucket, uploads, layout }) {
           <span class="what"><${Name} text=${`${bucket}/${upload.key}`} /></span>
           ${button("Replace", [upload])}
           <button type="button" aria-label=${`Skip ${upload.key}`} onClick=${() => skip(upload)}>Skip</button>
-          <span class="note">${upload.error} ${upload.existing && html`<${Losses} headers=${upload.existing} />`}</span>
+          <span class="note">${upload.error} ${upload.existing && html`<${Losses} headers=${upload.existing} encryption=${encryption} />`}</span>
         </li>`,
       )}
     </ul>
@@ -113,11 +120,23 @@ function Conflicts({ bucket, uploads, layout }) {
   `;
 }
 
-/** The properties of an object that an upload does not repeat. @param {{ headers: Headers }} props */
-function Losses({ headers }) {
+/** The algorithm and the key with which a bucket encrypts an upload. @param {string} bucket */
+async function defaultEncryption(bucket) {
+  const xml = parse((await call("GET", `/${bucket}`, { query: { encryption: "" } }).catch(nullOn(404)))?.text ?? "");
+  const algorithm = read(xml, "SSEAlgorithm");
+  return { algorithm, key: algorithm === "aws:kms" ? read(xml, "KMSMasterKeyID") || "default" : null };
+}
+
+/** The properties of an object that an upload does not repeat. `encryption` is null if the bucket's default is unknown.
+ * @param {{ headers: Headers, encryption: Awaited<ReturnType<typeof defaultEncryption>> | null }} props
+ */
+function Losses({ headers, encryption }) {
+  const stored = (/** @type {string} */ suffix) => headers.get(`x-amz-server-side-encryption${suffix}`);
+  const isDefault =
+    stored("") === encryption?.algorithm && stored("-aws-kms-key-id") === encryption.key && !stored("-context");
   const tags = Number(headers.get("x-amz-tagging-count"));
   const losses = [
-    headers.has("x-amz-server-side-encryption") && "encryption setting",
+    Boolean(encryption && stored("")) && !isDefault && "encryption setting",
     tags > 0 && some(tags, "tag"),
     [...headers.keys()].some((name) => name.startsWith("x-amz-meta-")) && "metadata",
   ].filter((loss) => loss !== false);

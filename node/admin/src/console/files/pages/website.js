@@ -2,6 +2,7 @@
 
 import { confirmed } from "../confirm.js";
 import { checkUnchanged, Form } from "../form.js";
+import { parsePath } from "../input.js";
 import { textElement, withChildren } from "../ruleset.js";
 import { isHere, parse, read } from "../s3.js";
 import { some } from "../text.js";
@@ -56,13 +57,15 @@ const ruleCount = (text) => parse(text).querySelectorAll("RoutingRule").length;
 const element = (name, content) => content && `<${name}>${content}</${name}>`;
 
 /** @param {Draft} draft */
-function buildConfiguration({ stored, values, isChanged }) {
+function buildConfiguration({ stored, values, isChanged, typed }) {
   const field = (/** @type {string} */ tag, /** @type {string} */ name) =>
     textElement(tag, isChanged(name) ? values[name].trim() : values[name]);
   if (values.redirects) {
     const redirect = element("RedirectAllRequestsTo", field("HostName", "host") + field("Protocol", "protocol"));
     return element("WebsiteConfiguration", redirect);
   }
+  parsePath(typed("index"), "index document");
+  parsePath(typed("error"), "error document");
   return withChildren("WebsiteConfiguration", parse(stored).documentElement, {
     RedirectAllRequestsTo: "",
     IndexDocument: element("IndexDocument", field("Suffix", "index")),
@@ -105,15 +108,17 @@ const confirmDeletion = (text, button) =>
 export function Website({ bucket, stored }) {
   const isOn = stored.text !== "";
   const { isBusy, error, act } = useAction();
-  const disable = async () => {
+  const disable = async (/** @type {() => void} */ discardEdits) => {
     if (!(await confirmDeletion(stored.text, "Disable"))) return;
     checkUnchanged(stored.text, await stored.read(), "website");
     await stored.save("");
+    discardEdits();
   };
   const confirm = (/** @type {string} */ _, /** @type {Draft} */ draft) =>
     !draft.values.redirects || confirmDeletion(draft.stored, "Redirect all requests");
-  const actions = () =>
-    isOn && html`<button type="button" disabled=${isBusy} onClick=${() => act(disable)}>Disable</button>`;
+  const actions = (/** @type {Draft} */ _, /** @type {() => void} */ discardEdits) =>
+    isOn &&
+    html`<button type="button" disabled=${isBusy} onClick=${() => act(() => disable(discardEdits))}>Disable</button>`;
   const tag = isOn && html`<span class="tag">enabled</span>`;
   return html`<${SettingCard} title="Website hosting" tag=${tag} isInUse=${isOn} error=${error}>
     ${isOn ? html`<${WebsiteUrls} bucket=${bucket} />` : html`<p class="hint">A website serves only the objects that anonymous users can read.</p>`}
